@@ -50,21 +50,13 @@ pub(super) fn server(context: &DiagnosisContext<'_>, node: &NodeName) -> Vec<Hea
     }
     let view = facts.node(node);
     let Some(reported) = view.server_status() else { return Vec::new() };
-    let mut found: Vec<HealthProblem> = node::running_problems(context, node, &view)
-        .into_iter()
-        .map(|(severity, node_problem)| node_problem.into_health_problem(subject(), severity))
-        .collect();
-    found.extend(
-        write_problem(context, node, facts, reported)
-            .map(|node_problem| node_problem.into_health_problem(subject(), Severity::Weak)),
-    );
-    found.extend(
-        low_disk_space(reported)
-            .map(|node_problem| node_problem.into_health_problem(subject(), Severity::Notice)),
-    );
+    let mut found = node::running_problems(context, node, &view);
+    found.extend(write_problem(context, node, facts, reported).map(|problem| (Severity::Weak, problem)));
+    found.extend(low_disk_space(reported).map(|problem| (Severity::Notice, problem)));
     let memory = view.status.as_deref().and_then(|status| over_memory(context, status, reported));
-    found.extend(memory.map(|node_problem| node_problem.into_health_problem(subject(), Severity::Notice)));
-    super::worst_problem_per_advice(found)
+    found.extend(memory.map(|problem| (Severity::Notice, problem)));
+    let found = found.into_iter().map(|(severity, problem)| problem.into_health_problem(subject(), severity));
+    super::worst_problem_per_advice(found.collect())
 }
 
 /// Reports a server that uses more memory than `memory_bytes` plus the documented overhead.
