@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use crate::export::{content, records};
 use crate::loopback::Loopback;
-use crate::support::cluster::bootstrapped_on_disks;
+use crate::support::cluster::{PACE, bootstrapped_on_disks};
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
@@ -92,14 +92,6 @@ fn killed_when(loopback: &Loopback, line: &str, mut is_due: impl FnMut() -> bool
 fn kill(shell: &mut Child) {
     shell.kill().expect("it runs or has ended");
     shell.wait().expect("it has ended");
-}
-
-impl Drop for Two {
-    fn drop(&mut self) {
-        self.loopback.run("stop cluster -n c1 --yes --confirm c1");
-        let dir = format!("{}/c1-0", self.loopback.data());
-        let _ = Command::new(format!("{dir}/dkcd")).args(["stop", "--dir", &dir]).output();
-    }
 }
 
 #[test]
@@ -271,7 +263,7 @@ fn numbers(lab: &Lab, cluster: &str) -> BTreeSet<u64> {
 #[test]
 fn a_backup_under_writes_is_consistent_across_three_servers_and_restores_on_two() {
     let lab = bootstrapped_on_disks();
-    lab.dkc("register cluster -n c1 --tablets 5 10.77.0.11:8120 10.77.0.12:8120").ok();
+    lab.dkc(&format!("register cluster -n c1 {PACE} --tablets 5 10.77.0.11:8120 10.77.0.12:8120")).ok();
     lab.dkc("--yes -c 'deploy; start cluster -n c1'").ok();
     // The backup location is a host that is reached with the operator's own ssh, which must know that host's
     // key.

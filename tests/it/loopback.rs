@@ -2,7 +2,7 @@
 //! Dropping the handle removes the whole cluster.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -101,12 +101,9 @@ impl Loopback {
     /// Registers 127.0.0.2 as another host on this machine, and returns its data directory.
     #[track_caller]
     pub fn register_second_host(&self) -> PathBuf {
-        self.ok(&format!("register host --local --data-dir {} 127.0.0.2", self.second_data()));
-        self.second_data().into()
-    }
-
-    fn second_data(&self) -> String {
-        format!("{}-2", self.data())
+        let root = format!("{}-2", self.data());
+        self.ok(&format!("register host --local --data-dir {root} 127.0.0.2"));
+        root.into()
     }
 
     /// Kills the daemon of a node as a crash does. Its supervisor keeps running.
@@ -176,14 +173,19 @@ impl Loopback {
 }
 
 impl Drop for Loopback {
+    /// Stops the servers and slaves of all clusters at once. `stop cluster` would first inspect every host.
     fn drop(&mut self) {
-        self.run("stop cluster -n c0 --yes --confirm c0");
-        let program = format!("{}/c0-0/dkcd", self.data());
-        // This covers servers and slaves, including those of other clusters.
-        let nodes =
-            [self.data(), self.second_data()].into_iter().flat_map(std::fs::read_dir).flatten().flatten();
-        for node in nodes.filter(|node| node.path().join("node.yaml").exists()) {
-            let _ = Command::new(&program).arg("stop").arg("--dir").arg(node.path()).output();
+        let entries =
+            |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path());
+        let mut stops = Vec::new();
+        // The data directories of the hosts are in the stage's state directory.
+        for node in entries(self.stage.state()).flat_map(entries).filter(|node| node.join("run").is_dir()) {
+            let mut stop = self.stage.program();
+            stop.args(["daemon", "stop", "--dir"]).arg(node).stdout(Stdio::null()).stderr(Stdio::null());
+            stops.push(stop.spawn());
+        }
+        for mut stop in stops.into_iter().flatten() {
+            let _ = stop.wait();
         }
     }
 }
