@@ -3,13 +3,19 @@
 //! A line must not run, because it would change the test's cluster. It is typed as the start of a batch that
 //! ends with an unknown command. dkc then checks the line, stops at that command, and runs nothing.
 
+use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
+
+use parking_lot::Mutex;
 
 /// The indentation of an error's later lines.
 const INDENT: &str = "         ";
 const LAST_COMMAND: &str = "no-such-command";
 /// The errors for a declined question and for Ctrl-C, which have no advice.
 const OWN_DECISIONS: [&str; 2] = ["not confirmed", "interrupted"];
+
+/// Whether dkc accepted each line. A line is checked with an empty inventory, so the result never changes.
+static CHECKED_LINES: Mutex<BTreeMap<String, bool>> = Mutex::new(BTreeMap::new());
 
 /// Asserts that each error in the output has advice with a line that dkc accepts.
 #[track_caller]
@@ -32,6 +38,10 @@ fn is_accepted(line: &str) -> bool {
     if line.split(' ').any(|word| is_placeholder(word) || ["or", "then", "the"].contains(&word)) {
         return false;
     }
+    *CHECKED_LINES.lock().entry(line.to_owned()).or_insert_with(|| passes_batch_check(line))
+}
+
+fn passes_batch_check(line: &str) -> bool {
     let inventory = tempfile::tempdir().expect("a directory");
     let mut dkc = Command::new(env!("CARGO_BIN_EXE_dkc"));
     dkc.env("DKC_INVENTORY", inventory.path()).arg("-c").arg(format!("{line}\n{LAST_COMMAND}"));
