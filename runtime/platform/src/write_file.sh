@@ -10,7 +10,7 @@ if [ -e "$1" ]; then present=$(digest < "$1"); fi
 if [ "$5" != '*' ] && [ "$present" != "$5" ] && [ "$present" != "$4" ]; then exit 66; fi
 own_part "$1.part-$2"
 # Create a new file, because an existing one could be a link that another user put there.
-rm -f "$part"
+if [ -e "$part" ] || [ -L "$part" ]; then rm -f "$part"; fi
 set -C
 cat > "$part"
 got=$(digest < "$part")

@@ -3,7 +3,7 @@
 # nodes, or "any" to find the manager for a new node. $3 says whether the login user may use sudo: "yes", "no" or "try".
 # A refused attempt is logged on the host, so "try" applies only with "any". $4 is the number of nodes. Their names
 # follow, and then the HOST:PORT addresses to test.
-# shellcheck disable=SC2154 # first_line in alive.sh sets $line.
+# shellcheck disable=SC2154 # alive.sh sets $line and $newline.
 # shellcheck disable=SC2015 # In each A && B || C here, C is also meant to run if B fails.
 LC_ALL=C; export LC_ALL
 # GNU ls would print sizes in these units.
@@ -19,17 +19,17 @@ else digests='openssl dgst -sha256 -r'; fi
 with_words() { set -f; $*; set +f; }
 asked_root=$1 service=$2 wanted=$2 sudo=$3 count=$4; shift 4
 
-system=$(uname -srm) libc=$(ldd --version 2>&1) user=$(id -un) uid=$(id -u)
+system=$(uname -srm) libc=$(ldd --version 2>&1) user=$(id -un) uid=
+while read -r field _ uid _ && [ "$field" != Uid: ]; do :; done 2>/dev/null < /proc/self/status
+uid=${uid:-$(id -u)}
 say architecture "${system##* }"
 say kernel "${system% *}"
-newline='
-'
 libc=${libc%%"$newline"*}
 say libc "${libc:-unknown}"
 say_first machine /etc/machine-id
 say user "$user"
 # `read` would return only the first digit of this file.
-[ "$wanted" = kept ] || say first_port "$(cat /proc/sys/net/ipv4/ip_unprivileged_port_start 2>/dev/null)"
+[ "$wanted" = kept ] || say first_port "$(exec cat /proc/sys/net/ipv4/ip_unprivileged_port_start 2>/dev/null)"
 
 # runs NAME...: succeeds if a process on this host has one of these names.
 runs() {
@@ -45,7 +45,7 @@ if [ "$wanted" != kept ]; then
   has sha256sum || has shasum || has openssl || say no_tool sha256sum
   runs fapolicyd && say fapolicyd yes
   if runs firewalld; then say firewall firewalld
-  elif grep -q -s '^ENABLED=yes' /etc/ufw/ufw.conf; then say firewall ufw; fi
+  elif [ -e /etc/ufw ] && grep -q -s '^ENABLED=yes' /etc/ufw/ufw.conf; then say firewall ufw; fi
 fi
 
 user_dir=${XDG_RUNTIME_DIR:-/run/user/$uid}
@@ -88,8 +88,7 @@ fi
 say root "$root"
 [ -e "$root/.dkc-root" ] && say marker yes
 # Ignore lost+found, which exists if the directory is a mount point.
-# shellcheck disable=SC2010,SC2143 # This only asks whether another name exists, so odd names do no harm.
-if [ ! -e "$root/.dkc-root" ] && [ -n "$(ls -A "$root" 2>/dev/null | grep -v -x "lost+found")" ]; then say foreign yes; fi
+[ -e "$root/.dkc-root" ] || case $(exec ls -A "$root" 2>/dev/null) in ''|lost+found) ;; *) say foreign yes;; esac
 at=$root
 while [ ! -e "$at" ] && [ "$at" != / ] && [ -n "$at" ]; do at=${at%/*}; [ -n "$at" ] || at=/; done
 [ -d "$at" ] && { [ -w "$at" ] || [ -n "${is_made_by_root:-}" ]; } && say writable yes
@@ -125,7 +124,7 @@ cron_serves() {
   [ -d /etc/runlevels ] && [ ! -d /run/systemd/system ] && openrc=yes || openrc=
   has crontab || { say cron missing; return 1; }
   # The second form is for BusyBox.
-  said=$(crontab -l 2>&1 >/dev/null </dev/null) || case $said in *'no crontab'*|*"can't open"*) ;; *) say cron refused; return 1;; esac
+  said=$(exec crontab -l 2>&1 >/dev/null </dev/null) || case $said in *'no crontab'*|*"can't open"*) ;; *) say cron refused; return 1;; esac
   runs cron crond cronie fcron busybox-cron || { say cron "stopped${openrc:+_openrc}"; return 1; }
   set -- /etc/runlevels/*/*cron*
   [ -z "$openrc" ] || [ -e "$1" ] || [ -L "$1" ] || say cron in_no_runlevel
@@ -164,12 +163,14 @@ passes() { # may everybody pass through the directories on the way to $1?
     way=${way%/*}
   done
 }
-others_in_group() {
-  getent group "$(id -gn)" | cut -d: -f4 | tr ',' '\n' | grep -vx -e "$user" -e ''
+has_other_members() {
+  listed=$(exec getent group "$group")
+  [ -n "${listed##*:}" ] && printf '%s\n' "${listed##*:}" | tr ',' '\n' | grep -qvx -e "$user" -e ''
 }
 if [ "$service" = system ]; then
-  if [ "$(id -gn)" != "$user" ]; then say login_user_only "the login user's group $(id -gn) is not its own"
-  elif [ -n "$(others_in_group)" ]; then say login_user_only "the login user's group $(id -gn) has other members"
+  group=$(id -gn)
+  if [ "$group" != "$user" ]; then say login_user_only "the login user's group $group is not its own"
+  elif has_other_members; then say login_user_only "the login user's group $group has other members"
   elif ! passes "$root"; then say login_user_only "other users may not pass through the directories to $root"
   else
     for program in useradd setpriv getent; do
@@ -206,21 +207,22 @@ say_texts() {
 }
 say_third() { say "$1" "${4:-}"; }
 say_digests() { while [ $# -ge 2 ]; do say file "$1 ${2#\*}"; shift 2; done; }
-now=
-# Prints how many seconds ago the file $2 was written, if it exists.
+# say_age WORD FILE...: prints how many seconds ago each file that exists was written.
 say_age() {
-  [ -f "$2" ] && at=$(exec stat -c %Y "$2" 2>/dev/null) || return 0
-  now=${now:-$(date +%s)}
-  say "$1" $((now > at ? now - at : 0))
+  word=$1; shift
+  for at in $(exec stat -c %Y "$@" 2>/dev/null); do
+    now=${now:-$(date +%s)}
+    say "$word" $((now > at ? now - at : 0))
+  done
 }
-# Runs in a subshell, because it changes the working directory.
+# Changes the working directory.
 node() {
-  name=$1 dir=$root/$1
+  name=$1 dir=$root/$1 now=
   say node "$name"
   [ -d "$dir" ] || return
   say exists yes
-  # shellcheck disable=SC2046 # The output of ls is split into its fields.
-  say_third owner $(exec ls -ld "$dir")
+  # shellcheck disable=SC2046,SC3067 # The output of ls is split into its fields. A shell without -O runs ls.
+  if [ ! -L "$dir" ] && [ -O "$dir" ]; then say owner "$user"; else say_third owner $(exec ls -ld "$dir"); fi
   [ -r "$dir" ] && cd "$dir" 2>/dev/null || { say closed yes; return; }
   say_first node_marker "$dir/.dkc-node"
   # Detect files that a power cut left empty. Some file systems fill such files with zeros.
@@ -231,7 +233,7 @@ node() {
   done
   say_first identity "$dir/data/identity"
   say link "$(exec readlink "$dir/dkcd" 2>/dev/null)"
-  [ -L "$dir/dkcd.before" ] && say link_before "$(readlink "$dir/dkcd.before" 2>/dev/null)"
+  [ -L "$dir/dkcd.before" ] && say link_before "$(exec readlink "$dir/dkcd.before" 2>/dev/null)"
   case $service in
     system) unit=/etc/systemd/system/dkcd@$name.service;;
     user) unit=$user_units/dkcd@$name.service;;
@@ -242,9 +244,7 @@ node() {
   say_texts "$unit"
   [ -r "$root/receipts/.author-$name" ] && say_first author "$root/receipts/.author-$name"
   # The ages are compared with the time of the daemon's last exit, which only these files or systemd can tell.
-  if [ -f run/restarts ] || [ -f run/gave-up ] || [ -f "$unit" ]; then
-    say_age changed_s node.yaml; say_age changed_s tls/node.pem
-  fi
+  if [ -f run/restarts ] || [ -f run/gave-up ] || [ -f "$unit" ]; then say_age changed_s node.yaml tls/node.pem; fi
   if is_held "$dir" dkcd.pid && say pid "$line" && [ "$service" = cron ] && [ "$wanted" = any ]; then
     crontab -l 2>/dev/null | grep -q "^@reboot .*/$name/dkcd'" || say not_in_crontab "$name"
   fi
@@ -285,7 +285,7 @@ for other in "$root"/*/.dkc-node; do
   case $asked in *" $name "*) ;; *) say other "$name";; esac
 done
 while [ "$count" -gt 0 ]; do
-  ( node "$1" )
+  node "$1"
   shift; count=$((count - 1))
 done
 
@@ -295,7 +295,7 @@ reach() {
   host=${host#[}; host=${host%]}
   if command -v bash >/dev/null 2>&1; then
     # shellcheck disable=SC2016 # The inner shell expands the variables.
-    said=$(timeout 3 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$host" "$port" 2>&1) && { say reach "$1 yes"; return; }
+    said=$(exec timeout 3 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$host" "$port" 2>&1) && { say reach "$1 yes"; return; }
   elif command -v nc >/dev/null 2>&1; then
     # The nc of Alpine's BusyBox reports a refusal only if -v is given twice (networking/nc_bloaty.c).
     said=$(nc -v -v -z -w 3 "$host" "$port" 2>&1) && { say reach "$1 yes"; return; }

@@ -6,6 +6,7 @@ umask 022
 kept="$1/receipts/.replaced-$2"
 [ -e "$1/.dkc-root" ] && mkdir -p "$kept" || exit 0
 [ -s "$kept/$4" ] || cp -p "$3" "$kept/$4"
+set -- "$kept"/*
 # shellcheck disable=SC2012 # Only ls sorts by time on every host, and dkc chose these names.
-ls -t "$kept" | tail -n +201 | while read -r old; do rm -f "$kept/$old"; done
+[ $# -le 200 ] || ls -t "$kept" | tail -n +201 | while read -r old; do rm -f "$kept/$old"; done
 exit 0

@@ -3,14 +3,12 @@
 set -eu
 target="../bin/$2/dkc"
 [ -x "$1/$target" ] || { echo "$1/$target is missing" >&2; exit 1; }
-before=$(readlink "$1/dkcd" 2>/dev/null) || before=
+before=$(exec readlink "$1/dkcd" 2>/dev/null) || before=
 if [ "$4" = remember ] && [ -n "$before" ] && [ "$before" != "$target" ]; then
-  rm -f "$1/dkcd.before.part-$3"
-  ln -s "$before" "$1/dkcd.before.part-$3"
+  ln -sfn "$before" "$1/dkcd.before.part-$3"
   mv -f "$1/dkcd.before.part-$3" "$1/dkcd.before"
 fi
-rm -f "$1/dkcd.part-$3"
-ln -s "$target" "$1/dkcd.part-$3"
+ln -sfn "$target" "$1/dkcd.part-$3"
 mv -f "$1/dkcd.part-$3" "$1/dkcd"
 [ "$4" = remember ] || rm -f "$1/dkcd.before"
 sync "$1" 2>/dev/null || sync

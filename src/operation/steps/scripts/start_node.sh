@@ -6,10 +6,10 @@ case $manager in
   cron|supervise)
     [ "$manager" = supervise ] || attempt begin_at_reboot "$1" yes
     # A supervisor that is waiting to retry would start the node only after its delay.
-    if [ -s "$1/run/restarts" ] && [ ! -s "$1/run/waiting" ] && [ -n "$(holder "$1" dkcd.pid)" ] &&
-      [ -z "$(holder "$1" daemon.lock)" ]; then "$1/dkcd" stop --dir "$1" || exit; fi
-    if [ -z "$(holder "$1" dkcd.pid)" ]; then
-      mkdir -p "$1/log"
+    if [ -s "$1/run/restarts" ] && [ ! -s "$1/run/waiting" ] && is_held "$1" dkcd.pid &&
+      ! is_held "$1" daemon.lock; then "$1/dkcd" stop --dir "$1" || exit; fi
+    if ! is_held "$1" dkcd.pid; then
+      [ -d "$1/log" ] || mkdir -p "$1/log"
       # The supervisor detaches; its output is kept if the disk has room.
       said=$("$1/dkcd" supervise --dir "$1" </dev/null 2>&1) || {
         status=$?

@@ -1,5 +1,5 @@
 # Stops a node and disables its start after a reboot. Arguments: manager, node directory and unit name.
-# shellcheck disable=SC2154 # systemd.sh sets $manager.
+# shellcheck disable=SC2154 # systemd.sh sets $manager, and is_held sets $line.
 refused=
 case $manager in
   cron|supervise)
@@ -18,7 +18,6 @@ case $manager in
     fi;;
 esac
 for lock in dkcd.pid daemon.lock; do
-  pid=$(holder "$1" "$lock")
-  [ -z "$pid" ] || { echo "process $pid still runs in $1" >&2; exit 1; }
+  if is_held "$1" "$lock"; then echo "process $line still runs in $1" >&2; exit 1; fi
 done
 [ -z "$refused" ] || { echo "it was stopped, but starts after a reboot: $refused" >&2; exit 68; }

@@ -1,6 +1,5 @@
 # Helpers for the scripts of a service, such as `manage`, which calls the right systemd instance. The first
 # argument is always the manager. It is shifted away, so the script sees the caller's $2 as $1.
-XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
 manage() {
   case $manager in
     system) as_root systemctl "$@";;
@@ -29,9 +28,10 @@ begin_at_reboot() {
   command -v crontab >/dev/null 2>&1 || return 0
   (
     command -v flock >/dev/null 2>&1 && [ -r "${1%/*}" ] && { exec 9< "${1%/*}" && flock 9; }
+    before=$(exec crontab -l 2>/dev/null)
+    [ -n "$before${2:-}" ] || exit 0
     # cron treats an unescaped percent sign as the end of the line.
     line=$(printf "@reboot '%s/dkcd' supervise --dir '%s'" "$1" "$1" | sed 's/%/\\%/g')
-    before=$(crontab -l 2>/dev/null)
     after=$(printf '%s\n' "$before" | grep -vxF -e "$line")
     [ -z "${2:-}" ] || after="$after${after:+
 }$line"
@@ -40,3 +40,4 @@ begin_at_reboot() {
   )
 }
 manager=$1; shift
+[ "$manager" != user ] || export XDG_RUNTIME_DIR="${XDG_RUNTIME_DIR:-/run/user/$(id -u)}"
