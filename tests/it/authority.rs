@@ -100,7 +100,7 @@ fn the_authority_of_a_lost_inventory_is_imported_and_the_cluster_grows() {
 #[test]
 fn the_authority_of_another_cluster_with_the_same_name_is_refused() {
     let loopback = Loopback::registered(1);
-    loopback.ok("deploy --yes");
+    loopback.deploy();
     let (mine, recipient) = key(&loopback, "mine");
     let copy = loopback.stage.state().join("copy.age").display().to_string();
     loopback.ok(&format!("authority export -n c0 --to {copy} --encrypt-to {recipient}"));

@@ -65,7 +65,7 @@ fn common_clients_of_both_protocols_work_with_a_slave() {
     let (redis, memcached) = (free_port().to_string(), free_port().to_string());
     loopback.ok("register slave -n c0 --host 127.0.0.1");
     loopback.ok(&format!("register pair --id 0 --listen 127.0.0.1:{memcached}"));
-    loopback.ok("deploy --yes");
+    loopback.deploy();
     loopback.ok("start cluster -n c0 --yes");
     loopback.ok("start slave --id 0 --yes");
     let connect = |port: &str| {

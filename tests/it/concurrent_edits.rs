@@ -6,6 +6,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use crate::loopback::Loopback;
+use crate::support::program::preinstall;
 use crate::support::shared::free_port;
 
 /// Runs a command while a second shell registers a configuration group each time the command runs anything on
@@ -105,10 +106,9 @@ fn a_manual_edit_during_an_operation_is_kept_and_remains_undeployed() {
 
 #[test]
 fn undo_refuses_an_inconsistent_inventory_and_writes_through_a_symlink() {
-    let loopback = Loopback::registered(1);
+    let loopback = Loopback::running(1);
     let address = format!("127.0.0.2:{}", free_port());
-    loopback.ok("-y -c 'deploy; start cluster'");
-    loopback.ok(&format!("register host --local --data-dir {}-2 127.0.0.2", loopback.data()));
+    preinstall(&loopback.register_second_host());
     loopback.ok(&format!("register cluster -n c1 {address}"));
     let file = loopback.stage.inventory().join("inventory.yaml");
     let text = fs::read_to_string(&file).unwrap();
@@ -138,7 +138,7 @@ fn undo_refuses_an_inconsistent_inventory_and_writes_through_a_symlink() {
 #[test]
 fn jobs_deploy_from_fresh_copies_of_an_inventory_unless_they_undo_a_change() {
     let loopback = Loopback::registered(1);
-    loopback.ok("deploy --yes");
+    loopback.deploy();
     let job = |name: &str, settings: &str| {
         let copy = loopback.stage.state().join(name);
         let copied =

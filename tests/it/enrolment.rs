@@ -102,8 +102,7 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
 
 #[test]
 fn a_slave_that_was_started_by_hand_in_any_directory_is_stopped_and_adopted() {
-    let loopback = crate::loopback::Loopback::registered(1);
-    loopback.ok("-y -c 'deploy; start cluster'");
+    let loopback = crate::loopback::Loopback::running(1);
     let (state, listen) = (loopback.stage.state(), format!("127.0.0.1:{}", free_port()));
     std::fs::write(state.join("token"), loopback.run("token issue --yes").stdout).unwrap();
     let dir = state.join("my proxy").display().to_string();

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use crate::applications::LIMIT;
 use crate::loopback::Loopback;
-use crate::support::cluster::exchange;
+use crate::support::cluster::{exchange, preinstall_on};
 use crate::support::lab::{Lab, PASSWORD};
 use crate::support::shared::free_port;
 use crate::support::wait_for;
@@ -116,6 +116,7 @@ fn servers_find_each_other_where_a_hosts_own_name_means_loopback() {
     }
     lab.dkc("register host --accept-new h1 h2").ok();
     lab.dkc("register cluster -n c0 --replicas 1 --tablets 2 h1 h2").ok();
+    preinstall_on(&lab, &["h1", "h2"]);
     lab.dkc("deploy --yes").ok();
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("data set -n c0 k v").ok();
@@ -127,7 +128,7 @@ fn a_cluster_is_recreated_under_its_name_and_the_first_authority_key_is_kept() {
     let loopback = Loopback::bare(1);
     for _ in 0..2 {
         loopback.ok(&format!("register cluster -n c0 --tablets 1 127.0.0.1:{}", loopback.port(0)));
-        loopback.ok("deploy --yes");
+        loopback.deploy();
         loopback.ok("start cluster -n c0 --yes");
         assert!(loopback.ok("data count -n c0 -o json").contains("\"records\": 0"));
         loopback.ok("data set -n c0 k v");
@@ -255,9 +256,8 @@ fn a_host_gets_the_build_of_its_architecture_which_is_tested_before_a_node_is_cr
 fn a_detached_server_joins_another_cluster_and_its_old_data_is_deleted_on_confirmation() {
     let loopback = Loopback::registered(2);
     loopback.ok(&format!("register cluster -n c1 --replicas 1 --tablets 2 127.0.0.1:{}", free_port()));
-    for line in
-        ["deploy --yes", "start cluster -n c0 --yes", "start cluster -n c1 --yes", "data set -n c0 k v"]
-    {
+    loopback.deploy();
+    for line in ["start cluster -n c0 --yes", "start cluster -n c1 --yes", "data set -n c0 k v"] {
         loopback.ok(line);
     }
     // A check of one cluster leaves out the other cluster on its host.

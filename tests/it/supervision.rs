@@ -8,6 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::loopback::Loopback;
+use crate::support::cluster::preinstall_on;
 use crate::support::lab::Lab;
 use crate::support::wait_for;
 
@@ -28,6 +29,7 @@ fn one_host_with_both(lab: &Lab) {
 #[test]
 fn a_zombie_that_pid_1_never_reaps_does_not_count_as_running() {
     let lab = Lab::up_careless(1);
+    preinstall_on(&lab, &["h1"]);
     one_host_with_both(&lab);
     lab.dkc("data set -n c0 kept yes").ok();
     lab.dkc("restart slave --id 0 --yes").ok();
@@ -69,6 +71,7 @@ until grep -qx cron /proc/[0-9]*/comm 2>/dev/null; do sleep 0.1; done";
     lab.dkc("check").never_says("nodes do not restart after").says("cron starts after a reboot");
     lab.sh("h1", "echo '0 4 * * * true' | crontab -u dkc -").ok();
     lab.dkc("register cluster -n c0 10.77.0.11:8020").ok();
+    preinstall_on(&lab, &["h1"]);
     lab.dkc("deploy --yes").ok();
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("data set -n c0 kept yes").ok();

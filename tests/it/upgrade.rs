@@ -48,13 +48,6 @@ fn newer() -> (&'static str, String) {
     (RELEASE_JSON, RELEASE_JSON.replace(env!("CARGO_PKG_VERSION"), "9.9.9"))
 }
 
-fn running(servers: usize) -> Loopback {
-    let loopback = Loopback::registered(servers);
-    loopback.ok("deploy --yes");
-    loopback.ok("start cluster -n c0 --yes");
-    loopback
-}
-
 /// Returns the digest and the release of the program that a server runs.
 fn runs(loopback: &Loopback, number: usize) -> (String, String) {
     let status = loopback.ask(number, r#"{"do":"status"}"#);
@@ -65,7 +58,7 @@ fn runs(loopback: &Loopback, number: usize) -> (String, String) {
 
 #[test]
 fn an_upgrade_and_its_rollback_killed_after_each_step_resume_to_the_same_result() {
-    let loopback = running(2);
+    let loopback = Loopback::running(2);
     loopback.ok("data set -n c0 kept yes");
     let (from, to) = newer();
     let file = variant(&loopback, "newer", (from, &to));
@@ -89,7 +82,7 @@ fn an_upgrade_and_its_rollback_killed_after_each_step_resume_to_the_same_result(
 
 #[test]
 fn an_upgrade_to_a_program_that_does_not_start_stops_at_one_node_and_is_rolled_back() {
-    let loopback = running(2);
+    let loopback = Loopback::running(2);
     loopback.ok("data set -n c0 kept yes");
     let before = [runs(&loopback, 0), runs(&loopback, 1)];
     let pids = [loopback.pid(0), loopback.pid(1)];
@@ -116,7 +109,7 @@ fn an_upgrade_to_a_program_that_does_not_start_stops_at_one_node_and_is_rolled_b
 
 #[test]
 fn an_invalid_upgrade_is_refused_before_any_change() {
-    let loopback = running(1);
+    let loopback = Loopback::running(1);
     let pid = loopback.pid(0);
     let check = |to: &std::path::Path, want: &[&str]| {
         let output = loopback.exits(&format!("upgrade -n c0 --to {} --yes", to.display()), 4);

@@ -7,8 +7,8 @@ use crate::loopback::Loopback;
 
 #[test]
 fn load_and_events_outlive_a_restart() {
-    let loopback = Loopback::registered(1);
-    loopback.ok("-y -c 'deploy; start cluster; data set hot-key 1; data set hot-key 2; restart cluster'");
+    let loopback = Loopback::running(1);
+    loopback.ok("-y -c 'data set hot-key 1; data set hot-key 2; restart cluster'");
     let past = serde_json::from_str::<Value>(&loopback.ok("status --since 1d -o jsonl")).unwrap();
     let slot = slot_of(&Default::default(), b"hot-key").0;
     let sum = |steps: &Value, of: &dyn Fn(&Value) -> Option<u64>| {
@@ -21,7 +21,7 @@ fn load_and_events_outlive_a_restart() {
     let text = loopback.ok("status --since 3h");
     assert!(text.contains("latency, 50 %") && text.contains("latency, 99.9 %"), "{text}");
     let times = |message| text.matches(message).count();
-    assert_eq!(["c0-0: started", "c0-0: stopped", "deploy: done", "hot-key"].map(times), [2, 1, 1, 0]);
+    assert_eq!(["c0-0: started", "c0-0: stopped", "deploy --yes: done", "hot-key"].map(times), [2, 1, 1, 0]);
     assert!(text.lines().filter(|line| line.contains('|')).all(|line| line.chars().count() <= 80));
     let mut shell = loopback.prompt();
     shell.line("top").expect_screen("d day").type_text("d").expect_screen("c0-0: stopped");

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::address;
+use crate::support::cluster::preinstall_on;
 use crate::support::lab::Lab;
 use crate::support::wait_for;
 
@@ -11,6 +12,7 @@ fn a_changed_host_key_is_reported_and_ssh_is_not_retried_until_the_inventory_cha
     let lab = Lab::up(2, &[]);
     lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12").ok();
     lab.dkc("register cluster -n c0 --replicas 1 --tablets 2 10.77.0.11 10.77.0.12").ok();
+    preinstall_on(&lab, &["h1", "h2"]);
     lab.dkc("deploy --yes").ok();
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc(&format!("modify host --host-key SHA256:{} 10.77.0.12", "A".repeat(43))).ok();
