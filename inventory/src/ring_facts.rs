@@ -153,7 +153,7 @@ impl<'a> RingFacts<'a> {
 
     /// Looks up a member of the ring by its member number.
     pub fn node(&self, number: MemberNo) -> Option<&'a Node> {
-        self.view.ring.nodes.iter().find(|node| node.number == number)
+        self.view.ring.node_of_number(number)
     }
 
     /// Returns whether an operator has begun the maintenance of this server or slave.

@@ -45,11 +45,9 @@ pub fn adopt_slave(inventory: &Inventory, request: &AdoptSlave) -> Result<EditOu
     }
     let mut after = inventory.clone();
     let slave = Slave {
-        cluster: cluster.clone(),
-        host: host.clone(),
-        node_uuid: *node_uuid,
         pairs: pairs.clone(),
         deployed: Some(deployed.clone()),
+        ..Slave::new(cluster.clone(), host.clone(), *node_uuid)
     };
     after.slaves.insert(*id, slave);
     for pair in pairs {

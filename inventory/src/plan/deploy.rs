@@ -391,9 +391,8 @@ pub(super) fn impact(inventory: &Inventory, plan: &Plan, observed_nodes: &[Obser
         (repaired, "started, because this fixes the cause of the failure"),
         (moved, "restarted at the inventory's address"),
     ] {
-        let names: Vec<String> = observed_nodes.iter().map(|place| place.node.to_string()).collect();
-        if !names.is_empty() {
-            lines.push(format!("{reason}: {}", names.join(", ")));
+        if !observed_nodes.is_empty() {
+            lines.push(format!("{reason}: {}", join(observed_nodes.iter().map(|place| &place.node), ", ")));
         }
     }
     let running = observed_nodes.iter().filter(|place| place.view().is_running());

@@ -6,7 +6,7 @@
 use dkc_base::ids::NodeId;
 use dkc_cluster::config::{NodeConfig, Role, Vocabulary};
 
-use super::deploy::{config_step, host_steps, install_refusals, service_step};
+use super::deploy::{config_step, host_steps, install_refusals, runs_as, service_step};
 use super::forecast::Draft;
 use super::start::{is_kept, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
@@ -14,7 +14,6 @@ use super::{Danger, DeployRequest, HostAction, Operation, Plan, PlanRefusals, Pr
 use crate::generation::Generation;
 use crate::model::{Cluster, Inventory, NodeName, Server, Slave};
 use crate::observed::ObservedState;
-use crate::system_user;
 
 /// The arguments of `join`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,7 +85,7 @@ pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, Pla
 fn node_steps(steps: &mut Steps, inventory: &Inventory, request: &JoinRequest, place: &ObservedNode<'_>) {
     let JoinRequest { config, program, staged, .. } = request;
     let (view, dir, uuid) = (place.view(), place.dir(), config.node_uuid);
-    let owner = system_user::runs_as(inventory, place.facts, &place.node);
+    let owner = runs_as(inventory, place);
     let mut actions = Vec::new();
     if view.marker != Some(uuid) {
         actions.push(HostAction::MakeNode { dir: dir.clone(), uuid, owner });

@@ -24,8 +24,8 @@ impl MembershipChange {
     /// Returns the text for the lock, such as `grow c0 by 10.0.0.14:8020` or `replace No.2 of c0 by
     /// 10.0.0.14:8020`. Other releases parse and compare this text, so its format must not change.
     pub fn words(&self, cluster: &ClusterName) -> String {
-        let numbers: Vec<String> = self.leave.iter().map(|number| format!("No.{number}")).collect();
-        let (numbers, addresses) = (numbers.join(" "), join(&self.come, " "));
+        let numbers = join(self.leave.iter().map(|number| format!("No.{number}")), " ");
+        let addresses = join(&self.come, " ");
         match (self.come.is_empty(), self.leave.is_empty()) {
             (_, true) => format!("grow {cluster} by {addresses}"),
             (true, false) if self.is_detached => format!("detach {numbers} of {cluster}"),

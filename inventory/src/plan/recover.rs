@@ -400,11 +400,10 @@ fn describe_leftovers(
         let host = inventory.host_of(&NodeName::Slave(name.clone(), *id));
         host.is_some_and(|host| facts(observed, &host).is_err())
     };
-    let left: Vec<String> =
-        inventory.slaves_of(name).iter().filter(|id| is_left(id)).map(ToString::to_string).collect();
+    let left: Vec<_> = inventory.slaves_of(name).into_iter().filter(is_left).collect();
     if !left.is_empty() {
         let verb = plural(left.len(), "slave");
-        lines.push(format!("{verb} {} cannot be reached: deploy and restart later", left.join(", ")));
+        lines.push(format!("{verb} {} cannot be reached: deploy and restart later", join(left, ", ")));
     }
     lines.push("slaves that joined with a token and are not registered here need a new token".into());
     lines
