@@ -58,6 +58,9 @@ enum RequestLineError {
     Unknown,
 }
 
+/// The result of parsing the command on one line.
+type LineResult = Result<MemcacheParseOutcome, RequestLineError>;
+
 /// The parsed line of a storage command, without its key and value.
 struct StoreHead {
     mode: StoreMode,
@@ -133,7 +136,7 @@ impl Parser {
         mode: Option<StoreMode>,
         value_bytes: usize,
         why: &'static [u8],
-    ) -> Result<MemcacheParseOutcome, RequestLineError> {
+    ) -> LineResult {
         let taken = buffer.split_to(line.end).freeze();
         self.swallow_bytes = value_bytes + 2;
         let key = match mode {
@@ -181,11 +184,7 @@ impl Parser {
     }
 
     /// Parses the command on a complete line. Every result except `NeedMore` consumes at least that line.
-    fn command(
-        &mut self,
-        buffer: &mut BytesMut,
-        line: &Line,
-    ) -> Result<MemcacheParseOutcome, RequestLineError> {
+    fn command(&mut self, buffer: &mut BytesMut, line: &Line) -> LineResult {
         let mode = match &buffer[line.words[0].clone()] {
             b"get" | b"bget" => return self.get(buffer, line, false),
             b"gets" => return self.get(buffer, line, true),
@@ -194,25 +193,17 @@ impl Parser {
             b"ms" => return self.meta_set(buffer, line),
             word => store_mode(word),
         };
-        let mode = match mode {
-            Some(mode) => mode,
-            None => {
-                let taken = buffer.split_to(line.end).freeze();
-                return match self.parse_without_data_block(&taken, line) {
-                    Err(RequestLineError::Unknown) => Ok(self.unknown(buffer, &taken, line)),
-                    parsed => parsed,
-                };
-            }
-        };
-        self.store(buffer, line, mode)
+        if let Some(mode) = mode {
+            return self.store(buffer, line, mode);
+        }
+        let taken = buffer.split_to(line.end).freeze();
+        match self.parse_without_data_block(&taken, line) {
+            Err(RequestLineError::Unknown) => Ok(self.unknown(buffer, &taken, line)),
+            parsed => parsed,
+        }
     }
 
-    fn store(
-        &mut self,
-        buffer: &mut BytesMut,
-        line: &Line,
-        mode: StoreMode,
-    ) -> Result<MemcacheParseOutcome, RequestLineError> {
+    fn store(&mut self, buffer: &mut BytesMut, line: &Line, mode: StoreMode) -> LineResult {
         let words_min = if matches!(mode, StoreMode::Cas(_)) { 6 } else { 5 };
         let head = line.expect(words_min..=words_min + 1).and_then(|()| store_head(buffer, line, mode));
         let head = match head {
@@ -243,11 +234,7 @@ impl Parser {
         Ok(line.write(Write::Store { key, mode, flags, expiry, value }))
     }
 
-    fn meta_set(
-        &mut self,
-        buffer: &mut BytesMut,
-        line: &Line,
-    ) -> Result<MemcacheParseOutcome, RequestLineError> {
+    fn meta_set(&mut self, buffer: &mut BytesMut, line: &Line) -> LineResult {
         let Some(value_bytes) = meta_value_bytes(buffer, line) else {
             let answer = if line.count < 2 { ERROR } else { BAD_FORMAT };
             buffer.advance(line.end);
@@ -278,23 +265,13 @@ impl Parser {
         Ok(request(RequestKind::Meta { command, meta }, false))
     }
 
-    fn get(
-        &self,
-        buffer: &mut BytesMut,
-        line: &Line,
-        with_version: bool,
-    ) -> Result<MemcacheParseOutcome, RequestLineError> {
+    fn get(&self, buffer: &mut BytesMut, line: &Line, with_version: bool) -> LineResult {
         let taken = get_line(buffer, line)?;
         let keys = self.keys(taken.slice(line.words[0].end..line.text_end))?;
         Ok(request(RequestKind::Get { keys, with_version }, false))
     }
 
-    fn get_and_touch(
-        &self,
-        buffer: &mut BytesMut,
-        line: &Line,
-        with_version: bool,
-    ) -> Result<MemcacheParseOutcome, RequestLineError> {
+    fn get_and_touch(&self, buffer: &mut BytesMut, line: &Line, with_version: bool) -> LineResult {
         let taken = get_line(buffer, line)?;
         let expiry = expiry(&taken[line.words[1].clone()]).ok_or(RequestLineError::Reply(BAD_EXPTIME))?;
         let keys = self.keys(taken.slice(line.words[1].end..line.text_end))?;
@@ -313,11 +290,7 @@ impl Parser {
     }
 
     /// Parses a command without a data block. Its line has already been removed from the buffer.
-    fn parse_without_data_block(
-        &self,
-        taken: &Bytes,
-        line: &Line,
-    ) -> Result<MemcacheParseOutcome, RequestLineError> {
+    fn parse_without_data_block(&self, taken: &Bytes, line: &Line) -> LineResult {
         let word = |n: usize| &taken[line.words[n].clone()];
         let key = || self.key(taken.slice(line.words[1].clone()));
         match word(0) {
