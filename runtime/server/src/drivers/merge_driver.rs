@@ -210,12 +210,10 @@ impl MergeDriver {
         if let Some(laggards) = lagging_servers(&group, learners).first() {
             return Err(MergeStepError::Lagging(*laggards));
         }
-        let state = self.meta.state();
-        let moves = state.merge().into_iter().flat_map(|merge| &merge.moves);
-        let leaving: Vec<NodeId> =
-            moves.filter(|one| one.tablet == tablet).flat_map(|one| one.remove.clone()).collect();
-        let mut voters = learners.to_vec();
-        voters.extend(group.voters().into_iter().filter(|node| !leaving.contains(node)));
+        let assigned = self.meta.state().assigned(tablet).map(|assigned| assigned.voters.clone());
+        let mut voters = assigned.unwrap_or_default();
+        // The learners are asked first, and win a tie.
+        voters.sort_by_key(|node| (learners.iter().position(|new| new == node).unwrap_or(usize::MAX), *node));
         self.require_ready_leader(&group, tablet, &voters).await?;
         tracing::info!(%tablet, ?learners, "learners caught up");
         self.report(&MetaCommand::CaughtUp { merge, tablet }).await
