@@ -48,9 +48,8 @@ impl Group {
         }
         // Entries that this replica applies during the round trip do not count as lag.
         let own = self.view();
-        let (next_index, question) = (own.next_index, self.message(RepairQuery::View(own)));
-        let asking = self.transport.ask_control(node, question, self.read_lease);
-        let answer = tokio::time::timeout(self.read_lease, asking).await.ok()?.ok()?;
+        let next_index = own.next_index;
+        let answer = self.ask_replica_within(node, RepairQuery::View(own), self.read_lease).await?;
         let lag = lag_in(&answer, next_index);
         if lag > READY_LAG_MAX_ENTRIES {
             // The replica may need a heartbeat to learn that its entries are committed.

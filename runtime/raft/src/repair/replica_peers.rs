@@ -44,9 +44,18 @@ impl Group {
         node: NodeId,
         question: RepairQuery,
     ) -> Option<T> {
-        let body = self.message(question);
-        let pending = self.transport.ask_control(node, body, ANSWER_TIMEOUT);
-        serde_json::from_slice(&tokio::time::timeout(ANSWER_TIMEOUT, pending).await.ok()?.ok()?).ok()
+        serde_json::from_slice(&self.ask_replica_within(node, question, ANSWER_TIMEOUT).await?).ok()
+    }
+
+    /// Returns another replica's encoded answer, or `None` if it does not arrive in time.
+    pub(crate) async fn ask_replica_within(
+        &self,
+        node: NodeId,
+        question: RepairQuery,
+        timeout: Duration,
+    ) -> Option<Bytes> {
+        let pending = self.transport.ask_control(node, self.message(question), timeout);
+        tokio::time::timeout(timeout, pending).await.ok()?.ok()
     }
 
     /// Sends this replica's status to all other replicas, and returns the status of each one that answers.
