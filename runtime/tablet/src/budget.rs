@@ -20,6 +20,8 @@ use crate::stop::EarlyExit;
 pub const ELEMENTS_MAX: usize = 1_000_000;
 /// The maximum size of the answer to one command or transaction, unless a single value may be larger.
 pub const ANSWER_MAX_BYTES: usize = 32 * 1024 * 1024;
+/// A scan step or an exported part with several elements stays within this size, so that it fits an answer.
+pub(crate) const PART_MAX_BYTES: usize = ANSWER_MAX_BYTES * 3 / 4;
 /// The maximum number of bytes that one operation may load. The same limit applies to the rows that one
 /// command changes.
 pub const WORK_MAX_BYTES: usize = 256 * 1024 * 1024;

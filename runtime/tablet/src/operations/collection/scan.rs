@@ -12,8 +12,9 @@ use bytes::Bytes;
 
 use super::layout::OpenCollection;
 use crate::Rows;
+use crate::budget::PART_MAX_BYTES;
 use crate::head::marks::ELEMENT;
-use crate::operations::{ANSWER_MAX_BYTES, ActResult};
+use crate::operations::ActResult;
 use crate::view::View;
 
 /// The minimum number of elements that one call returns if that many are left, whatever its `COUNT`. A call
@@ -22,8 +23,6 @@ const SCAN_MIN: usize = 1000;
 const SCAN_MAX: usize = 10_000;
 /// A step ends with the element that reaches this size.
 const SCAN_BYTES: usize = 8 * 1024 * 1024;
-/// A read ends before a further element that would exceed this size, so that the step fits into an answer.
-const READ_MAX_BYTES: usize = ANSWER_MAX_BYTES * 3 / 4;
 /// The number of equal parts into which a cursor divides the elements of a tree. A tree's cursor is even, and
 /// the 14 bits above the lowest one name the part that held the last returned element.
 const PARTS: u64 = 1 << 14;
@@ -66,7 +65,7 @@ impl<R: Rows> View<'_, R> {
         self.each(open, &[ELEMENT], &from, &mut |name, value| {
             is_more = found.len() == count || bytes >= SCAN_BYTES;
             bytes += name.len() + value.len();
-            is_more |= is_read && !found.is_empty() && bytes > READ_MAX_BYTES;
+            is_more |= is_read && !found.is_empty() && bytes > PART_MAX_BYTES;
             if !is_more {
                 found.push((Bytes::copy_from_slice(name), Bytes::copy_from_slice(value)));
             }

@@ -8,6 +8,7 @@ use dkc_kv::{Expiry, Fault, Key, Operation, Value, rdb};
 
 use crate::Rows;
 use crate::apply::ApplyContext;
+use crate::budget::PART_MAX_BYTES;
 use crate::head::marks::{BY_CONSUMER, ELEMENT, FIELD_ORDER, FIELD_TIME};
 use crate::operations::collection::check_count;
 use crate::operations::collection::layout::OpenCollection;
@@ -19,8 +20,6 @@ const NO_DUMP: &str = "ERR DUMP of a hash whose fields expire is not supported; 
 /// An exported part ends once it has this many bytes or elements.
 const PART_LIMITS: (usize, usize) = (8 * 1024 * 1024, 10_000);
 const STREAM_PART_LIMITS: (usize, usize) = (4 * 1024 * 1024, usize::MAX);
-/// A part with several elements never exceeds this size, so that it fits into an answer.
-const PART_MAX_BYTES: usize = ANSWER_MAX_BYTES * 3 / 4;
 
 impl<R: Rows> View<'_, R> {
     pub(crate) fn dump(&self, key: &Key) -> ActResult<Value, R> {
