@@ -127,7 +127,8 @@ pub enum RouteError {
     #[error("{0}")]
     Refused(String),
     /// The command was not executed, because no server accepted it before the deadline.
-    #[error("no server executed it within {after_ms} ms: {why}")]
+    /// `after_ms` is 0 if the deadline played no part, as after a revocation.
+    #[error("no server executed it{}: {why}", within(*.after_ms))]
     Unreachable { after_ms: u64, why: String },
     /// The command may or may not have been executed.
     #[error("outcome unknown after {after_ms} ms: {why}")]
@@ -136,6 +137,10 @@ pub enum RouteError {
     /// had no memory for it ([`AdmitValue`]), or the server did not send it ([`Call::reply_is_bounded`]).
     #[error("no room for a reply of {bytes} bytes")]
     NoRoom { bytes: usize },
+}
+
+fn within(after_ms: u64) -> String {
+    if after_ms == 0 { String::new() } else { format!(" within {after_ms} ms") }
 }
 
 impl RouteError {
@@ -438,13 +443,11 @@ impl Router {
         if ring.borrow().is_none() {
             shared.ask_for_first_ring();
         }
-        let (started, deadline) = (Instant::now(), shared.deadline());
+        let deadline = shared.deadline();
         let known = tokio::select! {
             biased;
             known = tokio::time::timeout(deadline, ring.wait_for(Option::is_some)) => known,
-            why = shared.is_revoked() => {
-                return Err(RouteError::Unreachable { after_ms: started.elapsed().as_millis() as u64, why });
-            }
+            why = shared.is_revoked() => return Err(RouteError::Unreachable { after_ms: 0, why }),
         };
         match known {
             Ok(Ok(ring)) => {

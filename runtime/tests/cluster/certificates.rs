@@ -230,7 +230,7 @@ fn a_revoked_slave_is_disconnected_by_every_server_and_stays_out() {
         !status.servers.is_empty() && status.servers.iter().all(says)
     });
     // An answer shows that the slave refuses the request without waiting for its deadline.
-    application.check("get k\r\n", "SERVER_ERROR no server executed it within ");
+    application.check("get k\r\n", "SERVER_ERROR no server executed it: the identity of slave ");
 }
 
 /// The slave has since received another certificate.

@@ -528,7 +528,10 @@ impl InFlightCommand {
         let is_cut_off =
             matches!(self.last_error, LastError::NoRing | LastError::Net(..) | LastError::Relay(..));
         if is_cut_off && let Some(reason) = self.shared.revocation_reason() {
-            return self.give_up(reason);
+            if self.may_have_applied() {
+                return self.give_up(reason);
+            }
+            return self.finish(Err(RouteError::Unreachable { after_ms: 0, why: reason }));
         }
         let pause = backoff(BACKOFF_MIN, self.failures, BACKOFF_MAX);
         self.failures += 1;
