@@ -42,6 +42,8 @@ pub enum Args {
 #[command(
     after_help = "The file is an age file (https://age-encryption.org/v1); age -d shows certificate and key as PEM. Anyone who can read it can \
                   join the cluster as any of its nodes. After tls rotate --ca, export again: nodes no longer trust the authority before.\n\n\
+                  The file includes the revocations saved on this machine. To create a destroyed cluster again \
+                  from another machine, export after destroy, so that revoked slaves stay revoked.\n\n\
                   EXAMPLES\n  authority export -n c0 --to c0-authority.age\n  authority export -n c0 --to c0-authority.age --passphrase-file /run/secrets/authority\n  \
                   authority export -n c0 --to c0-authority.age --encrypt-to age1lggyhqrw2nlhcxprm67z43rta597azn8gknawjehu9d9dl0jq3yqqvfafg"
 )]
