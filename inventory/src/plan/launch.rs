@@ -8,7 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use dkc_base::ids::ClusterName;
+use dkc_base::ids::{ClusterName, NodeUuid};
+use dkc_cluster::meta::RevokedSlave;
 
 use super::authority::{Authorities, AuthorityView};
 use super::cluster_state::{is_bootstrapped, tolerated_failures};
@@ -16,7 +17,7 @@ use super::deploy::{host_steps, install_refusals, inventory_refusals, node_steps
 use super::forecast::{Draft, Growth};
 use super::header::ring_version;
 use super::restore::needs_restore;
-use super::start::{has_started, is_kept, is_running, port_refusals, start_action};
+use super::start::{has_started, is_kept, is_running, port_refusals, revocation_steps, start_action};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{
     ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, PastPlan, Plan, PlanRefusals,
@@ -53,18 +54,20 @@ pub fn launch(
     observed: &ObservedState,
     request: &LaunchRequest,
 ) -> Result<Plan, PlanRefusals> {
-    launch_with_size_check(inventory, observed, request, Growth::default())
+    launch_with_size_check(inventory, observed, request, Growth::default(), &BTreeMap::new())
 }
 
-/// Like [`launch()`], and also checks that the restored records fit the disks and the quotas.
+/// Like [`launch()`], and also checks that the restored records fit the disks and the quotas. If an
+/// interrupted launch has created the ring, the plan adds the `saved` revocations that the ring lacks.
 #[doc(hidden)]
 pub fn launch_with_size_check(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &LaunchRequest,
     mut growth: Growth,
+    saved: &BTreeMap<NodeUuid, RevokedSlave>,
 ) -> Result<Plan, PlanRefusals> {
-    let mut plan = draft_launch(inventory, observed, request)?;
+    let mut plan = draft_launch(inventory, observed, request, saved)?;
     growth.restores_all = true;
     plan.inputs.restored_bytes = growth;
     plan.check(inventory, observed)
@@ -74,6 +77,7 @@ pub(super) fn draft_launch(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &LaunchRequest,
+    saved: &BTreeMap<NodeUuid, RevokedSlave>,
 ) -> Result<Draft, PlanRefusals> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
@@ -106,6 +110,7 @@ pub(super) fn draft_launch(
     for place in &observed_nodes {
         node_steps(&mut steps, inventory, &deploy, &authorities, place);
     }
+    revocation_steps(&mut steps, inventory, observed, name, saved);
     start_steps(&mut steps, inventory, name, &observed_nodes, (is_new, restored));
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.base = request.base;

@@ -114,7 +114,7 @@ fn plan_pairing(
     }
     check_value_limit(inventory, primary, standby)?;
     let mut plan = match &request.launch {
-        Some(request) => draft_launch(inventory, observed, request)?,
+        Some(request) => draft_launch(inventory, observed, request, &Default::default())?,
         None => Draft::new(inventory, operation, Danger::Disruptive),
     };
     let launched = plan.steps.iter().rev().find_map(|step| match &step.action {

@@ -41,6 +41,21 @@ pub fn start(
     start_with_revocations(inventory, observed, request, &BTreeMap::new())
 }
 
+/// Adds a step for each of the `saved` revocations that the running ring lacks.
+pub(super) fn revocation_steps(
+    steps: &mut Steps,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    saved: &BTreeMap<NodeUuid, RevokedSlave>,
+) {
+    let Some(ring) = RingFacts::of(inventory, observed, cluster) else { return };
+    for (uuid, slave) in saved.iter().filter(|(uuid, _)| !ring.view.revoked.contains_key(*uuid)) {
+        let action = ClusterAction::RevokeSlave { uuid: *uuid, id: slave.id, by: slave.by.clone() };
+        steps.cluster_action(Phase::Found, endpoints(inventory, observed, cluster), action);
+    }
+}
+
 /// Like [`start()`], but also adds the `saved` revocations that a running ring lacks. A bootstrap restores
 /// them itself, unless it is interrupted after it has created the ring.
 #[doc(hidden)]
@@ -102,12 +117,7 @@ pub fn start_with_revocations(
         // This also records a bootstrap that an earlier shell completed but did not record before it was
         // killed.
         plan.target = record_founded(inventory, cluster).inventory.generation;
-        if let Some(ring) = RingFacts::of(inventory, observed, cluster) {
-            for (uuid, slave) in saved.iter().filter(|(uuid, _)| !ring.view.revoked.contains_key(*uuid)) {
-                let action = ClusterAction::RevokeSlave { uuid: *uuid, id: slave.id, by: slave.by.clone() };
-                steps.cluster_action(Phase::Finish, endpoints(inventory, observed, cluster), action);
-            }
-        }
+        revocation_steps(&mut steps, inventory, observed, cluster, saved);
     }
     plan.ring_version = ring_version_of(inventory, observed, &request.target, &nodes);
     plan.impact

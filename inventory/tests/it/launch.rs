@@ -3,13 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use dkc_base::ids::HostAddress;
+use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
+use dkc_cluster::meta::{MetaCommand, RevokedSlave};
 use dkc_inventory::edit::{self, Change, EditError, EditOutcome, LaunchCluster, ModifyHost};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, LaunchRequest, PastPlan, Plan, PlanRefusals, Restoration};
+use dkc_inventory::plan::{self, ClusterAction, LaunchRequest, PastPlan, Plan, PlanRefusals, Restoration};
 
 use crate::backup::records;
+use crate::change_members::Stage;
 use crate::lab::{self, bare_hosts, deploy_request, operation, refused, three_servers};
 use crate::symbolic_executor::{apply, apply_some, record};
 
@@ -146,6 +148,31 @@ fn one_plan_leads_from_bare_hosts_to_a_cluster_that_serves_after_any_interruptio
         let left = planned(&recorded, &end).unwrap();
         assert!(left.is_empty(), "after {count} steps:\n{}", left.text());
     }
+}
+
+#[test]
+fn a_launch_after_an_interrupted_bootstrap_restores_the_missing_revocations() {
+    let mut stage = Stage::three();
+    let [restored, missing] = [901, 902].map(|number| NodeUuid(uuid::Uuid::from_u128(number)));
+    let (id, by) = (SlaveId(7), "ann@admin1".to_owned());
+    stage.submit(MetaCommand::RevokeSlave { uuid: restored, id, by: by.clone() });
+    stage.inventory.clusters.values_mut().for_each(|cluster| cluster.founded = false);
+    let saved = [restored, missing].map(|uuid| (uuid, RevokedSlave { id, by: by.clone() }));
+    let Stage { inventory, observed, .. } = &stage;
+    let request = LaunchRequest {
+        operation: operation("launch"),
+        cluster: "c0".parse().unwrap(),
+        base: inventory.generation,
+        program: deploy_request().program,
+        authorities: lab::authorities(),
+        restore: None,
+        past: Vec::new(),
+    };
+    let plan = plan::launch_with_size_check(inventory, observed, &request, Default::default(), &saved.into());
+    let steps = plan.unwrap().steps;
+    let actions = steps.iter().filter_map(|step| step.action.on_cluster());
+    let revoked: Vec<_> = actions.filter(|one| matches!(one, ClusterAction::RevokeSlave { .. })).collect();
+    assert_eq!(revoked, [&ClusterAction::RevokeSlave { uuid: missing, id, by }]);
 }
 
 #[test]

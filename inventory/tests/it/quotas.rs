@@ -249,7 +249,8 @@ fn a_launch_checks_its_backup_against_the_quotas_with_which_the_servers_start() 
     };
     let hosts = lab::bare_hosts(&stage.inventory);
     let launch = |keys| {
-        plan::launch_with_size_check(&stage.inventory, &hosts, &request, growth("{app}", keys, MIB, 0))
+        let growth = growth("{app}", keys, MIB, 0);
+        plan::launch_with_size_check(&stage.inventory, &hosts, &request, growth, &Default::default())
     };
     let message = refused(launch(11));
     assert!(message.starts_with("Refused: c0 has a quota of 10 MiB for {app}"), "{message}");
