@@ -30,12 +30,22 @@ pub struct UnknownSlave {
 }
 
 impl UnknownSlave {
-    /// Returns a notice for the operator, with the commands that adopt and disconnect the slave.
+    /// Returns whether the slave joined with a token, for example before its cluster was created again.
+    /// `fetch -n` skips such a slave. Its UUID is derived from its key, whereas the shell draws a random one.
+    pub(crate) fn has_joined_with_token(&self) -> bool {
+        self.node_uuid.0.get_version() == Some(uuid::Version::Custom)
+    }
+
+    /// Returns a notice for the operator, with the commands that apply to the slave.
     pub fn notice(&self) -> String {
-        format!(
-            "not in this inventory; to adopt it: fetch -n {0}; to disconnect it: tls revoke -n {0} --slave {1}",
-            self.cluster, self.node_uuid
-        )
+        let UnknownSlave { cluster, node_uuid, .. } = self;
+        let hint = if self.has_joined_with_token() {
+            "joined with an earlier token".to_owned()
+        } else {
+            format!("to adopt it: fetch -n {cluster}")
+        };
+        let revoke = format!("tls revoke -n {cluster} --slave {node_uuid}");
+        format!("not in this inventory; {hint}; to disconnect it: {revoke}")
     }
 }
 
@@ -136,6 +146,17 @@ mod tests {
             connected: BTreeMap::new(),
             certificates_until_s: BTreeMap::new(),
         }
+    }
+
+    #[test]
+    fn fetch_is_not_advised_for_a_slave_that_joined_with_a_token() {
+        let advises_fetch = |uuid: uuid::Builder| {
+            let (node_uuid, cluster) = (NodeUuid(uuid.into_uuid()), "c0".parse().unwrap());
+            let slave = UnknownSlave { node_uuid, cluster, address: "h".into(), certificate_until_s: None };
+            slave.notice().contains("fetch")
+        };
+        assert!(advises_fetch(uuid::Builder::from_random_bytes([7; 16])));
+        assert!(!advises_fetch(uuid::Builder::from_custom_bytes([7; 16])));
     }
 
     #[test]

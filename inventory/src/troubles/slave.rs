@@ -158,7 +158,8 @@ pub(super) fn unknown_slave_problems(context: &DiagnosisContext<'_>) -> Vec<Heal
     let unknown = unknown_slaves(context.inventory, context.observed, context.cluster);
     let problems = unknown.into_iter().map(|slave| {
         let message = format!("a slave at {} is connected, but not in this inventory", slave.address);
-        HealthProblem::new(Severity::Notice, "", message).advise(fetch_command(context.cluster))
+        let problem = HealthProblem::new(Severity::Notice, "", message);
+        if slave.has_joined_with_token() { problem } else { problem.advise(fetch_command(context.cluster)) }
     });
     problems.collect()
 }
