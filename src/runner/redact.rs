@@ -137,6 +137,8 @@ fn indexes_of_values(
 
 #[cfg(test)]
 mod tests {
+    use std::any::TypeId;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -195,6 +197,38 @@ mod tests {
         );
     }
 
+    /// The ids of the free-text arguments that may appear in the audit log. Write `VERB:ID` if the same id
+    /// could name a secret in another verb. The help of `maintenance run` says that its program is logged.
+    const PUBLIC_TEXT: &str = "\
+        address architecture backup cluster_id commands config confirm data_dir description dir every \
+        group host host_key hosts label listen new_listen operation parameter parameters parent prefix \
+        queue reset selectors sentinel slaves spares topic upstream_ca_file upstream_password_file \
+        upstream_sentinel upstream_sentinel_password_file upstream_sentinel_user upstream_user user zone \
+        data:element data:key data:keys data:new data:old explain:code launch:from launch:redis \
+        maintenance:program pull:words push:words restore:keys set:value upgrade:to";
+
+    #[test]
+    fn every_free_text_argument_is_marked_as_secret_or_listed_as_public() {
+        let is_public = |name: &str| PUBLIC_TEXT.split(' ').any(|listed| listed == name);
+        let text_types = [TypeId::of::<String>(), TypeId::of::<std::ffi::OsString>()];
+        let root = crate::cli::program();
+        let (mut pending, mut missing) = (vec![("dkc".to_owned(), &root)], Vec::new());
+        while let Some((path, command)) = pending.pop() {
+            let verb = path.split(' ').nth(1).unwrap_or_default();
+            for argument in command.get_arguments().filter(|argument| Secret::of(argument).is_none()) {
+                let id = argument.get_id().as_str();
+                let is_text = text_types.iter().any(|text| argument.get_value_parser().type_id() == *text);
+                if is_text && !is_public(id) && !is_public(&format!("{verb}:{id}")) {
+                    missing.push(format!("{path}: {id}"));
+                }
+            }
+            pending.extend(
+                command.get_subcommands().map(|below| (format!("{path} {}", below.get_name()), below)),
+            );
+        }
+        assert!(missing.is_empty(), "use the type SecretText, or add the id to PUBLIC_TEXT: {missing:#?}");
+    }
+
     /// A new argument with such a name fails this test until it is marked, or listed here as public.
     #[test]
     fn arguments_that_are_named_like_secrets_are_marked() {
@@ -203,7 +237,7 @@ mod tests {
         fn unmarked(command: &clap::Command, path: &str) -> Vec<String> {
             let is_suspect = |argument: &&clap::Arg| {
                 let names = argument.get_value_names().unwrap_or_default();
-                let is_text = argument.get_value_parser().type_id() == std::any::TypeId::of::<String>();
+                let is_text = argument.get_value_parser().type_id() == TypeId::of::<String>();
                 let has_secret_id = ID_ENDINGS.iter().any(|end| argument.get_id().as_str().ends_with(end));
                 argument.get_action().takes_values()
                     && (names.iter().any(|name| NAMES.contains(&name.as_str())) || (is_text && has_secret_id))
