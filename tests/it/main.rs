@@ -20,6 +20,7 @@ mod bad_replicas;
 mod bench;
 mod book;
 mod bucket;
+mod changelog;
 mod clients;
 mod compatibility;
 mod concurrent_edits;
