@@ -210,7 +210,7 @@ impl Link {
     }
 
     /// Returns the open connection without waiting. If there is none, returns an error and starts a
-    /// connection attempt, unless the backoff forbids it.
+    /// connection attempt, unless the backoff forbids it. Every [`NetError::NotSent`] names the address.
     pub fn current(self: &Arc<Self>) -> Result<Client, NetError> {
         let mut inner = self.inner.lock();
         match &inner.state {
@@ -218,8 +218,12 @@ impl Link {
             State::Connecting(_) => {}
             _ => drop(self.begin(&mut inner)?),
         }
-        let before = inner.error.as_ref().map(|error| format!(" again ({error})")).unwrap_or_default();
-        Err(NetError::not_sent(format_args!("connecting to {}{before}", self.target.address)))
+        let address = &self.target.address;
+        Err(NetError::not_sent(match &inner.error {
+            None => format!("connecting to {address}"),
+            Some(NetError::NotSent(reason)) => format!("{reason}; connecting again"),
+            Some(error) => format!("connecting to {address} again ({error})"),
+        }))
     }
 
     /// Returns the open connection. If there is none, joins or starts a connection attempt and waits for it.
@@ -348,7 +352,7 @@ impl Link {
     fn begin(self: &Arc<Self>, inner: &mut Inner) -> Result<watch::Receiver<()>, NetError> {
         let now = Instant::now();
         if inner.is_closed {
-            return Err(NetError::not_sent("the server is no longer a member"));
+            return Err(NetError::not_sent(format_args!("{} is no longer a member", self.target.address)));
         }
         if let (Some(not_before), Some(error)) = (inner.not_before, &inner.error)
             && now < not_before
@@ -408,7 +412,7 @@ impl Link {
                 inner.wire_version = Some(client.wire_version());
                 inner.state = State::Connected(client, Instant::now());
                 inner.failures = 0;
-                inner.error = Some(NetError::not_sent("the connection was lost"));
+                inner.error = Some(NetError::not_sent(format_args!("{server}: the connection was lost")));
             }
             Err(error) => {
                 if inner.failures == 0 {

@@ -180,6 +180,20 @@ async fn an_unreachable_cluster_is_reported_with_the_reason() {
 }
 
 #[tokio::test]
+async fn a_connection_error_names_the_server_once() {
+    let cluster = Cluster::start(1, 1, |_, _, _| stored()).await;
+    cluster.set_down(NodeId(1), true);
+    let ring = cluster.ring.borrow().clone();
+    // The first deadline passes during the first attempt to connect.
+    for deadline in [Duration::from_millis(1), SHORT] {
+        let router = cluster.router(deadline);
+        router.set_ring(ring.clone());
+        let error = router.execute(get("k")).await.unwrap_err().to_string();
+        assert_eq!(error.matches(&ring.nodes[0].address.to_string()).count(), 1, "{error}");
+    }
+}
+
+#[tokio::test]
 async fn service_resumes_when_the_leader_dies_and_when_it_comes_back() {
     let cluster = Cluster::start(2, 1, |_, _, _| stored()).await;
     let router = cluster.router(LONG);

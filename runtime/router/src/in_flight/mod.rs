@@ -120,6 +120,8 @@ enum LastError {
     None,
     NoRing,
     NotAMember(NodeId),
+    /// The link has no connection. The reason names the address.
+    NotConnected(Arc<str>),
     Net(NodeId, NetError),
     /// A network error on the connection to a relay. The fields are the intended server and the relay.
     Relay(NodeId, NodeUuid, NetError),
@@ -281,7 +283,10 @@ impl InFlightCommand {
                 });
             }
             Err(error) => {
-                self.last_error = LastError::Net(leader, error);
+                self.last_error = match error {
+                    NetError::NotSent(reason) => LastError::NotConnected(reason),
+                    error => LastError::Net(leader, error),
+                };
                 if !link.is_connecting() || self.failures >= CONNECTING_FAILURES_MAX {
                     route.state.leader_failed(leader, voters);
                 }
@@ -525,8 +530,10 @@ impl InFlightCommand {
     /// Schedules the next attempt after a backoff. Gives up if the deadline comes first, if this node's
     /// identity was revoked, or if a retry could apply the write twice.
     fn retry_after_backoff(mut self: Box<Self>) {
-        let is_cut_off =
-            matches!(self.last_error, LastError::NoRing | LastError::Net(..) | LastError::Relay(..));
+        let is_cut_off = matches!(
+            self.last_error,
+            LastError::NoRing | LastError::NotConnected(_) | LastError::Net(..) | LastError::Relay(..)
+        );
         if is_cut_off && let Some(reason) = self.shared.revocation_reason() {
             if self.may_have_applied() {
                 return self.give_up(reason);
@@ -619,8 +626,7 @@ impl InFlightCommand {
             LastError::None => "not tried".into(),
             LastError::NoRing => self.shared.no_ring(),
             LastError::NotAMember(node) => format!("the presumed leader, node {node}, is not in the ring"),
-            // The error of a failed handshake already starts with the address.
-            LastError::Net(node, error) if error.to_string().starts_with(&name(node)) => error.to_string(),
+            LastError::NotConnected(reason) => reason.to_string(),
             LastError::Net(node, error) => format!("{}: {error}", name(node)),
             LastError::Relay(node, relay, error) => {
                 format!("{}, not reached from here; through node {relay}: {error}", name(node))
