@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_platform::clock::now_ms;
+use dkc_platform::retry::backoff;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
@@ -33,7 +34,8 @@ pub struct BaseBackup {
     child: Option<Child>,
     /// Whether the next backup must be a full one, because files of its parent may be lost.
     must_be_full: bool,
-    backoff: Duration,
+    /// The number of backups in a row that could not be restored.
+    failures: u32,
     /// The reason why there is no base, unless the first attempt since the start or a gap is still running.
     pub problem: Option<String>,
     /// When a check last found that the newest changes could no longer be restored.
@@ -66,7 +68,7 @@ impl BaseBackup {
             state: State::Confirmed,
             child: None,
             must_be_full: false,
-            backoff: RETRY_PAUSE,
+            failures: 0,
             problem: None,
             lost_ms: None,
         }
@@ -87,12 +89,12 @@ impl BaseBackup {
         match (self.awaits_check(verdict.segment), verdict.is_restorable) {
             (true, true) => {
                 (self.state, self.problem) = (State::Confirmed, None);
-                (self.must_be_full, self.backoff) = (false, RETRY_PAUSE);
+                (self.must_be_full, self.failures) = (false, 0);
                 ui.say("the base backup is complete; every moment since it can be restored");
             }
             (true, false) => {
-                let pause = self.backoff;
-                (self.must_be_full, self.backoff) = (true, BACKOFF_MAX.min(pause * 2));
+                let pause = backoff(RETRY_PAUSE, self.failures, BACKOFF_MAX);
+                (self.must_be_full, self.failures) = (true, self.failures + 1);
                 self.retry(ui, "the stored changes do not continue it, or it lacks files", pause);
             }
             (false, false) if self.state == State::Confirmed => {
