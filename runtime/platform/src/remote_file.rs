@@ -21,7 +21,7 @@ digest_of_large() {
 settle() { sync "$1" 2>/dev/null || sync; }
 # Sets part. The script of a killed shell may still run beside that of the resumed one.
 own_part() {
-  for left in "$1".*; do [ -e "/proc/${left##*.}" ] || rm -f "$left"; done
+  for left in "$1".*; do [ ! -e "$left" ] || [ -e "/proc/${left##*.}" ] || rm -f "$left"; done
   part="$1.$$"
 }
 "#,
