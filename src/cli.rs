@@ -56,8 +56,12 @@ pub struct Line {
 
 /// Returns the parser for the program's arguments, including the sections that every help page has.
 pub fn program() -> clap::Command {
-    let root = serve::with_secrets(without_empty_variables(CommandLine::command()));
-    help::with_sections(with_stored_names(root), verbs::exit_statuses_of)
+    help::with_sections(with_stored_names(program_without_help()), verbs::exit_statuses_of)
+}
+
+/// Like [`program`], without those sections and the completions, which a valid command does not need.
+pub(crate) fn program_without_help() -> clap::Command {
+    serve::with_secrets(without_empty_variables(CommandLine::command()))
 }
 
 /// Returns the value of an argument's environment variable. An empty one counts as not set, because Compose

@@ -133,14 +133,20 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     let interrupt = Interrupt::default();
     let no_color = arguments.iter().any(|argument| argument == "--no-color");
     let ui = Ui::new(interrupt.clone(), no_color);
-    let mut parser = cli::program();
+    let mut parser = cli::program_without_help();
     let arguments = cli::own_options_first(&parser, arguments);
     let mut args: Vec<String> =
         arguments[1..].iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let output = cli::asked_output(&args);
     let mut later = Vec::new();
-    let mut parsed = cli::parse_program_with(&mut parser, arguments);
-    match rewrite_to_full_form(&args, &parsed, &ui) {
+    let mut parsed = cli::parse_program_with(&mut parser, arguments.clone());
+    if parsed.is_err() {
+        // The error may be a help page.
+        parsed = cli::parse_program(arguments.clone());
+    }
+    let is_final = grammar::is_final(&mut parser, &arguments);
+    let rewritten = if is_final { Ok(None) } else { rewrite_to_full_form(&args, &parsed, &ui) };
+    match rewritten {
         Ok(None) => {}
         Ok(Some((first, others))) => {
             (args, later) = (first, others);

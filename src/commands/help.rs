@@ -293,26 +293,24 @@ pub fn overview(page: &clap::Command) -> String {
 /// Adds the exit statuses after the examples, on this page and on every page below it. `exits_of` returns a
 /// verb's statuses other than 0, 1 and 2.
 pub fn with_sections(command: clap::Command, exits_of: fn(&str) -> &'static [Exit]) -> clap::Command {
-    let add_sections = |command: clap::Command, verb: &str| {
-        let examples = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default();
-        command.after_help(format!("{examples}{}", exit_section(verb, exits_of(verb))))
+    let examples_of = |command: &clap::Command| command.get_after_help().map(|text| text.ansi().to_string());
+    let exits_for = |verb: &str| exit_section(verb, exits_of(verb));
+    let add_sections = |command: clap::Command, examples: Option<String>, exits: &str| {
+        command.after_help(examples.map(|text| text + "\n\n").unwrap_or_default() + exits)
     };
-    let verb = command.get_name().to_owned();
-    let sectioned = add_sections(command, &verb);
-    sectioned.mut_subcommands(|sub| {
-        let verb = sub.get_name().to_owned();
-        let examples = sub.get_after_help().map(|text| text.to_string()).unwrap_or_default();
-        add_sections(sub, &verb).mut_subcommands(|noun| {
-            let own: Vec<&str> = examples
-                .lines()
-                .filter(|line| line.trim_start().starts_with(&format!("{verb} {}", noun.get_name())))
-                .collect();
-            let noun = if own.is_empty() || noun.get_after_help().is_some() {
-                noun
-            } else {
-                noun.after_help(format!("EXAMPLES\n{}", own.join("\n")))
-            };
-            add_sections(noun, &verb)
+    let (examples, exits) = (examples_of(&command), exits_for(command.get_name()));
+    add_sections(command, examples, &exits).mut_subcommands(|sub| {
+        let (verb, examples, exits) =
+            (sub.get_name().to_owned(), examples_of(&sub), exits_for(sub.get_name()));
+        add_sections(sub, examples.clone(), &exits).mut_subcommands(|noun| {
+            let own = examples_of(&noun).or_else(|| {
+                let start = format!("{verb} {}", noun.get_name());
+                let lines = Vec::from_iter(
+                    examples.as_ref()?.lines().filter(|line| line.trim_start().starts_with(&start)),
+                );
+                (!lines.is_empty()).then(|| format!("EXAMPLES\n{}", lines.join("\n")))
+            });
+            add_sections(noun, own, &exits)
         })
     })
 }

@@ -1,7 +1,10 @@
 //! Gives each bare word its place: a target goes to the option that takes its kind, and a remaining word to
 //! the command's main option.
 
-use clap::Arg;
+use std::ffi::OsStr;
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command};
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::edit::spare_hosts;
 use dkc_inventory::model::NodeName;
@@ -98,6 +101,25 @@ pub fn has_misplaced_name(outline: &Outline, context: &Context) -> bool {
     is_config
         || super::special::has_line_count(outline, context)
         || outline.bare.iter().enumerate().any(is_misplaced)
+}
+
+/// Returns whether the line is valid and cannot have a misplaced name. Unlike [`has_misplaced_name`], this
+/// does not build the whole command tree, which would take much of the time of a short command.
+pub fn is_final(parser: &mut Command, words: &[impl AsRef<OsStr>]) -> bool {
+    fn has_bare_word(command: &Command, matches: &ArgMatches) -> bool {
+        let is_typed =
+            |arg: &Arg| matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);
+        let below =
+            matches.subcommand().and_then(|(name, below)| Some((command.find_subcommand(name)?, below)));
+        command.get_positionals().any(is_typed)
+            || below.is_some_and(|(command, below)| has_bare_word(command, below))
+    }
+    let Ok(line) = parser.try_get_matches_from_mut(words) else { return false };
+    match line.subcommand_name() {
+        Some("register" | "data") => true,
+        Some("apply" | "logs") => false,
+        _ => !has_bare_word(parser, &line),
+    }
 }
 
 /// Returns the line with every bare word in its place.

@@ -35,9 +35,10 @@ use std::cell::Cell;
 use dkc_base::ids::ClusterName;
 use dkc_inventory::model::Inventory;
 
+pub use self::fill::is_final;
 use self::outline::Outline;
 pub use self::tree::root;
-use crate::cli::parse_line;
+use crate::cli::{parse_line, with_line_parser};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::target::{Kind, Resolver};
@@ -174,6 +175,9 @@ fn rewrite(words: &[String], context: &Context) -> Result<Vec<Words>, CommandErr
     }
     if let Some(error) = mistake::menu_label_error(words, context) {
         return Err(error);
+    }
+    if parsed.is_ok() && with_line_parser(|parser| is_final(parser, words)) {
+        return Ok(vec![words.to_vec()]);
     }
     let outline = Outline::parse(words, context);
     if parsed.is_ok() && !outline.as_ref().is_ok_and(|outline| fill::has_misplaced_name(outline, context)) {
