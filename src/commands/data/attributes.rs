@@ -7,6 +7,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use dkc_kv::change::Kind;
 use dkc_kv::{Fault, Record, Value};
 
 use super::sealed::{DecryptArgs, cipher_of};
@@ -59,7 +60,7 @@ pub async fn print(session: &Session, server: &mut Server, key: &str) -> Result<
     if kind == "none" {
         return Err(fault(key, Fault::NoSuchKey));
     }
-    let length = super::collections::length_command(&kind);
+    let length = Kind::named(&kind).map(super::collections::length_command);
     let (mut record, mut elements) = (None, None);
     match length {
         None => record = server.record(key).await?,

@@ -1,5 +1,6 @@
 //! Prints a list, hash, set, sorted set or stream, up to a limit of elements.
 
+use dkc_kv::change::Kind;
 use dkc_kv::{Fault, Value};
 use serde_json::json;
 
@@ -21,15 +22,14 @@ struct Element {
     parts: Vec<Vec<u8>>,
 }
 
-/// Returns the command that counts the elements of a type, or `None` for a string.
-pub fn length_command(kind: &str) -> Option<&'static str> {
+/// Returns the command that counts the elements of a type.
+pub fn length_command(kind: Kind) -> &'static str {
     match kind {
-        "list" => Some("LLEN"),
-        "hash" => Some("HLEN"),
-        "set" => Some("SCARD"),
-        "zset" => Some("ZCARD"),
-        "stream" => Some("XLEN"),
-        _ => None,
+        Kind::List => "LLEN",
+        Kind::Hash => "HLEN",
+        Kind::Set => "SCARD",
+        Kind::SortedSet => "ZCARD",
+        Kind::Stream => "XLEN",
     }
 }
 
@@ -41,20 +41,20 @@ pub async fn print(
     limit: u32,
     style: Style,
 ) -> Result<(), CommandError> {
-    let kind = match server.run(resp_args(&["TYPE", key])).await? {
+    let type_name = match server.run(resp_args(&["TYPE", key])).await? {
         Value::Word(kind) => String::from_utf8_lossy(&kind).into_owned(),
         other => return Err(CommandError::bug(format!("unexpected answer to TYPE: {other:?}"))),
     };
     // The key may have been removed or replaced since the caller read it.
-    let counting = length_command(&kind).ok_or_else(|| fault(key, Fault::NoSuchKey))?;
+    let kind = Kind::named(&type_name).ok_or_else(|| fault(key, Fault::NoSuchKey))?;
     if style.raw {
-        let message = format!("{} is a {kind}, and --raw prints only strings", quoted(key.as_bytes()));
+        let message = format!("{} is a {type_name}, and --raw prints only strings", quoted(key.as_bytes()));
         return Err(CommandError::new(&codes::DATA_REFUSED, message).next("omit --raw, or add -o json"));
     }
-    let length = reply_integer(key, server.run(resp_args(&[counting, key])).await?)?;
-    let elements = read_elements(server, key, &kind, limit).await?;
+    let length = reply_integer(key, server.run(resp_args(&[length_command(kind), key])).await?)?;
+    let elements = read_elements(server, key, kind, limit).await?;
     if session.settings.output.is_some() {
-        let value: Vec<_> = elements.iter().map(|element| element_document(&kind, element)).collect();
+        let value: Vec<_> = elements.iter().map(|element| element_document(kind, element)).collect();
         let mut listing = Listing::new(&["key", "name", "value"]);
         listing.rows.extend(elements.iter().map(|Element { name, parts }| {
             let parts: Vec<String> = parts.iter().map(|part| in_one_line(part)).collect();
@@ -64,17 +64,17 @@ pub async fn print(
                 parts.join(" "),
             ]
         }));
-        let document = json!({ "key": key, "type": kind, "length": length, "value": value });
+        let document = json!({ "key": key, "type": type_name, "length": length, "value": value });
         listing.documents.push(serde_yaml::to_value(document).unwrap_or_default().into());
         session.show(Format::Table, &listing);
     } else {
         let mut text =
-            format!("{} => {kind} of {}\n", quoted(key.as_bytes()), numbers::count(length, "element"));
-        elements.iter().for_each(|element| text += &format!("  {}\n", element_line(&kind, element, style)));
+            format!("{} => {type_name} of {}\n", quoted(key.as_bytes()), numbers::count(length, "element"));
+        elements.iter().for_each(|element| text += &format!("  {}\n", element_line(kind, element, style)));
         session.ui.data(&text);
     }
     if (elements.len() as i64) < length {
-        let qualifier = if matches!(kind.as_str(), "hash" | "set") { "a random" } else { "the first" };
+        let qualifier = if matches!(kind, Kind::Hash | Kind::Set) { "a random" } else { "the first" };
         let count = elements.len();
         session
             .ui
@@ -86,40 +86,42 @@ pub async fn print(
 async fn read_elements(
     server: &mut Server,
     key: &str,
-    kind: &str,
+    kind: Kind,
     limit: u32,
 ) -> Result<Vec<Element>, CommandError> {
     let (count, last) = (limit.to_string(), limit.saturating_sub(1).to_string());
     // Hashes and sets have no order. These commands return all elements if there are few enough.
     let command: &[&str] = match kind {
-        "list" => &["LRANGE", key, "0", &last],
-        "hash" => &["HRANDFIELD", key, &count, "WITHVALUES"],
-        "set" => &["SRANDMEMBER", key, &count],
-        "zset" => &["ZRANGE", key, "0", &last, "WITHSCORES"],
-        _ => &["XRANGE", key, "-", "+", "COUNT", &count],
+        Kind::List => &["LRANGE", key, "0", &last],
+        Kind::Hash => &["HRANDFIELD", key, &count, "WITHVALUES"],
+        Kind::Set => &["SRANDMEMBER", key, &count],
+        Kind::SortedSet => &["ZRANGE", key, "0", &last, "WITHSCORES"],
+        Kind::Stream => &["XRANGE", key, "-", "+", "COUNT", &count],
     };
     let reply = server.run(resp_args(command)).await?;
     let named = |mut parts: Vec<Vec<u8>>| Element { name: Some(parts.remove(0)), parts };
     let mut elements: Vec<Element> = match (kind, reply) {
-        ("stream", Value::Array(entries)) => {
+        (Kind::Stream, Value::Array(entries)) => {
             entries.into_iter().map(reply_strings).filter(|parts| !parts.is_empty()).map(named).collect()
         }
-        ("hash" | "zset", reply) => reply_strings(reply).chunks(2).map(|pair| named(pair.to_vec())).collect(),
+        (Kind::Hash | Kind::SortedSet, reply) => {
+            reply_strings(reply).chunks(2).map(|pair| named(pair.to_vec())).collect()
+        }
         (_, reply) => {
             reply_strings(reply).into_iter().map(|value| Element { name: None, parts: vec![value] }).collect()
         }
     };
-    if matches!(kind, "hash" | "set") {
+    if matches!(kind, Kind::Hash | Kind::Set) {
         elements.sort_by(|a, b| (&a.name, &a.parts).cmp(&(&b.name, &b.parts)));
     }
     Ok(elements)
 }
 
-fn element_line(kind: &str, Element { name, parts }: &Element, style: Style) -> String {
+fn element_line(kind: Kind, Element { name, parts }: &Element, style: Style) -> String {
     let text = |bytes: &Vec<u8>| String::from_utf8_lossy(bytes).into_owned();
     match (kind, name, &parts[..]) {
-        ("zset", Some(member), [score]) => format!("{} => {}", quoted(member), text(score)),
-        ("stream", Some(id), fields) => {
+        (Kind::SortedSet, Some(member), [score]) => format!("{} => {}", quoted(member), text(score)),
+        (Kind::Stream, Some(id), fields) => {
             let fields =
                 fields.chunks_exact(2).map(|pair| format!(" {}={}", quoted(&pair[0]), quoted(&pair[1])));
             format!("{} =>{}", text(id), fields.collect::<String>())
@@ -130,16 +132,16 @@ fn element_line(kind: &str, Element { name, parts }: &Element, style: Style) -> 
 }
 
 /// Scores stay strings, because JSON has no infinity.
-fn element_document(kind: &str, Element { name, parts }: &Element) -> serde_json::Value {
+fn element_document(kind: Kind, Element { name, parts }: &Element) -> serde_json::Value {
     let (name, first) = (name.as_deref().map(document), parts.first().map(|part| document(part)));
     match kind {
-        "hash" => json!({ "field": name, "value": first }),
-        "zset" => json!({ "member": name, "score": first }),
-        "stream" => {
+        Kind::Hash => json!({ "field": name, "value": first }),
+        Kind::SortedSet => json!({ "member": name, "score": first }),
+        Kind::Stream => {
             let field =
                 |pair: &[Vec<u8>]| json!({ "field": document(&pair[0]), "value": document(&pair[1]) });
             json!({ "id": name, "fields": parts.chunks_exact(2).map(field).collect::<Vec<_>>() })
         }
-        _ => first.unwrap_or_default(),
+        Kind::List | Kind::Set => first.unwrap_or_default(),
     }
 }
