@@ -144,7 +144,7 @@ impl Disk {
     pub fn look(&self) {
         match self.free_bytes() {
             Ok(free_bytes) => self.record_free_bytes(free_bytes),
-            Err(error) => tracing::warn!(%error, "free disk space unknown"),
+            Err(error) => dkc_platform::worker::failed!(warn, %error, "free disk space unknown"),
         }
     }
 
