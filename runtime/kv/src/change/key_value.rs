@@ -17,13 +17,14 @@ pub struct Mismatch;
 #[derive(Debug, Clone, Default)]
 pub struct KeyValue {
     attributes: Attributes,
-    content: Content,
+    content: Indexed,
     /// The number of hash fields that were ever added. It keeps the fields in their order.
     fields_added: u64,
 }
 
+/// A content in the form in which an edit finds its element quickly.
 #[derive(Debug, Clone, Default)]
-enum Content {
+enum Indexed {
     #[default]
     Absent,
     String(Vec<u8>),
@@ -44,7 +45,7 @@ struct Field {
 impl KeyValue {
     /// Returns whether the key does not exist.
     pub fn is_absent(&self) -> bool {
-        matches!(self.content, Content::Absent)
+        matches!(self.content, Indexed::Absent)
     }
 
     /// Applies the next edit. After an error, the value is unspecified. The caller must handle swaps itself.
@@ -53,10 +54,10 @@ impl KeyValue {
             Edit::Swap(_) | Edit::TooLarge(_) => return Err(Mismatch),
             Edit::Delete => *self = KeyValue::default(),
             Edit::String(attributes, value) => {
-                (self.attributes, self.content) = (attributes, Content::String(value.into()));
+                (self.attributes, self.content) = (attributes, Indexed::String(value.into()));
             }
             Edit::StringParts { attributes, length, parts } => {
-                let Content::String(value) = &mut self.content else { return Err(Mismatch) };
+                let Indexed::String(value) = &mut self.content else { return Err(Mismatch) };
                 if length > VALUE_MAX_BYTES_LIMIT as u64 {
                     return Err(Mismatch);
                 }
@@ -69,7 +70,7 @@ impl KeyValue {
             }
             Edit::Collection { kind, is_new, expires_at_ms, elements } => {
                 if is_new {
-                    self.content = Content::empty(kind);
+                    self.content = Indexed::empty(kind);
                 } else if self.content.kind() != Some(kind) {
                     return Err(Mismatch);
                 }
@@ -82,36 +83,36 @@ impl KeyValue {
 
     fn change_element(&mut self, element: Element) -> Result<(), Mismatch> {
         match (&mut self.content, element) {
-            (Content::List(list), Element::Insert(LIST_END, value)) => list.push_back(value),
-            (Content::List(list), Element::Insert(index, value)) if index <= list.len() as u64 => {
+            (Indexed::List(list), Element::Insert(LIST_END, value)) => list.push_back(value),
+            (Indexed::List(list), Element::Insert(index, value)) if index <= list.len() as u64 => {
                 list.insert(index as usize, value);
             }
-            (Content::List(list), Element::RemoveRange(index, count))
+            (Indexed::List(list), Element::RemoveRange(index, count))
                 if index.saturating_add(count) <= list.len() as u64 =>
             {
                 list.drain(index as usize..(index + count) as usize);
             }
-            (Content::Hash(hash), Element::Field(name, value)) => {
+            (Indexed::Hash(hash), Element::Field(name, value)) => {
                 self.fields_added += 1;
                 let new = Field { number: self.fields_added, value: Bytes::new(), expires_at_ms: None };
                 hash.entry(name).or_insert(new).value = value;
             }
-            (Content::Hash(hash), Element::FieldExpiry(name, at_ms)) => {
+            (Indexed::Hash(hash), Element::FieldExpiry(name, at_ms)) => {
                 if let Some(field) = hash.get_mut(&name) {
                     field.expires_at_ms = at_ms;
                 }
             }
-            (Content::Hash(hash), Element::Remove(name)) => drop(hash.remove(&name)),
-            (Content::Set(set), Element::Member(member)) => drop(set.insert(member)),
-            (Content::Set(set), Element::Remove(member)) => drop(set.remove(&member)),
-            (Content::SortedSet(set), Element::Scored(member, score)) => drop(set.insert(member, score)),
-            (Content::SortedSet(set), Element::Remove(member)) => drop(set.remove(&member)),
-            (Content::Stream(parts), Element::StreamPart(part)) => {
+            (Indexed::Hash(hash), Element::Remove(name)) => drop(hash.remove(&name)),
+            (Indexed::Set(set), Element::Member(member)) => drop(set.insert(member)),
+            (Indexed::Set(set), Element::Remove(member)) => drop(set.remove(&member)),
+            (Indexed::SortedSet(set), Element::Scored(member, score)) => drop(set.insert(member, score)),
+            (Indexed::SortedSet(set), Element::Remove(member)) => drop(set.remove(&member)),
+            (Indexed::Stream(parts), Element::StreamPart(part)) => {
                 parts.insert(StreamPartId::of(&part), part);
             }
-            (Content::Stream(parts), Element::RemoveStreamPart(id)) => drop(parts.remove(&id)),
-            (Content::Absent | Content::String(_) | Content::List(_) | Content::Hash(_), _)
-            | (Content::Set(_) | Content::SortedSet(_) | Content::Stream(_), _) => return Err(Mismatch),
+            (Indexed::Stream(parts), Element::RemoveStreamPart(id)) => drop(parts.remove(&id)),
+            (Indexed::Absent | Indexed::String(_) | Indexed::List(_) | Indexed::Hash(_), _)
+            | (Indexed::Set(_) | Indexed::SortedSet(_) | Indexed::Stream(_), _) => return Err(Mismatch),
         }
         Ok(())
     }
@@ -122,12 +123,12 @@ impl KeyValue {
             Edit::of_elements(kind, true, self.attributes.expires_at_ms, elements)
         };
         match self.content {
-            Content::Absent => Vec::new(),
-            Content::String(value) => vec![Edit::String(self.attributes, value.into())],
-            Content::List(list) => {
+            Indexed::Absent => Vec::new(),
+            Indexed::String(value) => vec![Edit::String(self.attributes, value.into())],
+            Indexed::List(list) => {
                 edits(Kind::List, &mut (0..).zip(list).map(|(index, value)| Element::Insert(index, value)))
             }
-            Content::Hash(hash) => {
+            Indexed::Hash(hash) => {
                 let mut fields: Vec<_> = hash.into_iter().collect();
                 fields.sort_unstable_by_key(|(_, field)| field.number);
                 let elements = |(name, field): (Bytes, Field)| {
@@ -136,35 +137,35 @@ impl KeyValue {
                 };
                 edits(Kind::Hash, &mut fields.into_iter().flat_map(elements))
             }
-            Content::Set(set) => edits(Kind::Set, &mut set.into_iter().map(Element::Member)),
-            Content::SortedSet(set) => edits(
+            Indexed::Set(set) => edits(Kind::Set, &mut set.into_iter().map(Element::Member)),
+            Indexed::SortedSet(set) => edits(
                 Kind::SortedSet,
                 &mut set.into_iter().map(|(member, score)| Element::Scored(member, score)),
             ),
-            Content::Stream(parts) => edits(Kind::Stream, &mut parts.into_values().map(Element::StreamPart)),
+            Indexed::Stream(parts) => edits(Kind::Stream, &mut parts.into_values().map(Element::StreamPart)),
         }
     }
 }
 
-impl Content {
-    fn empty(kind: Kind) -> Content {
+impl Indexed {
+    fn empty(kind: Kind) -> Indexed {
         match kind {
-            Kind::List => Content::List(VecDeque::new()),
-            Kind::Hash => Content::Hash(BTreeMap::new()),
-            Kind::Set => Content::Set(BTreeSet::new()),
-            Kind::SortedSet => Content::SortedSet(BTreeMap::new()),
-            Kind::Stream => Content::Stream(BTreeMap::new()),
+            Kind::List => Indexed::List(VecDeque::new()),
+            Kind::Hash => Indexed::Hash(BTreeMap::new()),
+            Kind::Set => Indexed::Set(BTreeSet::new()),
+            Kind::SortedSet => Indexed::SortedSet(BTreeMap::new()),
+            Kind::Stream => Indexed::Stream(BTreeMap::new()),
         }
     }
 
     fn kind(&self) -> Option<Kind> {
         match self {
-            Content::Absent | Content::String(_) => None,
-            Content::List(_) => Some(Kind::List),
-            Content::Hash(_) => Some(Kind::Hash),
-            Content::Set(_) => Some(Kind::Set),
-            Content::SortedSet(_) => Some(Kind::SortedSet),
-            Content::Stream(_) => Some(Kind::Stream),
+            Indexed::Absent | Indexed::String(_) => None,
+            Indexed::List(_) => Some(Kind::List),
+            Indexed::Hash(_) => Some(Kind::Hash),
+            Indexed::Set(_) => Some(Kind::Set),
+            Indexed::SortedSet(_) => Some(Kind::SortedSet),
+            Indexed::Stream(_) => Some(Kind::Stream),
         }
     }
 }
