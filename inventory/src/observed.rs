@@ -447,6 +447,11 @@ impl HostFacts {
 }
 
 impl NodeView {
+    /// Returns whether this is a running server that has neither created nor joined a ring.
+    pub(crate) fn awaits_ring(&self) -> bool {
+        self.server_status().is_some_and(|server| !server.is_founded)
+    }
+
     /// Returns the configuration in the node's directory, unless it is missing or invalid.
     pub(crate) fn written_config(&self) -> Option<NodeConfig> {
         NodeConfig::parse(self.config_text.as_deref()?, layout::CONFIG).ok()

@@ -159,7 +159,9 @@ impl TabletAvailability {
             let tablets = usize::from(cluster.tablets);
             let majority = cluster.copies() as usize / 2 + 1;
             let all = |count: usize| if count >= majority { tablets } else { 0 };
-            let (served, could_be) = (all(running.len()), all(running.len() + startable.len()));
+            let view = |number: &MemberNo| observed.node(&NodeName::Server(name.clone(), *number));
+            let members = running.iter().filter_map(view).filter(|view| !view.awaits_ring()).count();
+            let (served, could_be) = (all(members), all(members + startable.len()));
             return TabletAvailability { tablets, served, could_be, has_meta_leader: served > 0 };
         };
         let started: Vec<NodeId> =

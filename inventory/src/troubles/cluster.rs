@@ -1,11 +1,9 @@
 //! Detects problems of a whole cluster: it is stopped, has no quorum, or has too few servers.
 
-use dkc_cluster::control::RoleStatus;
-
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::edit::counted;
 use crate::model::NodeName;
-use crate::observed::{HostFacts, RunState};
+use crate::observed::{HostFacts, NodeView, RunState};
 use crate::plan::operation_words;
 
 /// Reports a cluster whose servers are all stopped and undamaged. One command then fixes all servers, so this
@@ -68,13 +66,16 @@ fn quorum_problem(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let Some(ring) = &context.ring else {
         let is_queried = |node: &NodeName| context.observed.hosts.contains_key(&context.host_of(node));
         let servers = context.inventory.servers_of(context.cluster);
-        if !cluster.founded && servers.iter().any(|node| awaits_bootstrap(context, node)) {
+        let is_awaited =
+            servers.iter().filter_map(|node| context.observed.node(node)).any(NodeView::awaits_ring);
+        if !cluster.founded && is_awaited {
             let problem =
                 HealthProblem::new(Severity::Outage, "", "is not serving: its ring has not been created");
             return Some(problem.advise(format!("start cluster -n {}", context.cluster)));
         }
-        let message = "is NOT serving: no server answers";
-        return (cluster.founded && !context.any_server_answered() && servers.iter().all(is_queried))
+        let qualifier = if is_awaited { " that knows the ring" } else { "" };
+        let message = format!("is NOT serving: no server{qualifier} answers");
+        return (cluster.founded && !context.any_member_answered() && servers.iter().all(is_queried))
             .then(|| HealthProblem::new(Severity::Outage, "", message));
     };
     let (able, all) = ring.able();
@@ -91,11 +92,6 @@ fn quorum_problem(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
         }
     };
     Some(HealthProblem::new(Severity::Outage, "", message))
-}
-
-fn awaits_bootstrap(context: &DiagnosisContext<'_>, node: &NodeName) -> bool {
-    let status = context.observed.node(node).and_then(|view| view.status.as_ref());
-    status.is_some_and(|status| matches!(&status.role, RoleStatus::Server(server) if !server.is_founded))
 }
 
 /// Reports a cluster with fewer than three servers that is configured for more replicas than it has servers,

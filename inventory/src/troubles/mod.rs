@@ -124,18 +124,20 @@ impl<'a> DiagnosisContext<'a> {
         self.ring.as_ref().is_some_and(|ring| ring.tolerates().is_some() && ring.trouble().is_none())
     }
 
-    /// Returns whether the meta group or some tablets have no leader, or no server answers at all.
+    /// Returns whether the meta group or some tablets have no leader, or no member answers at all.
     fn has_lost_majority(&self) -> bool {
         match &self.ring {
             Some(ring) => ring.trouble().is_some(),
-            None => !self.any_server_answered(),
+            None => !self.any_member_answered(),
         }
     }
 
-    /// Returns whether at least one server's daemon answered.
-    fn any_server_answered(&self) -> bool {
+    /// Returns whether a server has answered, other than one that has yet to join the existing ring.
+    fn any_member_answered(&self) -> bool {
+        let is_founded = self.inventory.is_bootstrapped(self.cluster);
         let servers = self.inventory.servers_of(self.cluster);
-        servers.iter().any(|node| self.observed.node(node).is_some_and(|view| view.status.is_some()))
+        let mut views = servers.iter().filter_map(|node| self.observed.node(node));
+        views.any(|view| view.status.is_some() && !(is_founded && view.awaits_ring()))
     }
 
     /// Returns whether the cluster has removed a server that the inventory still lists.
