@@ -92,8 +92,8 @@ pub(super) fn predict(
     names.iter().for_each(|name| forecast.complete_merge(name, None));
     let Forecast { clusters, used_bytes, .. } = forecast;
     let finish = |mut cluster: PredictedCluster| {
-        // Only a server that starts gives the meta group's leader a new choice.
-        if !cluster.timeline.started.is_empty() {
+        // Only a server that starts or leaves gives the meta group's leader a new choice.
+        if !cluster.timeline.started.is_empty() || plan.leaves.iter().any(NodeName::is_server) {
             cluster.choose_meta_voters();
         }
         Timeline { after: cluster.moment(&used_bytes), ..cluster.timeline }

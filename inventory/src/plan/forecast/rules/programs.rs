@@ -26,7 +26,9 @@ pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
 pub(super) fn check_releases(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, before, after) =
         (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
-    if let Some(releases) = after.mixed_releases().filter(|_| after.releases != before.releases) {
+    // A merge may give data to a server that an interrupted plan has installed.
+    let is_affected = after.releases != before.releases || !case.timeline.merges.is_empty();
+    if let Some(releases) = after.mixed_releases().filter(|_| is_affected) {
         verdict.impact.push(format!("{name} then has mixed releases: {releases}"));
         verdict.impact.push(format!(
             "upgrade -n {name} ends the mixture; --rollback skips a server that has had no other program"
