@@ -80,6 +80,13 @@ fn plans_announce_every_loss_and_advice_restores_health_with_odd_seeds() {
     run_part(1);
 }
 
+#[test]
+fn sequences_that_a_search_has_found_keep_passing() {
+    for seed in [70159, 70425, 71046, 71088, 71359, 71592, 103804, 103960, 528168443249] {
+        run(seed, &mut BTreeMap::new()).unwrap_or_else(|violation| panic!("{violation}"));
+    }
+}
+
 /// Returns the seed that last noticed the absence of the rule. An outdated seed only costs time.
 fn known_seed(rule: Rule) -> u64 {
     match rule {

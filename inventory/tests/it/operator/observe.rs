@@ -59,6 +59,7 @@ impl World {
         match member {
             Some(member) => self.describe(member, server_status),
             None => {
+                server_status.state.reserve_bytes = StateSize::reserve_for(0);
                 (server_status.is_founded, server_status.meta_leader, server_status.members) =
                     (false, None, Vec::new())
             }

@@ -253,7 +253,9 @@ impl World {
 
     fn bootstrap(&mut self) {
         let cluster = &self.inventory.clusters[&name()];
-        let first = &self.configs[self.running.keys().next().unwrap()];
+        let servers = self.inventory.servers_of(&name());
+        // A server that has left the inventory may still run with its old configuration.
+        let first = &self.configs[self.running.keys().find(|node| servers.contains(node)).unwrap()];
         let nodes = NodeConfig::parse(first, layout::CONFIG)
             .unwrap()
             .servers
