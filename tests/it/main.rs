@@ -39,6 +39,7 @@ mod export;
 mod faults;
 mod fetch;
 mod from_backup;
+mod gate;
 mod grow;
 mod host_variants;
 mod import;
