@@ -71,6 +71,18 @@ pub fn claims_of_write(write: &Write) -> Vec<Claim> {
     }
 }
 
+/// Returns the locks for which the leader delays a write.
+///
+/// A part publishes its key events when it is resolved, which can be after the client's reply. A new setting
+/// for key events therefore waits for all parts. The tablet does not check this when it applies the setting,
+/// because stored logs contain settings that were applied beside a part.
+pub fn claims_in_queue(write: &Write) -> Vec<Claim> {
+    match write {
+        Write::Notify { namespace, .. } => of_namespace(namespace),
+        write => claims_of_write(write),
+    }
+}
+
 /// Returns the locks that may hide a committed change from a read.
 pub fn claims_of_read(read: &Read) -> Vec<Claim> {
     match read {

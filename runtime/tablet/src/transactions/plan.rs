@@ -13,7 +13,7 @@ use dkc_kv::Write;
 use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
 
 use super::Transactions;
-use super::locks::{Claim, Lock, claims_of_write};
+use super::locks::{Claim, Lock, claims_in_queue};
 
 /// The relation of a write to locks, in the order in which an entry carries them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,8 +42,8 @@ impl LockRequest {
             Some(TransactionStep::Decide(decision)) => (Kind::Passes, decision.id, decision.holds_locks),
             _ => (Kind::Passes, AttemptId { began_ms: now_ms, ..AttemptId::default() }, false),
         };
-        let mut claims = claims_of_write(first);
-        claims.extend(rest.flat_map(claims_of_write));
+        let mut claims = claims_in_queue(first);
+        claims.extend(rest.flat_map(claims_in_queue));
         LockRequest { kind, id, holds_locks, claims }
     }
 

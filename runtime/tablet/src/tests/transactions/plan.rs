@@ -1,5 +1,6 @@
 //! Tests the order in which a leader admits writes while keys are locked. A lower number is older.
 
+use dkc_kv::events::KeyEvents;
 use proptest::collection::vec;
 use proptest::proptest;
 
@@ -72,6 +73,16 @@ fn a_waiting_write_reserves_its_free_keys_only_against_younger_attempts() {
             assert!(turns.contains(&(0, Later)) && turns.contains(&(1, want)), "{turns:?} for {writes:?}");
         }
     }
+}
+
+#[test]
+fn a_setting_for_key_events_waits_for_the_parts_of_its_namespace() {
+    let setting = |namespace| Write::Notify { namespace, events: KeyEvents::parse(b"KA", 0).unwrap() };
+    let (own, other) = (setting(Namespace::default()), setting("other".parse().unwrap()));
+    assert_eq!(planned(&locked(), &[own.clone(), other]), [(0, Later), (1, Now)]);
+    assert_eq!(planned(&locked(), &[own.clone(), resolve(10, true)]), [(1, Now), (0, Now)]);
+    // An entry from a stored log has the same result as before.
+    assert_eq!(locked().write(own), Reply::Done);
 }
 
 #[test]
