@@ -228,7 +228,8 @@ fn recover_applies_the_prepared_parts_of_a_commit_and_warns_of_one_that_fails() 
         ring.kill(&all);
     });
     faults.iter().for_each(|file| fs::remove_file(file).unwrap());
-    fs::write(&faults[3], "panic-apply Resolve").unwrap();
+    // Only the `Resolve` of a commit fails. The log may also have one that aborts a slow first attempt.
+    fs::write(&faults[3], "panic-apply is_committed: true").unwrap();
     ring.wipe(2);
     let plan = loopback.ok("recover -n c0 --dry-run");
     let output = loopback.ok(&format!("recover -n c0 --confirm {}", word(&plan)));
