@@ -177,12 +177,16 @@ fn keys_stay_locked_until_a_failed_decision_is_skipped(cluster: &Cluster) {
     ));
 
     let archive = loopback.stage.state().join("report.tar.gz");
-    loopback.ok(&format!("report --to {}", archive.display()));
-    let files = crate::report::unpacked(&archive);
-    assert!(files.iter().any(|(name, text)| name.ends_with("check.txt") && text.contains("1 locked key")));
-    for (name, text) in files {
-        assert!(!text.contains(&locked), "{name} names the key");
-    }
+    // Only a tablet's leader reports its locks, so a report that is made during an election has none.
+    wait_for("a report that counts the locked key", LIMIT, || {
+        loopback.ok(&format!("report --to {}", archive.display()));
+        let files = crate::report::unpacked(&archive);
+        std::fs::remove_file(&archive).unwrap();
+        for (name, text) in &files {
+            assert!(!text.contains(&locked), "{name} names the key");
+        }
+        files.into_iter().find(|(name, text)| name.ends_with("check.txt") && text.contains("1 locked key"))
+    });
 
     let (file, index) = (loopback.stage.state().join("decision.json"), skip.rsplit(' ').next().unwrap());
     let output = loopback.ok(&format!("{skip} --to {} --confirm entry-{index}", file.display()));
