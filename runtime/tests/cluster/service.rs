@@ -57,12 +57,13 @@ fn three_servers_bootstrap_and_keep_written_data() {
     assert_eq!(lab.servers[0].get("no such key"), None);
     let count = lab.servers[0].data(DataRequest::Count { namespace: Default::default() });
     assert!(matches!(count, ControlReply::Data(Reply::Count { records: 60, .. })), "{count:?}");
-    let status = lab.servers[2].status();
-    assert!(status.is_founded && status.tolerates == 1 && status.members.iter().all(|member| member.is_up));
-    assert_eq!(
-        status.members.iter().map(|member| (member.leaders, member.replicas)).collect::<Vec<_>>(),
-        [(4, 12); 3]
-    );
+    // A server that has stalled gets its tablets back only in a later round of the balancer.
+    wait_for("all servers are up, and each leads 4 of its 12 tablets", || {
+        let status = lab.servers[2].status();
+        let members: Vec<_> =
+            status.members.iter().map(|member| (member.is_up, member.leaders, member.replicas)).collect();
+        status.is_founded && status.tolerates == 1 && members == [(true, 4, 12); 3]
+    });
     assert!(
         lab.servers[0].word("ALLSTATUS").contains("[SERVICE IN]"),
         "{}",
