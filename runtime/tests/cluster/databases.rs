@@ -23,8 +23,13 @@ fn check(client: &mut Application, command: &str, want: &str) {
     client.check(&format!("{command}\r\n"), &format!("{}\r\n", want.replace(' ', "\r\n")));
 }
 
+/// If the leader stalls, the slave retries, and the refusal of a retry leaves the outcome unknown.
 fn check_error(client: &mut Application, command: &str, start: &str) {
-    let reply = client.line(&format!("{command}\r\n"));
+    let mut reply = String::new();
+    wait_for(&format!("a definite reply to {command}"), || {
+        reply = client.line(&format!("{command}\r\n"));
+        !reply.starts_with("-UNKNOWN")
+    });
     assert!(reply.starts_with(start), "{command}: {reply}");
 }
 

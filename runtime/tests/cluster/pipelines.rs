@@ -354,9 +354,14 @@ fn a_refused_store_does_not_fail_the_other_stores_of_its_pipeline() {
     application.check("SET warm 1\r\n", "+OK\r\n");
     let sizes = [1, 2, 1025, 3, 1025, 1024];
     let sets = sizes.iter().enumerate().map(|(n, size)| format!("SET k{n} {}\r\n", "x".repeat(*size)));
-    let mut unsent = String::from_iter(sets);
-    for size in sizes {
-        let reply = application.line(&std::mem::take(&mut unsent));
+    let (pipeline, mut replies) = (String::from_iter(sets), Vec::new());
+    // If the server stalls, the slave retries, and the refusal of a retry leaves the outcome unknown.
+    wait_for("definite replies", || {
+        application.send(&pipeline);
+        replies = Vec::from(sizes.map(|_| application.line("")));
+        !replies.iter().any(|reply| reply.starts_with("-UNKNOWN"))
+    });
+    for (size, reply) in sizes.into_iter().zip(replies) {
         assert!(reply.starts_with(if size > 1024 { "-ERR" } else { "+OK" }), "{size} bytes: {reply}");
     }
     for (n, size) in sizes.into_iter().enumerate() {

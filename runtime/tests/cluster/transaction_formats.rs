@@ -86,7 +86,13 @@ fn transactions_get_crossslot_until_the_last_server_is_upgraded() {
     for key in keys() {
         assert!(matches!(lab.servers[0].set(&key, "old"), ControlReply::Data(Reply::Stored { .. })));
     }
-    let reply = format!("{:?}", transact(&lab.servers[0], "set", "refused"));
+    // If the leader stalls, the router retries, and the refusal of a retry leaves the outcome unknown.
+    let mut reply = String::new();
+    wait_for("a definite reply", || {
+        let answer = transact(&lab.servers[0], "set", "refused");
+        reply = format!("{answer:?}");
+        !matches!(answer, ControlReply::Error { is_outcome_unknown: true, .. })
+    });
     assert!(reply.to_uppercase().contains("CROSSSLOT"), "{reply}");
 
     lab.servers[1].stop();
