@@ -95,6 +95,7 @@ async fn an_idle_slave_stays_connected_through_a_rolling_restart_but_not_through
         until("all connections again", is_connected).await;
     };
     until("all connections", is_connected).await;
+    until("the ring map", || router.ring().borrow().is_some()).await;
     let since = router.connected_since().unwrap();
     for node in 1..=3 {
         restart(&[node]).await;
