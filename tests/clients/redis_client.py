@@ -31,8 +31,10 @@ except redis.ResponseError as error:
     assert "WRONGTYPE" in str(error)
 
 # An expired key disappears immediately for every command.
-assert client.set("{p}short", 1, px=100) and client.hset("{p}brief", "f", 1) and client.pexpire("{p}brief", 100)
-assert client.get("{p}short") == b"1"
+assert client.set("{p}short", 0, px=600_000) and client.get("{p}short") == b"0"
+assert client.hset("{p}brief", "f", 1) and client.pexpire("{p}brief", 100)
+# A separate GET could arrive after the expiry, but the commands of a transaction see the same time.
+assert client.pipeline().set("{p}short", 1, px=100).get("{p}short").execute() == [True, b"1"]
 time.sleep(0.11)
 assert client.get("{p}brief") is None and client.get("{p}short") is None and client.hgetall("{p}brief") == {} and client.exists("{p}short", "{p}brief") == 0
 
