@@ -49,13 +49,17 @@ def no_job_before_its_data() -> None:
 
 
 def copies_are_invalidated() -> None:
+    """Once a minute, the slave invalidates all keys and forgets them. That can hit one of the two keys."""
     listener, number = sent(ports[0], "subscribe", "__redis__:invalidate")
     listener.read_response()
-    reader, _ = sent(ports[0], "client", "tracking", "on", "redirect", number)
-    reader.send_command("get", "copied")
-    assert [reader.read_response(), reader.read_response()] == [b"OK", None]
-    other.set("copied", 1)
-    assert listener.read_response()[2] == [b"copied"]
+    for key in b"copied", b"copied again":
+        reader, _ = sent(ports[0], "client", "tracking", "on", "redirect", number)
+        reader.send_command("get", key)
+        assert [reader.read_response(), reader.read_response()] == [b"OK", None]
+        other.set(key, 1)
+        if (invalidated := listener.read_response()[2]) is not None:
+            break
+    assert invalidated == [key], invalidated
 
 
 def changes_are_broadcast() -> None:
@@ -84,12 +88,18 @@ def invalidations_are_redirected_to_resp3() -> None:
         listener.sendall(b"hello 3\r\necho end\r\nclient id\r\n")
         while lines.readline() != b"end\r\n":
             pass
-        reader, _ = sent(ports[0], "client", "tracking", "on", "redirect", int(lines.readline()[1:]))
-        reader.send_command("get", "pushed")
-        assert [reader.read_response(), reader.read_response()] == [b"OK", None]
-        other.set("pushed", 1)
-        push = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$6\r\npushed\r\n"
-        assert lines.read(len(push)) == push
+        number, header = int(lines.readline()[1:]), b">2\r\n$10\r\ninvalidate\r\n"
+        # See `copies_are_invalidated` for the second key.
+        for key in b"pushed", b"pushed again":
+            reader, _ = sent(ports[0], "client", "tracking", "on", "redirect", number)
+            reader.send_command("get", key)
+            assert [reader.read_response(), reader.read_response()] == [b"OK", None]
+            other.set(key, 1)
+            assert lines.read(len(header)) == header
+            if (count := lines.readline()) != b"_\r\n":
+                break
+        assert count == b"*1\r\n", count
+        assert lines.readline() + lines.readline() == b"$%d\r\n%s\r\n" % (len(key), key)
 
 
 def scripts_ask_about_the_server() -> None:
