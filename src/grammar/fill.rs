@@ -78,12 +78,24 @@ impl Shape {
     }
 }
 
+/// The verbs whose bare words are never misplaced names, because they are new names, keys or values.
+const LITERAL_VERBS: &str = "register data";
+
+/// Returns the additional check of a verb whose line can have a misplaced name even without a bare word.
+fn check_of_verb(verb: &str) -> Option<fn(&Outline, &Context) -> bool> {
+    match verb {
+        "apply" => Some(|outline, _| outline.name() == "apply config" && outline.named == 1),
+        "logs" => Some(super::special::has_line_count),
+        _ => None,
+    }
+}
+
 /// Returns whether a line that parses has a name where its command would take it for something else.
 pub fn has_misplaced_name(outline: &Outline, context: &Context) -> bool {
     let (slots, resolver) = (outline.slots(), context.resolver());
     let takes_cluster = slots.cluster.is_none_or(|arg| !outline.has_option(arg));
     let is_misplaced = |(at, word): (usize, &String)| match (slots.positional, &resolver.meanings(word)[..]) {
-        _ if outline.verb() == "register" || outline.verb() == "data" => false,
+        _ if has(LITERAL_VERBS, outline.verb()) => false,
         (Positional::Hosts | Positional::Addresses, [Entity::Cluster(_)]) => takes_cluster,
         (Positional::Hosts | Positional::Addresses, [Entity::Node(_), ..]) => !word.contains(':'),
         (Positional::Hosts, [Entity::Group(_)]) => outline.verb() != "fetch",
@@ -97,9 +109,7 @@ pub fn has_misplaced_name(outline: &Outline, context: &Context) -> bool {
         (Positional::Text(_), [Entity::Cluster(_)]) => has("resume modify", outline.verb()) && takes_cluster,
         _ => false,
     };
-    let is_config = outline.name() == "apply config" && outline.named == 1;
-    is_config
-        || super::special::has_line_count(outline, context)
+    check_of_verb(outline.verb()).is_some_and(|check| check(outline, context))
         || outline.bare.iter().enumerate().any(is_misplaced)
 }
 
@@ -115,11 +125,8 @@ pub fn is_final(parser: &mut Command, words: &[impl AsRef<OsStr>]) -> bool {
             || below.is_some_and(|(command, below)| has_bare_word(command, below))
     }
     let Ok(line) = parser.try_get_matches_from_mut(words) else { return false };
-    match line.subcommand_name() {
-        Some("register" | "data") => true,
-        Some("apply" | "logs") => false,
-        _ => !has_bare_word(parser, &line),
-    }
+    let verb = line.subcommand_name().unwrap_or_default();
+    check_of_verb(verb).is_none() && (has(LITERAL_VERBS, verb) || !has_bare_word(parser, &line))
 }
 
 /// Returns the line with every bare word in its place.
