@@ -71,8 +71,8 @@ fn first_sections(man: &clap_mangen::Man) -> std::io::Result<Vec<u8>> {
 fn program_page(program: &clap::Command) -> std::io::Result<String> {
     let page = first_sections(&man_page(program.clone(), "dkc"))?;
     let mut text = String::from_utf8(page).map_err(std::io::Error::other)?;
-    text.push_str(&preformatted("COMMANDS", &super::help::overview(program)));
-    text.push_str(&closing_sections(program));
+    text.push_str(&preformatted(".SH", "COMMANDS", &super::help::overview(program)));
+    text.push_str(&closing_sections(".SH", after_help(program).split("\n\n")));
     text.push_str(".SH FILES\n.TP\n\\fIinventory.yaml\\fR\nthe inventory, in the inventory directory\n");
     text.push_str(
         ".TP\n\\fIgenerations/\\fR, \\fIaudit.jsonl\\fR\nnext to it: earlier generations and the audit log\n",
@@ -85,27 +85,36 @@ fn verb_page(verb: &clap::Command) -> std::io::Result<String> {
     let full_name = format!("dkc {}", verb.get_name());
     let man = man_page(verb.clone().bin_name(full_name.clone()), &format!("dkc-{}", verb.get_name()));
     let mut page = first_sections(&man)?;
+    let ending = after_help(verb);
+    let (notes, sections) = ending.split_at(ending.find("EXAMPLES\n").unwrap_or(0));
+    page.extend(closing_sections(".SH", notes.split("\n\n")).bytes());
     for noun in verb.get_subcommands().filter(|noun| !noun.is_hide_set()) {
-        page.extend(noun_section(noun, &full_name)?);
+        page.extend(noun_section(noun, &full_name, &ending)?);
     }
     let mut text = String::from_utf8(page).map_err(std::io::Error::other)?;
-    text.push_str(&closing_sections(verb));
+    text.push_str(&closing_sections(".SH", sections.split("\n\n")));
     text.push_str(".SH SEE ALSO\n\\fBdkc\\fR(1), for global options\n");
     Ok(text)
 }
 
-fn noun_section(noun: &clap::Command, verb_name: &str) -> std::io::Result<Vec<u8>> {
+/// Renders a noun and the commands below it. It omits a section whose lines are all in `verb_ending`.
+fn noun_section(noun: &clap::Command, verb_name: &str, verb_ending: &str) -> std::io::Result<Vec<u8>> {
     let full_name = format!("{verb_name} {}", noun.get_name());
     let text = noun.get_about().map(|text| text.to_string()).unwrap_or_default();
     let mut section =
         format!(".SH \"{}\"\n{}\n.PP\n", full_name.to_uppercase(), escape_roff(&text)).into_bytes();
-    let man = man_page(noun.clone().bin_name(full_name), "");
+    let man = man_page(noun.clone().bin_name(full_name.clone()), "");
     let mut parts = Vec::new();
     man.render_synopsis_section(&mut parts)?;
     man.render_options_section(&mut parts)?;
     let parts = String::from_utf8(parts).map_err(std::io::Error::other)?;
     let without_headings = parts.lines().filter(|line| !line.starts_with(".SH") && !is_preamble(line));
     without_headings.for_each(|line| section.extend(format!("{line}\n").bytes()));
+    let is_new = |part: &&str| part.lines().any(|line| !verb_ending.contains(line));
+    section.extend(closing_sections(".SS", after_help(noun).split("\n\n").filter(is_new)).bytes());
+    for below in noun.get_subcommands().filter(|below| !below.is_hide_set()) {
+        section.extend(noun_section(below, &full_name, verb_ending)?);
+    }
     Ok(section)
 }
 
@@ -121,16 +130,31 @@ fn man_page(command: clap::Command, name: &str) -> clap_mangen::Man {
     clap_mangen::Man::new(command).title(name.to_uppercase()).source("dkc").date("").manual("dkc")
 }
 
-/// Renders the sections that end the help text, such as EXAMPLES and EXIT STATUS.
-fn closing_sections(command: &clap::Command) -> String {
-    let text = command.get_after_help().map(|text| text.to_string()).unwrap_or_default();
-    let sections = text.split("\n\n").filter_map(|section| section.split_once('\n'));
-    sections.map(|(heading, body)| preformatted(heading, body)).collect()
+/// Returns the text after a command's options. Empty lines separate its paragraphs and sections.
+fn after_help(command: &clap::Command) -> String {
+    command.get_after_help().map(ToString::to_string).unwrap_or_default()
 }
 
-fn preformatted(heading: &str, body: &str) -> String {
+/// Renders the paragraphs and sections that end a help text. `level` is the roff macro for their headings.
+fn closing_sections<'a>(level: &str, parts: impl Iterator<Item = &'a str>) -> String {
+    let render = |part: &str| match part.split_once('\n') {
+        Some((heading @ ("EXAMPLES" | "EXIT STATUS"), body)) => preformatted(level, heading, body),
+        Some((heading, body)) if !heading.contains(char::is_lowercase) => {
+            format!("{level} \"{heading}\"\n{}", paragraphs(body))
+        }
+        _ => paragraphs(part),
+    };
+    parts.map(render).collect()
+}
+
+fn paragraphs(text: &str) -> String {
+    let lines = text.lines().map(|line| format!(".PP\n{}\n", escape_roff(line.trim_start())));
+    lines.collect()
+}
+
+fn preformatted(level: &str, heading: &str, body: &str) -> String {
     let lines = body.lines().map(|line| format!("{}\n", escape_roff(line)));
-    format!(".SH \"{heading}\"\n.nf\n{}.fi\n", lines.collect::<String>())
+    format!("{level} \"{heading}\"\n.nf\n{}.fi\n", lines.collect::<String>())
 }
 
 /// Escapes text for roff.
@@ -142,6 +166,15 @@ fn escape_roff(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_man_page_has_the_notes_and_options_of_every_level_once() {
+        let program = crate::cli::program();
+        let page = verb_page(program.find_subcommand("data").expect("a verb")).expect("generated");
+        for text in ["Without an operation", "A queue is a list", "DKC DATA QUEUE PUSH", "EXIT STATUS"] {
+            assert_eq!(page.matches(text).count(), 1, "{text}");
+        }
+    }
 
     /// `UPDATE=1 cargo test` writes the files instead of comparing them.
     #[test]
