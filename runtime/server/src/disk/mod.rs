@@ -195,6 +195,30 @@ impl Disk {
 mod tests {
     use super::*;
 
+    #[cfg(not(feature = "simulation"))]
+    #[tokio::test]
+    async fn a_failed_measurement_becomes_the_workers_last_error_and_keeps_writes_refused() {
+        let directory = std::env::temp_dir().join(format!("dkc-disk-{}", dkc_platform::random::unique_u64()));
+        let (state, moved) = (directory.join(layout::STATE_DIR), directory.join("moved"));
+        let store = Storage::open(&state, StorageOptions::default()).unwrap();
+        let log = SharedLog::open(&directory.join(layout::RAFT_LOG_DIR), LogOptions::default()).unwrap();
+        let lineage = LineageStore::open(&directory, &log).unwrap();
+        let disk = Disk { log, store, lineage, is_short: true.into(), is_full: true.into() };
+        let workers = dkc_platform::worker::Workers::default();
+
+        std::fs::rename(&state, &moved).unwrap();
+        workers.register("disk-space", async { disk.look() }).await;
+        std::fs::rename(&moved, &state).unwrap();
+
+        let status = workers.statuses().into_iter().find(|status| status.name == "disk-space").unwrap();
+        let error = status.last_error.unwrap();
+        assert!(error.starts_with("free disk space unknown: "), "{error}");
+        assert!(disk.is_short() && disk.is_full());
+        disk.log.close();
+        drop(disk.store);
+        std::fs::remove_dir_all(&directory).unwrap();
+    }
+
     #[test]
     fn writes_stop_at_the_disk_reserve_and_resume_only_above_a_margin() {
         let table = [
