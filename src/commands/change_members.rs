@@ -162,18 +162,19 @@ pub async fn carry_out(
     cluster: &ClusterName,
     prepared: PreparedChange,
 ) -> Result<(), CommandError> {
-    carry_out_plan(session, cluster, prepared.plan, prepared.edited).await
+    let record =
+        InventoryChanges { first: Some(prepared.edited), ..InventoryChanges::of_plan(&prepared.plan) };
+    carry_out_and_summarise(session, cluster, prepared.plan, record).await
 }
 
-/// Like [`carry_out`], for any plan. `edited` is saved before the first step.
-pub async fn carry_out_plan(
+/// Carries out the plan, and prints the cluster's state if any step has run.
+pub(super) async fn carry_out_and_summarise(
     session: &mut Session,
     cluster: &ClusterName,
     plan: Plan,
-    edited: EditOutcome,
+    record: InventoryChanges,
 ) -> Result<(), CommandError> {
     let is_done_for_real = !plan.is_empty() && !session.settings.dry_run;
-    let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await?;
     if is_done_for_real {
         let summary = status::summary_line(session, cluster).await?;

@@ -21,7 +21,7 @@ use crate::arguments::{NewCluster, NewClusterSettings};
 use crate::authority::saved_revocations;
 use crate::error::CommandError;
 use crate::observe::Scope;
-use crate::operation;
+use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::target::{Resolver, SelectorMatches};
 
@@ -217,7 +217,12 @@ pub async fn carry_out(
         .map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());
     plan.impact.extend(notes);
-    change_members::carry_out_plan(session, name, plan, edited).await
+    let record = InventoryChanges {
+        first: Some(edited),
+        founded: vec![name.clone()],
+        ..InventoryChanges::of_plan(&plan)
+    };
+    change_members::carry_out_and_summarise(session, name, plan, record).await
 }
 
 /// Returns the request, and adds the new hosts to `edited`.

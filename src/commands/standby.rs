@@ -213,7 +213,8 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
     let mut plan =
         plan::create_standby(&inventory, &observed, &request).map_err(operation::refused("standby"))?;
     plan.impact.extend(edited.iter().flat_map(|edited| edited.lines.clone()));
-    let changes = InventoryChanges { first: edited, ..InventoryChanges::of_plan(&plan) };
+    let founded = Vec::from_iter(edited.is_some().then(|| standby.clone()));
+    let changes = InventoryChanges { first: edited, founded, ..InventoryChanges::of_plan(&plan) };
     if !session.settings.dry_run
         && plan.steps.iter().any(|step| step.action.on_cluster() == Some(&request.backup))
     {

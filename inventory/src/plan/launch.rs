@@ -116,7 +116,10 @@ pub(super) fn draft_launch(
     plan.base = request.base;
     plan.ring_version = ring_version(observed, &nodes);
     plan.steps = steps.into_numbered();
-    plan.target = inventory.generation.next_if(plan.steps.iter().any(|step| step.records().is_some()));
+    // The shell also records a bootstrap that an interrupted launch has completed.
+    let is_recorded =
+        !inventory.is_bootstrapped(name) || plan.steps.iter().any(|step| step.records().is_some());
+    plan.target = inventory.generation.next_if(is_recorded);
     if let Some(Restoration { records, directory, .. }) = restored {
         plan.impact.push(format!("{name} begins with {records} records of {directory}"));
     }

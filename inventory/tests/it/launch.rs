@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
-use dkc_cluster::meta::{MetaCommand, RevokedSlave};
+use dkc_cluster::meta::{InitialMember, MetaCommand, MetaState, MetaView, RevokedSlave};
 use dkc_inventory::edit::{self, Change, EditError, EditOutcome, LaunchCluster, ModifyHost};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
@@ -173,6 +173,31 @@ fn a_launch_after_an_interrupted_bootstrap_restores_the_missing_revocations() {
     let actions = steps.iter().filter_map(|step| step.action.on_cluster());
     let revoked: Vec<_> = actions.filter(|one| matches!(one, ClusterAction::RevokeSlave { .. })).collect();
     assert_eq!(revoked, [&ClusterAction::RevokeSlave { uuid: missing, id, by }]);
+}
+
+/// Returns the running `c0`, and a `c1` whose launch created the ring but recorded nothing.
+fn after_an_unrecorded_launch() -> (Inventory, ObservedState) {
+    let (stage, name, host) = (Stage::three(), "c1".parse().unwrap(), "10.77.1.1");
+    let inventory = lab::register_hosts(&stage.inventory, host).unwrap().inventory;
+    let inventory = launched(&inventory, &request(1, host, "")).unwrap().inventory;
+    let bare = bare_hosts(&inventory);
+    let mut observed = apply(&bare, &planned(&inventory, &bare).unwrap());
+    observed.hosts.extend(stage.observed.hosts);
+    let (node, mut meta) = (inventory.servers_of(&name).remove(0), MetaState::default());
+    let nodes = inventory.server_entries(&name).iter().map(InitialMember::from).collect();
+    meta.apply(&MetaCommand::Found { cluster: inventory.clusters[&name].id, nodes, tablets: 1, replicas: 1 });
+    let view = lab::facts_mut(&mut observed, host).nodes.get_mut(&node).unwrap();
+    view.status = Some(Box::new(lab::server_status(&inventory, &node, &[0], 1)));
+    view.meta = MetaView::of(&meta).map(Box::new);
+    (inventory, observed)
+}
+
+#[test]
+fn a_repeated_launch_plans_to_record_the_earlier_bootstrap() {
+    let (inventory, observed) = after_an_unrecorded_launch();
+    let plan = planned(&inventory, &observed).unwrap();
+    assert!(plan.steps.iter().all(|step| step.records().is_none()), "{}", plan.text());
+    assert_eq!(plan.target, inventory.generation.next());
 }
 
 #[test]
