@@ -2,7 +2,7 @@
 
 mod hosts;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use dkc_base::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, Namespace};
@@ -15,10 +15,9 @@ use uuid::Uuid;
 use self::hosts::LoginArgs;
 use super::backup::{CheckedBackup, IdentityArgs, Source};
 use super::register::{one_slot, parse_config};
-use super::{change_members, deploy, status};
+use super::{change_members, deploy, start, status};
 use crate::archive::{self, BackupLocation, Selection};
 use crate::arguments::{NewCluster, NewClusterSettings};
-use crate::authority::saved_revocations;
 use crate::error::CommandError;
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
@@ -208,11 +207,7 @@ pub async fn carry_out(
         restore.map(|item| (Some(item.records), item.notes, item.growth)).unwrap_or_default();
     let launch =
         LaunchRequest { restore, past, ..request(session, operation::begin(session), name, &edited)? };
-    let saved = if inventory.is_bootstrapped(name) {
-        BTreeMap::new()
-    } else {
-        saved_revocations(&session.store.authority_dir(), name)?
-    };
+    let saved = start::revocations_to_restore(session, inventory, name)?;
     let mut plan = plan::launch_with_size_check(inventory, &observed, &launch, growth, &saved)
         .map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());

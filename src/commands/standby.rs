@@ -15,9 +15,9 @@ use uuid::Uuid;
 
 use super::backup::{DEFAULT_DIRECTORY, create, time_of};
 use super::feed_client::FeedClient;
-use super::launch;
 use super::partner::observe_pair;
 use super::register::parse_config;
+use super::{launch, start};
 use crate::arguments::{ClusterNameFilter, NamedCluster, NewClusterSettings};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes};
@@ -210,8 +210,9 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         request.launch = Some(launch::request(session, request.operation.clone(), &standby, &edited)?);
         (edited.inventory.clone(), observed, Some(edited))
     };
-    let mut plan =
-        plan::create_standby(&inventory, &observed, &request).map_err(operation::refused("standby"))?;
+    let saved = start::revocations_to_restore(session, &inventory, &standby)?;
+    let mut plan = plan::create_standby_with_revocations(&inventory, &observed, &request, &saved)
+        .map_err(operation::refused("standby"))?;
     plan.impact.extend(edited.iter().flat_map(|edited| edited.lines.clone()));
     let founded = Vec::from_iter(edited.is_some().then(|| standby.clone()));
     let changes = InventoryChanges { first: edited, founded, ..InventoryChanges::of_plan(&plan) };

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use dkc_base::ids::{ClusterName, NodeUuid};
+use dkc_cluster::meta::RevokedSlave;
+use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, Evidence, Plan, StartRequest, Target};
 
 use crate::arguments::{ClusterTarget, SlaveTarget};
@@ -39,9 +42,7 @@ pub async fn run_target(session: &mut Session, target: Target) -> Result<(), Com
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let request = StartRequest { operation: operation::begin(session), target };
     let saved = match &request.target {
-        Target::Servers { cluster, .. } if !inventory.is_bootstrapped(cluster) => {
-            saved_revocations(&session.store.authority_dir(), cluster)?
-        }
+        Target::Servers { cluster, .. } => revocations_to_restore(session, &inventory, cluster)?,
         _ => BTreeMap::new(),
     };
     let mut plan = plan::start_with_revocations(&inventory, &observed, &request, &saved)
@@ -56,6 +57,18 @@ pub async fn run_target(session: &mut Session, target: Target) -> Result<(), Com
     operation::carry_out(session, plan, record).await
 }
 
+/// Returns the cluster's saved revocations, unless the inventory has recorded a complete bootstrap.
+pub(super) fn revocations_to_restore(
+    session: &Session,
+    inventory: &Inventory,
+    cluster: &ClusterName,
+) -> Result<BTreeMap<NodeUuid, RevokedSlave>, CommandError> {
+    if inventory.is_bootstrapped(cluster) {
+        return Ok(BTreeMap::new());
+    }
+    Ok(saved_revocations(&session.store.authority_dir(), cluster)?)
+}
+
 /// Returns the servers that a cluster command targets.
 pub fn servers(session: &Session, target: &ClusterTarget) -> Result<Target, CommandError> {
     let cluster = session.cluster_name(target.of.name.as_ref())?;
@@ -64,7 +77,7 @@ pub fn servers(session: &Session, target: &ClusterTarget) -> Result<Target, Comm
 
 /// Returns the clusters to mark as bootstrapped (`founded`) in the inventory. Either this plan bootstraps the
 /// cluster, or it found that an earlier bootstrap was not recorded.
-fn newly_bootstrapped(target: &Target, plan: &Plan) -> Vec<dkc_base::ids::ClusterName> {
+fn newly_bootstrapped(target: &Target, plan: &Plan) -> Vec<ClusterName> {
     match target {
         Target::Servers { cluster, .. } if plan.target != plan.base => vec![cluster.clone()],
         _ => Vec::new(),

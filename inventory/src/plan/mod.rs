@@ -134,7 +134,9 @@ pub use scope::{Selection, Target};
 use serde::{Deserialize, Serialize};
 pub use splitting::SplitPlan;
 pub use staleness::{InventoryDigest, check_unchanged};
-pub use standby::{StandbyRequest, create_standby, promote_standby, remove_standby};
+pub use standby::{
+    StandbyRequest, create_standby, create_standby_with_revocations, promote_standby, remove_standby,
+};
 pub use start::{StartRequest, start, start_with_revocations};
 pub use status::{DriftCause, DriftRequest, FileDrift, drift, drift_text};
 pub use stop::{StopRequest, stop};

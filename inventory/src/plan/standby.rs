@@ -5,8 +5,11 @@
 
 mod advice;
 
-use dkc_base::ids::ClusterName;
+use std::collections::BTreeMap;
+
+use dkc_base::ids::{ClusterName, NodeUuid};
 use dkc_cluster::feed::{ClusterRole, StandbyStatus};
+use dkc_cluster::meta::RevokedSlave;
 use dkc_cluster::promotion::{PAUSE_MAX, WIRE_VERSION_BOUNDED_PROMOTION};
 
 use super::backup::{serving_ring, set_only_step};
@@ -80,7 +83,18 @@ pub fn create_standby(
     observed: &ObservedState,
     request: &StandbyRequest,
 ) -> Result<Plan, PlanRefusals> {
-    plan_pairing(inventory, observed, request)
+    create_standby_with_revocations(inventory, observed, request, &BTreeMap::new())
+}
+
+/// Like [`create_standby`], and adds the `saved` revocations that the ring of an interrupted launch lacks.
+#[doc(hidden)]
+pub fn create_standby_with_revocations(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &StandbyRequest,
+    saved: &BTreeMap<NodeUuid, RevokedSlave>,
+) -> Result<Plan, PlanRefusals> {
+    plan_pairing(inventory, observed, request, saved)
         .map_err(|refused| with_pair_advice(inventory, observed, &request.primary, refused))
 }
 
@@ -88,6 +102,7 @@ fn plan_pairing(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &StandbyRequest,
+    saved: &BTreeMap<NodeUuid, RevokedSlave>,
 ) -> Result<Plan, PlanRefusals> {
     let StandbyRequest { operation, primary, standby, holder, .. } = request;
     let source = serving_ring(inventory, observed, primary)?;
@@ -114,7 +129,7 @@ fn plan_pairing(
     }
     check_value_limit(inventory, primary, standby)?;
     let mut plan = match &request.launch {
-        Some(request) => draft_launch(inventory, observed, request, &Default::default())?,
+        Some(request) => draft_launch(inventory, observed, request, saved)?,
         None => Draft::new(inventory, operation, Danger::Disruptive),
     };
     let launched = plan.steps.iter().rev().find_map(|step| match &step.action {

@@ -56,17 +56,19 @@ fn planned_with(
     restore: Option<Restoration>,
     past: Vec<PastPlan>,
 ) -> Result<Plan, PlanRefusals> {
-    let deploy = deploy_request();
-    let request = LaunchRequest {
+    plan::launch(inventory, observed, &LaunchRequest { restore, past, ..launch_request(inventory) })
+}
+
+fn launch_request(inventory: &Inventory) -> LaunchRequest {
+    LaunchRequest {
         operation: operation("launch"),
         cluster: "c1".parse().unwrap(),
         base: inventory.generation,
-        program: deploy.program,
+        program: deploy_request().program,
         authorities: [("c1".parse().unwrap(), lab::authority())].into(),
-        restore,
-        past,
-    };
-    plan::launch(inventory, observed, &request)
+        restore: None,
+        past: Vec::new(),
+    }
 }
 
 const ALL: &str = "10.77.0.11 10.77.0.12 10.77.0.13 10.77.1.1 10.77.1.2 10.77.1.3 10.77.1.4";
@@ -198,6 +200,24 @@ fn a_repeated_launch_plans_to_record_the_earlier_bootstrap() {
     let plan = planned(&inventory, &observed).unwrap();
     assert!(plan.steps.iter().all(|step| step.records().is_none()), "{}", plan.text());
     assert_eq!(plan.target, inventory.generation.next());
+}
+
+#[test]
+fn a_repeated_standby_create_restores_the_missing_revocations_before_it_pairs() {
+    let (inventory, observed) = after_an_unrecorded_launch();
+    let request = plan::StandbyRequest {
+        operation: operation("standby create"),
+        primary: "c0".parse().unwrap(),
+        standby: "c1".parse().unwrap(),
+        holder: String::new(),
+        launch: Some(launch_request(&inventory)),
+        backup: ClusterAction::Canary,
+    };
+    let (uuid, id, by) = (NodeUuid(uuid::Uuid::from_u128(901)), SlaveId(7), "ann@admin1".to_owned());
+    let saved = [(uuid, RevokedSlave { id, by: by.clone() })].into();
+    let plan = plan::create_standby_with_revocations(&inventory, &observed, &request, &saved).unwrap();
+    let first = plan.steps.iter().find_map(|step| step.action.on_cluster());
+    assert_eq!(first, Some(&ClusterAction::RevokeSlave { uuid, id, by }));
 }
 
 #[test]
