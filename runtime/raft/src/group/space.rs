@@ -20,13 +20,13 @@ impl Group {
     pub fn lacks_space(&self, write: &Write) -> Option<Answer> {
         let quotas = &self.tuning.quotas;
         quotas.note_write(write, || self.clock.now_ms());
+        // The client of a transaction that deletes keys gets its reply before the space is free. Read the
+        // parts before the usage, because a part can be resolved between the two reads.
+        let may_free = quotas.of(write.namespace()).is_some() && self.may_soon_free_space(write.namespace());
         match self.space.judge_write(&*self.services, write) {
             Verdict::Room => None,
             Verdict::Wait => Some(Answer::Busy),
-            // The client of a transaction that deletes keys gets its reply before the space is free.
-            Verdict::Short(Shortage::Quota(_)) if self.may_soon_free_space(write.namespace()) => {
-                Some(Answer::Busy)
-            }
+            Verdict::Short(Shortage::Quota(_)) if may_free => Some(Answer::Busy),
             Verdict::Short(Shortage::Quota(reason) | Shortage::Disk(reason)) => Some(Answer::Refused(reason)),
         }
     }
