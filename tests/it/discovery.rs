@@ -40,7 +40,8 @@ fn clients_of_cluster_and_sentinel_move_to_a_sibling_when_their_slave_is_killed(
     let (lab, clients) = (&lab, concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients"));
     let has_counted = |password: &str, text: &str| {
         let line = format!("REDISCLI_AUTH={password} redis-cli --tls --cacert /root/ca -h 10.77.0.11 {text}");
-        lab.sh("admin", &line).stdout.lines().all(|count| count.parse().is_ok_and(|count: u32| count > 5))
+        let counts = lab.sh("admin", &line).stdout;
+        !counts.is_empty() && counts.lines().all(|count| count.parse().is_ok_and(|count: u32| count > 5))
     };
     std::thread::scope(|scope| {
         let running = [(PYTHON, "py"), ("node", "js")].map(|(program, ending)| {
