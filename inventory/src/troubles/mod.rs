@@ -132,7 +132,8 @@ impl<'a> DiagnosisContext<'a> {
         }
     }
 
-    /// Returns whether a server has answered, other than one that has yet to join the existing ring.
+    /// Returns whether any server has answered. Once the cluster has a ring, a server that has not joined it
+    /// does not count.
     fn any_member_answered(&self) -> bool {
         let is_founded = self.inventory.is_bootstrapped(self.cluster);
         let servers = self.inventory.servers_of(self.cluster);

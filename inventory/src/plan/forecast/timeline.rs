@@ -93,7 +93,8 @@ pub(super) fn predict(
     let Forecast { clusters, used_bytes, .. } = forecast;
     let finish = |mut cluster: PredictedCluster| {
         // Only a server that starts or leaves gives the meta group's leader a new choice.
-        if !cluster.timeline.started.is_empty() || plan.leaves.iter().any(NodeName::is_server) {
+        let is_member = |node: &NodeName| node.is_server() && *node.cluster() == cluster.timeline.cluster;
+        if !cluster.timeline.started.is_empty() || plan.leaves.iter().any(is_member) {
             cluster.choose_meta_voters();
         }
         Timeline { after: cluster.moment(&used_bytes), ..cluster.timeline }
