@@ -22,12 +22,13 @@ use super::deploy::{config_step, host_refusals};
 use super::forecast::Draft;
 use super::gate::Gate;
 use super::header::ring_version;
+use super::ownership::has_lost_data;
 use super::restart::{meta_leader_last, stop_action};
 use super::staleness::divergence_refusals;
 use super::start::{is_running, start_action, start_refusals};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::timeouts::{timeouts, timeouts_refusal};
-use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program, Target};
+use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program, Refusal, Target};
 use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::render;
@@ -84,7 +85,12 @@ pub fn upgrade(
     let mut nodes = inventory.nodes_of(name);
     nodes.retain(|node| node.is_server() || !request.without_slaves);
     let mut refusals = divergence_refusals(inventory, observed, &nodes);
-    let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
+    let (lost, observed_nodes): (Vec<_>, Vec<_>) =
+        nodes_with_facts(inventory, observed, &nodes, &mut refusals).into_iter().partition(|place| {
+            !place.view().is_closed && has_lost_data(inventory, &place.node, &place.view())
+        });
+    let has_all_servers = observed_nodes.iter().filter(|place| place.node.is_server()).count()
+        == inventory.servers_of(name).len();
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     if request.allow_silent {
         plan.impact = leave_out_silent(&mut refusals);
@@ -97,6 +103,11 @@ pub fn upgrade(
     let upgrade = |(place, target)| NodeUpgrade::new(place, target, is_serving, request);
     let mut upgrades: Vec<NodeUpgrade<'_>> =
         observed_nodes.into_iter().zip(goals).filter_map(upgrade).collect();
+    // `rescue` needs a majority, and the other servers may need this plan before they can start.
+    if upgrades.is_empty() || upgrades.iter().any(NodeUpgrade::stops_server) {
+        refusals.extend(lost.iter().map(|place| Refusal::lost_data(&place.host, &place.node)));
+    }
+    plan.impact.extend(lost.iter().map(|place| format!("left out: {} has lost its data", place.node)));
     if upgrades.is_empty() {
         PlanRefusals::unless_empty(refusals)?;
         plan.undo = "not needed".into();
@@ -111,7 +122,8 @@ pub fn upgrade(
     refusals.extend(timeouts_refusal(name, restarted.filter_map(|upgrade| timeouts(&upgrade.place)), true));
     PlanRefusals::unless_empty(refusals).map_err(|refused| refused.with_silent_hint(&request.operation))?;
 
-    let gate = health_gate(inventory, observed, name, &upgrades);
+    let restores_all = has_all_servers && upgrades.iter().any(NodeUpgrade::is_server_down);
+    let gate = health_gate(inventory, observed, name, restores_all);
     plan.ring_version = ring_version(observed, &nodes);
     plan.impact.extend(impact_lines(name, &upgrades));
     plan.undo = undo_advice(name, request, &upgrades);
@@ -155,6 +167,10 @@ impl<'a> NodeUpgrade<'a> {
         (is_linked || is_started).then_some(NodeUpgrade { place, target, is_linked, is_started })
     }
 
+    fn stops_server(&self) -> bool {
+        self.is_started && self.place.node.is_server() && !self.is_server_down()
+    }
+
     /// Returns whether this is a server that is not running, or that runs only between two crashes.
     fn is_server_down(&self) -> bool {
         let view = self.place.view();
@@ -164,18 +180,17 @@ impl<'a> NodeUpgrade<'a> {
     }
 }
 
-/// Returns the health check for the upgrade. Servers that are down start first, so the check then requires
-/// the full failure tolerance.
+/// Returns the health check for the upgrade. If the plan `restores_all` servers that are down, they start
+/// first, and the check requires the full failure tolerance.
 fn health_gate(
     inventory: &Inventory,
     observed: &ObservedState,
     name: &ClusterName,
-    upgrades: &[NodeUpgrade<'_>],
+    restores_all: bool,
 ) -> Option<Gate> {
     let gate = Gate::for_cluster(inventory, observed, name)?;
-    let is_down = upgrades.iter().any(NodeUpgrade::is_server_down);
     let copies = inventory.clusters.get(name)?.copies();
-    Some(if is_down { gate.at_least(tolerated_failures(copies) as u32) } else { gate })
+    Some(if restores_all { gate.at_least(tolerated_failures(copies) as u32) } else { gate })
 }
 
 /// Sorts the nodes: first the servers that are down, because the others need them, then those between two
@@ -217,15 +232,24 @@ fn steps(
         let check = HostAction::CheckProgram { dir: place.dir(), digest: target.digest.clone() };
         steps.node(Phase::InstallNodes, place, check);
     }
-    let mut at = 0;
+    let (mut at, mut starting) = (0, Vec::new());
     for (index, upgrade) in upgrades.iter().enumerate() {
-        let phase = Phase::Sequential(at);
+        let mut phase = Phase::Sequential(at);
         node_steps(&mut steps, phase, request, upgrade);
         at += 1;
-        // The cluster cannot pass the health check before all servers that are down have been started.
-        let is_next_down =
-            upgrades.get(index + 1).is_some_and(|next| next.is_started && next.is_server_down());
-        if let Some(gate) = gate.filter(|_| upgrade.is_started && !is_next_down) {
+        starting.extend(upgrade.is_started.then_some(&upgrade.place));
+        // There may be no majority, and so no ready server, before all servers that are down have started.
+        if upgrades.get(index + 1).is_some_and(|next| next.is_started && next.is_server_down()) {
+            continue;
+        }
+        if starting.len() > 1 {
+            phase = Phase::Sequential(at);
+            at += 1;
+        }
+        for place in starting.drain(..) {
+            steps.node(phase, place, HostAction::WaitReady { dir: place.dir() });
+        }
+        if let Some(gate) = gate.filter(|_| upgrade.is_started) {
             // Within a phase, only steps on the same host run in order. The health check after a slave runs
             // on a server's host, so it needs a phase of its own.
             let phase = if upgrade.place.node.is_server() { phase } else { Phase::Sequential(at) };
@@ -269,14 +293,13 @@ fn node_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, upgrade
     if !upgrade.is_started {
         return;
     }
-    if place.node.is_server() && !upgrade.is_server_down() {
+    if upgrade.stops_server() {
         steps.node(phase, place, HostAction::PrepareStop { dir: place.dir() });
     }
     if is_up(&upgrade.place.view()) {
         steps.node(phase, place, stop_action(place));
     }
     steps.node(phase, place, start_action(place));
-    steps.node(phase, place, HostAction::WaitReady { dir: place.dir() });
 }
 
 /// Returns impact lines with each node's old and new program, and the effects on applications.

@@ -311,6 +311,27 @@ fn a_server_that_is_down_is_started_before_one_that_runs_between_two_crashes() {
 }
 
 #[test]
+fn a_server_without_data_is_left_out_only_if_the_upgrade_starts_others_and_stops_none() {
+    let (inventory, mut observed) = running();
+    let current = || UpgradeTarget::Kept { digest: PROGRAM.into() };
+    for host in inventory.hosts.keys() {
+        lab::facts_mut(&mut observed, host.as_str())
+            .program_versions
+            .insert(PROGRAM.into(), versions("0.1.0"));
+    }
+    *view_mut(&inventory, &mut observed, 2) = NodeView::default();
+    for to in [current(), new_program()] {
+        assert!(refused(planned(&inventory, &observed, to)).contains("server 2 of c0 has lost its data"));
+    }
+    let stopped = view_mut(&inventory, &mut observed, 1);
+    (stopped.run, stopped.status, stopped.program) = (RunState::Stopped, None, Some(OTHER.into()));
+    let plan = planned(&inventory, &observed, current()).unwrap();
+    assert!(plan.text().contains("left out: c0-2 has lost its data"), "{}", plan.text());
+    let check = plan.steps.iter().find_map(|step| step.action.on_cluster());
+    assert_eq!(check, Some(&ClusterAction::WaitHealthy { failures: 0 }));
+}
+
+#[test]
 fn incompatible_protocol_or_format_versions_are_refused_before_any_change() {
     let (inventory, observed) = running();
     let check = |to: UpgradeTarget, observed: &ObservedState, want: &str| {
