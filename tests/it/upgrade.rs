@@ -143,6 +143,9 @@ fn an_invalid_upgrade_is_refused_before_any_change() {
     let output = loopback.exits(&format!("upgrade -n c0 --to {} --yes", newer.display()), 8);
     let want = format!("has state format {next}, this program knows {STATE_FORMAT_NEWEST}");
     assert!(output.contains(&want), "{output}");
+    loopback.exits("start cluster -n c0 --yes", 8);
+    let status = loopback.dkc("status cluster -n c0").stdout;
+    assert!(status.contains("with the newest dkc: upgrade -n c0"), "{status}");
     std::fs::write(&catalog, text).expect("written");
     loopback.ok("start cluster -n c0 --yes");
     assert_eq!(runs(&loopback, 0).1, env!("CARGO_PKG_VERSION"), "its link was not touched");

@@ -19,6 +19,8 @@ pub const RESTARTED_LATELY_S: u64 = 120;
 const CONNECTED_WITHIN_S: u64 = 15;
 /// The prefix of the error message that a daemon prints when it exits.
 const DAEMON_ERROR_PREFIX: &str = "dkcd: ";
+/// Every release has these words in its error about a disk format that is too new for it.
+const UNKNOWN_FORMAT: &str = ", this program knows ";
 
 /// A node's problem and its advice, before a subject and a severity are attached.
 pub(super) struct NodeProblem {
@@ -199,6 +201,9 @@ fn crash_problem(
     }
     let text = format!("does not run: {}", exit_cause(message, node));
     match (is_written, message.starts_with(KEEPS_CRASHING)) {
+        _ if message.contains(UNKNOWN_FORMAT) => {
+            NodeProblem::new(text, format!("with the newest dkc: upgrade -n {}", node.cluster()))
+        }
         (false, _) => NodeProblem::new(text, rewrite_command(node)),
         (true, true) => NodeProblem::new(text, logs_command(node)),
         (true, false) => NodeProblem::new(text, node_command("start", node)),

@@ -194,7 +194,7 @@ impl<'a> Watch<'a> {
         require(excess(world) <= excess(before) || !is_measured || self.mentions("quota"), || {
             "Quotas: keys are evicted".into()
         })?;
-        let has_stopped = before.is_followed() && !before.running.is_empty() && !world.is_followed();
+        let has_stopped = before.is_followed() && !before.up().is_empty() && !world.is_followed();
         require(!has_stopped || self.mentions(FOLLOWER), || {
             "Followers: the backup stopped unannounced".into()
         })?;

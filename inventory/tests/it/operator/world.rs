@@ -205,7 +205,12 @@ impl World {
                 return Err("the program cannot read the disk".into());
             }
             (HostAction::StartNode { .. }, Some(member)) if self.cannot_start(member) => {
-                return Err("the server exits, because it cannot read its disk".into());
+                let message =
+                    format!("dkcd: data has state format {}, this program knows fewer", self.format);
+                let nodes = &mut self.hosts.get_mut(&step.host).unwrap().facts.nodes;
+                nodes.get_mut(&node_name(member)).unwrap().run =
+                    RunState::Failing { message: message.clone() };
+                return Err(message);
             }
             (HostAction::WaitReady { .. } | HostAction::WaitJoined { .. }, Some(member))
                 if self.is_full(member) =>
