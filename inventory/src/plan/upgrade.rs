@@ -19,7 +19,7 @@ use goal::TargetProgram;
 
 use super::cluster_state::{is_up, members_up, tolerated_failures};
 use super::deploy::{config_step, host_refusals};
-use super::forecast::Draft;
+use super::forecast::{Draft, assess};
 use super::gate::Gate;
 use super::header::ring_version;
 use super::ownership::has_lost_data;
@@ -89,8 +89,13 @@ pub fn upgrade(
         nodes_with_facts(inventory, observed, &nodes, &mut refusals).into_iter().partition(|place| {
             !place.view().is_closed && has_lost_data(inventory, &place.node, &place.view())
         });
-    let has_all_servers = observed_nodes.iter().filter(|place| place.node.is_server()).count()
-        == inventory.servers_of(name).len();
+    let up = members_up(inventory, observed, name);
+    // A server on a silent host is left out, but it may still run.
+    let has_all_servers = lost.is_empty()
+        && inventory
+            .members_of(name)
+            .iter()
+            .all(|server| up.contains(&server.number) || observed.facts(&server.address.host).is_some());
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     if request.allow_silent {
         plan.impact = leave_out_silent(&mut refusals);
@@ -99,11 +104,21 @@ pub fn upgrade(
         refusals.extend(host_refusals(program, &observed_nodes));
     }
     let goals = goal::target_programs(name, &request.to, &observed_nodes)?;
-    let is_serving = !members_up(inventory, observed, name).is_empty();
+    let is_serving = !up.is_empty();
     let upgrade = |(place, target)| NodeUpgrade::new(place, target, is_serving, request);
     let mut upgrades: Vec<NodeUpgrade<'_>> =
         observed_nodes.into_iter().zip(goals).filter_map(upgrade).collect();
     // `rescue` needs a majority, and the other servers may need this plan before they can start.
+    let revives = |upgrade: &NodeUpgrade<'_>| upgrade.is_linked && upgrade.is_server_down();
+    if !lost.is_empty()
+        && upgrades.iter().any(revives)
+        && assess(inventory, observed, name).groups_without_quorum > 0
+    {
+        let postponed = upgrades.extract_if(.., |upgrade| !upgrade.is_server_down());
+        plan.impact.extend(postponed.map(|upgrade| {
+            format!("left out; run the command again after the rescue: {}", upgrade.place.node)
+        }));
+    }
     if upgrades.is_empty() || upgrades.iter().any(NodeUpgrade::stops_server) {
         refusals.extend(lost.iter().map(|place| Refusal::lost_data(&place.host, &place.node)));
     }
@@ -204,8 +219,9 @@ fn sort_for_upgrade(
 ) {
     meta_leader_last(inventory, observed, name, upgrades, |upgrade| &upgrade.place.node);
     upgrades.sort_by_key(|upgrade| {
-        let runs = is_running(&upgrade.place);
-        (!upgrade.place.node.is_server(), runs && !upgrade.is_server_down(), runs && upgrade.is_server_down())
+        let (runs, is_down) = (is_running(&upgrade.place), upgrade.is_server_down());
+        // A server that stays down must not separate those that only have a majority together.
+        (!upgrade.place.node.is_server(), runs && !is_down, is_down && upgrade.is_started, runs)
     });
 }
 

@@ -331,6 +331,33 @@ fn a_server_without_data_is_left_out_only_if_the_upgrade_starts_others_and_stops
     assert_eq!(check, Some(&ClusterAction::WaitHealthy { failures: 0 }));
 }
 
+fn mark_down(inventory: &Inventory, observed: &mut ObservedState, number: usize, run: RunState) {
+    let view = view_mut(inventory, observed, number);
+    (view.run, view.status) = (run, None);
+}
+
+#[test]
+fn running_nodes_are_left_out_if_a_rescue_needs_the_upgrade_of_a_server_that_is_down() {
+    let (inventory, mut observed) = running();
+    *view_mut(&inventory, &mut observed, 2) = NodeView::default();
+    mark_down(&inventory, &mut observed, 1, RunState::Stopped);
+    let plan = planned(&inventory, &observed, new_program()).unwrap();
+    assert_eq!(plan.nodes(), [inventory.node_names()[1].clone()]);
+    assert!(plan.text().contains("again after the rescue: c0-0"), "{}", plan.text());
+}
+
+#[test]
+fn all_failing_servers_start_before_the_first_wait_although_another_stays_stopped() {
+    let (inventory, mut observed) = running();
+    let failing = RunState::Failing { message: "it keeps crashing".into() };
+    for (number, run) in [(0, failing.clone()), (1, RunState::Stopped), (2, failing)] {
+        mark_down(&inventory, &mut observed, number, run);
+    }
+    let text = descriptions(&planned(&inventory, &observed, new_program()).unwrap()).join("\n");
+    let (before_wait, _) = text.split_once("wait until").unwrap();
+    assert!(before_wait.contains("start c0-0") && before_wait.contains("start c0-2"), "{text}");
+}
+
 #[test]
 fn incompatible_protocol_or_format_versions_are_refused_before_any_change() {
     let (inventory, observed) = running();
