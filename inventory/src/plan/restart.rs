@@ -51,6 +51,7 @@ pub fn restart(
     }
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.accepted.no_quorum = Some(request.allow_no_quorum);
+    plan.accepted.is_rolling = request.rolling;
     if let (Target::Servers { cluster, .. }, true) = (&request.target, request.rolling) {
         refusals.extend(timeouts_refusal(cluster, observed_nodes.iter().filter_map(timeouts), true));
         meta_leader_last(inventory, observed, cluster, &mut observed_nodes, |place| &place.node);

@@ -55,6 +55,8 @@ pub struct Assessment {
     pub groups_without_quorum: usize,
     /// The hosts and zones whose loss stops the cluster, although it tolerates the failure of a server.
     pub critical: BTreeSet<Domain>,
+    /// The domains that are critical once all running servers accept writes. It is empty if they already do.
+    pub critical_once_writable: BTreeSet<Domain>,
     /// The number of hosts that have a member in service.
     pub hosts: usize,
     /// The number of zones that have a member in service. A host without a zone counts as a zone of its own.
@@ -113,7 +115,7 @@ impl Situation {
         let programs = || digests.iter().filter_map(|digest| self.programs.get(*digest));
         assessment.wire_conflict =
             programs().find_map(|one| programs().find_map(|other| one.cannot_speak_with(other)));
-        assessment.over_quota = self.quotas.over_quota(self.has_trees());
+        assessment.over_quota = self.quotas.over_quota(self.ring.as_ref().map(Ring::map), self.has_trees());
         if self.has_feed() {
             assessment.followers.clone_from(&self.followers);
         }
@@ -199,7 +201,12 @@ fn assess_ring(ring: &Ring) -> Assessment {
     assessment.hosts = BTreeSet::from_iter(in_service.iter().map(|node| host_of(node))).len();
     assessment.zones =
         BTreeSet::from_iter(in_service.iter().map(|node| zone_of(node).or_else(|| host_of(node)))).len();
+    let is_up = |node| ring.up.contains(&node);
+    let once_writable = ring.quorums(&is_up);
     for domain_of in [host_of, zone_of] {
+        if !ring.unwritable.is_empty() && once_writable.tolerates() > Some(0) {
+            assessment.critical_once_writable.extend(once_writable.critical(domain_of));
+        }
         if assessment.tolerates > Some(0) {
             assessment.critical.extend(quorums.critical(domain_of));
         }

@@ -111,6 +111,9 @@ impl Situation {
             let absent = NodeView::default();
             let view = facts.nodes.get(&node).unwrap_or(&absent);
             situation.learn_programs(facts, view);
+            if let Some((node_id, status)) = node_id.zip(view.server_status()) {
+                situation.quotas.observe(node_id, status);
+            }
             let mut state = situation.node_state(host, node_id, facts, view);
             if let Some(node_id) = node_id.filter(|_| state.is_installed && !state.has_answered) {
                 // A stopped server will need its reserve again.

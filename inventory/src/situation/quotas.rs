@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_base::ids::{Namespace, TabletId};
+use dkc_base::ids::{Namespace, NodeId, TabletId};
+use dkc_cluster::control::ServerStatus;
 use dkc_cluster::ring::{RingMap, SLOTS, SlotId, slot_of};
 use dkc_kv::quota::{Policy, Quota};
 
@@ -58,7 +59,8 @@ impl Growth {
 /// The quotas in force, and what is known about the sizes of namespaces.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Quotas {
-    in_force: BTreeMap<Namespace, Quota>,
+    /// Each server enforces its own quotas in the tablets that it leads. The latest change comes last.
+    by_server: Vec<(NodeId, BTreeMap<Namespace, Quota>)>,
     /// Servers report the size only of a namespace that has a quota.
     reported: BTreeMap<Namespace, u64>,
     /// The size of all other namespaces together.
@@ -91,6 +93,8 @@ pub struct Excess {
     pub needed_bytes: u64,
     /// Where the size comes from.
     pub cause: Cause,
+    /// The number of members that have another quota for the namespace, or none.
+    pub exempt_servers: usize,
 }
 
 /// The origin of a namespace's size.
@@ -125,7 +129,6 @@ impl Quotas {
     pub fn from_reports(facts: &RingFacts<'_>) -> Quotas {
         let mut quotas = Quotas::default();
         for part in facts.statuses.iter().flat_map(|status| &status.quotas) {
-            quotas.in_force.insert(part.namespace.clone(), part.quota);
             *quotas.reported.entry(part.namespace.clone()).or_default() += part.bytes;
         }
         let mut tablets = BTreeMap::<TabletId, u64>::new();
@@ -138,13 +141,23 @@ impl Quotas {
         quotas
     }
 
-    pub fn enforce(&mut self, quotas: BTreeMap<Namespace, Quota>) {
-        self.in_force = quotas;
+    /// Records the quotas that a server reports. It need not have joined the ring yet.
+    pub fn observe(&mut self, server: NodeId, status: &ServerStatus) {
+        let quotas = status.quotas.iter().map(|part| (part.namespace.clone(), part.quota));
+        self.by_server.push((server, quotas.collect()));
+    }
+
+    pub fn enforce(&mut self, server: NodeId, quotas: BTreeMap<Namespace, Quota>) {
+        self.by_server.retain(|(other, _)| *other != server);
+        self.by_server.push((server, quotas));
     }
 
     /// Returns whether the namespace refuses writes when it is full.
     pub fn refuses(&self, namespace: &Namespace) -> bool {
-        self.in_force.get(namespace).is_some_and(|quota| quota.policy == Policy::Refuse)
+        self.by_server
+            .iter()
+            .filter_map(|(_, quotas)| quotas.get(namespace))
+            .any(|quota| quota.policy == Policy::Refuse)
     }
 
     /// Stores the records of a restore in the tablets of `ring`.
@@ -172,13 +185,28 @@ impl Quotas {
     }
 
     /// Returns the namespaces that exceed their quota, or may do so. `has_trees` says whether all servers can
-    /// store collections as trees.
-    pub fn over_quota(&self, has_trees: bool) -> BTreeMap<Namespace, Excess> {
+    /// store collections as trees. If the members disagree, the smallest quota of the latest policy counts.
+    pub fn over_quota(&self, ring: Option<&RingMap>, has_trees: bool) -> BTreeMap<Namespace, Excess> {
+        let members = ring.map(|ring| BTreeSet::from_iter(ring.nodes.iter().map(|node| node.node_id)));
+        let of_members = self
+            .by_server
+            .iter()
+            .filter(|(server, _)| members.as_ref().is_none_or(|members| members.contains(server)))
+            .map(|(_, quotas)| quotas);
+        let mut in_force = BTreeMap::<&Namespace, &Quota>::new();
+        for (namespace, quota) in of_members.clone().rev().flatten() {
+            let known = in_force.entry(namespace).or_insert(quota);
+            if quota.policy == known.policy && quota.bytes_max < known.bytes_max {
+                *known = quota;
+            }
+        }
         let excess = |(namespace, quota): (&Namespace, &Quota)| {
-            let excess = self.measure(namespace, *quota, self.predates_trees && has_trees);
+            let mut excess = self.measure(namespace, *quota, self.predates_trees && has_trees);
+            excess.exempt_servers =
+                of_members.clone().filter(|quotas| quotas.get(namespace) != Some(quota)).count();
             (excess.needed_bytes > quota.bytes_max).then(|| (namespace.clone(), excess))
         };
-        self.in_force.iter().filter_map(excess).collect()
+        in_force.into_iter().filter_map(excess).collect()
     }
 
     fn measure(&self, namespace: &Namespace, quota: Quota, is_converted: bool) -> Excess {
@@ -190,18 +218,19 @@ impl Quotas {
         let restored = self.restored.get(namespace);
         let bytes = present.saturating_add_signed(restored.map_or(0, |item| item.bytes));
         let cause = if self.is_copied { Cause::Standby } else { Cause::Present };
-        let unchanged = Excess { quota, bytes, is_bound, needed_bytes: with_margin(bytes), cause };
+        let unchanged =
+            Excess { quota, bytes, is_bound, needed_bytes: with_margin(bytes), cause, exempt_servers: 0 };
         if let Some(restored) = restored.filter(|item| item.needed_bytes > 0) {
             let cause = if present == 0 { Cause::Restore } else { Cause::LiveRestore };
             Excess { needed_bytes: with_margin(present) + restored.needed_bytes, cause, ..unchanged }
         } else if is_converted {
             let bytes = bytes * TREE_GROWTH.0 / TREE_GROWTH.1;
             Excess {
-                quota,
                 bytes,
                 is_bound: true,
                 needed_bytes: with_margin(bytes),
                 cause: Cause::Conversion,
+                ..unchanged
             }
         } else {
             unchanged

@@ -48,6 +48,8 @@ pub(super) struct AcceptedRisks {
     pub partial_stop: bool,
     /// The command promises that the cluster keeps serving, so even a deliberate outage is refused.
     pub requires_service: bool,
+    /// `--rolling`, with which stopping the last running server is not a deliberate outage.
+    pub is_rolling: bool,
 }
 
 /// Facts about a plan that its steps do not contain.
@@ -168,7 +170,9 @@ impl Plan {
         let partial_stop =
             has("--allow-silent") && self.impact.iter().any(|line| line.ends_with(rules::STOPPED));
         let requires_service = rules::is_maintenance(self);
-        let accepted = AcceptedRisks { no_quorum, no_tolerance: None, partial_stop, requires_service };
+        let is_rolling = has("--rolling");
+        let accepted =
+            AcceptedRisks { no_quorum, no_tolerance: None, partial_stop, requires_service, is_rolling };
         let draft = Draft { plan: rest, accepted, inputs: Inputs::default() };
         let (checked, refusals) =
             draft.apply_rules(inventory, observed, &[Rule::Identity, Rule::Availability]);

@@ -403,8 +403,10 @@ impl PredictedCluster {
 
     /// Puts the quotas of a server's new configuration in force.
     fn read_config(&mut self, name: &NodeName) {
-        if let Some(quotas) = self.written.remove(name).and_then(|config| config.parameters.quotas().ok()) {
-            self.situation.quotas.enforce(quotas);
+        if let Some(quotas) = self.written.remove(name).and_then(|config| config.parameters.quotas().ok())
+            && let Some(node_id) = self.situation.nodes.get(name).and_then(|node| node.node_id)
+        {
+            self.situation.quotas.enforce(node_id, quotas);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Checks the shell's claims against the model, by brute force. A violation begins with the name of the rule
 //! that should have prevented it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::ring::{Node, ServiceState};
@@ -56,6 +56,15 @@ fn releases(world: &World) -> BTreeSet<String> {
 
 fn members_where(world: &World, test: impl Fn(&Node) -> bool) -> BTreeSet<NodeId> {
     world.members().iter().filter(|member| test(member)).map(|member| member.node_id).collect()
+}
+
+/// Returns the bytes by which the data exceeds the quota of each running member.
+fn quota_excess(world: &World) -> BTreeMap<NodeId, u64> {
+    let excess = |member: &Node| {
+        let quota = world.quotas[&node_name(member)]?;
+        Some((member.node_id, world.data_bytes.saturating_sub(quota.bytes_max)))
+    };
+    world.members().iter().filter(|member| world.runs(member)).filter_map(excess).collect()
 }
 
 fn fewest_replicas(world: &World) -> Option<usize> {
@@ -188,10 +197,13 @@ impl<'a> Watch<'a> {
                 format!("Releases: {now:?} are mixed unannounced")
             })?;
         }
-        let excess =
-            |world: &World| world.quota.map_or(0, |quota| world.data_bytes.saturating_sub(quota.bytes_max));
-        let is_measured = before.quota.is_some() && before.leaderless() == 0 && !is_other;
-        require(excess(world) <= excess(before) || !is_measured || self.mentions("quota"), || {
+        // A server that starts or joins takes over tablets from the others.
+        let earlier = quota_excess(before);
+        let evicts_more = quota_excess(world)
+            .iter()
+            .any(|(node, bytes)| Some(bytes) > earlier.get(node).or(earlier.values().max()));
+        let is_measured = !earlier.is_empty() && before.leaderless() == 0 && !is_other;
+        require(!evicts_more || !is_measured || self.mentions("quota"), || {
             "Quotas: keys are evicted".into()
         })?;
         let has_stopped = before.is_followed() && !before.up().is_empty() && !world.is_followed();

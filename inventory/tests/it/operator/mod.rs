@@ -82,7 +82,22 @@ fn plans_announce_every_loss_and_advice_restores_health_with_odd_seeds() {
 
 #[test]
 fn sequences_that_a_search_has_found_keep_passing() {
-    for seed in [70159, 70425, 71046, 71088, 71359, 71592, 100457, 101788, 103804, 103960, 528168443249] {
+    for seed in [
+        70159,
+        70425,
+        71046,
+        71088,
+        71359,
+        71592,
+        100457,
+        101788,
+        103804,
+        103960,
+        200322,
+        201136,
+        201694,
+        528168443249,
+    ] {
         run(seed, &mut BTreeMap::new()).unwrap_or_else(|violation| panic!("{violation}"));
     }
 }

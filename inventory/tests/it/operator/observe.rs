@@ -56,6 +56,8 @@ impl World {
         status.config_in_use = self.configs.get(node).cloned();
         status.ring_version = self.meta.ring().map_or(RingVersion(0), |ring| ring.version);
         let RoleStatus::Server(server_status) = &mut status.role else { unreachable!() };
+        let usage = |quota| QuotaStatus { namespace: Default::default(), quota, bytes: 0, evicted: 0 };
+        server_status.quotas = self.quotas[node].map(usage).into_iter().collect();
         match member {
             Some(member) => self.describe(member, server_status),
             None => {
@@ -114,9 +116,7 @@ impl World {
         let bytes = self.stored_bytes(member);
         server_status.state =
             StateSize { live_bytes: bytes, disk_bytes: bytes, reserve_bytes: StateSize::reserve_for(bytes) };
-        let usage =
-            |quota| QuotaStatus { namespace: Default::default(), quota, bytes: led_bytes, evicted: 0 };
-        server_status.quotas = self.quota.map(usage).into_iter().collect();
+        server_status.quotas.iter_mut().for_each(|usage| usage.bytes = led_bytes);
         if self.is_followed() {
             let (name, kind) = (FOLLOWER.into(), ConsumerKind::Backup);
             server_status.feed.consumers.push(ConsumerStatus {

@@ -70,7 +70,8 @@ pub struct World {
     pub format: u32,
     /// The size of the cluster's only namespace.
     pub data_bytes: u64,
-    pub quota: Option<Quota>,
+    /// The quota in each of `configs`.
+    pub quotas: BTreeMap<NodeName, Option<Quota>>,
     pub has_follower: bool,
     pub history: Vec<String>,
     /// The verb and the outcome of each command.
@@ -100,7 +101,7 @@ impl World {
             configs: BTreeMap::new(),
             format: 1,
             data_bytes: 0,
-            quota: None,
+            quotas: BTreeMap::new(),
             has_follower: false,
             history: Vec::new(),
             outcomes: Vec::new(),
@@ -234,8 +235,8 @@ impl World {
                 }
                 let text = view.config_text.clone().unwrap();
                 let config = NodeConfig::parse(&text, layout::CONFIG).unwrap();
-                self.configs.insert(node, text);
-                self.quota = config.parameters.quotas().unwrap().into_values().next();
+                self.configs.insert(node.clone(), text);
+                self.quotas.insert(node, config.parameters.quotas().unwrap().into_values().next());
             }
             HostAction::StopNode { .. } => _ = self.running.remove(&node),
             HostAction::FoundCluster { .. } => self.bootstrap(),

@@ -59,8 +59,10 @@ fn check_stop(case: &RuleInputs<'_>, after: &Moment, verdict: &mut Verdict) {
 fn check_restarts(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, moments) = (&case.timeline.cluster, &case.timeline.interruptions);
     let outages: Vec<&Moment> = moments.iter().filter(|moment| loses_quorum(case, moment)).collect();
-    let is_avoidable =
-        |moment: &&&Moment| moment.assessment.unable > moment.stopped && moment.assessment.running > 0;
+    let is_avoidable = |moment: &&&Moment| {
+        moment.assessment.unable > moment.stopped
+            && (moment.assessment.running > 0 || case.accepted.is_rolling)
+    };
     if let Some(moment) = outages.iter().find(is_avoidable).filter(|_| case.accepted.no_quorum != Some(true))
     {
         verdict.refusals.push(refuse_quorum(case, moment));

@@ -86,7 +86,12 @@ pub(super) fn check_domains(case: &RuleInputs<'_>, verdict: &mut Verdict) {
         (false, true) if !before.has_ring() => false,
         (false, _) => !before.critical.contains(domain),
     };
-    let new = after.critical.iter().filter(is_new);
+    let mut critical = after.critical.clone();
+    // A full server may accept writes again as soon as a merge has taken replicas from it.
+    if !case.timeline.merges.is_empty() {
+        critical.extend(after.critical_once_writable.iter().cloned());
+    }
+    let new = critical.iter().filter(is_new);
     let new: Vec<String> = new.map(ToString::to_string).collect();
     if !new.is_empty() {
         verdict.impact.push(format!("{name} then does not survive the loss of {}", new.join(" or ")));
