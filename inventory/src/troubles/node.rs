@@ -19,8 +19,8 @@ pub const RESTARTED_LATELY_S: u64 = 120;
 const CONNECTED_WITHIN_S: u64 = 15;
 /// The prefix of the error message that a daemon prints when it exits.
 const DAEMON_ERROR_PREFIX: &str = "dkcd: ";
-/// Every release has these words in its error about a disk format that is too new for it.
-const UNKNOWN_FORMAT: &str = ", this program knows ";
+/// The daemon's errors about a disk format that is too new for it contain one of these phrases.
+const UNKNOWN_FORMAT: [&str; 2] = [", this program knows ", " has format version "];
 
 /// A node's problem and its advice, before a subject and a severity are attached.
 pub(super) struct NodeProblem {
@@ -77,6 +77,12 @@ pub(crate) fn renew_command(node: &NodeName, view: &NodeView) -> String {
         (true, _) => rewrite_command(node),
         (false, name) => format!("upgrade -n {name}, then deploy -n {name}"),
     }
+}
+
+/// Returns the advice to upgrade if the daemon's `message` is about a disk format that it does not know.
+fn newer_program_command(node: &NodeName, message: &str) -> Option<String> {
+    let is_too_old = UNKNOWN_FORMAT.iter().any(|phrase| message.contains(phrase));
+    is_too_old.then(|| format!("with the newest dkc: upgrade -n {}", node.cluster()))
 }
 
 /// Returns the command for a node that has lost its data. `rescue` rebuilds a server from the others if a
@@ -149,7 +155,9 @@ pub(super) fn not_serving(
         return None;
     }
     if let Some(parts) = &view.damaged {
-        return Some(NodeProblem::new(parts, lost_data_command(context, node)));
+        // A daemon also reports a meta state of a later format as damaged.
+        let command = newer_program_command(node, parts).unwrap_or_else(|| lost_data_command(context, node));
+        return Some(NodeProblem::new(parts, command));
     }
     if !view.exists || (view.identity.is_none() && !view.is_closed) {
         let deploy = format!("deploy -n {}", node.cluster());
@@ -200,10 +208,10 @@ fn crash_problem(
         return problem;
     }
     let text = format!("does not run: {}", exit_cause(message, node));
+    if let Some(command) = newer_program_command(node, message) {
+        return NodeProblem::new(text, command);
+    }
     match (is_written, message.starts_with(KEEPS_CRASHING)) {
-        _ if message.contains(UNKNOWN_FORMAT) => {
-            NodeProblem::new(text, format!("with the newest dkc: upgrade -n {}", node.cluster()))
-        }
         (false, _) => NodeProblem::new(text, rewrite_command(node)),
         (true, true) => NodeProblem::new(text, logs_command(node)),
         (true, false) => NodeProblem::new(text, node_command("start", node)),

@@ -2,6 +2,7 @@
 //! the refusals.
 
 use dkc_cluster::control::RunningProgram;
+use dkc_cluster::meta::BadBytes;
 use dkc_cluster::versions::{DiskFormats, ProgramVersions, VersionRange};
 use dkc_cluster::wire::WIRE_VERSION;
 use dkc_inventory::model::{Inventory, NodeName};
@@ -9,6 +10,7 @@ use dkc_inventory::observed::{NodeView, ObservedState, RunState};
 use dkc_inventory::plan::{
     self, Action, ClusterAction, Plan, PlanRefusals, Program, UpgradeRequest, UpgradeTarget,
 };
+use dkc_inventory::troubles::troubles_of;
 
 use crate::change_members::Stage;
 use crate::lab::{self, PROGRAM, operation, refused};
@@ -356,6 +358,20 @@ fn all_failing_servers_start_before_the_first_wait_although_another_stays_stoppe
     let text = descriptions(&planned(&inventory, &observed, new_program()).unwrap()).join("\n");
     let (before_wait, _) = text.split_once("wait until").unwrap();
     assert!(before_wait.contains("start c0-0") && before_wait.contains("start c0-2"), "{text}");
+}
+
+#[test]
+fn status_advises_an_upgrade_for_a_later_meta_format_and_a_rescue_for_damage() {
+    let (inventory, mut observed) = running();
+    for (error, want) in [
+        (BadBytes::Version { what: "meta state", found: 99 }, "with the newest dkc: upgrade -n c0"),
+        (BadBytes::Empty { what: "meta state" }, "rescue -n c0 --no 1"),
+    ] {
+        let view = view_mut(&inventory, &mut observed, 1);
+        (view.status, view.damaged) = (None, Some(error.to_string()));
+        let problems = troubles_of(&inventory, &observed, &"c0".parse().unwrap());
+        assert!(problems.iter().any(|problem| problem.advice.as_deref() == Some(want)), "{problems:?}");
+    }
 }
 
 #[test]
