@@ -117,9 +117,9 @@ pub(super) fn draft_launch(
     plan.ring_version = ring_version(observed, &nodes);
     plan.steps = steps.into_numbered();
     // The shell also records a bootstrap that an interrupted launch has completed.
-    let is_recorded =
+    let changes_inventory =
         !inventory.is_bootstrapped(name) || plan.steps.iter().any(|step| step.records().is_some());
-    plan.target = inventory.generation.next_if(is_recorded);
+    plan.target = inventory.generation.next_if(changes_inventory);
     if let Some(Restoration { records, directory, .. }) = restored {
         plan.impact.push(format!("{name} begins with {records} records of {directory}"));
     }

@@ -90,7 +90,7 @@ pub fn upgrade(
             !place.view().is_closed && has_lost_data(inventory, &place.node, &place.view())
         });
     let up = members_up(inventory, observed, name);
-    // A server on a silent host is left out, but it may still run.
+    // Every server either runs or can be started by this plan. One on a silent host may still run.
     let has_all_servers = lost.is_empty()
         && inventory
             .members_of(name)
@@ -220,7 +220,7 @@ fn sort_for_upgrade(
     meta_leader_last(inventory, observed, name, upgrades, |upgrade| &upgrade.place.node);
     upgrades.sort_by_key(|upgrade| {
         let (runs, is_down) = (is_running(&upgrade.place), upgrade.is_server_down());
-        // A server that stays down must not separate those that only have a majority together.
+        // Servers that stay down come first, so that the others start without a wait between them.
         (!upgrade.place.node.is_server(), runs && !is_down, is_down && upgrade.is_started, runs)
     });
 }

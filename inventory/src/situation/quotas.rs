@@ -59,7 +59,8 @@ impl Growth {
 /// The quotas in force, and what is known about the sizes of namespaces.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Quotas {
-    /// Each server enforces its own quotas in the tablets that it leads. The latest change comes last.
+    /// Each server enforces its own quotas in the tablets that it leads. The servers that the plan
+    /// reconfigures come last.
     by_server: Vec<(NodeId, BTreeMap<Namespace, Quota>)>,
     /// Servers report the size only of a namespace that has a quota.
     reported: BTreeMap<Namespace, u64>,
@@ -94,7 +95,7 @@ pub struct Excess {
     /// Where the size comes from.
     pub cause: Cause,
     /// The number of members that have another quota for the namespace, or none.
-    pub exempt_servers: usize,
+    pub differing_servers: usize,
 }
 
 /// The origin of a namespace's size.
@@ -185,7 +186,8 @@ impl Quotas {
     }
 
     /// Returns the namespaces that exceed their quota, or may do so. `has_trees` says whether all servers can
-    /// store collections as trees. If the members disagree, the smallest quota of the latest policy counts.
+    /// store collections as trees. If the members disagree, it takes the policy of the last in `by_server`,
+    /// and the smallest quota with that policy.
     pub fn over_quota(&self, ring: Option<&RingMap>, has_trees: bool) -> BTreeMap<Namespace, Excess> {
         let members = ring.map(|ring| BTreeSet::from_iter(ring.nodes.iter().map(|node| node.node_id)));
         let of_members = self
@@ -202,7 +204,7 @@ impl Quotas {
         }
         let excess = |(namespace, quota): (&Namespace, &Quota)| {
             let mut excess = self.measure(namespace, *quota, self.predates_trees && has_trees);
-            excess.exempt_servers =
+            excess.differing_servers =
                 of_members.clone().filter(|quotas| quotas.get(namespace) != Some(quota)).count();
             (excess.needed_bytes > quota.bytes_max).then(|| (namespace.clone(), excess))
         };
@@ -219,7 +221,7 @@ impl Quotas {
         let bytes = present.saturating_add_signed(restored.map_or(0, |item| item.bytes));
         let cause = if self.is_copied { Cause::Standby } else { Cause::Present };
         let unchanged =
-            Excess { quota, bytes, is_bound, needed_bytes: with_margin(bytes), cause, exempt_servers: 0 };
+            Excess { quota, bytes, is_bound, needed_bytes: with_margin(bytes), cause, differing_servers: 0 };
         if let Some(restored) = restored.filter(|item| item.needed_bytes > 0) {
             let cause = if present == 0 { Cause::Restore } else { Cause::LiveRestore };
             Excess { needed_bytes: with_margin(present) + restored.needed_bytes, cause, ..unchanged }

@@ -25,7 +25,7 @@ pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
                 before.quota.policy == after.quota.policy
                     && before.quota.bytes_max <= after.quota.bytes_max
                     && before.needed_bytes >= after.needed_bytes
-                    && before.exempt_servers <= after.exempt_servers
+                    && before.differing_servers <= after.differing_servers
             })
     };
     let worse: Vec<_> = case.timeline.after.assessment.over_quota.iter().filter(is_worse).collect();
