@@ -20,7 +20,7 @@ const CONNECTED_WITHIN_S: u64 = 15;
 /// The prefix of the error message that a daemon prints when it exits.
 const DAEMON_ERROR_PREFIX: &str = "dkcd: ";
 /// The daemon's errors about a disk format that is too new for it contain one of these phrases.
-const UNKNOWN_FORMAT: [&str; 2] = [", this program knows ", " has format version "];
+const UNKNOWN_FORMAT: [&str; 2] = [", this program knows ", ", which this program cannot read"];
 
 /// A node's problem and its advice, before a subject and a severity are attached.
 pub(super) struct NodeProblem {

@@ -2,6 +2,7 @@
 //! the refusals.
 
 use dkc_cluster::control::RunningProgram;
+use dkc_cluster::lineage::BadLineage;
 use dkc_cluster::meta::BadBytes;
 use dkc_cluster::versions::{DiskFormats, ProgramVersions, VersionRange};
 use dkc_cluster::wire::WIRE_VERSION;
@@ -364,11 +365,15 @@ fn all_failing_servers_start_before_the_first_wait_although_another_stays_stoppe
 fn status_advises_an_upgrade_for_a_later_meta_format_and_a_rescue_for_damage() {
     let (inventory, mut observed) = running();
     for (error, want) in [
-        (BadBytes::Version { what: "meta state", found: 99 }, "with the newest dkc: upgrade -n c0"),
-        (BadBytes::Empty { what: "meta state" }, "rescue -n c0 --no 1"),
+        (
+            BadBytes::Version { what: "meta state", found: 99 }.to_string(),
+            "with the newest dkc: upgrade -n c0",
+        ),
+        (BadBytes::Empty { what: "meta state" }.to_string(), "rescue -n c0 --no 1"),
+        (BadLineage::Version { found: "?".into() }.to_string(), "rescue -n c0 --no 1"),
     ] {
         let view = view_mut(&inventory, &mut observed, 1);
-        (view.status, view.damaged) = (None, Some(error.to_string()));
+        (view.status, view.damaged) = (None, Some(error));
         let problems = troubles_of(&inventory, &observed, &"c0".parse().unwrap());
         assert!(problems.iter().any(|problem| problem.advice.as_deref() == Some(want)), "{problems:?}");
     }
