@@ -70,6 +70,7 @@ pub(super) fn apply_to(
     let observed_nodes = nodes_with_facts(inventory, observed, nodes, &mut refusals);
     let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
     plan.accepted.no_quorum = Some(request.allow_no_quorum);
+    plan.accepted.is_rolling = true;
     if request.allow_silent {
         plan.impact = leave_out_silent(&mut refusals);
     }

@@ -97,6 +97,7 @@ pub fn upgrade(
             .iter()
             .all(|server| up.contains(&server.number) || observed.facts(&server.address.host).is_some());
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
+    plan.accepted.is_rolling = true;
     if request.allow_silent {
         plan.impact = leave_out_silent(&mut refusals);
     }

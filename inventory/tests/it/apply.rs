@@ -269,6 +269,15 @@ fn changes_that_would_endanger_the_cluster_are_refused() {
 }
 
 #[test]
+fn the_last_running_server_is_not_restarted_while_it_serves_keys() {
+    let Stage { inventory, mut observed, .. } =
+        Stage::three_with_replicas(1).with_server_down(1).with_server_down(2);
+    mark_configs_in_use(&inventory, &mut observed);
+    let text = refused(planned(&with_parameters(&inventory, &[("heartbeat_ms", 60)]), &observed));
+    assert!(text.contains("c0 would lose its quorum: 3 of 3 servers down"), "{text}");
+}
+
+#[test]
 fn a_rolling_restart_checks_each_server_with_a_canary_and_refuses_incompatible_timeouts() {
     let (inventory, observed) = running();
     let request = RestartRequest {

@@ -380,6 +380,18 @@ fn status_advises_an_upgrade_for_a_later_meta_format_and_a_rescue_for_damage() {
 }
 
 #[test]
+fn the_last_running_server_is_not_upgraded_while_it_serves_keys() {
+    let Stage { inventory, mut observed, .. } =
+        Stage::three_with_replicas(1).with_server_down(1).with_server_down(2);
+    for host in ["10.77.0.12", "10.77.0.13"] {
+        lab::silence(&mut observed, host);
+    }
+    let request = UpgradeRequest { allow_silent: true, ..request(new_program()) };
+    let text = refused(plan::upgrade(&inventory, &observed, &request));
+    assert!(text.contains("c0 would lose its quorum: 3 of 3 servers down"), "{text}");
+}
+
+#[test]
 fn incompatible_protocol_or_format_versions_are_refused_before_any_change() {
     let (inventory, observed) = running();
     let check = |to: UpgradeTarget, observed: &ObservedState, want: &str| {

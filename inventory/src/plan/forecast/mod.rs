@@ -48,7 +48,7 @@ pub(super) struct AcceptedRisks {
     pub partial_stop: bool,
     /// The command promises that the cluster keeps serving, so even a deliberate outage is refused.
     pub requires_service: bool,
-    /// `--rolling`, with which stopping the last running server is not a deliberate outage.
+    /// The command restarts servers in turn, so stopping the last running one is not a deliberate outage.
     pub is_rolling: bool,
 }
 
@@ -96,6 +96,7 @@ impl Draft {
         self.leaves.extend(stage.leaves);
         self.accepted.no_quorum = self.accepted.no_quorum.or(accepted.no_quorum);
         self.accepted.no_tolerance = self.accepted.no_tolerance.or(accepted.no_tolerance);
+        self.accepted.is_rolling |= accepted.is_rolling;
         self.inputs.programs.extend(inputs.programs);
         self.inputs.restored_bytes.extend(inputs.restored_bytes);
     }
@@ -170,7 +171,8 @@ impl Plan {
         let partial_stop =
             has("--allow-silent") && self.impact.iter().any(|line| line.ends_with(rules::STOPPED));
         let requires_service = rules::is_maintenance(self);
-        let is_rolling = has("--rolling");
+        let is_rolling =
+            has("--rolling") || matches!(self.command.split(' ').next(), Some("apply" | "upgrade"));
         let accepted =
             AcceptedRisks { no_quorum, no_tolerance: None, partial_stop, requires_service, is_rolling };
         let draft = Draft { plan: rest, accepted, inputs: Inputs::default() };
