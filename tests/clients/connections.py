@@ -49,7 +49,7 @@ def no_job_before_its_data() -> None:
 
 
 def copies_are_invalidated() -> None:
-    """Once a minute, the slave invalidates all keys and forgets them. That can hit one of the two keys."""
+    """Once a minute, the slave invalidates all keys without naming them. The test then tries a second key."""
     listener, number = sent(ports[0], "subscribe", "__redis__:invalidate")
     listener.read_response()
     for key in b"copied", b"copied again":

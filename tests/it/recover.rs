@@ -228,7 +228,8 @@ fn recover_applies_the_prepared_parts_of_a_commit_and_warns_of_one_that_fails() 
         ring.kill(&all);
     });
     faults.iter().for_each(|file| fs::remove_file(file).unwrap());
-    // Only the `Resolve` of a commit fails. The log may also have one that aborts a slow first attempt.
+    // Make No.3 panic on the log entry that commits its part. If a slow first attempt was aborted, the entry
+    // for that abort must still be applied, because it unlocks the key.
     fs::write(&faults[3], "panic-apply is_committed: true").unwrap();
     ring.wipe(2);
     let plan = loopback.ok("recover -n c0 --dry-run");

@@ -197,7 +197,7 @@ impl<'a> Watch<'a> {
                 format!("Releases: {now:?} are mixed unannounced")
             })?;
         }
-        // A server that starts or joins takes over tablets from the others.
+        // A server that starts or joins has no earlier excess, so compare it with the largest of the others.
         let earlier = quota_excess(before);
         let evicts_more = quota_excess(world)
             .iter()

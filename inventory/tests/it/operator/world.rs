@@ -70,7 +70,7 @@ pub struct World {
     pub format: u32,
     /// The size of the cluster's only namespace.
     pub data_bytes: u64,
-    /// The quota in each of `configs`.
+    /// The quota that each server read at its last start or reload.
     pub quotas: BTreeMap<NodeName, Option<Quota>>,
     pub has_follower: bool,
     pub history: Vec<String>,
