@@ -221,12 +221,12 @@ mod tests {
     #[test]
     fn published_versions_stay_supported_and_get_no_new_features() {
         let own = ProgramVersions::own("0.9.0");
-        for (range, published) in [(own.wire, 18), (own.state, 10), (own.log, 1), (own.meta, 10)] {
+        for (range, published) in [(own.wire, 19), (own.state, 11), (own.log, 1), (own.meta, 10)] {
             assert!(range.contains(1) && range.contains(published), "{own:?}");
         }
         assert!(own.vocabulary.0 >= 8, "{own:?}");
-        for feature in Feature::ALL.iter().filter(|feature| **feature > Feature::Swaps) {
-            assert!(feature.wire_version() > 18, "{feature:?}");
+        for feature in Feature::ALL.iter().filter(|feature| **feature > Feature::Transactions) {
+            assert!(feature.wire_version() > 19, "{feature:?}");
         }
     }
 
