@@ -1,8 +1,11 @@
-//! Checks that no crate offers its new items to other programs. Whatever a release offers must work forever.
+//! Checks that no crate offers its items to other programs, and that `tests/types` notices a changed item.
+//! The gate runs that script on the workspace.
 
 use std::path::Path;
+use std::process::Command;
 
 use crate::import_cycles::roots;
+use crate::support::Ran;
 
 #[test]
 fn every_crate_says_that_it_is_internal_and_hides_its_items() {
@@ -20,9 +23,72 @@ fn every_crate_says_that_it_is_internal_and_hides_its_items() {
     }
 }
 
+/// Compiles one version of the sample crates as the gate does, and runs `tests/types` on them.
+fn check_samples(folder: &Path, version: &str, options: &[&str]) -> Ran {
+    let mut messages = String::new();
+    let metadata = |name: &str| format!("{}/lib{name}-{version}.rmeta", folder.display());
+    for name in ["sample_base", "sample"] {
+        let mut compiler = Command::new("tests/rustc-optimised");
+        compiler.env("CARGO_PKG_NAME", name).args(["rustc", "--emit=metadata", "--crate-type", "lib"]);
+        compiler.args(["--edition=2024", "--cfg", version, "-C"]).arg(format!("extra-filename=-{version}"));
+        compiler.arg("--out-dir").arg(folder).arg(format!("tests/types.d/{name}.rs"));
+        if name == "sample" {
+            compiler.arg("--extern").arg(format!("sample_base={}", metadata("sample_base")));
+        }
+        Ran::of(format!("compile {name}"), &compiler.output().unwrap()).ok();
+        let message = serde_json::json!({
+            "reason": "compiler-artifact",
+            "package_id": "path+file:///sample",
+            "target": { "kind": ["lib"] },
+            "profile": { "test": false },
+            "filenames": [metadata(name)],
+        });
+        messages.push_str(&format!("{message}\n"));
+    }
+    std::fs::write(folder.join("messages"), messages).unwrap();
+    check_build(folder, options)
+}
+
+fn check_build(folder: &Path, options: &[&str]) -> Ran {
+    let mut script = Command::new("tests/types");
+    script.arg("--built").arg(folder.join("messages")).arg("--baseline").arg(folder.join("released"));
+    Ran::of("tests/types".to_owned(), &script.args(options).output().unwrap())
+}
+
 #[test]
-fn released_types_keep_their_fields_and_variants() {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/types");
-    let output = std::process::Command::new(script).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+fn released_items_may_move_but_not_change() {
+    let directory = tempfile::tempdir().unwrap();
+    let folder = directory.path();
+    check_samples(folder, "released", &["--record"]).ok();
+    check_build(folder, &[]).ok();
+    check_samples(folder, "moved", &[]).ok();
+
+    let mut broken = check_samples(folder, "broken", &[]);
+    for message in [
+        "sample::Limits has lost or changed: field bytes: u32",
+        "sample::Limits has gained: field keys: u8",
+        "sample::Limits has lost or changed: is Clone",
+        "sample::Limits has lost or changed: method fits(&Self, u32) -> bool",
+        "sample::Limits has lost or changed: field id: Id",
+        "sample::Handle has lost or changed: is Send",
+        "sample::Point has lost or changed: exhaustive ()",
+        "sample::State has gained: variant Paused",
+        "sample::State has lost or changed: variant Stopped{code: u8}",
+        "sample::Store has gained: required remove",
+        "sample::LIMIT has lost or changed: const: u32",
+        "sample::parse() has lost or changed: fn(&str) -> Result<u8, State>",
+        "sample::removed() is missing",
+        "Receipt has lost or changed: field number: u8",
+    ] {
+        broken = broken.says(message);
+    }
+    assert_ne!(broken.status, 0);
+
+    // The check fails if it has nothing to compare.
+    std::fs::write(folder.join("released"), "").unwrap();
+    assert_ne!(check_build(folder, &[]).says("lists no items").status, 0);
+    std::fs::remove_file(folder.join("libsample-broken.json")).unwrap();
+    assert_ne!(check_build(folder, &[]).says("has not written").status, 0);
+    std::fs::write(folder.join("messages"), "").unwrap();
+    assert_ne!(check_build(folder, &[]).says("no library").status, 0);
 }
