@@ -4,9 +4,14 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use dkc_cluster::control::UNREADABLE;
 use dkc_kv::codec::BadBytes;
+use dkc_platform::retry::Retry;
+
+/// A failure of the disk counts as lasting when this many attempts at one read have failed in a row.
+const READ_ATTEMPTS: u32 = 4;
 
 /// An error of the state store.
 #[derive(Debug, thiserror::Error)]
@@ -43,13 +48,33 @@ pub enum StorageError {
 
 /// Returns whether a read has failed because the data is gone: the file is missing or too short, its content
 /// is invalid, or the disk cannot read the sector. A lack of memory or descriptors is no such reason.
-pub(crate) fn is_lost_data(error: &io::Error) -> bool {
+fn is_lost_data(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
     matches!(error.kind(), InvalidData | NotFound | UnexpectedEof) || is_device_failure(error)
 }
 
 fn is_device_failure(error: &io::Error) -> bool {
-    error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
+    error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) || is_incomplete_read(error)
+}
+
+/// Returns whether the engine has got only a part of some bytes that the file has. Linux answers so if the
+/// disk fails after the first page of a read. lsm-tree 3.1.10 reports it like the end of a file, and only the
+/// numbers in its message (`file::read_exact`) tell the two apart.
+fn is_incomplete_read(error: &io::Error) -> bool {
+    let message = error.to_string();
+    let numbers = message.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse::<u64>().ok());
+    let numbers: Vec<u64> = numbers.collect();
+    message.starts_with("read_exact(")
+        && matches!(numbers[..], [_, offset, size, length] if offset.saturating_add(size) <= length)
+}
+
+/// Repeats `read` while the disk fails, up to `READ_ATTEMPTS` times. Blocks the thread.
+pub(crate) fn read_repeatedly<T>(
+    pause: Duration,
+    read: impl FnMut() -> Result<T, StorageError>,
+) -> Result<T, StorageError> {
+    Retry::times(READ_ATTEMPTS, pause)
+        .run_blocking(read, |outcome| outcome.as_ref().is_err_and(StorageError::is_device_failure))
 }
 
 impl StorageError {
@@ -93,6 +118,7 @@ impl StorageError {
             StorageError::Engine { source: Io(error) | Storage(lsm_tree::Error::Io(error)), .. } => {
                 match error.kind() {
                     io::ErrorKind::NotFound => "a file is missing".into(),
+                    _ if is_incomplete_read(error) => "the disk has delivered only a part of the data".into(),
                     io::ErrorKind::UnexpectedEof => "a file is too short".into(),
                     _ => error.to_string(),
                 }
@@ -125,5 +151,20 @@ impl StorageError {
 
     pub(super) fn engine(step: &'static str) -> impl FnOnce(fjall::Error) -> StorageError {
         move |source| StorageError::Engine { step, source }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_incomplete_read_is_a_failure_of_the_disk_unless_the_file_is_too_short() {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(100).unwrap();
+        let error = lsm_tree::file::read_exact(&file, 60, 50).unwrap_err();
+        assert!(is_lost_data(&error) && !is_device_failure(&error));
+        let message = error.to_string().replace("length 100", "length 110");
+        assert!(is_device_failure(&io::Error::new(error.kind(), message)));
     }
 }

@@ -183,11 +183,25 @@ pub fn check_format(directory: &Path) -> Result<(), StorageError> {
     if is_known { Ok(()) } else { Err(catalog::unknown_version(found, directory)) }
 }
 
+/// Tells from a group's stored membership whether a start may give up the rows of that group which the disk
+/// keeps failing to read. The membership is empty if it is unknown.
+pub type MayLoseRows<'f> = &'f dyn Fn(&[u8]) -> bool;
+
 impl Storage {
     /// Opens the state in `directory`, or creates an empty one there. Blocks while the engine opens its
-    /// tables.
+    /// tables. Fails rather than give up a row because of an error of the disk.
     pub fn open(directory: &Path, options: StorageOptions) -> Result<Storage, StorageError> {
-        let catalog = Catalog::parse(&disk::prepare(directory, &options)?, directory)?;
+        Storage::open_with(directory, options, &|_| false)
+    }
+
+    /// Like [`Storage::open`], but a group that `may_lose` rows becomes unreadable if the disk keeps failing
+    /// to read them, and the other groups open.
+    pub fn open_with(
+        directory: &Path,
+        options: StorageOptions,
+        may_lose: MayLoseRows<'_>,
+    ) -> Result<Storage, StorageError> {
+        let catalog = Catalog::parse(&disk::prepare(directory, &options, may_lose)?, directory)?;
         let incarnations = Arc::new(Incarnations::default());
         // Register the live incarnations before the engine opens, because it may start to compact at once.
         let kept: Vec<(GroupId, RowLocation)> =

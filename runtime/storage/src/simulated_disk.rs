@@ -24,7 +24,7 @@ const COMPACTION_PERCENT: u64 = 30;
 
 type RowsImage = Arc<BTreeMap<Vec<u8>, Bytes>>;
 
-pub fn prepare(_: &Path, _: &StorageOptions) -> Result<String, StorageError> {
+pub fn prepare(_: &Path, _: &StorageOptions, _: crate::MayLoseRows<'_>) -> Result<String, StorageError> {
     let process = Process::current().expect("a state store belongs to a process");
     let disk = world().disk(&process.host);
     let mut disk = disk.lock();

@@ -14,9 +14,11 @@ pub mod memory;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
+use dkc_base::ids::NodeId;
 use dkc_cluster::config::{NodeConfig, ServerRole, layout};
 use dkc_log::{LogError, LogOptions, LogUsage, SharedLog};
-use dkc_storage::{Storage, StorageError, StorageOptions};
+use dkc_storage::{MayLoseRows, Storage, StorageError, StorageOptions};
 use lineage_store::{LineageError, LineageStore};
 use memory::MemorySplit;
 
@@ -70,11 +72,19 @@ fn is_short(was_short: bool, free_bytes: u64) -> bool {
     free_bytes < if was_short { RESUME_BYTES } else { RESERVE_BYTES }
 }
 
+/// Returns whether a group with this stored membership has a voter from which `node` could rebuild its
+/// replica.
+fn has_other_voter(membership: &[u8], node: NodeId) -> bool {
+    let stored = dkc_raft::codec::decode_stored_membership(Bytes::copy_from_slice(membership));
+    stored.is_ok_and(|stored| stored.voter_ids().any(|voter| voter != node.0))
+}
+
 impl Disk {
     pub async fn open(directory: &Path, config: &NodeConfig, role: &ServerRole) -> Result<Disk, DiskError> {
         let (directory, config, role) = (directory.to_owned(), config.clone(), role.clone());
         let opening = dkc_platform::task::spawn_blocking(move || -> Result<_, DiskError> {
-            let (log, store) = Disk::open_log_and_store(&directory, &config, &role)?;
+            let may_lose = |membership: &[u8]| has_other_voter(membership, role.node_id);
+            let (log, store) = Disk::open_files(&directory, &config, &role, &may_lose)?;
             let lineage = LineageStore::open(&directory, &log)?;
             Ok((log, store, lineage))
         });
@@ -85,11 +95,20 @@ impl Disk {
     }
 
     /// Opens the log and the state store without recording a server start in the lineage. This blocks the
-    /// thread.
+    /// thread. It serves a recovery, so it gives up the rows that the disk keeps failing to read.
     pub fn open_log_and_store(
         directory: &Path,
         config: &NodeConfig,
         role: &ServerRole,
+    ) -> Result<(SharedLog, Storage), DiskError> {
+        Disk::open_files(directory, config, role, &|_| true)
+    }
+
+    fn open_files(
+        directory: &Path,
+        config: &NodeConfig,
+        role: &ServerRole,
+        may_lose: MayLoseRows<'_>,
     ) -> Result<(SharedLog, Storage), DiskError> {
         let split = MemorySplit::new(&config.parameters, role);
         let log_options = LogOptions {
@@ -103,7 +122,7 @@ impl Disk {
             memtable_bytes: split.memtable_bytes,
         };
         let log = SharedLog::open(&directory.join(layout::RAFT_LOG_DIR), log_options)?;
-        let store = Storage::open(&directory.join(layout::STATE_DIR), storage_options)?;
+        let store = Storage::open_with(&directory.join(layout::STATE_DIR), storage_options, may_lose)?;
         Ok((log, store))
     }
 
@@ -217,6 +236,17 @@ mod tests {
         disk.log.close();
         drop(disk.store);
         std::fs::remove_dir_all(&directory).unwrap();
+    }
+
+    #[test]
+    fn only_another_voter_counts_as_another_copy() {
+        use dkc_raft::types::{Membership, StoredMembership};
+        for (voters, want) in [(vec![1], false), (vec![1, 2], true), (vec![2], true)] {
+            let membership = Membership::new_with_defaults(vec![voters.into_iter().collect()], [1, 2, 3]);
+            let stored = dkc_raft::codec::encode_stored_membership(&StoredMembership::new(None, membership));
+            assert_eq!(has_other_voter(&stored, NodeId(1)), want);
+        }
+        assert!(!has_other_voter(&[], NodeId(1)));
     }
 
     #[test]

@@ -34,7 +34,7 @@ use fjall::{AbstractTree, Database, Keyspace, PersistMode, Readable};
 
 use crate::engine::{Engine, EntryCounts, IngestedRow, Ingestion, Sizes, Verifier, View, Visit, VisitEntry};
 use crate::incarnation::Incarnations;
-use crate::{Catalog, StorageError, StorageOptions};
+use crate::{Catalog, MayLoseRows, StorageError, StorageOptions};
 use compaction::{SnapshotRegistry, VALUES_DIRECTORY};
 use database::{
     CompactionRules, ENGINE_DIRECTORY, ROWS_KEYSPACE, empties_files, keep_priority, open_database,
@@ -57,14 +57,18 @@ const LOADER_QUEUE_LENGTH: usize = 1;
 
 /// Creates the directory, or converts it from format 1 if necessary, and checks the engine's files. Returns
 /// the text of the catalog.
-pub fn prepare(directory: &Path, options: &StorageOptions) -> Result<String, StorageError> {
+pub fn prepare(
+    directory: &Path,
+    options: &StorageOptions,
+    may_lose: MayLoseRows<'_>,
+) -> Result<String, StorageError> {
     fs::create_dir_all(directory).map_err(StorageError::io("make", directory))?;
     if let Some(text) = read_catalog(directory)? {
         let mut catalog = Catalog::parse(&format_migration::take_over(directory, text, options)?, directory)?;
-        repair::check(directory, &mut catalog)?;
+        repair::check(directory, &mut catalog, may_lose)?;
         return Ok(catalog.render());
     }
-    if directory.join(ENGINE_DIRECTORY).exists() {
+    if repair::exists(&directory.join(ENGINE_DIRECTORY))? {
         let why = "there are rows but no catalog that lists their groups".to_owned();
         return Err(StorageError::Damaged { path: directory.into(), why });
     }
@@ -412,7 +416,7 @@ mod tests {
 
     fn open_at(directory: tempfile::TempDir) -> TestEngine {
         let (options, incarnations) = (StorageOptions::default(), Arc::new(Incarnations::default()));
-        prepare(directory.path(), &options).unwrap();
+        prepare(directory.path(), &options, &|_| false).unwrap();
         let moments = Arc::new(SnapshotRegistry::default());
         let rules = CompactionRules { incarnations: incarnations.clone(), moments: moments.clone() };
         let database = open_database(directory.path(), &options, Some(rules)).unwrap();

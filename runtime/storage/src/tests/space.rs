@@ -283,7 +283,7 @@ async fn a_tablet_is_dropped_while_a_snapshot_is_read_in_a_store_of_an_earlier_r
     use fjall::{KeyspaceCreateOptions, KvSeparationOptions};
     let directory = tempfile::tempdir().unwrap();
     let options = StorageOptions::default();
-    disk::prepare(directory.path(), &options).unwrap();
+    disk::prepare(directory.path(), &options, &|_| false).unwrap();
     let database = disk::database::open_database(directory.path(), &options, None).unwrap();
     let separation = KvSeparationOptions::default().separation_threshold(512);
     let options = || KeyspaceCreateOptions::default().with_kv_separation(Some(separation.clone()));

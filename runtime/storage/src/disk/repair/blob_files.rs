@@ -12,9 +12,9 @@ use lsm_tree::CompressionType;
 use lsm_tree::table::{Block, DataBlock};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::reads::Reads;
 use crate::StorageError;
 use crate::disk::compaction::VALUES_DIRECTORY;
-use crate::error::is_lost_data;
 
 const TOTALS_SECTION: &[u8] = b"meta";
 const TOTALS_MAGIC: &[u8] = b"META";
@@ -80,13 +80,11 @@ impl ValuePointer {
 
     /// Returns whether the file has a value of this key and size at the pointer's offset. The engine does not
     /// compare the key, so it would return another key's value from a later file with the same id.
-    pub fn points_to_value_of(&self, key: &[u8], tree: &Path) -> Result<bool, StorageError> {
+    pub fn points_to_value_of(&self, key: &[u8], tree: &Path, reads: &Reads) -> Result<bool, StorageError> {
         let (path, mut record) = (path_of(tree, self.file), vec![0; HEADER_BYTES + key.len()]);
-        match File::open(&path).and_then(|file| file.read_exact_at(&mut record, self.offset)) {
-            Err(error) if is_lost_data(&error) => return Ok(false),
-            read => read.map_err(StorageError::io("read", path))?,
-        }
-        Ok(self.describes(key, &record))
+        let read =
+            reads.none_if_lost(&path, || Ok(File::open(&path)?.read_exact_at(&mut record, self.offset)?))?;
+        Ok(read.is_some() && self.describes(key, &record))
     }
 
     /// Like [`Self::points_to_value_of`], but also reads the value from this blob file and verifies its
@@ -114,13 +112,10 @@ pub fn path_of(tree: &Path, id: u64) -> PathBuf {
 
 /// Returns the counts of all values in a blob file, or `None` if the file is missing or its end is damaged.
 /// The engine does not open with such a file in its manifest.
-pub fn totals(tree: &Path, id: u64) -> Result<Option<ValueCounts>, StorageError> {
+pub fn totals(tree: &Path, id: u64, reads: &Reads) -> Result<Option<ValueCounts>, StorageError> {
     let path = path_of(tree, id);
-    match read_totals_section(&path) {
-        Ok(section) => Ok(decode_totals(&section)),
-        Err(error) if is_lost_data(&error) => Ok(None),
-        Err(error) => Err(StorageError::io("read", path)(error)),
-    }
+    let section = reads.none_if_lost(&path, || Ok(read_totals_section(&path)?))?;
+    Ok(section.and_then(|section| decode_totals(&section)))
 }
 
 fn read_totals_section(path: &Path) -> io::Result<Vec<u8>> {

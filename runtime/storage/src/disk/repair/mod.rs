@@ -14,9 +14,13 @@
 //!
 //! *Invariant (D3):* the catalog marks a group before any of its rows is removed. Nothing is changed if the
 //! meta group or a group's position would be lost, because the server cannot run without them.
+//!
+//! *Invariant:* an error of the disk removes a row only if it lasts, and only if the row's group has another
+//! copy. No error is taken for a missing file.
 
 mod blob_files;
 mod manifest;
+mod reads;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -28,20 +32,21 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dkc_base::ids::GroupId;
-use dkc_platform::durable_file::sync_directory;
+use dkc_platform::durable_file::{if_exists, sync_directory};
 use dkc_platform::retry::Retry;
-use lsm_tree::{KeyRange, Table};
+use lsm_tree::{KeyRange, Table, ValueType};
 
 use self::blob_files::ValueCounts;
 use self::manifest::{CURRENT_FILE, Manifest};
+use self::reads::{Reads, disk_failure};
 use self::tables::{Links, Tables};
 pub use self::verify::verify;
 use super::compaction::{TABLES_DIRECTORY, VALUES_DIRECTORY};
 use super::database::{ENGINE_DIRECTORY, KEYSPACES_DIRECTORY, write_catalog};
-use crate::StorageError;
 use crate::catalog::{Catalog, CatalogEntry, ROWS_LOST};
 use crate::incarnation::{number_of, prefix};
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW};
+use crate::{MayLoseRows, StorageError};
 
 /// While this file exists, the next start reads all tables and verifies their checksums.
 const CHECK_REQUEST_FILE: &str = "check-tables";
@@ -68,17 +73,20 @@ pub fn request_check(directory: &Path) {
 
 /// Checks and repairs the closed engine of the store in `directory`. Marks the groups that have lost rows in
 /// `catalog`, on disk too.
-pub fn check(directory: &Path, catalog: &mut Catalog) -> Result<(), StorageError> {
+pub fn check(directory: &Path, catalog: &mut Catalog, may_lose: MayLoseRows<'_>) -> Result<(), StorageError> {
     let engine = directory.join(ENGINE_DIRECTORY);
     let _lock = lock(&engine)?;
     // A killed process may have renamed the catalog or a manifest without syncing the directory. Files are
     // deleted on the strength of both, so a power cut must not bring their predecessors back.
     sync(directory)?;
-    if !engine.exists() {
+    if !exists(&engine)? {
         return Ok(());
     }
-    let tree = rows_tree(&engine);
-    let tables = tree.iter().flat_map(|tree| fs::read_dir(tree.join(TABLES_DIRECTORY))).flatten().count();
+    let tree = rows_tree(&engine)?;
+    let tables = match &tree {
+        Some(tree) => numbered_files(&tree.join(TABLES_DIRECTORY))?.len(),
+        None => 0,
+    };
     if catalog.incarnations == 0 && tables <= 1 {
         // fjall cannot open a directory whose creation was interrupted. No group has written a row yet, and
         // the only table is the placeholder of a new store.
@@ -86,7 +94,7 @@ pub fn check(directory: &Path, catalog: &mut Catalog) -> Result<(), StorageError
         return sync(directory);
     }
     let request = directory.join(CHECK_REQUEST_FILE);
-    let is_requested = request.exists();
+    let is_requested = exists(&request)?;
     let reads_all = is_requested || catalog.groups.values().any(|entry| entry.commits == ROWS_LOST);
     if let Some(tree) = tree {
         sync(&tree)?;
@@ -94,13 +102,28 @@ pub fn check(directory: &Path, catalog: &mut Catalog) -> Result<(), StorageError
         if IS_SKIPPED.get() {
             return Ok(());
         }
-        TreeCheck::new(directory, &tree)?.run(catalog, reads_all)?;
+        TreeCheck::new(directory, &tree)?.run(catalog, reads_all, may_lose)?;
     }
     if is_requested { fs::remove_file(&request).map_err(StorageError::io("remove", request)) } else { Ok(()) }
 }
 
 fn sync(directory: &Path) -> Result<(), StorageError> {
     sync_directory(directory).map_err(StorageError::io("sync", directory))
+}
+
+/// Unlike [`Path::exists`], this fails if the disk does.
+pub fn exists(path: &Path) -> Result<bool, StorageError> {
+    path.try_exists().map_err(StorageError::io("look at", path))
+}
+
+/// Returns the names in a directory that are numbers. A missing directory has none.
+fn numbered_files(directory: &Path) -> Result<Vec<u64>, StorageError> {
+    let (failed, mut numbers) = (|| StorageError::io("look at", directory), Vec::new());
+    for entry in if_exists(fs::read_dir(directory)).map_err(failed())?.into_iter().flatten() {
+        let name = entry.map_err(failed())?.file_name();
+        numbers.extend(name.to_str().and_then(|name| name.parse::<u64>().ok()));
+    }
+    Ok(numbers)
 }
 
 /// Takes the engine's lock, if the engine was ever created, so that the files of a running one stay
@@ -121,12 +144,12 @@ fn lock(engine: &Path) -> Result<Option<File>, StorageError> {
 
 /// Returns the directory of the rows' keyspace. The newest keyspace is that one, because the conversion from
 /// format 1 creates it last. Older ones are removed when the engine opens.
-fn rows_tree(engine: &Path) -> Option<PathBuf> {
+fn rows_tree(engine: &Path) -> Result<Option<PathBuf>, StorageError> {
     let keyspaces = engine.join(KEYSPACES_DIRECTORY);
-    let names = fs::read_dir(&keyspaces).ok()?;
-    let ids = names.filter_map(|name| name.ok()?.file_name().to_str()?.parse::<u64>().ok());
-    let newest = ids.max().map(|id| keyspaces.join(id.to_string()));
-    newest.filter(|tree| tree.join(CURRENT_FILE).exists() && tree.join(VALUES_DIRECTORY).exists())
+    let Some(newest) = numbered_files(&keyspaces)?.into_iter().max() else { return Ok(None) };
+    let tree = keyspaces.join(newest.to_string());
+    let is_complete = exists(&tree.join(CURRENT_FILE))? && exists(&tree.join(VALUES_DIRECTORY))?;
+    Ok(is_complete.then_some(tree))
 }
 
 struct TreeCheck<'d> {
@@ -147,43 +170,53 @@ fn sum<'l>(tables: impl Iterator<Item = &'l Links>) -> Links {
 impl<'d> TreeCheck<'d> {
     fn new(directory: &'d Path, tree: &'d Path) -> Result<TreeCheck<'d>, StorageError> {
         let manifest = Manifest::read(tree)?;
-        let mut present = BTreeMap::new();
+        let (mut present, reads) = (BTreeMap::new(), Reads::default());
         for id in manifest.blob_files.keys() {
-            present.extend(blob_files::totals(tree, *id)?.map(|totals| (*id, totals)));
+            present.extend(blob_files::totals(tree, *id, &reads)?.map(|totals| (*id, totals)));
         }
-        Ok(TreeCheck { directory, tree, tables: Tables::open(tree, &manifest)?, manifest, present })
+        Ok(TreeCheck { directory, tree, tables: Tables::open(tree, &manifest, reads)?, manifest, present })
     }
 
-    fn run(&self, catalog: &mut Catalog, reads_all: bool) -> Result<(), StorageError> {
-        let listed: Vec<_> = self.tables.all.iter().map(tables::listed_links).collect::<Result<_, _>>()?;
+    fn run(
+        &self,
+        catalog: &mut Catalog,
+        reads_all: bool,
+        may_lose: MayLoseRows<'_>,
+    ) -> Result<(), StorageError> {
+        let reads = &self.tables.reads;
+        let listed = self.tables.all.iter().map(|table| tables::listed_links(table, reads));
+        let listed: Vec<_> = listed.collect::<Result<_, _>>()?;
         let suspect = self.suspect_files(&sum(listed.iter().flatten()));
         let (mut links, mut damaged, mut losers) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (table, listed) in self.tables.all.iter().zip(listed) {
-            let is_intact = !reads_all || tables::has_right_checksum(table)?;
+            let is_intact = !reads_all || tables::has_right_checksum(table, reads)?;
             match listed {
                 Some(listed) if is_intact && !listed.keys().any(|id| suspect.contains(id)) => {
                     links.push(listed)
                 }
                 listed => {
                     let found = self.inspect(table, &suspect, catalog, &mut losers)?;
+                    links.push(found.links.clone());
                     if !is_intact || found.gap.is_some() || listed.as_ref() != Some(&found.links) {
-                        damaged.push(table);
+                        damaged.push((table, found));
                     }
-                    links.push(found.links);
                 }
             }
         }
+        self.check_other_copies(&losers, catalog, may_lose)?;
         if losers.contains(&GroupId::META) {
             return Err(self.refusal("rows of the meta group cannot be read".into()));
         }
         let mut repaired = self.corrected_manifest(&sum(links.iter()))?;
+        // A copy counts only once the manifest lists it, so a failure here leaves all groups as they were.
+        for (table, found) in &damaged {
+            tracing::warn!(table = table.id(), "replacing a damaged table with its intact entries");
+            let copy = self.tables.copy_intact(table, (&suspect, &self.present), found)?;
+            repaired.replace_table(table.id(), copy);
+        }
         if !losers.is_empty() {
             self.mark(catalog, &losers)?;
             self.keep_evidence(&damaged);
-        }
-        for table in damaged {
-            tracing::warn!(table = table.id(), "replacing a damaged table with its intact entries");
-            repaired.replace_table(table.id(), self.tables.copy_intact(table, (&suspect, &self.present))?);
         }
         if repaired == self.manifest {
             return Ok(());
@@ -216,7 +249,7 @@ impl<'d> TreeCheck<'d> {
     ) -> Result<tables::Pass, StorageError> {
         let found = self.tables.pass(table, (suspect, &self.present), |entry, is_intact| {
             let (key, seqno) = (&entry.key.user_key, entry.key.seqno);
-            if !is_intact && !self.tables.has_newer(key, seqno) {
+            if !is_intact && !self.tables.has_newer(key, seqno)? {
                 self.check_positions(&KeyRange::new((key.clone(), key.clone())), seqno, catalog)?;
                 losers.extend(catalog.owners_of(key).map(|(group, _)| group));
             }
@@ -240,8 +273,30 @@ impl<'d> TreeCheck<'d> {
         for (group, entry) in &catalog.groups {
             let keys =
                 [APPLIED_ROW, MEMBERSHIP_ROW].map(|row| [&prefix(entry.incarnation)[..], row].concat());
-            if keys.iter().any(|key| lost.contains_key(key) && !self.tables.has_newer(key, seqno)) {
-                return Err(self.refusal(format!("the applied position of group {group} cannot be read")));
+            for key in keys.iter().filter(|key| lost.contains_key(key)) {
+                if !self.tables.has_newer(key, seqno)? {
+                    return Err(self.refusal(format!("the applied position of group {group} cannot be read")));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the disk has failed to read a file, and one of the `losers` has no other copy. The file may
+    /// become readable again, but a repair cannot be undone.
+    fn check_other_copies(
+        &self,
+        losers: &BTreeSet<GroupId>,
+        catalog: &Catalog,
+        may_lose: MayLoseRows<'_>,
+    ) -> Result<(), StorageError> {
+        let Some(path) = self.tables.reads.failed_file() else { return Ok(()) };
+        for (group, entry) in catalog.groups.iter().filter(|(group, _)| losers.contains(group)) {
+            let row = self.tables.newest(&[&prefix(entry.incarnation)[..], MEMBERSHIP_ROW].concat())?;
+            let membership = row.filter(|row| row.key.value_type == ValueType::Value);
+            if !may_lose(membership.as_ref().map_or(&[][..], |row| &row.value[..])) {
+                let why = format!("the disk keeps failing, and group {group} has no other replica");
+                return Err(disk_failure(&path, &why));
             }
         }
         Ok(())
@@ -274,10 +329,10 @@ impl<'d> TreeCheck<'d> {
 
     /// Links the files that the engine is about to delete into `EVIDENCE_DIRECTORY`. They may hold the last
     /// copy of some values. A failure is ignored, because the server needs none of them.
-    fn keep_evidence(&self, damaged: &[&Table]) {
+    fn keep_evidence(&self, damaged: &[(&Table, tables::Pass)]) {
         let evidence = self.directory.join(EVIDENCE_DIRECTORY);
         let _ = fs::create_dir_all(&evidence);
-        for table in damaged {
+        for (table, _) in damaged {
             let _ = fs::hard_link(&*table.path, evidence.join(format!("table-{}", table.id())));
         }
         for id in self.manifest.blob_files.keys().filter(|id| !self.present.contains_key(id)) {

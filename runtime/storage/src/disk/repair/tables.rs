@@ -1,22 +1,23 @@
 //! Inspects the tables of a closed LSM tree, and copies the intact entries of a damaged table into a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs::File;
+use std::io::Read;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lsm_tree::table::Writer;
 use lsm_tree::table::filter::standard_bloom::Builder as BloomFilter;
-use lsm_tree::{Cache, Checksum, DescriptorTable, InternalValue, KeyRange, Table, ValueType};
-use xxhash_rust::xxh3::Xxh3;
+use lsm_tree::{Cache, Checksum, DescriptorTable, InternalValue, KeyRange, Table, UserKey, ValueType};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 use super::blob_files::{ValueCounts, ValuePointer};
 use super::manifest::{ListedTable, Manifest};
+use super::numbered_files;
+use super::reads::{Reads, disk_failure, engine_error};
 use crate::StorageError;
 use crate::disk::compaction::TABLES_DIRECTORY;
-use crate::error::is_lost_data;
 
 const CACHE_BYTES: u64 = 4 << 20;
 const OPEN_FILES: usize = 32;
@@ -29,32 +30,23 @@ pub type Links = BTreeMap<u64, ValueCounts>;
 pub struct Tables {
     tree: PathBuf,
     pub all: Vec<Table>,
+    pub reads: Reads,
 }
 
 /// What a pass over a table has found, apart from the single entries.
-#[derive(Default)]
+#[derive(PartialEq)]
 pub struct Pass {
     /// The values to which the intact entries refer.
     pub links: Links,
     /// The keys among which entries are missing, because their blocks cannot be read.
     pub gap: Option<KeyRange>,
-}
-
-fn engine_error(error: lsm_tree::Error) -> StorageError {
-    StorageError::engine("check a table")(error.into())
-}
-
-/// Turns an error that means lost data into `None`.
-fn none_if_lost<T>(result: lsm_tree::Result<T>) -> Result<Option<T>, StorageError> {
-    match result.map_err(engine_error) {
-        Err(error) if error.is_lost_data() => Ok(None),
-        result => result.map(Some),
-    }
+    /// A hash of the keys of the entries that are readable but not intact.
+    lost_keys: u64,
 }
 
 /// Returns the links that a table's trailer lists, or `None` if they cannot be read. No checksum covers them.
-pub fn listed_links(table: &Table) -> Result<Option<Links>, StorageError> {
-    let links = none_if_lost(table.list_blob_file_references())?;
+pub fn listed_links(table: &Table, reads: &Reads) -> Result<Option<Links>, StorageError> {
+    let links = reads.none_if_lost(&table.path, || table.list_blob_file_references())?;
     let counts = |link: lsm_tree::table::writer::LinkedFile| {
         let counts =
             ValueCounts { values: link.len as u64, bytes: link.bytes, stored_bytes: link.on_disk_bytes };
@@ -64,8 +56,8 @@ pub fn listed_links(table: &Table) -> Result<Option<Links>, StorageError> {
 }
 
 /// Reads the whole file, and returns whether it has the checksum that the manifest lists.
-pub fn has_right_checksum(table: &Table) -> Result<bool, StorageError> {
-    let checksum = || -> io::Result<u128> {
+pub fn has_right_checksum(table: &Table, reads: &Reads) -> Result<bool, StorageError> {
+    let checksum = || -> lsm_tree::Result<u128> {
         let (mut file, mut hasher, mut buffer) =
             (File::open(&*table.path)?, Xxh3::new(), vec![0; READ_BYTES]);
         loop {
@@ -75,37 +67,53 @@ pub fn has_right_checksum(table: &Table) -> Result<bool, StorageError> {
             }
         }
     };
-    match checksum() {
-        Ok(checksum) => Ok(checksum == table.checksum().into_u128()),
-        Err(error) if is_lost_data(&error) => Ok(false),
-        Err(error) => Err(StorageError::io("read", &*table.path)(error)),
-    }
+    Ok(reads.none_if_lost(&table.path, checksum)? == Some(table.checksum().into_u128()))
 }
 
 impl Tables {
     /// Opens every table in the manifest. Fails if one is missing or its trailer is damaged, because it is
     /// then unknown whose rows it had.
-    pub fn open(tree: &Path, manifest: &Manifest) -> Result<Tables, StorageError> {
+    pub fn open(tree: &Path, manifest: &Manifest, reads: Reads) -> Result<Tables, StorageError> {
         let cache = Arc::new(Cache::with_capacity_bytes(CACHE_BYTES));
         let files = Arc::new(DescriptorTable::new(OPEN_FILES));
         let open = |listed: &ListedTable| {
             let path = tree.join(TABLES_DIRECTORY).join(listed.id.to_string());
-            let (checksum, files) = (Checksum::from_raw(listed.checksum), Some(files.clone()));
-            let table =
-                Table::recover(path, checksum, listed.base_seqno, 0, cache.clone(), files, false, false);
+            let recover = || {
+                let (checksum, files) = (Checksum::from_raw(listed.checksum), Some(files.clone()));
+                Table::recover(
+                    path.clone(),
+                    checksum,
+                    listed.base_seqno,
+                    0,
+                    cache.clone(),
+                    files,
+                    false,
+                    false,
+                )
+            };
             let why = format!("table {} is missing or cannot be opened", listed.id);
-            none_if_lost(table)?.ok_or_else(|| StorageError::Damaged { path: tree.into(), why })
+            reads
+                .none_if_lost(&path, recover)?
+                .ok_or_else(|| StorageError::Damaged { path: tree.into(), why })
         };
-        Ok(Tables { tree: tree.into(), all: manifest.tables().map(open).collect::<Result<_, _>>()? })
+        let all = manifest.tables().map(open).collect::<Result<_, _>>()?;
+        Ok(Tables { tree: tree.into(), all, reads })
+    }
+
+    /// Returns the newest entry for `key` that can be read.
+    pub fn newest(&self, key: &[u8]) -> Result<Option<InternalValue>, StorageError> {
+        let (hash, mut entries) = (BloomFilter::get_hash(key), Vec::new());
+        for table in self.all.iter().filter(|table| table.metadata.key_range.contains_key(key)) {
+            entries
+                .extend(self.reads.none_if_lost(&table.path, || table.get(key, u64::MAX, hash))?.flatten());
+        }
+        Ok(entries.into_iter().max_by_key(|entry: &InternalValue| entry.key.seqno))
     }
 
     /// Returns whether some table has an entry for `key` with a sequence number above `seqno`. Reads never
     /// reach the older entry then.
-    pub fn has_newer(&self, key: &[u8], seqno: u64) -> bool {
-        let hash = BloomFilter::get_hash(key);
-        let is_newer =
-            |table: &Table| matches!(table.get(key, u64::MAX, hash), Ok(Some(it)) if it.key.seqno > seqno);
-        self.all.iter().filter(|table| table.metadata.key_range.contains_key(key)).any(is_newer)
+    pub fn has_newer(&self, key: &[u8], seqno: u64) -> Result<bool, StorageError> {
+        Ok(self.newest(key)?.is_some_and(|entry| entry.key.seqno > seqno))
     }
 
     /// Visits the readable entries of a table in order, each with whether it is intact. An entry is not
@@ -117,7 +125,13 @@ impl Tables {
         (suspect, present): (&BTreeSet<u64>, &BTreeMap<u64, ValueCounts>),
         mut visit: impl FnMut(InternalValue, bool) -> Result<(), StorageError>,
     ) -> Result<Pass, StorageError> {
-        let mut links = Links::new();
+        let (mut links, mut lost_keys) = (Links::new(), 0);
+        let mut visit = |entry: InternalValue, is_intact: bool| {
+            if !is_intact {
+                lost_keys = xxh3_64_with_seed(&entry.key.user_key, lost_keys);
+            }
+            visit(entry, is_intact)
+        };
         let mut take = |entry: InternalValue| {
             if entry.key.value_type != ValueType::Indirection {
                 return visit(entry, true);
@@ -128,44 +142,88 @@ impl Tables {
                 return visit(entry, false);
             };
             let is_intact = !suspect.contains(&pointer.file)
-                || pointer.points_to_value_of(&entry.key.user_key, &self.tree)?;
+                || pointer.points_to_value_of(&entry.key.user_key, &self.tree, &self.reads)?;
             if is_intact {
                 *links.entry(pointer.file).or_default() += pointer.counts;
             }
             visit(entry, is_intact)
         };
-        let (keys, mut last_read, mut gap) = (&table.metadata.key_range, None, None);
-        for entry in table.iter() {
-            let Some(entry) = none_if_lost(entry)? else {
-                let first = last_read.unwrap_or_else(|| keys.min().clone());
-                // The gap ends at the first key that can be reached from the table's end. That key belongs to
-                // the gap, because its newer versions may be in the damaged block.
-                let reachable = table.iter().rev().map_while(Result::ok).map(|entry| entry.key.user_key);
-                let last =
-                    reachable.take_while(|key| *key >= first).last().unwrap_or_else(|| keys.max().clone());
-                gap = Some(KeyRange::new((first, last)));
-                break;
-            };
-            last_read = Some(entry.key.user_key.clone());
-            take(entry)?;
+        let gap = match self.read_from(table, Bound::Unbounded, &mut take)? {
+            Some(first) => Some(self.gap_from(table, first)?),
+            None => None,
+        };
+        if let Some(gap) = gap.as_ref().filter(|gap| gap.max() < table.metadata.key_range.max())
+            && self.read_from(table, Bound::Excluded(gap.max().clone()), &mut take)?.is_some()
+        {
+            let why = format!("the end of table {} cannot be read", table.id());
+            return Err(StorageError::Damaged { path: self.tree.clone(), why });
         }
-        if let Some(gap) = gap.as_ref().filter(|gap| gap.max() < keys.max()) {
-            let rest = (Bound::Excluded(gap.max().clone()), Bound::Unbounded);
-            table.range(rest).try_for_each(|entry| take(entry.map_err(engine_error)?))?;
-        }
-        Ok(Pass { links, gap })
+        Ok(Pass { links, gap, lost_keys })
     }
 
-    /// Writes the intact entries of a table to a new, synced file. Returns `None` if there are none.
+    /// Visits the entries from `start` on. If it meets a lost block, it stops and returns the last key that
+    /// it has read, or else the table's first key.
+    fn read_from(
+        &self,
+        table: &Table,
+        start: Bound<UserKey>,
+        take: &mut dyn FnMut(InternalValue) -> Result<(), StorageError>,
+    ) -> Result<Option<UserKey>, StorageError> {
+        let mut entries = Some(table.range((start.clone(), Bound::Unbounded)));
+        let mut last: Option<(UserKey, u64)> = None;
+        loop {
+            // After an error, an iterator continues behind the block that has failed. So a repeated read
+            // needs a new one, which begins with the versions of the last key.
+            let read_next = || {
+                let mut rest = entries.take().unwrap_or_else(|| {
+                    let from = last.as_ref().map_or(start.clone(), |(key, _)| Bound::Included(key.clone()));
+                    table.range((from, Bound::Unbounded))
+                });
+                let is_new = |entry: &lsm_tree::Result<InternalValue>| match (entry, &last) {
+                    (Ok(entry), Some((key, seqno))) => entry.key.user_key != *key || entry.key.seqno < *seqno,
+                    _ => true,
+                };
+                rest.find(is_new).transpose().map(|next| (next, rest))
+            };
+            let Some((next, rest)) = self.reads.none_if_lost(&table.path, read_next)? else {
+                return Ok(Some(last.map_or_else(|| table.metadata.key_range.min().clone(), |(key, _)| key)));
+            };
+            let Some(entry) = next else { return Ok(None) };
+            entries = Some(rest);
+            last = Some((entry.key.user_key.clone(), entry.key.seqno));
+            take(entry)?;
+        }
+    }
+
+    /// Returns the gap that begins at `first`. It ends at the first key that can be reached from the table's
+    /// end. That key belongs to the gap, because its newer versions may be in the damaged block.
+    fn gap_from(&self, table: &Table, first: UserKey) -> Result<KeyRange, StorageError> {
+        let mut last = table.metadata.key_range.max().clone();
+        self.reads.none_if_lost(&table.path, || {
+            for entry in table.iter().rev() {
+                let key = entry?.key.user_key;
+                if key < first {
+                    break;
+                }
+                if key < last {
+                    last = key;
+                }
+            }
+            Ok(())
+        })?;
+        Ok(KeyRange::new((first, last)))
+    }
+
+    /// Writes the intact entries of a table to a new, synced file. Returns `None` if there are none. Fails
+    /// unless it finds the same damage as the `inspection`, which has decided who loses rows.
     pub fn copy_intact(
         &self,
         table: &Table,
         blob_files: (&BTreeSet<u64>, &BTreeMap<u64, ValueCounts>),
+        inspection: &Pass,
     ) -> Result<Option<ListedTable>, StorageError> {
         let directory = self.tree.join(TABLES_DIRECTORY);
-        let names = fs::read_dir(&directory).map_err(StorageError::io("look at", &directory))?;
-        let ids = names.filter_map(|name| name.ok()?.file_name().to_str()?.parse::<u64>().ok());
-        let id = ids.max().unwrap_or(0) + 1;
+        let id = numbered_files(&directory)?.into_iter().max().unwrap_or(0) + 1;
         let mut writer = Writer::new(directory.join(id.to_string()), id, 0)
             .map_err(engine_error)?
             .use_data_block_compression(table.metadata.data_block_compression)
@@ -173,7 +231,11 @@ impl Tables {
             .use_partitioned_filter();
         let write =
             |entry, is_intact| if is_intact { writer.write(entry).map_err(engine_error) } else { Ok(()) };
-        for (file, counts) in self.pass(table, blob_files, write)?.links {
+        let copied = self.pass(table, blob_files, write)?;
+        if copied != *inspection {
+            return Err(disk_failure(&table.path, "two reads of the same data have had different results"));
+        }
+        for (file, counts) in copied.links {
             writer.link_blob_file(file, counts.values as usize, counts.bytes, counts.stored_bytes);
         }
         // The entries were read with the base added to their sequence numbers.

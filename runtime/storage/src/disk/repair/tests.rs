@@ -57,6 +57,36 @@ impl Store {
         IS_SKIPPED.set(false);
     }
 
+    /// Opens the store on a disk that fails the reads of the check for which `fault` returns true. All groups
+    /// have another replica if `is_replicated` is set.
+    fn reopen_failing(
+        &mut self,
+        is_replicated: bool,
+        fault: impl FnMut(&Path) -> bool + 'static,
+    ) -> Result<(), StorageError> {
+        self.storage = None;
+        reads::FAULT.set(Some(Box::new(fault)));
+        let may_lose = |membership: &[u8]| is_replicated && membership == b"members";
+        let opened = Storage::open_with(self.directory.path(), StorageOptions::default(), &may_lose);
+        reads::FAULT.set(None);
+        self.storage = Some(opened?);
+        Ok(())
+    }
+
+    /// Returns a store whose next start copies a table, although tablet 0 has lost only overwritten values.
+    /// Tablet 1 has live rows in the same table.
+    fn with_a_harmless_loss() -> Store {
+        let store = Store::new();
+        store.install(0, 1, LARGE);
+        store.install(1, 3, SMALL);
+        store.compact();
+        let changes = (0..ROWS).map(|number| (row(number).to_vec(), Some(value(2, number, SMALL))));
+        store.tablet(0).commit(changes.collect(), Bytes::from_static(b"next"), None).unwrap();
+        tokio::runtime::Runtime::new().unwrap().block_on(store.storage().ingest()).unwrap();
+        fs::remove_file(store.blob_file(0)).unwrap();
+        store
+    }
+
     fn storage(&self) -> &Storage {
         self.storage.as_ref().unwrap()
     }
@@ -94,7 +124,7 @@ impl Store {
     }
 
     fn tree(&self) -> PathBuf {
-        rows_tree(&self.directory.path().join(ENGINE_DIRECTORY)).unwrap()
+        rows_tree(&self.directory.path().join(ENGINE_DIRECTORY)).unwrap().unwrap()
     }
 
     fn manifest(&self) -> Manifest {
@@ -177,7 +207,7 @@ fn the_start_of_a_healthy_store_writes_no_manifest() {
     assert_eq!(before.dead_values.len(), 1);
     request_check(directory);
     let text = crate::disk::database::read_catalog(directory).unwrap().unwrap();
-    check(directory, &mut Catalog::parse(&text, directory).unwrap()).unwrap();
+    check(directory, &mut Catalog::parse(&text, directory).unwrap(), &|_| false).unwrap();
     assert_eq!(store.manifest(), before);
 }
 
@@ -371,5 +401,62 @@ fn no_damaged_byte_of_a_table_gives_a_wrong_answer() {
         for tablet in (0..3).filter(|tablet| store.tablet(*tablet).unreadable().is_none()) {
             store.check(tablet, tablet.into(), lengths[usize::from(tablet)]);
         }
+    }
+}
+
+#[test]
+fn passing_read_errors_cost_no_row() {
+    let healthy = Store::new();
+    healthy.install(0, 2, SMALL);
+    healthy.install(1, 3, LARGE);
+    for (mut store, length) in [(healthy, LARGE), (Store::with_a_harmless_loss(), SMALL)] {
+        request_check(store.directory.path());
+        // Every read succeeds only at its last attempt.
+        let mut attempts = 0_u32;
+        let fault = move |_: &Path| {
+            attempts += 1;
+            !attempts.is_multiple_of(4)
+        };
+        store.reopen_failing(true, fault).unwrap();
+        store.compact();
+        store.check(0, 2, SMALL);
+        store.check(1, 3, length);
+    }
+}
+
+#[test]
+fn a_lasting_read_error_costs_rows_only_if_they_have_another_copy() {
+    let mut store = Store::new();
+    store.install(0, 1, LARGE);
+    store.install(1, 2, LARGE);
+    let bad_file = store.blob_file(1);
+    let fault = move |path: &Path| path == bad_file;
+
+    let error = store.reopen_failing(false, fault.clone()).unwrap_err();
+    assert!(!error.is_damage() && error.to_string().contains("has no other replica"), "{error}");
+    store.reopen();
+    store.check(0, 1, LARGE);
+
+    store.reopen_failing(true, fault).unwrap();
+    store.compact();
+    store.check_unreadable(0);
+    store.check(1, 2, LARGE);
+}
+
+#[test]
+fn a_disk_that_fails_for_a_while_during_a_repair_costs_the_only_copy_no_row() {
+    // The outage is long enough to count as lasting. It hits the inspection of the table, or its copy.
+    for first in (0..2_000_u32).step_by(400) {
+        let (mut store, mut attempts) = (Store::with_a_harmless_loss(), 0);
+        let fault = move |_: &Path| {
+            attempts += 1;
+            (first..first + 8).contains(&attempts)
+        };
+        if store.reopen_failing(false, fault).is_err() {
+            store.reopen();
+        }
+        store.compact();
+        store.check(0, 2, SMALL);
+        store.check(1, 3, SMALL);
     }
 }
