@@ -4,12 +4,14 @@
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_cluster::ring::SlotId;
 use dkc_tablet::rows::{KIND_EXPIRY, KIND_GARBAGE};
 
 use crate::engine::{IngestedRow, Verifier, View, VisitEntry};
+use crate::error::read_repeatedly;
 use crate::incarnation::{Incarnation, Loss, PREFIX_BYTES, Part};
 use crate::position::Position;
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, encode_applied};
@@ -18,6 +20,8 @@ use crate::{StorageError, incarnation};
 /// The row kinds `FIRST_OF_SLOTS..BEHIND_SLOTS` belong to slots. All other kinds are private to a group.
 const SLOT_KINDS_START: u8 = KIND_EXPIRY;
 const SLOT_KINDS_END: u8 = KIND_GARBAGE + 1;
+/// The pause between the attempts at a read that the disk fails. It is short, because a request waits.
+const READ_PAUSE: Duration = Duration::from_millis(5);
 
 /// The incarnations that hold a group's rows. Compaction keeps those rows until `forget` has been called and
 /// every clone of this value is dropped.
@@ -111,9 +115,19 @@ impl RowLocation {
         StorageError::Unreadable(error.describe_loss())
     }
 
-    /// Handles an error of a lookup in the engine. After an accepted loss, a lost row is absent.
-    pub(crate) fn lookup_failed(&self, error: StorageError) -> Result<Option<Bytes>, StorageError> {
-        if error.is_lost_data() && self.has_accepted_loss() { Ok(None) } else { Err(self.read_failed(error)) }
+    /// Handles an error of a lookup in the engine, and tries `look_up` again if the disk has failed. After an
+    /// accepted loss, a lost row is absent.
+    pub(crate) fn lookup_failed(
+        &self,
+        error: StorageError,
+        look_up: impl FnMut() -> Result<Option<Bytes>, StorageError>,
+    ) -> Result<Option<Bytes>, StorageError> {
+        let outcome =
+            if error.is_device_failure() { read_repeatedly(READ_PAUSE, look_up) } else { Err(error) };
+        match outcome {
+            Err(error) if error.is_lost_data() && self.has_accepted_loss() => Ok(None),
+            outcome => outcome.map_err(|error| self.read_failed(error)),
+        }
     }
 
     pub fn forget(&self) {
@@ -213,11 +227,18 @@ fn scan_readable(
 ) -> Result<(), StorageError> {
     let after = |key: &[u8]| [key, &[0]].concat();
     loop {
-        let scanned = engine.scan_entries(&from.clone(), to, &mut |key, value| {
-            from = after(key);
-            visit(key, value)
+        let start = from.clone();
+        let scanned = read_repeatedly(READ_PAUSE, || {
+            engine.scan_entries(&from.clone(), to, &mut |key, value| {
+                from = after(key);
+                visit(key, value)
+            })
         });
         let Err(error) = scanned else { return Ok(()) };
+        if error.is_device_failure() && from != start {
+            // The attempts may have failed at different rows.
+            continue;
+        }
         let lost = if error.is_lost_data() { engine.first_key(&from, to)? } else { None };
         from = after(&lost.ok_or(error)?);
     }
@@ -231,5 +252,30 @@ impl KindRange {
 
     pub fn key(&self, row: &[u8]) -> Vec<u8> {
         [&incarnation::prefix(self.incarnation)[..], row].concat()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::incarnation::Incarnations;
+
+    fn disk_error() -> StorageError {
+        StorageError::engine("read a row")(fjall::Error::Io(rustix::io::Errno::IO.into()))
+    }
+
+    #[test]
+    fn a_passing_error_of_a_lookup_neither_stops_the_group_nor_hides_the_row() {
+        let location = RowLocation::unshared(Arc::new(Incarnations::default()).keep(1));
+        let row = Some(Bytes::from_static(b"value"));
+        assert_eq!(location.lookup_failed(disk_error(), || Ok(row.clone())).unwrap(), row);
+        assert!(location.loss().is_none());
+
+        assert!(location.lookup_failed(disk_error(), || Err(disk_error())).is_err());
+        assert!(location.loss().is_some_and(|loss| !loss.is_permanent));
+
+        location.accept_loss();
+        assert_eq!(location.lookup_failed(disk_error(), || Ok(row.clone())).unwrap(), row);
+        assert_eq!(location.lookup_failed(disk_error(), || Err(disk_error())).unwrap(), None);
     }
 }

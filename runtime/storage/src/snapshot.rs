@@ -118,7 +118,10 @@ impl Rows for TabletSnapshot {
         let hashed = HashedRow::new(row);
         match self.inner.layers.iter().find_map(|layer| layer.get(hashed)) {
             Some(value) => Ok(value.clone()),
-            None => self.inner.view.get(&location.key(row)).or_else(|error| location.lookup_failed(error)),
+            None => {
+                let look_up = || self.inner.view.get(&location.key(row));
+                look_up().or_else(|error| location.lookup_failed(error, look_up))
+            }
         }
     }
 

@@ -438,9 +438,10 @@ impl TabletStore {
     fn get_from_engine(&self, miss: &CacheMiss) -> Result<Option<Bytes>, StorageError> {
         // The lock is not needed here, because no task commits during this read. An ingestion cannot change
         // the row either, since it only writes rows that were in the memtable.
-        let value = match self.inner.shared.timed_lookup(miss) {
+        let look_up = || self.inner.shared.timed_lookup(miss);
+        let value = match look_up() {
             Ok(value) => value,
-            Err(error) => return self.location()?.lookup_failed(error),
+            Err(error) => return self.location()?.lookup_failed(error, look_up),
         };
         self.cache_lookup(miss, value.as_deref());
         Ok(value)
