@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use bytes::Bytes;
 use dkc_base::ids::{GroupId, TabletId};
 use dkc_cluster::ring::SlotId;
-use dkc_log::{Done, LogOptions, SharedLog};
+use dkc_log::{Done, LogError, LogOptions, SharedLog};
 use dkc_tablet::{Changes, Rows};
 
 use super::log_model::GROUPS;
@@ -54,12 +54,15 @@ fn child_process_that_executes_crash_test_requests() {
         std::process::exit(1);
     }));
     let socket = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned().unwrap());
-    tracer::submit(&socket);
+    tracer::submit(&socket, std::env::var_os(tracer::READS_VARIABLE).is_some());
     let mut executor = None;
     while let Ok(request) = receive(&socket) {
         let mut reply = Reply::default();
         match (request, &mut executor) {
             (Request::Open, _) => executor = Some(Executor::open(&directory)),
+            (Request::TryOpen { reads_all, may_find_damage }, _) => {
+                try_open(&directory, reads_all, may_find_damage)
+            }
             (Request::Close, _) => executor = None,
             (Request::Store(request), Some(open)) => reply.reading = open.store_request(request).unwrap(),
             (Request::Log { group, change, is_awaited }, Some(open)) => {
@@ -74,6 +77,21 @@ fn child_process_that_executes_crash_test_requests() {
         }
         send(&socket, &reply).unwrap();
     }
+}
+
+fn try_open(directory: &Path, reads_all: bool, may_find_damage: bool) {
+    let state = directory.join(disk_image::STATE);
+    if reads_all {
+        crate::disk::repair::request_check(&state);
+    }
+    let log = SharedLog::open(&directory.join(disk_image::LOG), LOG_OPTIONS);
+    assert!(!matches!(log, Err(LogError::Corrupt { .. })), "a read error counts as a corrupt log");
+    let storage = Storage::open(&state, STORE_OPTIONS);
+    if let Err(error) = &storage {
+        assert!(may_find_damage || !error.is_damage(), "one read error counts as damage: {error}");
+    }
+    // Both stay open until the process is killed.
+    std::mem::forget((log, storage));
 }
 
 fn position(number: u64) -> Bytes {

@@ -7,7 +7,10 @@
 //!   store_model.rs, log_model.rs -- requests.rs -->   executor.rs: Storage and SharedLog
 //!   tracer.rs  <------------ ptrace, at every file operation ---'
 //!   disk_image.rs: what a power cut leaves of the files
+//!   read_faults.rs: the reads that fail in a start
 //! ```
+//!
+//! After some crashes, one start meets I/O errors. It may fail, but the next one must find all data.
 //!
 //! A seed determines the operations and the number of file operations before each crash. It does not
 //! determine the timing of the engine's and the log's threads, so a failure may need several runs.
@@ -15,17 +18,20 @@
 mod disk_image;
 mod executor;
 mod log_model;
+mod read_faults;
 mod requests;
 mod store_model;
 mod tracer;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 
 use self::disk_image::DiskImage;
 use self::log_model::LogModel;
+use self::read_faults::ReadFaults;
 use self::requests::{Request, Values};
 use self::store_model::StoreModel;
 use self::tracer::{Child, Crashed};
@@ -48,6 +54,7 @@ struct Coverage {
     file_operations: u64,
     kills: u64,
     power_cuts: u64,
+    failed_reads: u64,
 }
 
 struct Models {
@@ -88,9 +95,24 @@ fn scratch_directory() -> tempfile::TempDir {
     directory.unwrap_or_else(|| tempfile::tempdir().unwrap())
 }
 
+/// Starts the store and the log on a disk that fails some reads, and then kills them.
+fn start_with_read_errors(disk: DiskImage, random: &mut Rng, coverage: &mut Coverage) -> DiskImage {
+    let faults = ReadFaults::new(random);
+    let request = Request::TryOpen { reads_all: random.bool(), may_find_damage: !faults.is_passing() };
+    let count = faults.count.clone();
+    let mut child = Child::start(disk, None, false, Some(faults));
+    child.ask(&request).unwrap();
+    let mut disk = child.end();
+    // The kill may have hidden the end of a rename from the tracer.
+    disk.note_names();
+    coverage.failed_reads += count.load(Ordering::Relaxed);
+    disk
+}
+
 /// Runs one seed, and panics if the store or the log differs from its model.
 fn run(seed: u64, is_unchecked: bool, coverage: &mut Coverage) {
     let random = &mut Rng::with_seed(seed);
+    let disk_random = &mut Rng::with_seed(!seed);
     let directory = scratch_directory();
     let mut disk = DiskImage::create(directory.path());
     let values = Values::new(random);
@@ -98,7 +120,7 @@ fn run(seed: u64, is_unchecked: bool, coverage: &mut Coverage) {
     for _ in 0..CRASHES {
         // A low number makes the crash interrupt the recovery from the previous one.
         let limit = if random.u8(..5) == 0 { random.u64(..40) } else { random.u64(..900) };
-        let mut child = Child::start(disk, Some(limit), is_unchecked);
+        let mut child = Child::start(disk, Some(limit), is_unchecked, None);
         let Err(Crashed) = models.work(&mut child, random) else {
             unreachable!("only a crash ends the work")
         };
@@ -111,8 +133,11 @@ fn run(seed: u64, is_unchecked: bool, coverage: &mut Coverage) {
         } else {
             coverage.kills += 1;
         }
+        if !is_unchecked && disk_random.bool() {
+            disk = start_with_read_errors(disk, disk_random, coverage);
+        }
     }
-    let mut child = Child::start(disk, None, is_unchecked);
+    let mut child = Child::start(disk, None, is_unchecked, None);
     models.open(&mut child).and_then(|()| models.store.compact_and_compare(&mut child)).unwrap();
     child.end();
     coverage.seeds += 1;
@@ -140,6 +165,7 @@ fn the_real_store_and_log_match_their_models_after_every_crash() {
     }
     println!("from seed {first}: {coverage:?}");
     assert!(coverage.requests > coverage.seeds * CRASHES as u64, "the crashes left no time for requests");
+    assert!(coverage.failed_reads > 0 || coverage.seeds == 1, "no read has failed");
 }
 
 /// Without the check in `repair/`, the engine deletes blob files that have live values. The gate has the

@@ -196,6 +196,12 @@ pub enum LogChange {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
     Open,
+    /// Opens the log and the store while reads fail. The child answers no further request.
+    TryOpen {
+        /// Whether the start verifies all tables.
+        reads_all: bool,
+        may_find_damage: bool,
+    },
     Close,
     Store(StoreRequest),
     /// With `is_awaited`, the reply follows the change's callback. Otherwise the change is only queued.

@@ -1,7 +1,8 @@
 //! Runs the child process under ptrace, and kills it before a chosen file operation.
 //!
 //! A seccomp filter stops the child's threads at each system call that may change a file. The tracer lets one
-//! such call run at a time, so it sees the files between any two of them.
+//! such call run at a time, so it sees the files between any two of them. If reads must fail, the filter
+//! stops those too.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -23,10 +24,12 @@ use seccompiler::{
 };
 
 use super::disk_image::DiskImage;
+use super::read_faults::{Fault, READS, ReadFaults};
 use super::requests::{Reply, Request, receive, send};
 
 pub const DIRECTORY_VARIABLE: &str = "CRASH_TEST_DIRECTORY";
 pub const UNCHECKED_VARIABLE: &str = "CRASH_TEST_UNCHECKED";
+pub const READS_VARIABLE: &str = "CRASH_TEST_READS";
 /// A child that takes this long for one request hangs.
 const REPLY_MAX: Duration = Duration::from_secs(300);
 
@@ -73,12 +76,15 @@ pub struct Child {
 }
 
 /// Makes the calling thread of the child, and all threads that it starts, stop at every file operation.
-pub fn submit(socket: &UnixStream) {
+pub fn submit(socket: &UnixStream, stops_at_reads: bool) {
     send(socket, &gettid().as_raw()).unwrap();
     // Without a tracer, the filter would make the calls fail.
     receive::<()>(socket).unwrap();
     let mut calls: BTreeMap<_, _> =
         WRITES.iter().chain(&SYNCS).chain(NAME_CHANGES).map(|it| (*it, vec![])).collect();
+    if stops_at_reads {
+        calls.extend(READS.map(|call| (call, vec![])));
+    }
     let creates = libc::O_CREAT as u64;
     let creates = SeccompCondition::new(2, SeccompCmpArgLen::Dword, SeccompCmpOp::MaskedEq(creates), creates);
     calls.insert(libc::SYS_openat, vec![SeccompRule::new(vec![creates.unwrap()]).unwrap()]);
@@ -88,8 +94,14 @@ pub fn submit(socket: &UnixStream) {
 }
 
 impl Child {
-    /// Starts the child on `disk`. It is killed after `limit` file operations, if that is given.
-    pub fn start(disk: DiskImage, limit: Option<u64>, is_unchecked: bool) -> Child {
+    /// Starts the child on `disk`. It is killed after `limit` file operations, if that is given. The
+    /// `faults` hit the thread that executes the requests.
+    pub fn start(
+        disk: DiskImage,
+        limit: Option<u64>,
+        is_unchecked: bool,
+        faults: Option<ReadFaults>,
+    ) -> Child {
         let ((socket, far_end), stderr) = (UnixStream::pair().unwrap(), tempfile::tempfile().unwrap());
         socket.set_read_timeout(Some(REPLY_MAX)).unwrap();
         let mut command = Command::new(std::env::current_exe().unwrap());
@@ -100,6 +112,7 @@ impl Child {
             "--nocapture",
         ]);
         command.env(DIRECTORY_VARIABLE, disk.root()).envs(is_unchecked.then_some((UNCHECKED_VARIABLE, "1")));
+        command.envs(faults.is_some().then_some((READS_VARIABLE, "1")));
         command.stdin(OwnedFd::from(far_end)).stdout(Stdio::null()).stderr(stderr.try_clone().unwrap());
         let ((sender, receiver), greeting) = (std::sync::mpsc::channel(), socket.try_clone().unwrap());
         // Only the thread that has attached to a process can trace it.
@@ -110,10 +123,11 @@ impl Child {
                 | Options::PTRACE_O_TRACECLONE
                 | Options::PTRACE_O_TRACESYSGOOD
                 | Options::PTRACE_O_EXITKILL;
-            ptrace::seize(Pid::from_raw(receive(&greeting).unwrap()), options).expect("ptrace is allowed");
+            let executor = Pid::from_raw(receive(&greeting).unwrap());
+            ptrace::seize(executor, options).expect("ptrace is allowed");
             send(&greeting, &()).unwrap();
             sender.send(pid).unwrap();
-            trace(pid, disk, limit)
+            trace((pid, executor), disk, limit, faults)
         });
         Child { socket, pid: receiver.recv().unwrap(), stderr, tracer: Some(tracer), disk: None, requests: 0 }
     }
@@ -162,7 +176,12 @@ fn wait(thread: Option<Pid>) -> nix::Result<WaitStatus> {
 }
 
 /// Traces the child until it has ended. Errors of ptrace are ignored, because they mean that it is dying.
-fn trace(child: Pid, mut disk: DiskImage, mut limit: Option<u64>) -> (DiskImage, bool) {
+fn trace(
+    (child, executor): (Pid, Pid),
+    mut disk: DiskImage,
+    mut limit: Option<u64>,
+    mut faults: Option<ReadFaults>,
+) -> (DiskImage, bool) {
     let (mut is_killed, mut running) = (false, None);
     // The threads that are stopped before a file operation. Only the `running` thread is inside one.
     let mut waiting = std::collections::VecDeque::new();
@@ -176,6 +195,7 @@ fn trace(child: Pid, mut disk: DiskImage, mut limit: Option<u64>) -> (DiskImage,
                     match operation {
                         Operation::NameChange => disk.note_names(),
                         Operation::Sync(file) => disk.note_sync(&file),
+                        Operation::FailedRead(fault) => drop(fault.inject(thread)),
                         Operation::Write => {}
                     }
                 }
@@ -187,7 +207,8 @@ fn trace(child: Pid, mut disk: DiskImage, mut limit: Option<u64>) -> (DiskImage,
         }
         while running.is_none() && !is_killed {
             let Some(thread) = waiting.pop_front() else { break };
-            let Some(operation) = Operation::of(thread, &disk) else {
+            let faults = faults.as_mut().filter(|_| thread == executor);
+            let Some(operation) = Operation::of(thread, &disk, faults) else {
                 let _ = ptrace::cont(thread, None);
                 continue;
             };
@@ -207,18 +228,25 @@ enum Operation {
     /// A sync of the file that this link in `/proc` leads to.
     Sync(PathBuf),
     NameChange,
+    FailedRead(Fault),
 }
 
 impl Operation {
-    /// Returns the operation at which the thread has stopped, or `None` if it does not concern the disk.
-    fn of(thread: Pid, disk: &DiskImage) -> Option<Operation> {
+    /// Returns the operation at which the thread has stopped, or `None` if it does not concern the disk or
+    /// is a read that succeeds.
+    fn of(thread: Pid, disk: &DiskImage, faults: Option<&mut ReadFaults>) -> Option<Operation> {
         let call = fs::read_to_string(format!("/proc/{thread}/syscall")).ok()?;
         let mut fields = call.split_whitespace();
         let number: c_long = fields.next()?.parse().ok()?;
+        let mut argument = || u64::from_str_radix(fields.next()?.strip_prefix("0x")?, 16).ok();
+        if READS.contains(&number) {
+            let arguments = [argument()?, argument()?];
+            return faults?.choose(thread, number, arguments, disk.root()).map(Operation::FailedRead);
+        }
         if !WRITES.contains(&number) && !SYNCS.contains(&number) {
             return Some(Operation::NameChange);
         }
-        let descriptor = u64::from_str_radix(fields.next()?.strip_prefix("0x")?, 16).ok()?;
+        let descriptor = argument()?;
         let file = PathBuf::from(format!("/proc/{thread}/fd/{descriptor}"));
         let is_on_disk = fs::read_link(&file).ok()?.starts_with(disk.root());
         is_on_disk.then(|| if SYNCS.contains(&number) { Operation::Sync(file) } else { Operation::Write })
