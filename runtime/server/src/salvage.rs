@@ -100,7 +100,10 @@ impl Salvager {
         #[cfg(debug_assertions)]
         dkc_raft::injected::look_in(directory);
         let (log, store) = Disk::open_log_and_store(directory, &config, &role)?;
-        let is_put_back = directory.join(layout::PUT_BACK).exists();
+        let path = directory.join(layout::PUT_BACK);
+        let is_put_back = path.try_exists().map_err(|source| {
+            DiskError::Storage(dkc_storage::StorageError::Io { step: "look at", path: path.clone(), source })
+        })?;
         let (found, snapshots, unfinished) = read(&config, &role, &log, &store, is_put_back)?;
         let (open, activity) = (Mutex::default(), watch::channel(SalvageActivity::Times(0)).0);
         let snapshots = Mutex::new(snapshots);
