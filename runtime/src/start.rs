@@ -39,7 +39,8 @@ pub fn initialise(directory: &Path, uuid: NodeUuid) -> Result<bool, StartError> 
 /// Returns whether a power cut left the identity file empty before any data was written. Such a file counts
 /// as missing, so [`initialise`] can replace it.
 fn is_identity_torn(directory: &Path, identity: &str) -> bool {
-    let has_data = [layout::RAFT_LOG_DIR, layout::STATE_DIR].iter().any(|name| directory.join(name).exists());
+    let may_exist = |name: &str| directory.join(name).try_exists().unwrap_or(true);
+    let has_data = may_exist(layout::RAFT_LOG_DIR) || may_exist(layout::STATE_DIR);
     identity.trim_matches(['\0', '\n', ' ']).is_empty() && !has_data
 }
 

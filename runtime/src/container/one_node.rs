@@ -46,8 +46,9 @@ fn free_address(previous: Option<&NodeAddress>) -> Result<NodeAddress, Failure> 
 
 /// Returns the server's configuration. It keeps the identity of an earlier start in this directory.
 pub fn server_config(directory: &Path, parameters: Parameters) -> Result<NodeConfig, Failure> {
-    let earlier =
-        directory.join(layout::CONFIG).exists().then(|| dkc_node::config::read(directory)).transpose()?;
+    // After an error of the disk, a new identity must not replace the earlier one.
+    let may_exist = directory.join(layout::CONFIG).try_exists().unwrap_or(true);
+    let earlier = may_exist.then(|| dkc_node::config::read(directory)).transpose()?;
     let previous = earlier.as_ref().and_then(|config| config.servers.first()).map(|server| &server.address);
     let address = free_address(previous)?;
     let (cluster_id, node_uuid) = match &earlier {
