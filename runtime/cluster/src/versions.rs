@@ -8,7 +8,7 @@
 
 use std::fmt;
 
-use dkc_kv::Feature;
+use dkc_kv::{Capability, Feature};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Vocabulary;
@@ -31,7 +31,7 @@ pub const STATE_FORMAT_STANDBY: u32 = Feature::Standby.state_format();
 /// of its replicas has lost rows.
 pub const STATE_FORMAT_SWAPS: u32 = Feature::Swaps.state_format();
 /// The newest format of the state store.
-pub const STATE_FORMAT_NEWEST: u32 = Feature::NEWEST.state_format();
+pub const STATE_FORMAT_NEWEST: u32 = Capability::NEWEST.state_format();
 
 /// The text that precedes the JSON of [`ProgramVersions`] in an executable, reversed. If it were not
 /// reversed, a search in the executable would find this constant too.

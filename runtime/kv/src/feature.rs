@@ -1,47 +1,49 @@
-//! Declares each [`Feature`] in one row. The newest wire version and state format, the line in the catalog
+//! Declares each [`Capability`] in one row. The newest wire version and state format, the line in the catalog
 //! and the tablet's marker row all follow from this table.
 //!
 //! *Invariant:* a row never changes, because its values are stored on disk and compared between releases. A
 //! new row goes at the end. It needs a wire version and a state format that no earlier program has.
 
 /// Defines the enum and its columns from the same rows, so that no variant can lack a value.
-macro_rules! features {
+macro_rules! capabilities {
     ($(
         $(#[$attribute:meta])*
         $name:ident { wire: $wire:expr, state: $state:expr, catalog: $line:expr, marker: $marker:expr },
     )*) => {
-        /// A group of write types, in the order in which releases added them. A feature implies all earlier
-        /// ones. A write is refused until every server supports its feature. The first use of a feature
-        /// raises the format version of the stored state.
+        /// A group of write types or a way of storing data, in the order in which releases added them. A
+        /// capability implies all earlier ones. It is not used until every server supports it, and its first
+        /// use raises the format version of the stored state.
+        #[non_exhaustive]
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Feature {
+        pub enum Capability {
             $($(#[$attribute])* $name,)*
         }
 
-        impl Feature {
-            /// All features, from the oldest to the newest.
-            pub const ALL: &[Feature] = &[$(Feature::$name),*];
-            /// The feature in the last row.
-            pub const NEWEST: Feature = Feature::ALL[Feature::ALL.len() - 1];
+        impl Capability {
+            /// All capabilities, from the oldest to the newest.
+            pub const ALL: &[Capability] = &[$(Capability::$name),*];
+            /// The capability in the last row.
+            pub const NEWEST: Capability = Capability::ALL[Capability::ALL.len() - 1];
 
-            /// Returns the first wire version that supports the feature's writes.
+            /// Returns the first wire version that supports the capability's writes.
             pub const fn wire_version(self) -> u8 {
                 [$($wire),*][self as usize]
             }
 
-            /// Returns the format of a state store whose newest feature is this one.
+            /// Returns the format of a state store whose newest capability is this one.
             pub const fn state_format(self) -> u32 {
                 [$($state),*][self as usize]
             }
 
-            /// Returns the line that names the feature in the catalog of a state store.
+            /// Returns the line that names the capability in the catalog of a state store.
             pub const fn catalog_line(self) -> Option<&'static str> {
                 [$($line),*][self as usize]
             }
 
-            /// Returns the letter of the empty system row that a tablet stores once it has used the feature.
-            /// The row travels with Raft snapshots, and earlier releases refuse it. A new feature needs a
-            /// marker if it changes a tablet's rows. Most old features are recorded in other system rows.
+            /// Returns the letter of the empty system row that a tablet stores once it has used the
+            /// capability. The row travels with Raft snapshots, and earlier releases refuse it. A new
+            /// capability needs a marker if it changes a tablet's rows. Most old capabilities are recorded in
+            /// other system rows.
             pub const fn marker(self) -> Option<u8> {
                 [$($marker),*][self as usize]
             }
@@ -49,7 +51,7 @@ macro_rules! features {
     };
 }
 
-features! {
+capabilities! {
     /// The writes that every release supports.
     #[default]
     Basic { wire: 1, state: 2, catalog: None, marker: None },
@@ -60,18 +62,87 @@ features! {
     /// Settings namespaces, keyspace notifications, eviction, expiring hash fields, geospatial commands,
     /// HyperLogLogs and `SORT`.
     Settings { wire: 6, state: 6, catalog: Some("settings"), marker: None },
-    /// Collections that are stored as trees. No command needs this feature. The leader enables it
+    /// Collections that are stored as trees. No command needs this capability. The leader enables it
     /// automatically.
     Trees { wire: 11, state: 7, catalog: Some("trees"), marker: None },
-    /// Large strings that are stored in pages. The leader enables this feature automatically, too.
+    /// Large strings that are stored in pages. The leader enables this capability automatically, too.
     PagedStrings { wire: 12, state: 8, catalog: Some("paged-strings"), marker: Some(b'p') },
     /// A cluster that has a standby or is one.
     Standby { wire: 15, state: 9, catalog: Some("standby"), marker: None },
     /// A standby that renames a large key with a [swap](crate::change::Edit::Swap). Only the log and the
-    /// staged changes show this feature, so a tablet has no row for it.
+    /// staged changes show this capability, so a tablet has no row for it.
     Swaps { wire: 16, state: 10, catalog: Some("swaps"), marker: None },
     /// Transactions across slots, and the rules of Redis 7.4 for stream consumers.
     Transactions { wire: 19, state: 11, catalog: Some("transactions"), marker: Some(b'x') },
+    /// Fields and members as large as values, and large replies that sessions keep for retries. No action
+    /// needs this capability. The leader starts it with an entry of its own.
+    LargeElements { wire: 20, state: 12, catalog: Some("large-elements"), marker: Some(b'l') },
+}
+
+/// Defines [`Feature`] and its conversions.
+macro_rules! released_features {
+    ($($(#[$attribute:meta])* $name:ident),*) => {
+        /// The capabilities of release 0.3.0. Programs may match this type exhaustively, so it never grows.
+        #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Feature {
+            $(#[doc = concat!("See [`Capability::", stringify!($name), "`].")] $(#[$attribute])* $name,)*
+        }
+
+        impl Feature {
+            /// All features, from the oldest to the newest.
+            pub const ALL: &[Feature] = &[$(Feature::$name),*];
+        }
+    };
+}
+
+released_features!(
+    #[default]
+    Basic,
+    Recache,
+    Scripts,
+    Settings,
+    Trees,
+    PagedStrings,
+    Standby,
+    Swaps,
+    Transactions
+);
+
+impl Feature {
+    /// The newest feature of release 0.3.0. See [`Capability::NEWEST`] for this program's.
+    pub const NEWEST: Feature = Feature::Transactions;
+
+    /// Returns the capability of the same name.
+    pub const fn capability(self) -> Capability {
+        Capability::ALL[self as usize]
+    }
+
+    /// See [`Capability::wire_version`].
+    pub const fn wire_version(self) -> u8 {
+        self.capability().wire_version()
+    }
+
+    /// See [`Capability::state_format`].
+    pub const fn state_format(self) -> u32 {
+        self.capability().state_format()
+    }
+
+    /// See [`Capability::catalog_line`].
+    pub const fn catalog_line(self) -> Option<&'static str> {
+        self.capability().catalog_line()
+    }
+
+    /// See [`Capability::marker`].
+    pub const fn marker(self) -> Option<u8> {
+        self.capability().marker()
+    }
+}
+
+impl Capability {
+    /// Returns the newest feature of release 0.3.0 that this capability implies.
+    pub fn feature(self) -> Feature {
+        Feature::ALL.get(self as usize).copied().unwrap_or(Feature::NEWEST)
+    }
 }
 
 #[cfg(test)]
@@ -89,14 +160,16 @@ mod tests {
             (Feature::PagedStrings, 12, 8, Some("paged-strings"), Some(b'p')),
             (Feature::Standby, 15, 9, Some("standby"), None),
             (Feature::Swaps, 16, 10, Some("swaps"), None),
+            (Feature::Transactions, 19, 11, Some("transactions"), Some(b'x')),
         ];
+        assert!(Feature::ALL.iter().all(|it| format!("{it:?}") == format!("{:?}", it.capability())));
         let row = |it: Feature| (it, it.wire_version(), it.state_format(), it.catalog_line(), it.marker());
-        assert_eq!(Vec::from_iter(Feature::ALL[..published.len()].iter().copied().map(row)), published);
+        assert_eq!(Vec::from_iter(Feature::ALL.iter().copied().map(row)), published);
     }
 
     #[test]
-    fn every_feature_raises_the_wire_version_and_the_state_format() {
-        for (older, newer) in Feature::ALL.iter().zip(&Feature::ALL[1..]) {
+    fn every_capability_raises_the_wire_version_and_the_state_format() {
+        for (older, newer) in Capability::ALL.iter().zip(&Capability::ALL[1..]) {
             assert!(older.wire_version() < newer.wire_version(), "{newer:?}");
             assert!(older.state_format() < newer.state_format(), "{newer:?}");
         }

@@ -75,7 +75,7 @@ mod writer;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-pub use feature::Feature;
+pub use feature::{Capability, Feature};
 pub use number::Delta;
 use operation::Act;
 use operation::transaction::TransactionStep;

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use dkc_base::ids::GroupId;
 use dkc_cluster::ring::SlotId;
 use dkc_cluster::versions::{STATE_FORMAT_NEWEST, STATE_FORMAT_SWAPS};
-use dkc_kv::Feature;
+use dkc_kv::{Capability, Feature};
 
 use crate::StorageError;
 use crate::incarnation::{PREFIX_BYTES, number_of};
@@ -59,18 +59,58 @@ pub struct CatalogEntry {
 
 /// The content of the catalog file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Catalog {
+pub(crate) struct CatalogFile {
     pub groups: BTreeMap<GroupId, CatalogEntry>,
     /// The vote floors of the groups that this server has left. This crate does not interpret them.
     pub vote_floors: BTreeMap<GroupId, Bytes>,
     /// The last incarnation number that was allocated.
     pub incarnations: u64,
-    /// The newest feature that a write has used. It determines the format version, so that releases without
-    /// the feature refuse the directory.
+    /// The newest capability that a write has used. It determines the format version, so that releases
+    /// without the capability refuse the directory.
+    pub capability: Capability,
+}
+
+/// A catalog in a format of release 0.3.0, for programs that were written against that release.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Catalog {
+    pub groups: BTreeMap<GroupId, CatalogEntry>,
+    /// The vote floors of the groups that this server has left.
+    pub vote_floors: BTreeMap<GroupId, Bytes>,
+    /// The last incarnation number that was allocated.
+    pub incarnations: u64,
+    /// The newest feature that a write has used.
     pub feature: Feature,
 }
 
 impl Catalog {
+    fn file(&self) -> CatalogFile {
+        let Catalog { groups, vote_floors, incarnations, feature } = self.clone();
+        CatalogFile { groups, vote_floors, incarnations, capability: feature.capability() }
+    }
+
+    /// Returns the lowest format that can represent this state.
+    pub fn format_version(&self) -> u32 {
+        self.file().format_version()
+    }
+
+    /// Returns the text of the file.
+    pub fn render(&self) -> String {
+        self.file().render()
+    }
+
+    /// Parses a catalog of formats 2 to 11. `path` is only used in errors.
+    pub fn parse(text: &str, path: &Path) -> Result<Catalog, StorageError> {
+        let CatalogFile { groups, vote_floors, incarnations, capability } = CatalogFile::parse(text, path)?;
+        let feature = capability.feature();
+        if feature.capability() != capability {
+            let found = capability.state_format().to_string();
+            return Err(StorageError::Version { path: path.into(), found, known: feature.state_format() });
+        }
+        Ok(Catalog { groups, vote_floors, incarnations, feature })
+    }
+}
+
+impl CatalogFile {
     /// Returns the groups that read the row with this engine key, each with its own incarnation.
     pub(crate) fn owners_of<'c>(&'c self, key: &'c [u8]) -> impl Iterator<Item = (GroupId, u64)> + 'c {
         let (number, slot) = (number_of(key), key.get(PREFIX_BYTES..).and_then(dkc_tablet::slot_in));
@@ -92,7 +132,7 @@ impl Catalog {
             CatalogEntry { rows: Some(_), .. } => FORMAT_WITH_SHARED_ROWS,
             _ => FORMAT_VERSION,
         };
-        self.groups.values().map(format_of).fold(self.feature.state_format(), u32::max)
+        self.groups.values().map(format_of).fold(self.capability.state_format(), u32::max)
     }
 
     /// Returns the text of the file, which ends with a checksum.
@@ -110,7 +150,7 @@ impl Catalog {
         for (group, vote_floor) in &self.vote_floors {
             let _ = writeln!(text, "left {group} {vote_floor:x}");
         }
-        if let Some(line) = self.feature.catalog_line() {
+        if let Some(line) = self.capability.catalog_line() {
             let _ = writeln!(text, "{line}");
         }
         let checksum = crc32fast::hash(text.as_bytes());
@@ -118,14 +158,14 @@ impl Catalog {
     }
 
     /// Parses a catalog of format 2 or later. `path` is only used in errors.
-    pub fn parse(text: &str, path: &Path) -> Result<Catalog, StorageError> {
+    pub fn parse(text: &str, path: &Path) -> Result<CatalogFile, StorageError> {
         match version_of(text, path)? {
             version
                 if version
                     .parse()
                     .is_ok_and(|version| (FORMAT_VERSION..=STATE_FORMAT_NEWEST).contains(&version)) =>
             {
-                Catalog::parse_any(text, path)
+                CatalogFile::parse_any(text, path)
             }
             version => Err(unknown_version(version, path)),
         }
@@ -133,7 +173,7 @@ impl Catalog {
 
     /// Parses a catalog without checking its version. This also accepts format 1, which differs only in its
     /// keywords.
-    pub(super) fn parse_any(text: &str, path: &Path) -> Result<Catalog, StorageError> {
+    pub(super) fn parse_any(text: &str, path: &Path) -> Result<CatalogFile, StorageError> {
         let damaged =
             |reason: &str| StorageError::Damaged { path: PathBuf::from(path), why: reason.to_owned() };
         let (body, checksum) =
@@ -160,8 +200,8 @@ pub(super) fn version_of<'t>(text: &'t str, path: &Path) -> Result<&'t str, Stor
     })
 }
 
-fn parse_lines(body: &str) -> Option<Catalog> {
-    let mut catalog = Catalog::default();
+fn parse_lines(body: &str) -> Option<CatalogFile> {
+    let mut catalog = CatalogFile::default();
     for line in body.lines().skip(1) {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["incarnations" | "lives", incarnations] => catalog.incarnations = incarnations.parse().ok()?,
@@ -173,9 +213,7 @@ fn parse_lines(body: &str) -> Option<Catalog> {
             ["left", group, vote_floor] => {
                 catalog.vote_floors.insert(group.parse().ok()?, from_hex(vote_floor)?);
             }
-            _ => {
-                catalog.feature = *Feature::ALL.iter().find(|feature| feature.catalog_line() == Some(line))?
-            }
+            _ => catalog.capability = *Capability::ALL.iter().find(|it| it.catalog_line() == Some(line))?,
         }
     }
     Some(catalog)
@@ -207,17 +245,17 @@ fn from_hex(text: &str) -> Option<Bytes> {
 mod tests {
     use super::*;
 
-    fn catalog() -> Catalog {
+    fn catalog() -> CatalogFile {
         let entry = |incarnation, commits| CatalogEntry { incarnation, commits, rows: None };
         let vote_floors = [(GroupId(9), Bytes::from_static(b"\x01\xfe"))].into();
         let groups = [(GroupId(0), entry(1, 9)), (GroupId(7), entry(3, 0))].into();
-        Catalog { groups, vote_floors, incarnations: 3, feature: Feature::Basic }
+        CatalogFile { groups, vote_floors, incarnations: 3, capability: Capability::Basic }
     }
 
     #[test]
     fn the_text_of_each_format_never_changes() {
         let check = |text: &str| {
-            assert_eq!(Catalog::parse_any(text, Path::new("catalog")).unwrap(), catalog());
+            assert_eq!(CatalogFile::parse_any(text, Path::new("catalog")).unwrap(), catalog());
         };
         check(
             "dkcd state 1\nlives 3\ngroup 0 life 1 commits 9\ngroup 7 life 3 commits 0\nleft 9 01fe\n\
@@ -237,15 +275,15 @@ mod tests {
         let text = catalog.render();
         assert!(text.starts_with("dkcd state 3\n"), "an earlier release must not misread it: {text}");
         assert!(text.contains("\ngroup 7 incarnation 3 commits 0 rows 2 slots 8192 16383\n"), "{text}");
-        assert_eq!(Catalog::parse(&text, Path::new("catalog")).unwrap(), catalog);
+        assert_eq!(CatalogFile::parse(&text, Path::new("catalog")).unwrap(), catalog);
     }
 
     #[test]
     fn newer_kinds_of_write_raise_the_format_and_lock_out_earlier_releases() {
-        let catalog = Catalog { feature: Feature::Recache, ..catalog() };
+        let catalog = CatalogFile { capability: Capability::Recache, ..catalog() };
         let text = catalog.render();
         assert!(text.starts_with("dkcd state 4\n") && text.contains("\nrecache\n"), "{text}");
-        assert_eq!(Catalog::parse(&text, Path::new("catalog")).unwrap(), catalog);
+        assert_eq!(CatalogFile::parse(&text, Path::new("catalog")).unwrap(), catalog);
     }
 
     #[test]
@@ -254,24 +292,30 @@ mod tests {
         for (commits, format) in [(ROWS_LOST, 10), (4, 2)] {
             catalog.groups.get_mut(&GroupId(7)).unwrap().commits = commits;
             assert_eq!(catalog.format_version(), format);
-            assert_eq!(Catalog::parse(&catalog.render(), Path::new("catalog")).unwrap(), catalog);
+            assert_eq!(CatalogFile::parse(&catalog.render(), Path::new("catalog")).unwrap(), catalog);
         }
     }
 
     #[test]
-    fn every_feature_is_read_back_with_its_format() {
-        for &feature in Feature::ALL {
-            let catalog = Catalog { feature, ..catalog() };
-            assert_eq!(catalog.format_version(), feature.state_format());
-            assert_eq!(Catalog::parse(&catalog.render(), Path::new("catalog")).unwrap(), catalog);
+    fn every_capability_is_read_back_with_its_format() {
+        for &capability in Capability::ALL {
+            let catalog = CatalogFile { capability, ..catalog() };
+            assert_eq!(catalog.format_version(), capability.state_format());
+            let released = Catalog::parse(&catalog.render(), Path::new("catalog")).ok();
+            let is_released = capability <= Capability::Transactions;
+            assert_eq!(released.as_ref().map(Catalog::render), is_released.then(|| catalog.render()));
+            assert_eq!(CatalogFile::parse(&catalog.render(), Path::new("catalog")).unwrap(), catalog);
         }
-        assert_eq!(Catalog { feature: Feature::NEWEST, ..catalog() }.format_version(), STATE_FORMAT_NEWEST);
+        assert_eq!(
+            CatalogFile { capability: Capability::NEWEST, ..catalog() }.format_version(),
+            STATE_FORMAT_NEWEST
+        );
     }
 
     #[test]
     fn an_incomplete_catalog_is_refused() {
         let check = |text: &str, want: &str| {
-            let message = Catalog::parse(text, Path::new("catalog")).unwrap_err().to_string();
+            let message = CatalogFile::parse(text, Path::new("catalog")).unwrap_err().to_string();
             assert!(message.contains(want), "{message}");
         };
         let valid = catalog().render();

@@ -87,7 +87,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use catalog::{Catalog, CatalogEntry, ROWS_LOST};
+use catalog::{CatalogEntry, CatalogFile, ROWS_LOST};
 #[cfg(feature = "simulation")]
 pub use disk::has_position_of;
 use dkc_base::ids::{GroupId, TabletId};
@@ -149,7 +149,7 @@ pub struct Storage {
 struct Shared {
     directory: PathBuf,
     engine: Arc<dyn Engine>,
-    catalog: LongMutex<Catalog>,
+    catalog: LongMutex<CatalogFile>,
     incarnations: Arc<Incarnations>,
     budget: Budget,
     row_cache: Arc<NodeCache>,
@@ -201,7 +201,7 @@ impl Storage {
         options: StorageOptions,
         may_lose: MayLoseRows<'_>,
     ) -> Result<Storage, StorageError> {
-        let catalog = Catalog::parse(&disk::prepare(directory, &options, may_lose)?, directory)?;
+        let catalog = CatalogFile::parse(&disk::prepare(directory, &options, may_lose)?, directory)?;
         let incarnations = Arc::new(Incarnations::default());
         // Register the live incarnations before the engine opens, because it may start to compact at once.
         let kept: Vec<(GroupId, RowLocation)> =
@@ -410,7 +410,7 @@ impl Shared {
     }
 
     /// Applies `change` to the catalog, durably. After an error, the catalog in memory is unchanged.
-    fn change_catalog(&self, change: impl FnOnce(&mut Catalog)) -> Result<(), StorageError> {
+    fn change_catalog(&self, change: impl FnOnce(&mut CatalogFile)) -> Result<(), StorageError> {
         let mut catalog = self.catalog.lock();
         let mut changed = catalog.clone();
         change(&mut changed);

@@ -12,7 +12,7 @@ use dkc_platform::simulation::disk::{Disk, StateDisk};
 use dkc_platform::simulation::process::Process;
 use dkc_platform::simulation::world;
 
-use crate::catalog::{Catalog, CatalogEntry};
+use crate::catalog::{CatalogEntry, CatalogFile};
 use crate::engine::{Engine, IngestedRow, Ingestion, Sizes, View, Visit};
 use crate::incarnation::Incarnations;
 use crate::row::APPLIED_ROW;
@@ -28,7 +28,7 @@ pub fn prepare(_: &Path, _: &StorageOptions, _: crate::MayLoseRows<'_>) -> Resul
     let process = Process::current().expect("a state store belongs to a process");
     let disk = world().disk(&process.host);
     let mut disk = disk.lock();
-    Ok(disk.state.catalog.get_or_insert_with(|| Catalog::default().render()).clone())
+    Ok(disk.state.catalog.get_or_insert_with(|| CatalogFile::default().render()).clone())
 }
 
 pub fn open(
@@ -43,7 +43,7 @@ pub fn open(
 
 /// Returns whether the disk has an ingested position for the group.
 pub fn has_position_of(state: &StateDisk, group: GroupId) -> bool {
-    let catalog = state.catalog.as_deref().map(|text| Catalog::parse(text, Path::new("catalog")));
+    let catalog = state.catalog.as_deref().map(|text| CatalogFile::parse(text, Path::new("catalog")));
     let Some(Ok(catalog)) = catalog else { return false };
     let key = |entry: &CatalogEntry| [&incarnation::prefix(entry.incarnation)[..], APPLIED_ROW].concat();
     catalog.groups.get(&group).is_some_and(|entry| state.rows.contains_key(&key(entry)))

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use dkc_base::ids::GroupId;
 use dkc_base::mutant::AnyMutant;
 use dkc_cluster::ring::SlotId;
-use dkc_kv::{Feature, Key};
+use dkc_kv::{Capability, Feature, Key};
 use dkc_platform::blocking::LongRwLock;
 use dkc_tablet::rows::set_data_row;
 use dkc_tablet::{Changes, Rows};
@@ -181,15 +181,20 @@ impl TabletStore {
         self.inner.shared.resize_row_cache();
     }
 
-    /// Records in the catalog that the log or the state uses `feature`. From then on, a release that does not
-    /// know the feature refuses to open the directory.
+    #[doc(hidden)]
     pub fn note_feature(&self, feature: Feature) -> Result<(), StorageError> {
+        self.note_capability(feature.capability())
+    }
+
+    /// Records in the catalog that the log or the state uses `capability`. From then on, a release that lacks
+    /// it refuses to open the directory.
+    pub fn note_capability(&self, capability: Capability) -> Result<(), StorageError> {
         let shared = &self.inner.shared;
-        let is_recorded = shared.catalog.lock().feature >= feature;
+        let is_recorded = shared.catalog.lock().capability >= capability;
         if is_recorded {
             Ok(())
         } else {
-            shared.change_catalog(|catalog| catalog.feature = catalog.feature.max(feature))
+            shared.change_catalog(|catalog| catalog.capability = catalog.capability.max(capability))
         }
     }
 

@@ -11,7 +11,7 @@ use dkc_cluster::ring::slot_of;
 use dkc_kv::number::{CounterError, CounterUpdate};
 use dkc_kv::standby::Mode;
 use dkc_kv::{
-    Adjustment, Expiry, Feature, Initial, KEY_MAX_BYTES, Key, Recache, Record, Reply, StoreMode, Winner,
+    Adjustment, Capability, Expiry, Initial, KEY_MAX_BYTES, Key, Recache, Record, Reply, StoreMode, Winner,
     Write, number,
 };
 
@@ -127,7 +127,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
         // A standby write records `Feature::Standby` itself, even if the write needs `Feature::Swaps`.
         if !matches!(item.write, Write::Standby(_)) {
-            self.use_feature(item.write.feature());
+            self.use_capability(item.write.feature().capability());
         }
         if let Write::Operations(part) = &item.write
             && let Some(step) = part.step()
@@ -454,16 +454,16 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.put_row(key_row, header, head.encode(header), head.counted_bytes(), head.fields_due_ms());
     }
 
-    /// Records in the rows that the tablet uses a feature and all earlier ones, unless it already does.
-    pub fn use_feature(&mut self, feature: Feature) {
-        let before = self.tablet.feature;
-        if feature <= before.max(Feature::Recache) {
+    /// Records in the rows that the tablet uses a capability and all earlier ones, unless it already does.
+    pub fn use_capability(&mut self, capability: Capability) {
+        let before = self.tablet.capability;
+        if capability <= before.max(Capability::Recache) {
             return;
         }
-        self.tablet.feature = feature;
-        self.changes.extend(marker_rows(before, feature));
-        if before < Feature::Trees {
-            self.changes.extend(feature_row(feature));
+        self.tablet.capability = capability;
+        self.changes.extend(marker_rows(before, capability));
+        if before < Capability::Trees {
+            self.changes.extend(feature_row(capability.feature()));
             if self.tablet.uses_trees() {
                 // From now on new collections are trees, and empty batches convert the existing ones.
                 let has_records = self.tablet.counted().0 > 0 || self.tablet.recount.is_some();

@@ -106,7 +106,7 @@ use dkc_kv::codec::{BadBytes, unpack};
 use dkc_kv::events::KeyEvents;
 use dkc_kv::operation::{Act, Content, KeyAct};
 use dkc_kv::standby::{Mode, StandbyState};
-use dkc_kv::{Feature, Key, Read, Reply, Write};
+use dkc_kv::{Capability, Feature, Key, Read, Reply, Write};
 use erased_rows::{AnyRows, RowError, with_any_rows};
 pub use operations::abort_text;
 pub use operations::feed::{Capture, Captured, CapturedChanges, CapturedWriter, has_feed_changes};
@@ -247,8 +247,8 @@ pub struct Tablet {
     has_garbage: bool,
     removal: removal::Progress,
     census: expiry_census::ExpiryCensus,
-    /// The newest storage feature that this tablet has used. A release must support it to read the rows.
-    feature: Feature,
+    /// The newest capability that this tablet has used. A release must support it to read the rows.
+    capability: Capability,
     cursors: cursors::Cursors,
     absent_watches: watches::AbsentWatches,
     /// The pub/sub messages and key events that the last batch published.
@@ -294,7 +294,7 @@ impl Tablet {
             has_garbage: false,
             removal: Default::default(),
             census: Default::default(),
-            feature: Feature::Basic,
+            capability: Capability::Basic,
             cursors: Default::default(),
             absent_watches: Default::default(),
             published: Vec::new(),
@@ -324,12 +324,12 @@ impl Tablet {
 
     /// Whether new collections are stored as trees.
     pub fn uses_trees(&self) -> bool {
-        self.feature >= Feature::Trees
+        self.capability >= Capability::Trees
     }
 
     /// Whether a large string is divided into pages when a part of it is changed.
     pub fn uses_paged_strings(&self) -> bool {
-        self.feature >= Feature::PagedStrings
+        self.capability >= Capability::PagedStrings
     }
 
     /// Whether the leader should start this storage layout with this batch, provided that all replicas can
@@ -349,7 +349,7 @@ impl Tablet {
         };
         // The leader evaluates a batch with the current layout, and replicas must apply it with the same one.
         // So a batch that needs an evaluation never starts a layout.
-        self.feature < layout.feature() && has_use() && !batch.items.iter().any(Item::needs_evaluation)
+        self.capability < layout.feature().capability() && has_use() && !batch.items.iter().any(Item::needs_evaluation)
     }
 
     /// Whether commands have a memory budget and are rolled back when they fail. A command that fails halfway
@@ -391,20 +391,20 @@ impl Tablet {
         } else if row == RECOUNT_ROW {
             self.recount = Some(Recount::decode(value)?);
         } else if row == FEATURE_ROW {
-            self.feature =
-                self.feature.max(if value.is_empty() { Feature::Scripts } else { Feature::Settings });
+            self.capability =
+                self.capability.max(if value.is_empty() { Capability::Scripts } else { Capability::Settings });
         } else if row == CONVERSION_ROW {
-            self.feature = self.feature.max(Feature::Trees);
+            self.capability = self.capability.max(Capability::Trees);
             self.convert_from = Some(rows::decode_sweep(value)?).filter(|from| !from.is_empty());
         } else if row == STANDBY_ROW {
-            self.feature = self.feature.max(Feature::Standby);
+            self.capability = self.capability.max(Capability::Standby);
             self.standby = Some(unpack(value, "standby row")?);
         } else if row == SWEEP_ROW {
             self.sweep_from = Some(rows::decode_sweep(value)?);
         } else if let Some(namespace) = NamespaceState::namespace_of(row) {
             self.namespaces.insert(namespace?, NamespaceState::decode(value)?);
-        } else if let Some(feature) = rows::feature_of_marker(row) {
-            self.feature = self.feature.max(feature);
+        } else if let Some(capability) = rows::capability_of_marker(row) {
+            self.capability = self.capability.max(capability);
         } else if !Arc::make_mut(&mut self.transactions).load(row, value)? {
             return Err(BadBytes { what: "system row", at: 1, rule: "unknown" });
         }
@@ -442,7 +442,7 @@ impl Tablet {
         context.move_clock(batch.now_ms);
         context.begin_due_flushes();
         if let Some(layout) = context.tablet.starts {
-            context.use_feature(layout.feature());
+            context.use_capability(layout.feature().capability());
         }
         if batch.items.is_empty() {
             recount::advance(&mut context)?;
@@ -612,14 +612,19 @@ impl Tablet {
         self.state.version
     }
 
-    /// Returns the newest feature that the rows record as used. A release must support it to read them.
-    /// Features before `Feature::Scripts` are not recorded.
+    /// Returns the newest capability that the rows record as used. A release must support it to read them.
+    /// Those before `Capability::Scripts` are not recorded.
+    pub fn capability(&self) -> Capability {
+        self.capability
+    }
+
+    /// Like [`Tablet::capability`], but leaves out what is newer than release 0.3.0.
     pub fn feature(&self) -> Feature {
-        self.feature
+        self.capability.feature()
     }
 
     fn events(&self, namespace: &Namespace) -> KeyEvents {
-        if self.feature < Feature::Settings {
+        if self.capability < Capability::Settings {
             return KeyEvents::default();
         }
         self.namespaces.get(namespace).map(|state| state.events).unwrap_or_default()

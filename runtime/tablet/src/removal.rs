@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dkc_kv::Feature;
+use dkc_kv::Capability;
 use dkc_kv::codec::BadBytes;
 
 use crate::apply::ApplyContext;
@@ -89,7 +89,7 @@ pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
     }
     for (expiry_row, data_row) in expired {
         let (name, key) = split_data_row(&data_row)?;
-        let may_have_events = context.tablet.feature >= Feature::Settings;
+        let may_have_events = context.tablet.capability >= Capability::Settings;
         match context
             .tablet
             .namespaces

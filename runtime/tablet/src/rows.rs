@@ -12,6 +12,7 @@
 //!          1 'v'            → format, data row at which the conversion to trees continues
 //!                             (empty: done; absent: the tablet does not use trees yet)
 //!          1 'x'            → nothing (absent: the tablet has seen no transaction across slots)
+//!          1 'l'            → nothing (absent: the tablet has no large elements and keeps no large replies)
 //!          1 'g'            → the packed generation of transactions (absent: 0)
 //!          1 't' u32 number → a packed attempt id and `transactions::PreparedPart`
 //!          1 'u' u32 number → a packed attempt id and `transactions::CommitRecord`
@@ -34,7 +35,7 @@ use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::{BadBytes, PutFields, Reader};
 use dkc_kv::events::KeyEvents;
-use dkc_kv::{Feature, Key, Recache, Record, fingerprint};
+use dkc_kv::{Capability, Feature, Key, Recache, Record, fingerprint};
 
 use crate::{Changes, Rows};
 
@@ -99,16 +100,19 @@ pub fn feature_row(feature: Feature) -> Option<(Vec<u8>, Option<Bytes>)> {
     (feature >= Feature::Scripts).then(|| (FEATURE_ROW.to_vec(), Some(Bytes::from_static(value))))
 }
 
-/// Returns the marker rows (see [`Feature::marker`]) of the features after `after`, up to and including
-/// `last`.
-pub(crate) fn marker_rows(after: Feature, last: Feature) -> impl Iterator<Item = (Vec<u8>, Option<Bytes>)> {
-    let features = Feature::ALL.iter().filter(move |feature| after < **feature && **feature <= last);
-    features.filter_map(|feature| Some((vec![KIND_SYSTEM, feature.marker()?], Some(Bytes::new()))))
+/// Returns the marker rows (see [`Capability::marker`]) of the capabilities after `after`, up to and
+/// including `last`.
+pub(crate) fn marker_rows(
+    after: Capability,
+    last: Capability,
+) -> impl Iterator<Item = (Vec<u8>, Option<Bytes>)> {
+    let newer = Capability::ALL.iter().filter(move |it| after < **it && **it <= last);
+    newer.filter_map(|it| Some((vec![KIND_SYSTEM, it.marker()?], Some(Bytes::new()))))
 }
 
-/// Returns the feature whose marker row has this key.
-pub(crate) fn feature_of_marker(row: &[u8]) -> Option<Feature> {
-    Feature::ALL.iter().copied().find(|feature| feature.marker().is_some_and(|it| row == [KIND_SYSTEM, it]))
+/// Returns the capability whose marker row has this key.
+pub(crate) fn capability_of_marker(row: &[u8]) -> Option<Capability> {
+    Capability::ALL.iter().copied().find(|it| it.marker().is_some_and(|letter| row == [KIND_SYSTEM, letter]))
 }
 
 /// Returns the row that records where the conversion to trees continues. `None` means that it is done.

@@ -20,7 +20,7 @@ use dkc_base::ids::{NodeId, TabletId};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::{REPLICAS_MAX, SlotId};
-use dkc_kv::Feature;
+use dkc_kv::Capability;
 use dkc_kv::codec::{BadBytes, Reader, pack};
 use dkc_kv::standby::StandbyState;
 
@@ -161,11 +161,11 @@ impl Tablet {
         for (namespace, state) in &self.namespaces {
             rows.insert(NamespaceState::row(namespace), Some(share(state, slots, &self.slots).encode()));
         }
-        rows.extend(feature_row(self.feature));
+        rows.extend(feature_row(self.capability.feature()));
         if self.uses_trees() {
             rows.extend([conversion_row(self.convert_from.as_deref())]);
         }
-        rows.extend(marker_rows(Feature::Basic, self.feature));
+        rows.extend(marker_rows(Capability::Basic, self.capability));
         if let Some(state) = &self.standby {
             let state = StandbyState { order: Bytes::new(), note: Bytes::new(), ..state.clone() };
             rows.insert(STANDBY_ROW.to_vec(), Some(pack(&state)));

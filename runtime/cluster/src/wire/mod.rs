@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use dkc_base::ids::{ClusterId, ClusterName, GroupId, Namespace, NodeId, NodeUuid, RingVersion, SlaveId};
-use dkc_kv::{Command, Feature, Reply, Write};
+use dkc_kv::{Capability, Command, Feature, Reply, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::ring::Node;
@@ -31,9 +31,9 @@ pub use body::{
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
 /// The newest version of the protocol. The version covers frames, bodies and the meaning of each kind.
-/// It is the version of the newest [`Feature`] or of the newest message, whichever is higher.
+/// It is the version of the newest [`Capability`] or of the newest message, whichever is higher.
 pub const WIRE_VERSION: u8 = {
-    let (feature, message) = (Feature::NEWEST.wire_version(), WIRE_VERSION_MAINTENANCE);
+    let (feature, message) = (Capability::NEWEST.wire_version(), WIRE_VERSION_MAINTENANCE);
     if feature > message { feature } else { message }
 };
 /// The oldest supported version. It must include the previous release, so that a cluster can be upgraded one

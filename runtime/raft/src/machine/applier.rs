@@ -16,7 +16,7 @@ use std::io;
 use std::sync::Arc;
 
 use dkc_base::ids::GroupId;
-use dkc_kv::Feature;
+use dkc_kv::Capability;
 use dkc_platform::blocking::TimeSlice;
 use dkc_services::key_events::Outbox;
 use dkc_storage::StorageError;
@@ -179,9 +179,9 @@ impl Applier {
         // Record the newest kind of write that the entry used, so that older releases refuse this data
         // directory. That writes to the disk. It is therefore not part of `Machine::apply`, because a salvage
         // (`repair/salvage.rs`) also calls that and must change nothing on the disk.
-        let feature = std::mem::take(&mut *machine.feature.lock());
-        if feature > Feature::Basic {
-            machine.store.note_feature(feature).map_err(|error| io_error(error.into()))?;
+        let capability = std::mem::take(&mut *machine.capability.lock());
+        if capability > Capability::Basic {
+            machine.store.note_capability(capability).map_err(|error| io_error(error.into()))?;
         }
         let events = std::mem::take(&mut *machine.events.lock());
         if is_proposed_here {

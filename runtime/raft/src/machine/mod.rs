@@ -36,7 +36,7 @@ use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;
 use dkc_kv::quota::Quota;
 use dkc_kv::standby::{Mode, StandbyState};
-use dkc_kv::{Feature, Read, Reply, Value, channels};
+use dkc_kv::{Capability, Read, Reply, Value, channels};
 use dkc_platform::blocking::LongRwLock;
 use dkc_platform::contain::catch;
 use dkc_services::feed_buffer::{FeedBuffer, ReplicaFeed};
@@ -197,9 +197,9 @@ pub struct Machine {
     /// The key events (keyspace notifications) of the last entry whose channels are in another tablet. The
     /// applier takes them for forwarding.
     events: Mutex<Vec<PublishedMessage>>,
-    /// The newest feature (kind of write) that the last entry used, until the applier records it in the
-    /// store. Releases that lack a recorded feature refuse to open the data directory.
-    feature: Mutex<Feature>,
+    /// The newest capability that the last entry used, until the applier records it in the store. Releases
+    /// that lack a recorded capability refuse to open the data directory.
+    capability: Mutex<Capability>,
     stop: Mutex<Option<Stop>>,
     pub(crate) checksum: Checksum,
     /// Reports applied entries to the change feed. It is set when a tablet's group is opened, and stays unset
@@ -243,7 +243,7 @@ impl Machine {
         state.tablet().inspect(|tablet| transactions.update(tablet));
         let summary = SummaryCache::new(&state);
         let (state, meta) = (LongRwLock::new(state), watch::channel(meta).0);
-        let (tracking, feature) = (Tracking::new(group), Mutex::default());
+        let tracking = Tracking::new(group);
         Ok(Machine {
             group,
             store,
@@ -252,7 +252,7 @@ impl Machine {
             tracking,
             meta,
             channels,
-            feature,
+            capability: Mutex::default(),
             lines: WaitQueues::default(),
             events: Mutex::default(),
             stop: Mutex::default(),
@@ -723,7 +723,8 @@ impl Machine {
         }
         let starts = Batch::starts(proposal);
         let features = batch.items.iter().map(|item| item.write.feature());
-        *self.feature.lock() = features.chain(starts.map(Layout::feature)).max().unwrap_or_default();
+        *self.capability.lock() =
+            features.chain(starts.map(Layout::feature)).max().unwrap_or_default().capability();
         if batch.is_void_at(index) {
             return Ok((ApplyOutcome::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
         }
@@ -822,7 +823,7 @@ impl Machine {
         data.install(applied, membership)?;
         *state = load(self.group, &self.store, &self.bounds)?;
         if let Some(tablet) = state.tablet() {
-            self.store.note_feature(tablet.feature())?;
+            self.store.note_capability(tablet.capability())?;
             self.channels.skip_to(tablet.position());
         }
         self.tracking.changed_all();

@@ -10,7 +10,7 @@ use std::path::Path;
 use fjall::Database;
 
 use super::database::{ROWS_KEYSPACE, open_database, rows_keyspace, write_catalog};
-use crate::catalog::{Catalog, FORMAT_VERSION, version_of};
+use crate::catalog::{CatalogFile, FORMAT_VERSION, version_of};
 use crate::{StorageError, StorageOptions, incarnation};
 
 const VERSION_BEFORE: &str = "1";
@@ -21,7 +21,7 @@ pub fn take_over(directory: &Path, text: String, options: &StorageOptions) -> Re
     if version_of(&text, directory)? != VERSION_BEFORE {
         return Ok(text);
     }
-    let catalog = Catalog::parse_any(&text, directory)?;
+    let catalog = CatalogFile::parse_any(&text, directory)?;
     tracing::info!(groups = catalog.groups.len(), "migrating the state of the previous release");
     let database = open_database(directory, options, None)?;
     // Remove the rows that an interrupted conversion left.
@@ -33,7 +33,7 @@ pub fn take_over(directory: &Path, text: String, options: &StorageOptions) -> Re
     Ok(text)
 }
 
-fn copy_rows(database: &Database, catalog: &Catalog, directory: &Path) -> Result<(), StorageError> {
+fn copy_rows(database: &Database, catalog: &CatalogFile, directory: &Path) -> Result<(), StorageError> {
     let rows = rows_keyspace(database)?;
     let error = || StorageError::engine("take over rows");
     let mut groups: Vec<_> = catalog.groups.iter().collect();

@@ -34,7 +34,7 @@ use fjall::{AbstractTree, Database, Keyspace, PersistMode, Readable};
 
 use crate::engine::{Engine, EntryCounts, IngestedRow, Ingestion, Sizes, Verifier, View, Visit, VisitEntry};
 use crate::incarnation::Incarnations;
-use crate::{Catalog, MayLoseRows, StorageError, StorageOptions};
+use crate::{CatalogFile, MayLoseRows, StorageError, StorageOptions};
 use compaction::{SnapshotRegistry, VALUES_DIRECTORY};
 use database::{
     CompactionRules, ENGINE_DIRECTORY, ROWS_KEYSPACE, empties_files, keep_priority, open_database,
@@ -64,7 +64,8 @@ pub fn prepare(
 ) -> Result<String, StorageError> {
     fs::create_dir_all(directory).map_err(StorageError::io("make", directory))?;
     if let Some(text) = read_catalog(directory)? {
-        let mut catalog = Catalog::parse(&format_migration::take_over(directory, text, options)?, directory)?;
+        let mut catalog =
+            CatalogFile::parse(&format_migration::take_over(directory, text, options)?, directory)?;
         repair::check(directory, &mut catalog, may_lose)?;
         return Ok(catalog.render());
     }
@@ -74,7 +75,7 @@ pub fn prepare(
     }
     // Write the catalog before the engine's directory exists. After a crash, a directory of the engine
     // without a catalog would count as damage.
-    let text = Catalog::default().render();
+    let text = CatalogFile::default().render();
     write_catalog(directory, &text)?;
     Ok(text)
 }

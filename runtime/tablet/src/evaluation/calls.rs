@@ -128,10 +128,10 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         let (answer, feature) = (self.step(operation)?, start.act.feature());
         if matches!(answer, Value::Array(_))
             && self.written.is_empty()
-            && self.context.tablet.feature < feature
+            && self.context.tablet.feature() < feature
             && self.leader.is_known(feature)
         {
-            self.context.use_feature(feature);
+            self.context.use_capability(feature.capability());
             self.record(start);
         }
         Ok(answer)

@@ -53,8 +53,8 @@ impl EvaluatedState {
             && tablet.has_budget()
             && copy.has_budget()
             && tablet.value_max_bytes == copy.value_max_bytes
-            && tablet.feature == copy.feature
-            && batch.items.iter().all(|item| item.write.feature() <= tablet.feature)
+            && tablet.capability == copy.capability
+            && batch.items.iter().all(|item| item.write.feature().capability() <= tablet.capability)
             && tablet.census.has_counted_as_far_as(&copy.census)
             && self.batch == *batch
     }
@@ -117,7 +117,7 @@ fn move_state_from_copy(tablet: &mut Tablet, copy: Tablet) {
         is_split: _,
         sessions: _,
         removal: _,
-        feature: _,
+        capability: _,
         cursors: _,
         standby: _,
         transactions: _,

@@ -33,7 +33,7 @@ use dkc_cluster::ring::slot_of;
 use dkc_kv::channels::PublishedMessage;
 use dkc_kv::operation::transaction::RESTART;
 use dkc_kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, Operation, Operations};
-use dkc_kv::{Fault, Feature, Key, Read, Reply, Value};
+use dkc_kv::{Capability, Fault, Key, Read, Reply, Value};
 pub use transaction::{Step, abort_text};
 
 use crate::apply::ApplyContext;
@@ -190,7 +190,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// before the tablet has used `Feature::Settings`, which introduced both key events and expiring fields.
     pub fn settle(&mut self, namespace: &Namespace, key: &Bytes) -> Result<(), R::Error> {
         let now_ms = self.tablet.clock_ms();
-        if self.tablet.feature < Feature::Settings
+        if self.tablet.capability < Capability::Settings
             || self.tablet.expiry_not_before_ms.is_none_or(|at_ms| at_ms > now_ms)
         {
             return Ok(());
@@ -260,7 +260,7 @@ impl<R: Rows> View<'_, R> {
     /// and sessions store the reply (R1). Only its leaders log these commands without an evaluation.
     fn needs_old_replies(&self) -> bool {
         let is_applied = self.cursors.is_none() && !self.meter.is_evaluation;
-        is_applied && self.tablet.feature < Feature::Transactions
+        is_applied && self.tablet.capability < Capability::Transactions
     }
 
     #[deny(clippy::wildcard_enum_match_arm)]

@@ -537,14 +537,14 @@ fn a_write_admitted_under_an_older_epoch_or_for_another_slot_is_not_applied() {
 /// A marker whose letter belongs to another system row or feature fails here.
 #[test]
 fn every_marker_row_restores_its_feature_when_the_tablet_opens() {
-    for &feature in Feature::ALL.iter().filter(|feature| feature.marker().is_some()) {
+    for &feature in Capability::ALL.iter().filter(|feature| feature.marker().is_some()) {
         let mut replica = Replica::new();
         let mut context = ApplyContext::new(&mut replica.tablet, &replica.rows);
-        context.use_feature(feature);
+        context.use_capability(feature);
         let changes = context.finish();
         write_changes(&mut replica.rows, changes);
         replica.reopen();
-        assert_eq!(replica.tablet.feature, feature);
+        assert_eq!(replica.tablet.capability, feature);
         for row in [&[1, b'f'][..], &[1, b'v'], &[1, b'p']] {
             assert!(replica.rows.contains_key(row), "{feature:?} implies the row {row:?}");
         }

@@ -43,7 +43,7 @@ use self::tables::{Links, Tables};
 pub use self::verify::verify;
 use super::compaction::{TABLES_DIRECTORY, VALUES_DIRECTORY};
 use super::database::{ENGINE_DIRECTORY, KEYSPACES_DIRECTORY, write_catalog};
-use crate::catalog::{Catalog, CatalogEntry, ROWS_LOST};
+use crate::catalog::{CatalogEntry, CatalogFile, ROWS_LOST};
 use crate::incarnation::{number_of, prefix};
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW};
 use crate::{MayLoseRows, StorageError};
@@ -73,7 +73,11 @@ pub fn request_check(directory: &Path) {
 
 /// Checks and repairs the closed engine of the store in `directory`. Marks the groups that have lost rows in
 /// `catalog`, on disk too.
-pub fn check(directory: &Path, catalog: &mut Catalog, may_lose: MayLoseRows<'_>) -> Result<(), StorageError> {
+pub fn check(
+    directory: &Path,
+    catalog: &mut CatalogFile,
+    may_lose: MayLoseRows<'_>,
+) -> Result<(), StorageError> {
     let engine = directory.join(ENGINE_DIRECTORY);
     let _lock = lock(&engine)?;
     // A killed process may have renamed the catalog or a manifest without syncing the directory. Files are
@@ -179,7 +183,7 @@ impl<'d> TreeCheck<'d> {
 
     fn run(
         &self,
-        catalog: &mut Catalog,
+        catalog: &mut CatalogFile,
         reads_all: bool,
         may_lose: MayLoseRows<'_>,
     ) -> Result<(), StorageError> {
@@ -244,7 +248,7 @@ impl<'d> TreeCheck<'d> {
         &self,
         table: &Table,
         suspect: &BTreeSet<u64>,
-        catalog: &Catalog,
+        catalog: &CatalogFile,
         losers: &mut BTreeSet<GroupId>,
     ) -> Result<tables::Pass, StorageError> {
         let found = self.tables.pass(table, (suspect, &self.present), |entry, is_intact| {
@@ -269,7 +273,12 @@ impl<'d> TreeCheck<'d> {
 
     /// Fails if the applied position or the membership of a group may be among the `lost` keys, whose entries
     /// had sequence numbers up to `seqno`. With older ones, the replica would vote in an outdated group.
-    fn check_positions(&self, lost: &KeyRange, seqno: u64, catalog: &Catalog) -> Result<(), StorageError> {
+    fn check_positions(
+        &self,
+        lost: &KeyRange,
+        seqno: u64,
+        catalog: &CatalogFile,
+    ) -> Result<(), StorageError> {
         for (group, entry) in &catalog.groups {
             let keys =
                 [APPLIED_ROW, MEMBERSHIP_ROW].map(|row| [&prefix(entry.incarnation)[..], row].concat());
@@ -287,7 +296,7 @@ impl<'d> TreeCheck<'d> {
     fn check_other_copies(
         &self,
         losers: &BTreeSet<GroupId>,
-        catalog: &Catalog,
+        catalog: &CatalogFile,
         may_lose: MayLoseRows<'_>,
     ) -> Result<(), StorageError> {
         let Some(path) = self.tables.reads.failed_file() else { return Ok(()) };
@@ -319,7 +328,7 @@ impl<'d> TreeCheck<'d> {
         Ok(manifest)
     }
 
-    fn mark(&self, catalog: &mut Catalog, losers: &BTreeSet<GroupId>) -> Result<(), StorageError> {
+    fn mark(&self, catalog: &mut CatalogFile, losers: &BTreeSet<GroupId>) -> Result<(), StorageError> {
         for (group, entry) in catalog.groups.iter_mut().filter(|(group, _)| losers.contains(group)) {
             tracing::error!(%group, "the replica has lost rows and must be rebuilt");
             entry.commits = ROWS_LOST;

@@ -207,7 +207,7 @@ fn the_start_of_a_healthy_store_writes_no_manifest() {
     assert_eq!(before.dead_values.len(), 1);
     request_check(directory);
     let text = crate::disk::database::read_catalog(directory).unwrap().unwrap();
-    check(directory, &mut Catalog::parse(&text, directory).unwrap(), &|_| false).unwrap();
+    check(directory, &mut CatalogFile::parse(&text, directory).unwrap(), &|_| false).unwrap();
     assert_eq!(store.manifest(), before);
 }
 

@@ -11,7 +11,7 @@ use dkc_cluster::ring::slot_of;
 use dkc_kv::change::{Attributes, Change, Edit, Kind, Slots};
 use dkc_kv::codec::pack;
 use dkc_kv::standby::{Mode, Progress, Settings, StandbyAction, StandbyState, StandbyWrite, staging};
-use dkc_kv::{Feature, Key, Reply, VALUE_MAX_BYTES_LIMIT, Value};
+use dkc_kv::{Capability, Key, Reply, VALUE_MAX_BYTES_LIMIT, Value};
 
 use super::{attributes_of, from_unbudgeted};
 use crate::apply::ApplyContext;
@@ -49,7 +49,7 @@ impl Tablet {
 impl<R: Rows> ApplyContext<'_, R> {
     /// Applies a write of the driver. See [`StandbyWrite`] for the replies.
     pub fn standby(&mut self, write: &StandbyWrite) -> Result<Reply, R::Error> {
-        self.use_feature(Feature::Standby);
+        self.use_capability(Capability::Standby);
         let mut state = self.tablet.standby.take().unwrap_or_default();
         let limit = std::mem::replace(&mut self.tablet.value_max_bytes, VALUE_MAX_BYTES_LIMIT);
         self.meter = Meter::unenforced();

@@ -4,7 +4,7 @@
 //! Redis 7.0 and dkc 0.2.0 have only one time, and ignore attempts that find nothing. A tablet keeps those
 //! rules until it has `Feature::Transactions` (R1). From then on it *tracks* consumers as Redis 7.4 does.
 
-use dkc_kv::{Feature, Key};
+use dkc_kv::{Capability, Key};
 
 use super::rows::{Activity, Consumer, Stream, check_name, key_in};
 use crate::apply::ApplyContext;
@@ -19,7 +19,7 @@ const EMPTY_READ_INTERVAL_MS: u64 = 1000;
 
 impl Tablet {
     pub(super) fn tracks_consumers(&self) -> bool {
-        self.feature >= Feature::Transactions
+        self.capability >= Capability::Transactions
     }
 }
 
