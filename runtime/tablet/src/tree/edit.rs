@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use dkc_kv::codec::BadBytes;
 
-use super::{Path, ReadPage, Target, Tree, read_child};
+use super::{CUT, Path, ReadPage, Target, Tree, read_child};
 use crate::page::{Child, Item, Page};
 
 /// A page larger than this is split if it has enough items. A large value therefore gets a page of its own.
@@ -19,6 +19,8 @@ pub(super) const SINGLE_ROW_MAX_BYTES: usize = 4096;
 const PAGE_MIN_BYTES: usize = PAGE_MAX_BYTES / 4;
 /// Two pages are merged only up to this size, so that the next insertion does not split them again.
 const MERGED_MAX_BYTES: usize = PAGE_MAX_BYTES * 3 / 4;
+/// The length at which [`Tree::put_apart`] cuts a separator.
+pub(super) const CUT_SEPARATOR_BYTES: usize = 256;
 
 /// The result of an edit.
 #[derive(Default)]
@@ -40,7 +42,50 @@ impl Tree {
         target: Target<'_>,
         value: &[u8],
     ) -> Result<TreeChanges, E> {
-        let path = self.path(read, target)?;
+        self.put_at(read, self.path(read, target)?, target, value)
+    }
+
+    /// Like `put`, but leaves a large neighbour's page unchanged, and cuts a long separator between the two.
+    /// Only state format 12 and later ones allow this.
+    pub fn put_apart<E: From<BadBytes>>(
+        &mut self,
+        read: ReadPage<'_, E>,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<TreeChanges, E> {
+        let path = self.path(read, Target::Key(key))?;
+        if path.is_found || path.leaf.length() != 1 || path.leaf.bytes().len() <= SINGLE_ROW_MAX_BYTES {
+            return self.put_at(read, path, Target::Key(key), value);
+        }
+        let Path { mut parents, leaf, index: place, .. } = path;
+        let (mut edited, new, old_key) =
+            (TreeChanges::default(), Page::new(0, &[(key, value)]), leaf.item(0).0);
+        let separator = if place == 0 { separator(key, old_key) } else { separator(old_key, key) };
+        let mut cut = separator[..separator.len().min(CUT_SEPARATOR_BYTES)].to_vec();
+        if cut.len() < separator.len() {
+            cut[0] |= CUT;
+        }
+        let (parent, index) = parents.pop().unwrap_or_else(|| {
+            let only = vec![(Vec::new(), leaf.clone())];
+            (self.replace_children(&Page::new(1, &[]), 0..0, only, &mut edited), 0)
+        });
+        let (old_key, old_child) = parent.item(index);
+        let new_child = Child { number: self.next_page, entries: 1, bytes: new.bytes().len() }.encode();
+        edited.pages.push((self.next_page, Some(new)));
+        self.next_page += 1;
+        let [left, right] =
+            if place == 0 { [&new_child[..], old_child] } else { [old_child, &new_child[..]] };
+        let page = parent.splice(index..index + 1, &[(old_key, left), (&cut, right)]);
+        self.update_parents(read, parents, page, 1, edited)
+    }
+
+    fn put_at<E: From<BadBytes>>(
+        &mut self,
+        read: ReadPage<'_, E>,
+        path: Path,
+        target: Target<'_>,
+        value: &[u8],
+    ) -> Result<TreeChanges, E> {
         if path.is_found && path.leaf.item(path.index).1 == value {
             return Ok(TreeChanges { old: Some(path.leaf.value(path.index)), pages: Vec::new() });
         }
@@ -76,9 +121,20 @@ impl Tree {
         Path { parents, leaf, index, is_found }: Path,
         new: &[Item<'_>],
     ) -> Result<TreeChanges, E> {
-        let mut edited = TreeChanges { old: is_found.then(|| leaf.value(index)), pages: Vec::new() };
-        let mut page = leaf.splice(index..index + usize::from(is_found), new);
-        let growth = new.len() as i64 - i64::from(is_found);
+        let edited = TreeChanges { old: is_found.then(|| leaf.value(index)), pages: Vec::new() };
+        let page = leaf.splice(index..index + usize::from(is_found), new);
+        self.update_parents(read, parents, page, new.len() as i64 - i64::from(is_found), edited)
+    }
+
+    /// Stores a page whose number of entries has changed by `growth`, and adjusts the pages above it.
+    fn update_parents<E: From<BadBytes>>(
+        &mut self,
+        read: ReadPage<'_, E>,
+        parents: Vec<(Page, usize)>,
+        mut page: Page,
+        growth: i64,
+        mut edited: TreeChanges,
+    ) -> Result<TreeChanges, E> {
         for (parent, index) in parents.into_iter().rev() {
             let old = parent.child(index);
             let (bytes, entries) = (page.bytes().len(), old.entries.saturating_add_signed(growth));
@@ -186,6 +242,12 @@ fn middle(page: &Page) -> Option<usize> {
     page.middle(if page.is_leaf() { 1 } else { 2 })
 }
 
+/// Returns the shortest prefix of `right` that is greater than `left`.
+fn separator<'k>(left: &[u8], right: &'k [u8]) -> &'k [u8] {
+    let common = left.iter().zip(right).take_while(|(a, b)| a == b).count();
+    &right[..right.len().min(common + 1)]
+}
+
 /// Halves a page until every piece is small enough or cannot be divided.
 fn split((key, page): Piece) -> Vec<Piece> {
     let Some(middle) = middle(&page).filter(|_| page.bytes().len() > PAGE_MAX_BYTES) else {
@@ -193,8 +255,7 @@ fn split((key, page): Piece) -> Vec<Piece> {
     };
     let (first_key, first_value) = page.item(middle);
     let (separator, right) = if page.is_leaf() {
-        let common = page.item(middle - 1).0.iter().zip(first_key).take_while(|(a, b)| a == b).count();
-        (&first_key[..first_key.len().min(common + 1)], page.splice(0..middle, &[]))
+        (separator(page.item(middle - 1).0, first_key), page.splice(0..middle, &[]))
     } else {
         (first_key, page.splice(0..middle + 1, &[(&[], first_value)]))
     };

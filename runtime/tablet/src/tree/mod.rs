@@ -10,6 +10,11 @@
 //! *Invariant:* the key of an item in an inner page is greater than every key of the children before it, and
 //! not greater than any key of its own child. The key of the page's first item is not used.
 //!
+//! Keys can have many megabytes, and two neighbours may differ only at their end. The separator between them
+//! is then *cut*, so that inner pages stay small. A search for a key that begins with a cut separator
+//! compares it with the child's first key instead. The keys before such a separator are smaller or begin with
+//! it.
+//!
 //! *Invariant (R1):* the same edits produce the same pages on every replica.
 
 mod edit;
@@ -20,6 +25,9 @@ use bytes::Bytes;
 use dkc_kv::codec::BadBytes;
 
 use crate::page::{Item, Page};
+
+/// This bit is set in the first byte of a cut separator. The first byte of a key, its mark, never has it.
+const CUT: u8 = 0x80;
 
 /// Reads the row of a page by its number.
 pub type ReadPage<'a, E> = &'a dyn Fn(u64) -> Result<Option<Bytes>, E>;
@@ -41,9 +49,21 @@ pub enum Target<'a> {
 
 impl Target<'_> {
     /// Returns the index of the child that holds the target. `base` is the rank of the page's first entry.
-    fn child_in(self, page: &Page, mut base: u64) -> usize {
-        match self {
-            Target::Key(key) => page.partition_point(1, |separator| separator <= key) - 1,
+    fn child_in<E: From<BadBytes>>(
+        self,
+        read: ReadPage<'_, E>,
+        page: &Page,
+        mut base: u64,
+    ) -> Result<usize, E> {
+        Ok(match self {
+            Target::Key(key) => {
+                let (mut low, mut high) = (1, page.length());
+                while low < high {
+                    let middle = low.midpoint(high);
+                    if is_in_or_after(read, page, middle, key)? { low = middle + 1 } else { high = middle }
+                }
+                low - 1
+            }
             Target::Rank(rank) => {
                 let holds = |entries: u64| {
                     base += entries;
@@ -51,7 +71,7 @@ impl Target<'_> {
                 };
                 page.entries_of_children().position(holds).unwrap_or(page.length() - 1)
             }
-        }
+        })
     }
 
     /// Returns the rank of a child's first entry, or 0 for a search by key, which does not need it.
@@ -92,6 +112,29 @@ fn read_child<E: From<BadBytes>>(read: ReadPage<'_, E>, parent: &Page, index: us
     if page.level() == parent.level() - 1 { Ok(page) } else { Err(bad("its level is wrong").into()) }
 }
 
+/// Returns whether a key belongs to this child of an inner page, or to a later one.
+#[inline]
+fn is_in_or_after<E: From<BadBytes>>(
+    read: ReadPage<'_, E>,
+    page: &Page,
+    index: usize,
+    key: &[u8],
+) -> Result<bool, E> {
+    let separator = page.item(index).0;
+    let Some((mark, start)) = separator.split_first().filter(|(mark, _)| *mark & CUT != 0) else {
+        return Ok(separator <= key);
+    };
+    let start = [&[mark & !CUT], start].concat();
+    if !key.starts_with(&start) {
+        return Ok(start[..] < *key);
+    }
+    let mut first = read_child(read, page, index)?;
+    while !first.is_leaf() {
+        first = read_child(read, &first, 0)?;
+    }
+    Ok(first.length() > 0 && first.item(0).0 <= key)
+}
+
 impl Default for Tree {
     fn default() -> Tree {
         Tree { root: Page::new(0, &[]), next_page: 0 }
@@ -107,7 +150,7 @@ impl Tree {
     fn path<E: From<BadBytes>>(&self, read: ReadPage<'_, E>, target: Target<'_>) -> Result<Path, E> {
         let (mut parents, mut page, mut base) = (Vec::new(), self.root.clone(), 0);
         while !page.is_leaf() {
-            let index = target.child_in(&page, base);
+            let index = target.child_in(read, &page, base)?;
             base = target.first_rank_of_child(&page, base, index);
             let child = read_child(read, &page, index)?;
             parents.push((std::mem::replace(&mut page, child), index));
@@ -169,7 +212,7 @@ fn scan_page<E: From<BadBytes>>(
         let (first, _) = from.index_in(page, base);
         return Ok(page.items(first..page.length()).all(|(key, value)| visit(key, value)));
     }
-    let first = from.child_in(page, base);
+    let first = from.child_in(read, page, base)?;
     for index in first..page.length() {
         let (base, from) = if index == first {
             (from.first_rank_of_child(page, base, index), from)
@@ -196,8 +239,11 @@ fn get_each_in<E: From<BadBytes>>(
     }
     let mut rest = targets;
     while let Some(first) = rest.first() {
-        let index = first.child_in(page, base);
-        let count = 1 + rest[1..].iter().take_while(|target| target.child_in(page, base) == index).count();
+        let index = first.child_in(read, page, base)?;
+        let mut count = 1;
+        while count < rest.len() && rest[count].child_in(read, page, base)? == index {
+            count += 1;
+        }
         let (child, child_base) =
             (read_child(read, page, index)?, first.first_rank_of_child(page, base, index));
         if !get_each_in(read, &child, child_base, &rest[..count], visit)? {

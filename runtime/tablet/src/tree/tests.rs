@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::edit::{PAGE_MAX_BYTES, SINGLE_ROW_MAX_BYTES, TreeChanges};
+use super::edit::{CUT_SEPARATOR_BYTES, PAGE_MAX_BYTES, SINGLE_ROW_MAX_BYTES, TreeChanges};
 use super::*;
 
 type Read<'a> = ReadPage<'a, BadBytes>;
@@ -87,22 +87,31 @@ fn size() -> impl Strategy<Value = usize> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
     fn a_tree_with_keys_is_a_map_with_ranks(
-        padding in prop_oneof![Just(0_usize), Just(300), Just(3000)],
+        padding in prop_oneof![Just(0_usize), Just(300), Just(3000), Just(5000)],
+        is_apart: bool,
         steps in proptest::collection::vec((0..400_u16, proptest::option::weighted(0.7, size())), 1..900),
     ) {
         let (mut stored, mut model) = (Stored::default(), BTreeMap::<Vec<u8>, Vec<u8>>::new());
-        let key_of = |number: u16| [vec![b'k'; padding], number.to_string().into_bytes()].concat();
+        // Some keys are short, and some end near the length of a cut separator.
+        let padding_of = |number: u16| match number % 8 {
+            0 if is_apart => 1,
+            1 if is_apart => padding.min(CUT_SEPARATOR_BYTES - 2),
+            _ => padding,
+        };
+        let key_of = |number: u16| {
+            [vec![b'k'; padding_of(number)], vec![b'j' + (number % 3) as u8], number.to_string().into()].concat()
+        };
         let emptying: Vec<_> = steps.iter().map(|(number, _)| (*number, None)).collect();
         for steps in [steps, emptying] {
             for (step, (number, size)) in steps.into_iter().enumerate() {
                 let key = key_of(number);
                 let (old, want) = match size.map(|size| vec![step as u8; size]) {
                     Some(value) => (
-                        stored.edit(|tree, read| tree.put(read, Target::Key(&key), &value)),
+                        stored.edit(|tree, read| if is_apart { tree.put_apart(read, &key, &value) } else { tree.put(read, Target::Key(&key), &value) }),
                         model.insert(key.clone(), value),
                     ),
                     None => (stored.edit(|tree, read| tree.remove(read, Target::Key(&key))), model.remove(&key)),
@@ -162,4 +171,23 @@ fn a_lookup_reads_few_pages_and_a_tree_that_shrinks_becomes_one_row_again() {
         stored.edit(|tree, read| tree.remove(read, Target::Key(&number.to_be_bytes())));
     }
     assert_eq!((stored.tree.length(), stored.pages.len()), (15, 0));
+}
+
+#[test]
+fn long_keys_with_a_common_prefix_are_written_once_and_stay_out_of_inner_pages() {
+    let (mut stored, length) = (Stored::default(), 100_000);
+    let key_of = |number: u32| [vec![b'k'; length], number.to_be_bytes().to_vec()].concat();
+    for number in (0..200).map(|step| step * 77 % 200) {
+        stored.edit(|tree, read| {
+            let edited = tree.put_apart(read, &key_of(number), b"")?;
+            let written: usize =
+                edited.pages.iter().flat_map(|(_, page)| page).map(|it| it.bytes().len()).sum();
+            // The second key also moves the first one out of the root.
+            assert!(written < length + 10 * PAGE_MAX_BYTES || tree.length() == 2, "{written}");
+            Ok(edited)
+        });
+    }
+    assert!(stored.tree.root.bytes().len() <= PAGE_MAX_BYTES);
+    stored.check(&(0..200).map(|number| (key_of(number), Vec::new())).collect());
+    assert_eq!(stored.inspect(|tree, read| tree.rank(read, &key_of(123))), 123);
 }
