@@ -5,9 +5,9 @@ use std::time::Duration;
 use dkc_base::ids::Namespace;
 use dkc_kv::quota::Quota;
 use dkc_kv::{Read, Reply};
-use dkc_tablet::Batch;
 use dkc_tablet::evaluation::{EvaluatedBatch, Leader};
 use dkc_tablet::eviction::Usage;
+use dkc_tablet::{Batch, Need};
 
 use crate::changed_keys::ChangeRecords;
 use crate::pubsub::Channels;
@@ -45,6 +45,11 @@ pub trait ServiceHost: Send + Sync {
 
     /// Returns whether every known server speaks at least this version of the wire protocol.
     fn all_speak(&self, wire_version: u8) -> bool;
+
+    /// See [`Leader::postpone_for`].
+    fn postpone_for(&self, _need: Need) -> bool {
+        false
+    }
 
     /// Returns the time of day that the servers agree on, in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;

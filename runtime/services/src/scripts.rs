@@ -18,7 +18,7 @@ use dkc_platform::warm_threads::WarmThreads;
 use dkc_script::{Interpreter, too_slow};
 use dkc_tablet::batch::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use dkc_tablet::evaluation::{EvaluatedBatch, Host, Leader, ScriptAbort, Shortage};
-use dkc_tablet::{Batch, EntryTerms, Item};
+use dkc_tablet::{Batch, EntryTerms, Item, Need};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -166,6 +166,10 @@ impl Leader for BatchEvaluation {
 
     fn is_known(&self, feature: Feature) -> bool {
         self.host.all_speak(first_version_with(feature))
+    }
+
+    fn postpone_for(&self, need: Need) -> bool {
+        self.host.postpone_for(need)
     }
 
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64 {

@@ -1,7 +1,8 @@
 //! Encodes batches for log entries, and outcomes for session rows.
 //!
 //! ```text
-//! batch    u8 format 2, or 4 or 5 if it starts a `Layout` | u64 now_ms | u32 epoch | u32 items | item…
+//! batch    u8 format | u64 now_ms | u32 epoch | u32 items | item…
+//! format   2, or 4 or 5 if it starts a `Layout`, or the state format (from 12) of a capability that it starts
 //! item     u8 marks: 1 = retry, 2 = has a session
 //!          | with a session: u64 session, u64 sequence, u64 answered_below | write
 //! outcome  u8 0 = unknown, 1 = reply | reply, 2 = not here, 3 = no session
@@ -18,7 +19,7 @@
 
 use bytes::{Bytes, BytesMut};
 use dkc_kv::codec::{BadBytes, PutFields, Reader};
-use dkc_kv::{Feature, Key, Write, codec};
+use dkc_kv::{Capability, Feature, Key, Write, codec};
 
 use crate::{Batch, Item, Outcome};
 
@@ -126,6 +127,17 @@ impl Batch {
         Layout::newest(|layout| bytes.first() == Some(&(layout as u8)))
     }
 
+    /// Encodes an entry that starts a capability. A release without it stops there instead of diverging.
+    pub(crate) fn encode_starting(&self, capability: Capability) -> Bytes {
+        self.encode_as(capability.state_format() as u8)
+    }
+
+    /// Returns the capability that an encoded entry starts, if it is newer than release 0.3.0.
+    pub fn starts_capability(bytes: &[u8]) -> Option<Capability> {
+        let format = u32::from(*bytes.first()?);
+        Capability::ALL[Feature::ALL.len()..].iter().copied().find(|it| it.state_format() == format)
+    }
+
     /// Decodes a log entry and its limit on the size of values, if it has one.
     pub fn decode_with_limit(bytes: &Bytes) -> Result<(Batch, Option<usize>), BadBytes> {
         let (batch, terms) = Batch::decode_with_terms(bytes)?;
@@ -135,7 +147,7 @@ impl Batch {
     /// Decodes a log entry and the leader's settings in it, if it has any.
     pub fn decode_with_terms(bytes: &Bytes) -> Result<(Batch, Option<EntryTerms>), BadBytes> {
         let mut reader = Reader::new(bytes, "batch");
-        if reader.u8()? != FORMAT && Batch::starts(bytes).is_none() {
+        if reader.u8()? != FORMAT && Batch::starts(bytes).is_none() && Batch::starts_capability(bytes).is_none() {
             return Err(reader.bad("unknown format version"));
         }
         let (now_ms, epoch) = (reader.u64()?, reader.u32()?);

@@ -30,6 +30,9 @@ impl Cursors {
     }
 
     pub fn note(&self, cursor: u64, element: Bytes) {
+        if element.len() > GENERATION_BYTES {
+            return;
+        }
         let known = &mut *self.0.lock();
         if known.young_bytes > GENERATION_BYTES {
             (known.old, known.young_bytes) = (std::mem::take(&mut known.young), 0);

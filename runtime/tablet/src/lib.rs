@@ -63,6 +63,7 @@
 mod apply;
 pub mod batch;
 mod budget;
+mod capabilities;
 mod cursors;
 pub mod data_rows;
 mod erased_rows;
@@ -99,6 +100,7 @@ use apply::ApplyContext;
 pub use batch::{EntryTerms, Layout};
 pub use budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, WORK_MAX_BYTES, answer_max_bytes};
 use bytes::Bytes;
+pub use capabilities::Need;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;
@@ -220,6 +222,9 @@ pub struct Tablet {
     has_budget: bool,
     /// See [`EntryTerms::starts`].
     starts: Option<Layout>,
+    /// See [`Tablet::start_with_next_batch`].
+    starts_capability: Option<Capability>,
+    missed: capabilities::MissedNeeds,
     /// The data row at which the conversion of collections to trees continues.
     convert_from: Option<Vec<u8>>,
     /// A hint for the leader that some collection still has a row for each entry, so that the tablet should
@@ -279,6 +284,8 @@ impl Tablet {
             value_max_bytes,
             has_budget: true,
             starts: None,
+            starts_capability: None,
+            missed: Default::default(),
             convert_from: None,
             has_entry_rows: false,
             has_edited_large_string: false,
@@ -443,6 +450,9 @@ impl Tablet {
         context.begin_due_flushes();
         if let Some(layout) = context.tablet.starts {
             context.use_capability(layout.feature().capability());
+        }
+        if let Some(capability) = context.tablet.starts_capability.take() {
+            context.use_capability(capability);
         }
         if batch.items.is_empty() {
             recount::advance(&mut context)?;

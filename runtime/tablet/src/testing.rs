@@ -91,8 +91,13 @@ impl Replicas {
         }
     }
 
-    /// The first replica is the leader, which decides when a layout starts.
+    /// The first replica is the leader, which decides when a layout or capability starts.
     fn apply(&mut self, batch: &Batch) -> Vec<Outcome> {
+        if let Some(need) = self.one.tablet.needs_before(batch).pop() {
+            for replica in [&mut self.one, &mut self.other] {
+                replica.tablet.start_with_next_batch(need.capability);
+            }
+        }
         let starts = Layout::newest(|layout| self.one.tablet.needs(layout, batch));
         let outcomes = self.one.apply(batch, starts);
         assert_eq!(outcomes, self.other.apply(batch, starts), "{batch:?}");

@@ -31,7 +31,7 @@ impl Leader for LuaLeader {
         self.0.run(script, Duration::from_secs(600), host)
     }
 
-    fn is_known(&self, _: Feature) -> bool {
+    fn is_known(&self, _: dkc_kv::Feature) -> bool {
         true
     }
 

@@ -46,7 +46,7 @@ use dkc_services::wait_queues::WaitQueues;
 use dkc_storage::{Install, LongWorkPolicy, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows};
 use dkc_tablet::evaluation::{EvaluatedBatch, Evaluation, Leader, ScriptAbort};
 use dkc_tablet::eviction::{EvictionHand, Usage, Victims};
-use dkc_tablet::{Batch, Capture, Changes, EntryTerms, Layout, Outcome, Rows, Split, Tablet, rows};
+use dkc_tablet::{Batch, Capture, Changes, EntryTerms, Layout, Need, Outcome, Rows, Split, Tablet, rows};
 use futures::{Stream, TryStreamExt};
 use openraft::impls::EmptyNode;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -200,6 +200,8 @@ pub struct Machine {
     /// The newest capability that the last entry used, until the applier records it in the store. Releases
     /// that lack a recorded capability refuse to open the data directory.
     capability: Mutex<Capability>,
+    /// The need for which the leader has postponed a write.
+    pub(crate) postponed_for: Mutex<Option<Need>>,
     stop: Mutex<Option<Stop>>,
     pub(crate) checksum: Checksum,
     /// Reports applied entries to the change feed. It is set when a tablet's group is opened, and stays unset
@@ -253,6 +255,7 @@ impl Machine {
             meta,
             channels,
             capability: Mutex::default(),
+            postponed_for: Mutex::default(),
             lines: WaitQueues::default(),
             events: Mutex::default(),
             stop: Mutex::default(),
@@ -366,6 +369,23 @@ impl Machine {
     /// [`Tablet::needs`].
     pub(crate) fn needs(&self, layout: Layout, batch: &Batch) -> bool {
         self.lock_for_reading().tablet().is_some_and(|tablet| tablet.needs(layout, batch))
+    }
+
+    /// Returns the reasons to start a capability before this batch. See [`Tablet::needs_before`].
+    pub(crate) fn needs_before(&self, batch: &Batch) -> Vec<Need> {
+        let state = self.lock_for_reading();
+        let Some(tablet) = state.tablet().filter(|tablet| !tablet.has_large_elements()) else {
+            return Vec::new();
+        };
+        let mut needs = tablet.needs_before(batch);
+        needs.extend(self.postponed_for.lock().take());
+        needs.sort_unstable();
+        needs
+    }
+
+    /// See [`Tablet::has_large_elements`].
+    pub fn has_large_elements(&self) -> bool {
+        self.lock_for_reading().tablet().is_some_and(Tablet::has_large_elements)
     }
 
     /// Returns the server that holds this replica.
@@ -723,8 +743,10 @@ impl Machine {
         }
         let starts = Batch::starts(proposal);
         let features = batch.items.iter().map(|item| item.write.feature());
-        *self.capability.lock() =
-            features.chain(starts.map(Layout::feature)).max().unwrap_or_default().capability();
+        let feature = features.chain(starts.map(Layout::feature)).max().unwrap_or_default();
+        let started = Batch::starts_capability(proposal);
+        *self.capability.lock() = started.unwrap_or(feature.capability());
+        started.into_iter().for_each(|capability| tablet.start_with_next_batch(capability));
         if batch.is_void_at(index) {
             return Ok((ApplyOutcome::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
         }

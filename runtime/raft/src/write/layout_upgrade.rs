@@ -1,13 +1,13 @@
-//! Decides when a tablet switches to a new storage layout: trees for collections (state format 7), or pages
-//! for large strings (state format 8).
+//! Decides when a tablet switches to a new way of storing data, which is a [`Layout`] or a capability.
 //!
 //! The switch cannot be undone, and a replica with an older release would stop at its log entry. The leader
 //! therefore switches only after it has been connected to every other replica with a wire version that
-//! supports the layout. A replica that is down can thus delay the switch.
+//! supports the new format. A replica that is down can thus delay the switch, unless a write would fail
+//! without it.
 
 use dkc_base::ids::NodeId;
-use dkc_cluster::wire::first_version_with;
-use dkc_tablet::{Batch, Layout};
+use dkc_kv::Capability;
+use dkc_tablet::{Batch, Layout, Need};
 
 use crate::machine::Machine;
 use crate::replication::transport::Transport;
@@ -15,13 +15,25 @@ use crate::replication::transport::Transport;
 /// Returns the layout that the entry of this batch should start, if any.
 pub fn layout_to_start(machine: &Machine, transport: &Transport, batch: &Batch) -> Option<Layout> {
     Layout::newest(|layout| {
-        let version = first_version_with(layout.feature());
-        let supports_layout = |node: NodeId| {
-            node == machine.node()
-                || transport.link(node).and_then(|link| link.wire_version()) >= Some(version)
-        };
-        machine.needs(layout, batch)
-            && transport.all_speak(version)
-            && machine.membership().nodes().all(|(node, _)| supports_layout(NodeId(*node)))
+        let need = Need { capability: layout.feature().capability(), is_required: false };
+        machine.needs(layout, batch) && can_start(machine, transport, need)
     })
+}
+
+/// Returns the need for which an entry should start a capability before this batch, if any.
+pub fn need_to_meet(machine: &Machine, transport: &Transport, batch: &Batch) -> Option<Need> {
+    machine.needs_before(batch).into_iter().rfind(|need| can_start(machine, transport, *need))
+}
+
+/// Returns whether the leader may start the capability now.
+pub fn can_start(machine: &Machine, transport: &Transport, Need { capability, is_required }: Need) -> bool {
+    transport.all_speak(capability.wire_version()) && (is_required || all_replicas_have(machine, transport, capability))
+}
+
+fn all_replicas_have(machine: &Machine, transport: &Transport, capability: Capability) -> bool {
+    let has_it = |node: NodeId| {
+        node == machine.node()
+            || transport.link(node).and_then(|link| link.wire_version()) >= Some(capability.wire_version())
+    };
+    machine.membership().nodes().all(|(node, _)| has_it(NodeId(*node)))
 }

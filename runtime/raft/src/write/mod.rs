@@ -2,7 +2,7 @@
 
 mod batching;
 pub(crate) mod entry_clock;
-mod layout_upgrade;
+pub(crate) mod layout_upgrade;
 pub(crate) mod lock_queue;
 pub mod pause;
 pub(crate) mod propose;

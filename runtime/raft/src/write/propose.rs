@@ -283,7 +283,7 @@ impl Proposer {
         permit: Option<Permit<'_>>,
     ) -> usize {
         self.hibernation.touch();
-        if !self.clock.is_known() {
+        if !self.clock.is_known() || self.start_capability(&mut batch).await.is_err() {
             let (count, ring_version) = (taken.len(), self.ring_version.get());
             taken
                 .into_iter()
@@ -346,6 +346,16 @@ impl Proposer {
             waiting.respond.send(limit_answer_size(answer, waiting.reply_is_bounded));
         }
         requests
+    }
+
+    /// Starts the capability that the batch needs, if any, with an entry of its own.
+    async fn start_capability(&self, batch: &mut Batch) -> Result<(), ProposeError> {
+        if let Some(need) = layout_upgrade::need_to_meet(&self.machine, &self.transport, batch) {
+            batch.now_ms = self.clock.now_ms();
+            let until = Instant::now() + TICK_TIMEOUT;
+            Box::pin(propose(&self.raft, Proposal(need.entry(batch)), until)).await?;
+        }
+        Ok(())
     }
 
     fn answer(&self, outcome: Outcome, large: Option<Value>) -> Answer {

@@ -18,7 +18,7 @@ use dkc_storage::{Storage, StorageOptions, TabletStore};
 use dkc_tablet::evaluation::{Evaluation, Host, Leader, ScriptAbort, Shortage};
 use dkc_tablet::rows::{KIND_EXPIRY, NAMESPACE_PREFIX};
 use dkc_tablet::transactions::spans_slots;
-use dkc_tablet::{Batch, Changes, EntryTerms, Item, Layout, Outcome, Rows, Tablet};
+use dkc_tablet::{Batch, Changes, EntryTerms, Item, Layout, Need, Outcome, Rows, Tablet};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
@@ -41,6 +41,7 @@ pub(super) struct Store {
     /// The number of tablets in the ring. Only transactions across slots need it.
     tablet_count: u16,
     pub shortage: Mutex<Option<Shortage>>,
+    postponed_for: Mutex<Option<Need>>,
 }
 
 #[derive(Default)]
@@ -71,6 +72,7 @@ impl Store {
             is_at_time_of_day: false,
             tablet_count: 1,
             shortage: Mutex::default(),
+            postponed_for: Mutex::default(),
         }
     }
 
@@ -211,7 +213,19 @@ impl Store {
             Command::Write(write) => {
                 let Request { session, sequence, answered_below, is_retry, .. } = *request;
                 let item = Item { session, sequence, answered_below, is_retry, write: write.clone() };
-                let (outcome, changes) = self.apply(tablet, &counted, item);
+                let batch = Batch { now_ms: self.now_ms(), epoch: 1, items: vec![item] };
+                let (outcome, changes) = loop {
+                    let postponed_for = self.postponed_for.lock().take();
+                    if let Some(need) = tablet.needs_before(&batch).pop().max(postponed_for) {
+                        tablet.start_with_next_batch(need.capability);
+                        let empty = Batch { items: Vec::new(), ..batch };
+                        state.entries += 1;
+                        self.commit(rows, tablet.apply(&*rows, &empty).unwrap().1, state.entries);
+                    }
+                    if let Some(applied) = self.apply(tablet, &counted, batch.clone()) {
+                        break applied;
+                    }
+                };
                 cost.add_reads(&counted);
                 cost.add_writes(&changes);
                 state.data_changes += u64::from(changes_data(rows, &changes));
@@ -226,19 +240,26 @@ impl Store {
         }
     }
 
-    fn apply(&self, tablet: &mut Tablet, rows: &CountedRows<'_>, item: Item) -> (Outcome, Changes) {
-        let needs_evaluation = item.needs_evaluation();
-        let (mut batch, mut large_answer) =
-            (Batch { now_ms: self.now_ms(), epoch: 1, items: vec![item] }, None);
+    /// Applies a batch of one write. Returns `None` if the evaluation has postponed it.
+    fn apply(
+        &self,
+        tablet: &mut Tablet,
+        rows: &CountedRows<'_>,
+        mut batch: Batch,
+    ) -> Option<(Outcome, Changes)> {
+        let (needs_evaluation, mut large_answer) = (batch.items[0].needs_evaluation(), None);
         let (value_max_bytes, starts) =
             (self.value_max_bytes, Layout::newest(|layout| tablet.needs(layout, &batch)));
         tablet.set_terms(EntryTerms { value_max_bytes, has_budget: true, starts });
         if needs_evaluation {
             let mut evaluated = Evaluation::new(tablet, &batch, 0).run(rows, &batch, self).unwrap();
-            (batch, large_answer) = (evaluated.batch, evaluated.large_answers.remove(0));
+            (batch, large_answer) = (evaluated.batch, evaluated.large_answers.pop()?);
         }
         let (mut outcomes, changes) = tablet.apply(rows, &batch).unwrap();
-        (large_answer.map_or(outcomes.remove(0), |answer| Outcome::Reply(Reply::Value(answer))), changes)
+        Some((
+            large_answer.map_or(outcomes.remove(0), |answer| Outcome::Reply(Reply::Value(answer))),
+            changes,
+        ))
     }
 
     fn commit(&self, rows: &TabletStore, changes: Changes, index: u64) {
@@ -255,7 +276,9 @@ impl Store {
 
 /// The clock, the version counter and the sessions change with every entry, and do not count as data.
 fn changes_data(rows: &TabletStore, changes: &Changes) -> bool {
-    let is_data = |row: &[u8]| row[0] >= KIND_EXPIRY || row.starts_with(NAMESPACE_PREFIX);
+    let is_data = |row: &[u8]| {
+        (row[0] >= KIND_EXPIRY && !dkc_tablet::is_row_of_session(row)) || row.starts_with(NAMESPACE_PREFIX)
+    };
     changes.iter().any(|(row, value)| is_data(row) && rows.get(row).unwrap() != *value)
 }
 
@@ -268,6 +291,10 @@ impl Leader for Store {
 
     fn is_known(&self, _: Feature) -> bool {
         true
+    }
+
+    fn postpone_for(&self, need: Need) -> bool {
+        self.postponed_for.lock().replace(need).is_none()
     }
 
     fn receivers(&self, _: &Namespace, _: &Message) -> u64 {

@@ -16,10 +16,10 @@ use dkc_resp::acl::{MissingPermission, User};
 
 use super::unlogged::{EvaluationFacts, sees_expiry};
 use super::{Host, Leader, ScriptAbort, Shortage};
-use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::operations::compound_writes::{self, SimpleActs};
 use crate::operations::{Step, abort_text};
+use crate::{Need, Rows};
 
 /// The maximum encoded size of one script's write commands, unless a single value may be larger.
 const WRITTEN_MAX_BYTES: usize = 16 * 1024 * 1024;
@@ -151,6 +151,13 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     }
 
     fn step(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
+        if !self.context.tablet.has_large_elements()
+            && operation.act.adds_long_name()
+            && self.leader.postpone_for(Need::LONG_NAME)
+        {
+            self.usage.is_postponed = true;
+            return Err(ScriptAbort::because("must wait for a new storage format"));
+        }
         let before = self.context.change_count();
         if self.written.is_empty() && !self.usage.saw_expiry {
             let sees = sees_expiry(self.context, &self.command.key.namespace, &operation);

@@ -42,7 +42,7 @@ use crate::erased_rows::{AnyRows, RowError, with_any_rows};
 use crate::operations::{abort_text, join_answers};
 use crate::sessions::{KEPT_VALUE_MAX_BYTES, Verdict};
 use crate::watches::is_token;
-use crate::{Batch, Item, Outcome, Rows, Tablet};
+use crate::{Batch, Item, Need, Outcome, Rows, Tablet};
 
 /// The error that the client of an aborted script receives. The script cannot catch it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,6 +73,11 @@ pub trait Leader {
     fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort>;
     /// Whether every replica can apply writes that need this feature.
     fn is_known(&self, feature: Feature) -> bool;
+    /// Asks the leader to start a capability, and to run the current write again afterwards. Returns false
+    /// if the leader cannot start it.
+    fn postpone_for(&self, _need: Need) -> bool {
+        false
+    }
     /// Returns the number of clients that will receive a message.
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64;
     /// Answers `PUBSUB` for a script. Returns `None` if the leader cannot.
@@ -272,6 +277,11 @@ impl Evaluation {
             context.tablet.sessions.keep(item, &Outcome::Unknown);
             let changes_before = context.change_count();
             let (performed, usage) = evaluate_command(&mut context, operations, leader)?;
+            if usage.is_postponed {
+                (is_reusable, needs_entry) = (false, true);
+                large_answers.pop();
+                break;
+            }
             // A read removes the expired keys that it finds, which the effects omit. They also merge
             // deletions, which can change the order of key events.
             is_reusable &= performed.is_ok()

@@ -50,6 +50,7 @@ impl EvaluatedState {
     pub(crate) fn is_result_of(&self, tablet: &Tablet, batch: &Batch) -> bool {
         let copy = &self.tablet;
         tablet.starts.is_none()
+            && tablet.starts_capability.is_none()
             && tablet.has_budget()
             && copy.has_budget()
             && tablet.value_max_bytes == copy.value_max_bytes
@@ -105,6 +106,7 @@ fn move_state_from_copy(tablet: &mut Tablet, copy: Tablet) {
         has_garbage: tablet.has_garbage,
         has_entry_rows: tablet.has_entry_rows,
         has_edited_large_string: tablet.has_edited_large_string,
+        missed: tablet.missed,
         published: tablet.published,
         removed_version: tablet.removed_version,
         sweep_from,
@@ -112,6 +114,7 @@ fn move_state_from_copy(tablet: &mut Tablet, copy: Tablet) {
         value_max_bytes: _,
         has_budget: _,
         starts: _,
+        starts_capability: _,
         slots: _,
         since_epoch: _,
         is_split: _,

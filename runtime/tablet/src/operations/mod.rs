@@ -37,7 +37,7 @@ use dkc_kv::{Capability, Fault, Key, Read, Reply, Value};
 pub use transaction::{Step, abort_text};
 
 use crate::apply::ApplyContext;
-use crate::budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, Meter};
+use crate::budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, Meter, answer_max_bytes};
 use crate::erased_rows::{AnyRows, RowError, with_any_rows};
 use crate::overlay::Overlay;
 use crate::stop::{ActResult, EarlyExit};
@@ -256,6 +256,13 @@ impl<R: Rows> ApplyContext<'_, R> {
 }
 
 impl<R: Rows> View<'_, R> {
+    /// Returns the limit on the answer of `DUMP`, `SORT` or a read of stream entries. In a log entry, release
+    /// 0.3.0 ignores `value_max_bytes` for these (R1).
+    fn collected_max_bytes(&self) -> usize {
+        let is_raised = self.cursors.is_some() || self.tablet.has_large_elements();
+        if is_raised { answer_max_bytes(self.tablet.value_max_bytes) } else { ANSWER_MAX_BYTES }
+    }
+
     /// Whether `DUMP` and `XINFO` must reply as release 0.2.0 does. That release may apply the same entry,
     /// and sessions store the reply (R1). Only its leaders log these commands without an evaluation.
     fn needs_old_replies(&self) -> bool {

@@ -228,6 +228,9 @@ impl<R: Rows> ApplyContext<'_, R> {
             let view = self.view();
             let pages = view.pages(&open.prefix);
             match value {
+                Some(value) if view.tablet.has_large_elements() => {
+                    contents.tree.put_apart(&pages, key, value)
+                }
                 Some(value) => contents.tree.put(&pages, Target::Key(key), value),
                 None => contents.tree.remove(&pages, Target::Key(key)),
             }

@@ -141,10 +141,12 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     pub fn check_element(&self, name: &[u8], value: &[u8]) -> ActResult<(), R> {
-        if name.len() > KEY_MAX_BYTES {
+        let is_long = name.len() > KEY_MAX_BYTES;
+        if is_long && !self.tablet.has_large_elements() {
             return fault(Fault::ElementTooLong);
         }
-        if value.len() > self.tablet.value_max_bytes { fault(Fault::TooLarge) } else { Ok(()) }
+        let bytes = if is_long { name.len().max(value.len()) } else { value.len() };
+        if bytes > self.tablet.value_max_bytes { fault(Fault::TooLarge) } else { Ok(()) }
     }
 
     /// Adds or replaces an element, and returns its previous value.
@@ -169,6 +171,14 @@ impl<R: Rows> ApplyContext<'_, R> {
         value: Option<&[u8]>,
     ) -> ActResult<Option<Bytes>, R> {
         self.check_changes()?;
+        if name.len() > KEY_MAX_BYTES && value.is_some() {
+            // The name does not fit into the key of a row, so it must wait until the conversion is done.
+            if open.complete_tree().is_none() {
+                return fault(Fault::ElementTooLong);
+            }
+            // A standby accepts the elements of its primary with any capability.
+            self.tablet.missed.large_data = true;
+        }
         let old = self.swap_entry(open, &entry_key(ELEMENT, name), value)?;
         open.head.count(name.len(), old.as_deref(), value);
         Ok(old)

@@ -38,7 +38,8 @@ impl<R: Rows> View<'_, R> {
     }
 
     fn has_field(&self, open: &OpenCollection, field: &[u8]) -> ActResult<bool, R> {
-        Ok(field.len() <= KEY_MAX_BYTES && self.element(open, field)?.is_some())
+        let may_exist = field.len() <= KEY_MAX_BYTES || self.tablet.has_large_elements();
+        Ok(may_exist && self.element(open, field)?.is_some())
     }
 
     /// Returns a field's value unless it has expired. This is for hashes whose expired fields `settle` has

@@ -13,7 +13,7 @@ use crate::head::marks::{BY_CONSUMER, ELEMENT, FIELD_ORDER, FIELD_TIME};
 use crate::operations::collection::check_count;
 use crate::operations::collection::layout::OpenCollection;
 use crate::operations::value::NextEntry;
-use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
+use crate::operations::{ActResult, fault, refuse};
 use crate::view::View;
 
 const NO_DUMP: &str = "ERR DUMP of a hash whose fields expire is not supported; use `dkc data export`";
@@ -27,13 +27,15 @@ impl<R: Rows> View<'_, R> {
         let Some(record) = key_row.live() else { return Ok(Value::Nil) };
         let value = match key_row.head().cloned() {
             None => ValuePart::from(Content::String(record.value.clone())),
-            Some(head) if head.bytes > ANSWER_MAX_BYTES as u64 => return fault(Fault::AnswerTooLarge),
+            Some(head) if head.bytes > self.collected_max_bytes() as u64 => {
+                return fault(Fault::AnswerTooLarge);
+            }
             Some(head) => self.dump_collection(&OpenCollection::new(key_row, head))?,
         };
         Ok(Value::Text(rdb::file_writer::encode_dump(&value)))
     }
 
-    /// Loads a whole collection. The limits are fixed, because all replicas must refuse the same `DUMP` (R1).
+    /// Loads a whole collection.
     fn dump_collection(&self, open: &OpenCollection) -> ActResult<ValuePart, R> {
         check_count(open.head.elements)?;
         let Some(kind) = open.head.kind.model_kind() else { return fault(Fault::WrongType) };
@@ -46,7 +48,7 @@ impl<R: Rows> View<'_, R> {
                 FIELD_TIME if is_refused || !has_times => return false,
                 FIELD_TIME => self.meter.count_loaded(entry.name_bytes),
                 ELEMENT => self.meter.count_loaded(entry.name_bytes + entry.value_bytes),
-                _ => is_too_large = bytes >= ANSWER_MAX_BYTES,
+                _ => is_too_large = bytes >= self.collected_max_bytes(),
             }
             bytes += entry.stored_bytes;
             !is_too_large

@@ -10,7 +10,7 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
 use crate::operations::collection::check_count;
-use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, key_of, refuse};
+use crate::operations::{ActResult, fault, key_of, refuse};
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
@@ -28,7 +28,7 @@ impl<R: Rows> View<'_, R> {
                 self.meter.count_loaded(length);
                 self.meter.check()?;
             }
-            if bytes > ANSWER_MAX_BYTES { fault(Fault::AnswerTooLarge) } else { Ok(found) }
+            if bytes > self.collected_max_bytes() { fault(Fault::AnswerTooLarge) } else { Ok(found) }
         };
         if sort.by.as_ref().is_none_or(|by_pattern| by_pattern.contains(&b'*')) {
             let mut weighed = Vec::with_capacity(elements.len());

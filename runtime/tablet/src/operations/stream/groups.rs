@@ -144,7 +144,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 .entries(&stream, IdRange::behind(group.last, if after.is_none() { count } else { 0 }))?;
             bytes += answer_bytes(std::slice::from_ref(&key.bytes))
                 + new.iter().map(|(_, fields)| answer_bytes(fields)).sum::<usize>();
-            if bytes > ANSWER_MAX_BYTES {
+            if bytes > self.view().collected_max_bytes() {
                 return fault(Fault::AnswerTooLarge);
             }
         }

@@ -26,7 +26,7 @@ use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, PENDING, REVERSED, STATE};
 use crate::operations::collection::layout::{OpenCollection, entry_key};
-use crate::operations::{ANSWER_MAX_BYTES, ActResult, EarlyExit, fault};
+use crate::operations::{ActResult, EarlyExit, fault};
 use crate::view::View;
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -172,7 +172,7 @@ pub fn keyed_answer(found: Vec<Value>) -> Value {
     if found.is_empty() { Value::NilArray } else { Value::Keyed(found) }
 }
 
-/// Returns an upper bound on the bytes that an entry counts against `ANSWER_MAX_BYTES`.
+/// Returns an upper bound on the bytes that an entry counts against the limit on an answer.
 pub fn answer_bytes(fields: &[Bytes]) -> usize {
     (5 + fields.len()) * size_of::<Value>() + fields.iter().map(Bytes::len).sum::<usize>()
 }
@@ -248,10 +248,10 @@ impl<R: Rows> View<'_, R> {
                     self.meter.count_loaded(bytes_of(&value));
                     all.push((id, value));
                 }
-                id < range.end && (all.len() as u64) < range.count && bytes <= ANSWER_MAX_BYTES
+                id < range.end && (all.len() as u64) < range.count && bytes <= self.collected_max_bytes()
             })?;
         }
-        if bytes > ANSWER_MAX_BYTES { fault(Fault::AnswerTooLarge) } else { Ok(all) }
+        if bytes > self.collected_max_bytes() { fault(Fault::AnswerTooLarge) } else { Ok(all) }
     }
 
     pub(super) fn open_stream(&self, key: &Key) -> ActResult<Option<Stream>, R> {

@@ -1,0 +1,118 @@
+//! Decides when a tablet should start a [`Capability`] that no action needs by its type.
+//!
+//! The leader starts such a capability with a log entry of its own, before the batch that has a use for it.
+//!
+//! *Invariant:* only a write leads to a start, because a start ends the rollback to earlier releases.
+
+use bytes::Bytes;
+use dkc_kv::operation::stream::GroupAct;
+use dkc_kv::operation::{Act, CompoundAct, StreamAct, StringAct};
+use dkc_kv::{Capability, Operation, Operations, Write};
+
+use crate::sessions::KEPT_VALUE_MAX_BYTES;
+use crate::{Batch, Item, Tablet};
+
+/// The error for a long field or member while the leader cannot start [`Capability::LargeElements`].
+pub const LONG_NAME_REFUSAL: &str = "element is too long: a field or member can have more than 65024 bytes only \
+    when all servers run dkc 0.4.0 or later, and hold_formats is off";
+
+/// A reason to start a capability.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Need {
+    /// The capability to start.
+    pub capability: Capability,
+    /// Whether a write fails without it. Otherwise the write only follows the rules of earlier releases.
+    pub is_required: bool,
+}
+
+impl Need {
+    /// A field or member is longer than a key.
+    pub const LONG_NAME: Need = Need { capability: Capability::LargeElements, is_required: true };
+    /// A reply may be large, or a command of a transaction may exceed a limit.
+    pub const LARGE_DATA: Need = Need { capability: Capability::LargeElements, is_required: false };
+    /// A stream has consumers, whose times should follow Redis 7.4.
+    pub const CONSUMERS: Need = Need { capability: Capability::Transactions, is_required: false };
+
+    /// Returns the log entry that starts the capability. `batch` is the batch that has this need.
+    pub fn entry(self, batch: &Batch) -> Bytes {
+        let mut entry = Batch { items: Vec::new(), ..*batch };
+        if self.capability > Capability::Transactions {
+            return entry.encode_starting(self.capability);
+        }
+        // Release 0.3.0 starts this capability with an action, and knows no other way.
+        if let Some(key) = batch.items.iter().find_map(|item| item.write.key()) {
+            let start = Operation { key: key.bytes.clone(), act: CompoundAct::TrackConsumers.into() };
+            let write = Write::Operations(Box::new(Operations::one(key.namespace.clone(), start)));
+            entry.items.push(Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write });
+        }
+        entry.encode()
+    }
+}
+
+/// Whether the action stores elements, which a later command may remove and return.
+fn adds_elements(act: &Act) -> bool {
+    act.is_for_collection() && dkc_kv::quota::may_grow(act)
+}
+
+/// Whether only the tablet can tell that the action exceeds `value_max_bytes`.
+fn extends_string(act: &Act) -> bool {
+    use StringAct::{Append, BitFields, SetBit, SetRange};
+    matches!(act, Act::String(Append { .. } | SetRange { .. } | SetBit { .. } | BitFields { .. }))
+        && act.is_write()
+}
+
+fn uses_consumer(act: &Act) -> bool {
+    use GroupAct::{AutoClaim, Claim, CreateConsumer};
+    matches!(
+        act,
+        Act::Stream(
+            StreamAct::ReadGroup { .. }
+                | StreamAct::Group { act: CreateConsumer(_) | Claim { .. } | AutoClaim { .. }, .. }
+        )
+    )
+}
+
+impl Tablet {
+    /// Returns the reasons to start a capability before this batch, with the most urgent one last. The caller
+    /// checks that all replicas support the capability.
+    pub fn needs_before(&self, batch: &Batch) -> Vec<Need> {
+        if self.has_large_elements() || batch.items.is_empty() {
+            return Vec::new();
+        }
+        let mut needs = Vec::new();
+        let mut add = |need: Need, is_due: &dyn Fn() -> bool| {
+            if need.capability > self.capability && !needs.contains(&need) && is_due() {
+                needs.push(need);
+            }
+        };
+        add(Need::CONSUMERS, &|| self.missed.consumers);
+        add(Need::LARGE_DATA, &|| self.missed.large_data);
+        for item in &batch.items {
+            let Write::Operations(all) = &item.write else { continue };
+            add(Need::CONSUMERS, &|| all.has(uses_consumer));
+            add(Need::LARGE_DATA, &|| all.all.len() > 1 && all.has(extends_string));
+            add(Need::LARGE_DATA, &|| all.has(adds_elements) && all.payload_bytes() > KEPT_VALUE_MAX_BYTES);
+            add(Need::LONG_NAME, &|| all.has(Act::adds_long_name));
+        }
+        needs.sort_unstable();
+        needs
+    }
+
+    /// Makes the next batch start a capability.
+    pub fn start_with_next_batch(&mut self, capability: Capability) {
+        self.starts_capability = Some(capability);
+    }
+
+    /// Whether fields and members can be as large as values, and sessions keep large replies.
+    pub fn has_large_elements(&self) -> bool {
+        self.capability >= Capability::LargeElements
+    }
+}
+
+/// Hints for the leader that an applied write would have used a capability. No row depends on them, so
+/// replicas may differ in them.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct MissedNeeds {
+    pub consumers: bool,
+    pub large_data: bool,
+}
