@@ -9,6 +9,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::number::{CounterError, CounterUpdate};
+use dkc_kv::operation::Act;
 use dkc_kv::standby::Mode;
 use dkc_kv::{
     Adjustment, Capability, Expiry, Initial, KEY_MAX_BYTES, Key, Recache, Record, Reply, StoreMode, Winner,
@@ -22,7 +23,7 @@ use crate::rows::{
     KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW, conversion_row,
     encode_record, encode_sweep, expiry_row, feature_row, marker_rows,
 };
-use crate::sessions::{CLOCK_STEP_MAX_MS, KEPT_VALUE_MAX_BYTES, Verdict};
+use crate::sessions::{CLOCK_STEP_MAX_MS, KEPT_VALUE_MAX_BYTES, Verdict, is_large};
 use crate::view::{KeyRow, View};
 use crate::{Changes, Item, Outcome, Rows, Tablet};
 
@@ -106,23 +107,37 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// Decides whether to apply an item, based on its slot and its session. If the item belongs to this
     /// tablet, this also starts or refreshes its session.
-    pub fn admit(&mut self, item: &Item) -> Verdict {
+    pub fn admit(&mut self, item: &Item) -> Result<Verdict, R::Error> {
         if !self.belongs_to_tablet(&item.write) {
-            return Verdict::Answer(Outcome::NotHere);
+            return Ok(Verdict::Answer(Outcome::NotHere));
         }
         // The session comes first, so that a write from before a fence still gets its reply.
-        match (self.tablet.sessions.check(item, self.tablet.state.session_clock_ms), self.tablet.mode()) {
+        let verdict = self.tablet.sessions.check(self.rows, item, self.tablet.state.session_clock_ms)?;
+        Ok(match (verdict, self.tablet.mode()) {
             (Verdict::Apply, mode) if mode != Mode::Primary && item.write.needs_primary() => {
                 Verdict::Answer(Outcome::NotPrimary(mode))
             }
             (verdict, _) => verdict,
-        }
+        })
+    }
+
+    /// Whether the item must be left for a later entry, because of the memory budget, a locked key or the
+    /// replies that its sender has yet to receive.
+    pub fn must_defer(&self, item: &Item) -> bool {
+        self.is_full()
+            || self.tablet.transactions.is_blocked_by_lock(&item.write)
+            || (self.tablet.has_large_elements() && self.tablet.sessions.lacks_room_for(item))
+    }
+
+    /// Stores the outcome of an applied item in its session.
+    pub fn keep_outcome(&mut self, item: &Item, outcome: &Outcome) {
+        self.tablet.sessions.keep(item, outcome, self.tablet.has_large_elements());
     }
 
     /// Applies one item if it is admitted, and stores the outcome in its session. The first write that needs
     /// a newer feature also records that feature in the rows.
     pub fn item(&mut self, item: &Item) -> Result<Outcome, R::Error> {
-        if let Verdict::Answer(outcome) = self.admit(item) {
+        if let Verdict::Answer(outcome) = self.admit(item)? {
             return Ok(outcome);
         }
         // A standby write records `Feature::Standby` itself, even if the write needs `Feature::Swaps`.
@@ -134,9 +149,14 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         {
             return self.commit_step(item, part, step);
         }
+        let writes_before = self.changes.writes();
         let outcome = self.write(&item.write)?.map_or(Outcome::Unknown, Outcome::Reply);
         if item.session != 0 {
-            self.tablet.sessions.keep(item, &outcome);
+            self.keep_outcome(item, &outcome);
+            if !self.tablet.has_large_elements() && is_large(&outcome) {
+                self.tablet.missed.large_data |=
+                    self.changes.writes() > writes_before && changes_data(&item.write);
+            }
         }
         Ok(outcome)
     }
@@ -583,8 +603,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     /// Adds the system and session rows, and returns all rows that the batch has changed.
     pub fn finish(self) -> Changes {
         let mut changes = self.changes.into_changes();
-        let Tablet { state, namespaces, sessions, recount, .. } = self.tablet;
-        sessions.write(&mut changes);
+        let Tablet { state, namespaces, sessions, recount, slots, .. } = self.tablet;
+        sessions.write(&mut changes, slots);
         if let Some(recount) = recount.as_mut().filter(|recount| recount.is_changed) {
             recount.is_changed = false;
             changes.insert(RECOUNT_ROW.to_vec(), Some(recount.encode()));
@@ -603,6 +623,15 @@ impl Tablet {
     pub(super) fn next_version(&mut self) -> u64 {
         self.state.version += 1;
         self.state.version
+    }
+}
+
+/// Whether the write is more than a read that goes through the log.
+fn changes_data(write: &Write) -> bool {
+    match write {
+        Write::Operations(all) => all.has(Act::changes_data),
+        Write::Effects(effects) => !effects.operations.all.is_empty(),
+        _ => true,
     }
 }
 

@@ -147,7 +147,10 @@ impl Batch {
     /// Decodes a log entry and the leader's settings in it, if it has any.
     pub fn decode_with_terms(bytes: &Bytes) -> Result<(Batch, Option<EntryTerms>), BadBytes> {
         let mut reader = Reader::new(bytes, "batch");
-        if reader.u8()? != FORMAT && Batch::starts(bytes).is_none() && Batch::starts_capability(bytes).is_none() {
+        if reader.u8()? != FORMAT
+            && Batch::starts(bytes).is_none()
+            && Batch::starts_capability(bytes).is_none()
+        {
             return Err(reader.bad("unknown format version"));
         }
         let (now_ms, epoch) = (reader.u64()?, reader.u32()?);
@@ -221,7 +224,12 @@ pub fn encode_outcome(outcome: &Outcome, out: &mut BytesMut) {
 
 /// Decodes the next outcome from the reader.
 pub fn decode_outcome(reader: &mut Reader<'_>) -> Result<Outcome, BadBytes> {
-    match reader.u8()? {
+    decode_outcome_after(reader.u8()?, reader)
+}
+
+/// Decodes the rest of an outcome whose first byte has been read.
+pub(crate) fn decode_outcome_after(tag: u8, reader: &mut Reader<'_>) -> Result<Outcome, BadBytes> {
+    match tag {
         0 => Ok(Outcome::Unknown),
         1 => Ok(Outcome::Reply(reader.reply()?)),
         2 => Ok(Outcome::NotHere),

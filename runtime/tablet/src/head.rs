@@ -21,7 +21,7 @@
 //! of a replica. A collection that is deleted, overwritten, expired or flushed loses only its head. Its other
 //! rows become garbage, and each empty batch removes a bounded number of them. A rename moves only the head.
 //!
-//! *Invariant:* every row of kind 5 belongs either to a head or to a garbage row.
+//! *Invariant:* every row of kind 5 belongs to a head, a garbage row or a session (see `sessions`).
 
 use bytes::{Bytes, BytesMut};
 use dkc_cluster::ring::SlotId;

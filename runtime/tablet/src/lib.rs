@@ -120,7 +120,7 @@ use rows::{
     RECOUNT_ROW, STANDBY_ROW, STATE_ROW, SWEEP_ROW, State,
 };
 use sessions::Sessions;
-pub use sessions::{KEEP_MIN_MS, KEPT_VALUE_MAX_BYTES, REPLIES_PER_SESSION_MAX, SESSIONS_MAX};
+pub use sessions::{KEEP_MIN_MS, KEPT_VALUE_MAX_BYTES, LARGE_REPLIES_MAX_BYTES, REPLIES_PER_SESSION_MAX, SESSIONS_MAX};
 pub use sizes::NamespaceSizes;
 pub use split::{ChildTablet, Split};
 use transactions::Transactions;
@@ -160,13 +160,13 @@ pub enum Outcome {
     /// The write was applied, now or by an earlier attempt, with this reply.
     Reply(Reply),
     /// The write may have been applied, but no reply is available. This happens for a retry whose session was
-    /// forgotten, for a sequence number below `answered_below`, and for a reply that was too large to keep.
+    /// forgotten, for a sequence number below `answered_below`, and for a large reply before state format 12.
     Unknown,
     /// The write was never applied. It would start a session, and the session table is full.
     NoSession,
     /// This log entry did not apply the write. Either the sender's ring map is outdated (M5), or the entry
     /// holds script effects that were evaluated for another log index (S1), or earlier commands used up its
-    /// memory budget, or it or an earlier write needs a locked key.
+    /// memory budget, or it or an earlier write needs a locked key or room for its reply.
     NotHere,
     /// The write was never applied, because the tablet is in this mode and serves no writes.
     NotPrimary(Mode),
@@ -472,8 +472,7 @@ impl Tablet {
         // The items after a deferred one are deferred too, because they may belong to its run (O1).
         let mut is_deferred = false;
         for item in &batch.items {
-            is_deferred |= may_defer
-                && (context.is_full() || context.tablet.transactions.is_blocked_by_lock(&item.write));
+            is_deferred |= may_defer && context.must_defer(item);
             outcomes.push(if is_deferred { Outcome::NotHere } else { context.item(item)? });
             // A promotion starts the clock, which the next items of this entry must see.
             if matches!(item.write, Write::Standby(_)) {

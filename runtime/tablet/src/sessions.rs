@@ -6,8 +6,14 @@
 //! sender pipelines and retries. Each session is one row, written at most once per batch:
 //!
 //! ```text
-//! format | u64 last_used_ms | u64 answered_below | u32 answers | (u64 sequence, outcome)…
+//! session  format | u64 last_used_ms | u64 answered_below | u32 answers | (u64 sequence, outcome or place)…
+//! place    u8 4 | u16 slot | u32 size of the reply
+//! reply    5 u16 slot, u64 0, u64 session, u64 sequence → outcome
 //! ```
+//!
+//! From state format 12 on, a large reply has a row of its own, which only a retry reads. The row is in the
+//! slot of its write, so it follows the key through a split. No collection has the incarnation 0. Earlier
+//! formats keep `Unknown` in place of a large reply.
 //!
 //! Idle sessions expire by a separate clock, which each batch moves by at most `CLOCK_STEP_MAX_MS`. With the
 //! replicated clock, one jump in time could make a tablet forget all sessions while retries are in flight. A
@@ -17,14 +23,17 @@
 //! long before that.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
+use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::codec::{BadBytes, PutFields, Reader};
 use dkc_kv::{Record, Reply};
 
-use crate::batch::{decode_outcome, encode_outcome};
-use crate::rows::{FORMAT, KIND_SESSION, check_format};
-use crate::{Changes, Item, Outcome};
+use crate::batch::{decode_outcome, decode_outcome_after, encode_outcome};
+use crate::head::element_prefix;
+use crate::rows::{FORMAT, KIND_ELEMENT, KIND_SESSION, check_format};
+use crate::{Changes, Item, Outcome, Rows, is_own};
 
 /// The maximum number of sessions in a tablet. Each slave process has one, of about 1 KiB when busy. Further
 /// slaves write without a session, and never resend a write that may have arrived.
@@ -38,15 +47,28 @@ pub const IDLE_MAX_MS: u64 = 60 * 60 * 1000;
 pub const KEEP_MIN_MS: u64 = 10 * 60 * 1000;
 /// The most by which one batch can advance the sessions' clock.
 pub const CLOCK_STEP_MAX_MS: u64 = 1000;
-/// The size of the largest reply that a session keeps. A retry of a write with a larger reply gets `Unknown`.
+/// The size of the largest reply that a session keeps in memory and in its own row.
 pub const KEPT_VALUE_MAX_BYTES: usize = 1024;
+/// Once the large replies that a sender has yet to receive exceed this size, its further writes wait.
+pub const LARGE_REPLIES_MAX_BYTES: usize = 256 * 1024 * 1024;
+/// The first byte of a place. It follows the tags of outcomes.
+const PLACE_TAG: u8 = 4;
+
+/// A reply that a session keeps.
+#[derive(Debug, Clone)]
+enum Kept {
+    Here(Outcome),
+    InRow { slot: SlotId, bytes: u32 },
+}
 
 #[derive(Debug, Clone, Default)]
 struct Session {
     last_used_ms: u64,
     answered_below: u64,
     /// The outcomes, sorted by sequence number.
-    answers: VecDeque<(u64, Outcome)>,
+    answers: VecDeque<(u64, Kept)>,
+    /// The total size of the replies that have rows.
+    large_bytes: usize,
     /// Whether the current batch has changed the session.
     is_changed: bool,
 }
@@ -56,18 +78,35 @@ pub struct Sessions {
     by_id: BTreeMap<u64, Session>,
     /// The sessions whose rows this batch must write or delete.
     changed: Vec<u64>,
+    /// The rows of large replies that this batch must write or delete.
+    replies: Changes,
     /// No session reaches `IDLE_MAX_MS` before this time.
     none_idle_before_ms: u64,
 }
 
 impl Default for Sessions {
     fn default() -> Self {
-        Sessions { by_id: BTreeMap::new(), changed: Vec::new(), none_idle_before_ms: u64::MAX }
+        let (by_id, changed, replies) = Default::default();
+        Sessions { by_id, changed, replies, none_idle_before_ms: u64::MAX }
     }
 }
 
 fn session_row(id: u64) -> Vec<u8> {
     [&[KIND_SESSION][..], &id.to_be_bytes()].concat()
+}
+
+fn reply_row(slot: SlotId, id: u64, sequence: u64) -> Vec<u8> {
+    [&element_prefix(slot, 0)[..], &id.to_be_bytes(), &sequence.to_be_bytes()].concat()
+}
+
+/// Whether a row holds a session or one of its replies.
+pub fn is_row_of_session(row: &[u8]) -> bool {
+    matches!(row, [KIND_SESSION, ..] | [KIND_ELEMENT, _, _, 0, 0, 0, 0, 0, 0, 0, 0, ..])
+}
+
+/// Whether the outcome is too large for the row of its session.
+pub fn is_large(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Reply(reply) if reply.value_bytes() > KEPT_VALUE_MAX_BYTES)
 }
 
 /// The decision whether to apply an item.
@@ -99,7 +138,7 @@ impl Sessions {
         if self.by_id.len() + ids.len() - by_id.len() > SESSIONS_MAX {
             by_id = self.by_id.clone();
         }
-        Sessions { by_id, changed: Vec::new(), none_idle_before_ms: self.none_idle_before_ms }
+        Sessions { by_id, none_idle_before_ms: self.none_idle_before_ms, ..Sessions::default() }
     }
 
     pub fn contains(&self, id: u64) -> bool {
@@ -112,13 +151,14 @@ impl Sessions {
         if now_ms < self.none_idle_before_ms {
             return;
         }
-        let changed = &mut self.changed;
+        let Sessions { changed, replies, .. } = self;
         let mut oldest_ms = u64::MAX - IDLE_MAX_MS;
         self.by_id.retain(|&id, session| {
             let is_kept = now_ms < session.last_used_ms.saturating_add(IDLE_MAX_MS);
             if is_kept {
                 oldest_ms = oldest_ms.min(session.last_used_ms);
             } else {
+                session.forget_below(id, u64::MAX, replies);
                 changed.push(id);
             }
             is_kept
@@ -129,34 +169,78 @@ impl Sessions {
     /// Decides whether to apply an item. Also starts or refreshes its session, and drops the replies that the
     /// sender no longer needs. A retry never starts a session: its first attempt may have been applied in a
     /// session that was since forgotten, so it gets `Unknown`.
-    pub fn check(&mut self, item: &Item, now_ms: u64) -> Verdict {
+    pub fn check<R: Rows>(&mut self, rows: &R, item: &Item, now_ms: u64) -> Result<Verdict, R::Error> {
         if item.session == 0 {
-            return Verdict::Apply;
+            return Ok(Verdict::Apply);
         }
         if !item.is_retry && !self.by_id.contains_key(&item.session) && !self.begin(item.session, now_ms) {
-            return Verdict::Answer(Outcome::NoSession);
+            return Ok(Verdict::Answer(Outcome::NoSession));
         }
         let Some(session) = self.by_id.get_mut(&item.session) else {
-            return Verdict::Answer(Outcome::Unknown);
+            return Ok(Verdict::Answer(Outcome::Unknown));
         };
         if !session.is_changed {
             session.is_changed = true;
             self.changed.push(item.session);
         }
         session.last_used_ms = now_ms;
-        session.forget_below(item.answered_below);
-        session.look_up(item.sequence)
+        session.forget_below(item.session, item.answered_below, &mut self.replies);
+        if item.sequence < session.answered_below {
+            return Ok(Verdict::Answer(Outcome::Unknown));
+        }
+        let row = match session.find(item.sequence) {
+            None => return Ok(Verdict::Apply),
+            Some(Kept::Here(outcome)) => return Ok(Verdict::Answer(outcome.clone())),
+            Some(Kept::InRow { slot, .. }) => reply_row(*slot, item.session, item.sequence),
+        };
+        // After a split, the row may be a sibling's if a faulty sender repeats a number with another key.
+        if slot_of_item(item) != crate::slot_in(&row) {
+            return Ok(Verdict::Answer(Outcome::Unknown));
+        }
+        let reply = match self.replies.get(&row) {
+            Some(reply) => reply.clone(),
+            None => rows.get(&row)?,
+        };
+        let reply = reply.ok_or(BadBytes { what: "reply row", at: 0, rule: "it is missing" })?;
+        Ok(Verdict::Answer(decode_outcome(&mut Reader::new(&reply, "reply row"))?))
     }
 
-    /// Keeps the outcome of an item that was applied.
-    pub fn keep(&mut self, item: &Item, outcome: &Outcome) {
-        if let Some(session) = self.by_id.get_mut(&item.session) {
-            session.keep(item.sequence, outcome_to_store(outcome));
+    /// Whether the item must wait until its sender has received some large replies. A retry and the oldest
+    /// unanswered write never wait, so the sender always makes progress.
+    pub fn lacks_room_for(&self, item: &Item) -> bool {
+        let is_full = |session: &&Session| session.large_bytes > LARGE_REPLIES_MAX_BYTES;
+        self.by_id.get(&item.session).filter(is_full).is_some_and(|session| {
+            let awaited = session.answers.iter().filter(|(sequence, _)| *sequence >= item.answered_below);
+            item.sequence > item.answered_below.max(session.answered_below)
+                && session.find(item.sequence).is_none()
+                && awaited.map(|(_, kept)| kept.row_bytes()).sum::<usize>() > LARGE_REPLIES_MAX_BYTES
+        })
+    }
+
+    /// Keeps the outcome of an item that was applied. A large one gets a row if `may_add_row` is set.
+    pub fn keep(&mut self, item: &Item, outcome: &Outcome, may_add_row: bool) {
+        let Some(session) = self.by_id.get_mut(&item.session) else { return };
+        let kept = match (may_add_row && is_large(outcome)).then(|| slot_of_item(item)).flatten() {
+            Some(slot) => {
+                let mut out = BytesMut::new();
+                encode_outcome(outcome, &mut out);
+                let bytes = out.len() as u32;
+                self.replies.insert(reply_row(slot, item.session, item.sequence), Some(out.freeze()));
+                Kept::InRow { slot, bytes }
+            }
+            None => Kept::Here(outcome_to_store(outcome)),
+        };
+        session.keep(item.sequence, kept);
+        if session.answers.len() > REPLIES_PER_SESSION_MAX {
+            let oldest = session.answers[0].0;
+            session.forget_below(item.session, oldest.saturating_add(1), &mut self.replies);
         }
     }
 
-    /// Adds the rows of the sessions that changed.
-    pub fn write(&mut self, changes: &mut Changes) {
+    /// Adds the rows of the sessions that changed, and of their replies in these slots. After a split, a
+    /// session also lists the replies of the sibling, which deletes them itself.
+    pub fn write(&mut self, changes: &mut Changes, slots: &RangeInclusive<SlotId>) {
+        changes.extend(std::mem::take(&mut self.replies).into_iter().filter(|(row, _)| is_own(row, slots)));
         for id in self.changed.drain(..) {
             let value = self.by_id.get_mut(&id).map(|session| {
                 session.is_changed = false;
@@ -188,7 +272,9 @@ impl Sessions {
         let oldest = self.by_id.iter().map(|(&id, session)| (session.last_used_ms, id)).min();
         match oldest {
             Some((last_used_ms, id)) if last_used_ms.saturating_add(KEEP_MIN_MS) <= now_ms => {
-                self.by_id.remove(&id);
+                if let Some(mut session) = self.by_id.remove(&id) {
+                    session.forget_below(id, u64::MAX, &mut self.replies);
+                }
                 self.changed.push(id);
                 true
             }
@@ -197,50 +283,51 @@ impl Sessions {
     }
 }
 
+fn slot_of_item(item: &Item) -> Option<SlotId> {
+    item.write.key().map(|key| slot_of(&key.namespace, &key.bytes))
+}
+
+impl Kept {
+    fn row_bytes(&self) -> usize {
+        if let Kept::InRow { bytes, .. } = self { *bytes as usize } else { 0 }
+    }
+}
+
 impl Session {
-    fn forget_below(&mut self, answered_below: u64) {
-        if answered_below > self.answered_below {
-            self.answered_below = answered_below;
-            while self.answers.front().is_some_and(|(sequence, _)| *sequence < answered_below) {
-                self.answers.pop_front();
+    /// Forgets the replies to lower sequence numbers, and adds the deletions of their rows to `replies`.
+    fn forget_below(&mut self, id: u64, answered_below: u64, replies: &mut Changes) {
+        self.answered_below = self.answered_below.max(answered_below);
+        while let Some((sequence, kept)) = self.answers.pop_front_if(|(number, _)| *number < answered_below) {
+            if let Kept::InRow { slot, bytes } = kept {
+                self.large_bytes -= bytes as usize;
+                replies.insert(reply_row(slot, id, sequence), None);
             }
         }
     }
 
-    fn look_up(&self, sequence: u64) -> Verdict {
-        if sequence < self.answered_below {
-            return Verdict::Answer(Outcome::Unknown);
-        }
-        if self.answers.back().is_none_or(|(last, _)| *last < sequence) {
-            return Verdict::Apply;
-        }
-        match self.answers.binary_search_by_key(&sequence, |(kept, _)| *kept) {
-            Ok(at) => Verdict::Answer(self.answers[at].1.clone()),
-            Err(_) => Verdict::Apply,
-        }
+    fn find(&self, sequence: u64) -> Option<&Kept> {
+        self.answers.back().filter(|(last, _)| *last >= sequence)?;
+        let at = self.answers.binary_search_by_key(&sequence, |(kept, _)| *kept).ok()?;
+        Some(&self.answers[at].1)
     }
 
-    fn keep(&mut self, sequence: u64, outcome: Outcome) {
+    fn keep(&mut self, sequence: u64, kept: Kept) {
+        self.large_bytes += kept.row_bytes();
         if self.answers.back().is_none_or(|(last, _)| *last < sequence) {
-            self.answers.push_back((sequence, outcome));
+            self.answers.push_back((sequence, kept));
         } else if let Err(at) = self.answers.binary_search_by_key(&sequence, |(kept, _)| *kept) {
-            self.answers.insert(at, (sequence, outcome));
+            self.answers.insert(at, (sequence, kept));
         }
         debug_assert!(
             self.answers.iter().map(|(sequence, _)| sequence).is_sorted(),
             "X1: {:?}",
             self.answers
         );
-        while self.answers.len() > REPLIES_PER_SESSION_MAX {
-            if let Some((oldest, _)) = self.answers.pop_front() {
-                self.answered_below = self.answered_below.max(oldest.saturating_add(1));
-            }
-        }
     }
 }
 
-/// Returns the outcome to store. A large reply becomes `Unknown`. A small one is copied, so that it does not
-/// keep a larger buffer alive.
+/// Returns the outcome for the row of a session. A large reply becomes `Unknown`. A small one is copied, so
+/// that it does not keep a larger buffer alive.
 fn outcome_to_store(outcome: &Outcome) -> Outcome {
     match outcome {
         Outcome::Reply(Reply::Record(record)) if record.value.len() > KEPT_VALUE_MAX_BYTES => {
@@ -262,9 +349,16 @@ fn encode_session(session: &Session) -> Bytes {
     out.put_u64(session.last_used_ms);
     out.put_u64(session.answered_below);
     out.put_u32(session.answers.len() as u32);
-    for (sequence, outcome) in &session.answers {
+    for (sequence, kept) in &session.answers {
         out.put_u64(*sequence);
-        encode_outcome(outcome, &mut out);
+        match kept {
+            Kept::Here(outcome) => encode_outcome(outcome, &mut out),
+            Kept::InRow { slot, bytes } => {
+                out.put_u8(PLACE_TAG);
+                out.put_u16(slot.0);
+                out.put_u32(*bytes);
+            }
+        }
     }
     out.freeze()
 }
@@ -278,8 +372,13 @@ fn decode_session(bytes: &Bytes) -> Result<Session, BadBytes> {
     let mut answers = VecDeque::with_capacity(count);
     for _ in 0..count {
         let sequence = reader.u64()?;
-        answers.push_back((sequence, outcome_to_store(&decode_outcome(&mut reader)?)));
+        let kept = match reader.u8()? {
+            PLACE_TAG => Kept::InRow { slot: SlotId(reader.u16()?), bytes: reader.u32()? },
+            tag => Kept::Here(outcome_to_store(&decode_outcome_after(tag, &mut reader)?)),
+        };
+        answers.push_back((sequence, kept));
     }
     reader.end()?;
-    Ok(Session { last_used_ms, answered_below, answers, is_changed: false })
+    let large_bytes = answers.iter().map(|(_, kept)| kept.row_bytes()).sum();
+    Ok(Session { last_used_ms, answered_below, answers, large_bytes, is_changed: false })
 }

@@ -180,6 +180,13 @@ impl Act {
         self.usage().is_write
     }
 
+    /// Like `is_write`, but false for the reads that go through the log only to get the replicated clock.
+    pub fn changes_data(&self) -> bool {
+        use stream::GroupAct::{Consumers, Pending};
+        self.is_write()
+            && !matches!(self, Act::Stream(StreamAct::Group { act: Pending { .. } | Consumers, .. }))
+    }
+
     /// Returns the feature that a server must support to execute this action.
     pub fn feature(&self) -> Feature {
         self.usage().feature

@@ -17,6 +17,7 @@ use dkc_platform::retry::Retry;
 use dkc_platform::{random, task};
 use dkc_raft::{Group, QueuedWrite, ReplySender};
 use dkc_router::{RouteError, Router};
+use dkc_tablet::evaluation::LOGGED_MAX_BYTES;
 use dkc_tablet::transactions::{Transactions, claims_of_operations, merge_answers};
 use dkc_tablet::{Item, KEPT_VALUE_MAX_BYTES, abort_text};
 use parking_lot::Mutex;
@@ -224,13 +225,16 @@ impl Transaction {
     async fn decide(&self, id: AttemptId, own: Part, writers: Vec<Key>, preparation: Preparation) -> Answer {
         let Preparation { locked, answers, .. } = preparation;
         let (other_bytes, others) = (answers.bytes, answers.in_order());
+        // The session can keep the reply only if the entry has the answers of the other tablets.
+        let logs_others = other_bytes <= KEPT_VALUE_MAX_BYTES
+            || (other_bytes + own.operations.payload_bytes() <= LOGGED_MAX_BYTES
+                && self.group.machine.has_large_elements());
         let decision = Decision {
             id,
             holds_locks: !locked.is_empty(),
             writers,
             positions: own.positions.clone(),
-            other_answers: (other_bytes <= KEPT_VALUE_MAX_BYTES)
-                .then(|| encode(&Value::Array(others.clone()))),
+            other_answers: logs_others.then(|| encode(&Value::Array(others.clone()))),
             other_bytes: other_bytes as u64,
         };
         let step = own.operations.with_step(TransactionStep::Decide(decision));

@@ -44,6 +44,9 @@ use crate::sessions::{KEPT_VALUE_MAX_BYTES, Verdict};
 use crate::watches::is_token;
 use crate::{Batch, Item, Need, Outcome, Rows, Tablet};
 
+/// The largest size of a write's effects and answer together. A larger answer stays out of the log entry.
+pub const LOGGED_MAX_BYTES: usize = dkc_kv::VALUE_MAX_BYTES_LIMIT;
+
 /// The error that the client of an aborted script receives. The script cannot catch it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScriptAbort(pub String);
@@ -246,10 +249,7 @@ impl Evaluation {
         let mut is_reusable = !needs_entry && !mutant::is_active(Mutant::RehearsalSkipsWrites);
         let (mut items, mut large_answers, mut outcomes) = (Vec::new(), Vec::new(), Vec::new());
         for (place, item) in batch.items.iter().enumerate() {
-            if context.is_full()
-                || context.tablet.transactions.is_blocked_by_lock(&item.write)
-                || !leader.takes_more(&items)
-            {
+            if context.must_defer(item) || !leader.takes_more(&items) {
                 break;
             }
             large_answers.push(None);
@@ -269,15 +269,21 @@ impl Evaluation {
             };
             let effects = |all, answer| item.with_effects(self.index, &operations.key, all, answer);
             needs_entry |= item.session != 0 && !context.tablet.sessions.contains(item.session);
-            if context.admit(item) != Verdict::Apply {
+            if context.admit(item)? != Verdict::Apply {
                 needs_entry = true;
                 items.push(effects(Vec::new(), None));
                 continue;
             }
-            context.tablet.sessions.keep(item, &Outcome::Unknown);
+            context.keep_outcome(item, &Outcome::Unknown);
             let changes_before = context.change_count();
             let (performed, usage) = evaluate_command(&mut context, operations, leader)?;
-            if usage.is_postponed {
+            let is_postponed = |(written, answer): &(Vec<Operation>, Value)| {
+                !context.tablet.has_large_elements()
+                    && !written.is_empty()
+                    && answer.size_bytes() > KEPT_VALUE_MAX_BYTES
+                    && leader.postpone_for(Need::LARGE_DATA)
+            };
+            if usage.is_postponed || performed.as_ref().is_ok_and(is_postponed) {
                 (is_reusable, needs_entry) = (false, true);
                 large_answers.pop();
                 break;
@@ -295,8 +301,13 @@ impl Evaluation {
             match performed {
                 Ok((written, answer)) if answer.size_bytes() > KEPT_VALUE_MAX_BYTES => {
                     context.answer_bytes += answer.size_bytes();
-                    large_answers[place] = Some(answer);
-                    items.push(effects(written, None));
+                    let mut logged = effects(written, Some(answer));
+                    let is_logged = context.tablet.has_large_elements()
+                        && logged.write.payload_bytes() <= LOGGED_MAX_BYTES;
+                    let Write::Effects(effects) = &mut logged.write else { unreachable!("it has effects") };
+                    large_answers[place] = effects.answer.take_if(|_| !is_logged);
+                    outcomes[place] = effects.answer.clone().map(Reply::Value).map_or(Outcome::Unknown, Outcome::Reply);
+                    items.push(logged);
                 }
                 Ok((written, answer)) => {
                     outcomes[place] = Outcome::Reply(Reply::Value(answer.clone()));

@@ -13,8 +13,7 @@ use parking_lot::Mutex;
 use crate::apply::ApplyContext;
 use crate::erased_rows::{AnyRows, RowError};
 use crate::overlay::Overlay;
-use crate::rows::KIND_SESSION;
-use crate::sessions::Verdict;
+use crate::sessions::{Verdict, is_row_of_session};
 use crate::{Batch, Changes, Outcome, Tablet};
 
 /// Larger changes are not kept, because they stay in memory while the entry is replicated.
@@ -73,9 +72,9 @@ impl EvaluatedState {
         context.move_clock(batch.now_ms);
         context.is_of_this_epoch(batch.epoch);
         for (item, outcome) in batch.items.iter().zip(&mut outcomes) {
-            match context.admit(item) {
+            match context.admit(item)? {
                 Verdict::Apply if AnyMutant::ReusedEvaluationForgetsReplies.is_active() => {}
-                Verdict::Apply => context.tablet.sessions.keep(item, outcome),
+                Verdict::Apply => context.keep_outcome(item, outcome),
                 Verdict::Answer(answer) => *outcome = answer,
             }
         }
@@ -83,7 +82,7 @@ impl EvaluatedState {
         let changes = context.finish();
         if let Some((follower, (their_outcomes, their_changes))) = follower.zip(expected) {
             let [ours, theirs] =
-                [&changes, &their_changes].map(|all| all.iter().filter(|(row, _)| row[0] != KIND_SESSION));
+                [&changes, &their_changes].map(|all| all.iter().filter(|(row, _)| !is_row_of_session(row)));
             let is_same =
                 ours.eq(theirs) && outcomes == their_outcomes && tablet.published == follower.published;
             assert!(is_same, "R1: the evaluation differs from its log entry {batch:?}");

@@ -13,12 +13,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_base::mutant::AnyMutant;
 use dkc_kv::codec::Reader;
+use dkc_kv::operation::Act;
 use dkc_kv::operation::transaction::{ABORTED, AttemptId, COMMITTED, Decision, RESTART, TransactionStep};
 use dkc_kv::{Fault, Key, Operations, Reply, Value};
 
 use super::transaction::CommitMode;
 use crate::apply::ApplyContext;
 use crate::budget::Meter;
+use crate::sessions::is_large;
 use crate::transactions::{PreparedPart, locks_of, merge_answers};
 use crate::{Item, Outcome, Rows};
 
@@ -53,7 +55,9 @@ impl<R: Rows> ApplyContext<'_, R> {
             && matches!(reply, Reply::Value(Value::Array(_)));
         let (is_final, outcome) = (reply != RESTART, Outcome::Reply(reply));
         if is_final {
-            self.tablet.sessions.keep(item, if is_partial { &Outcome::Unknown } else { &outcome });
+            self.keep_outcome(item, if is_partial { &Outcome::Unknown } else { &outcome });
+            self.tablet.missed.large_data |=
+                (is_partial || is_large(&outcome)) && part.has(Act::changes_data);
         }
         Ok(outcome)
     }
