@@ -60,6 +60,7 @@ impl Upstream {
                         continue;
                     }
                 },
+                Ok(Reply::Value(Value::Error(reason))) => not_taken(&String::from_utf8_lossy(&reason)),
                 Ok(_) => {
                     unknown.push(wanted);
                     continue;

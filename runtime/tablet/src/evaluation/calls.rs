@@ -167,7 +167,8 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         let mut answer = match self.read(step)? {
             // Replicas apply a script's writes without a memory budget, so a write that has exceeded the
             // budget here must abort the script and stay out of the log.
-            Step::Answer(answer) if !operation.act.is_write() || !self.context.meter.is_exceeded() => answer,
+            // Any other refusal that Redis would not give aborts too, because no script expects it.
+            Step::Answer(answer) if !self.context.is_over_limit(&answer) => answer,
             Step::Answer(error) | Step::Abort(error) => {
                 return Err(ScriptAbort(abort_text(self.command, &error)));
             }
@@ -285,10 +286,10 @@ impl<R: Rows> Host for RunningScript<'_, '_, '_, R> {
             Request::Connection(command) if command.name == "info" => {
                 dkc_resp::info_for_script(&command.words)
             }
-            Request::Channels(query) => self.describe_channels(&query),
+            Request::Channels(query) => self.describe_channels(&query)?,
             other => match self.on_namespace(&other) {
-                Some(_) if self.script.caller.has_upstream => Value::error(UNDECLARED),
-                Some(_) if self.calls.command.key.namespace.tag().is_none() => Value::error(OTHER_SLOT),
+                Some(_) if self.script.caller.has_upstream => return self.refuse(UNDECLARED),
+                Some(_) if self.calls.command.key.namespace.tag().is_none() => return self.refuse(OTHER_SLOT),
                 Some(operation) => self.operation(operation)?,
                 None => Value::error(NOT_ALLOWED),
             },
@@ -349,12 +350,18 @@ impl<R: Rows> RunningScript<'_, '_, '_, R> {
     }
 
     /// Answers `PUBSUB`. Only the tablet of the channels knows the subscribers.
-    fn describe_channels(&self, query: &LeaderQueryKind) -> Value {
+    fn describe_channels(&self, query: &LeaderQueryKind) -> Result<Value, ScriptAbort> {
         let Key { namespace, bytes } = &self.calls.command.key;
         if slot_of(namespace, bytes) != slot_of(namespace, &channels::KEY) {
-            return Value::error(NO_CHANNELS);
+            return self.refuse(NO_CHANNELS);
         }
-        self.calls.leader.describe_channels(namespace, query).unwrap_or_else(|| Value::error(NOT_ALLOWED))
+        Ok(self.calls.leader.describe_channels(namespace, query).unwrap_or_else(|| Value::error(NOT_ALLOWED)))
+    }
+
+    /// Aborts the script with an error that Redis would not give. Its earlier writes must not stay, because
+    /// it may have popped a job that it has not stored yet.
+    fn refuse(&self, error: impl Into<String>) -> Result<Value, ScriptAbort> {
+        Err(ScriptAbort(abort_text(self.calls.command, &Value::error(error.into()))))
     }
 
     fn operation(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
@@ -371,17 +378,17 @@ impl<R: Rows> RunningScript<'_, '_, '_, R> {
                 Ok(Value::Integer(0))
             }
             Act::Publish(_) => self.calls.operation(operation),
-            _ if !is_here => Ok(Value::error(OTHER_SLOT)),
+            _ if !is_here => self.refuse(OTHER_SLOT),
             _ if operation.keys().any(|key| key.len() > KEY_MAX_BYTES) => {
-                Ok(Value::error(format!("ERR a key has at most {KEY_MAX_BYTES} bytes")))
+                self.refuse(format!("ERR a key has at most {KEY_MAX_BYTES} bytes"))
             }
             act if act.feature() > Feature::Scripts && !self.calls.leader.is_known(act.feature()) => {
-                Ok(Value::error(format!("ERR {NOT_EVERYWHERE}")))
+                self.refuse(format!("ERR {NOT_EVERYWHERE}"))
             }
             act if self.script.caller.has_upstream
                 && (act.has_patterns() || operation.keys().any(|key| !self.script.keys.contains(key))) =>
             {
-                Ok(Value::error(UNDECLARED))
+                self.refuse(UNDECLARED)
             }
             _ => self.operation_within_space(operation),
         }

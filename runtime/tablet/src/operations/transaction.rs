@@ -2,6 +2,7 @@
 //!
 //! An error of one operation, such as `WRONGTYPE`, is only that operation's answer, as in Redis. The whole
 //! command is rolled back if it exceeds the budget, or if an operation fails after it has changed a row.
+//! From state format 12 on, it is also rolled back if an operation exceeds a limit that Redis does not have.
 
 use dkc_base::ids::Namespace;
 use dkc_kv::expiry_counts::ExpiryCounts;
@@ -148,6 +149,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             let error = match self.command(namespace, operation)? {
                 Step::Abort(error) => error,
                 Step::Answer(answer) if self.meter.is_exceeded() => answer,
+                Step::Answer(answer) if self.rolls_back_for(operations, &answer) => answer,
                 Step::Answer(answer) => {
                     bytes += answer.size_bytes();
                     if bytes <= bytes_max && answer != Value::Fault(Fault::AnswerTooLarge) {
@@ -175,6 +177,21 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         self.answer_bytes += bytes;
         Ok(Ok(answers))
+    }
+
+    /// Whether this answer of the last operation reports one of dkc's own limits.
+    pub fn is_over_limit(&self, answer: &Value) -> bool {
+        use Fault::{AnswerTooLarge, ElementTooLong, TooLarge, TooManyElements};
+        self.meter.is_exceeded()
+            || matches!(answer, Value::Fault(TooLarge | ElementTooLong | TooManyElements | AnswerTooLarge))
+    }
+
+    fn rolls_back_for(&mut self, operations: &Operations, answer: &Value) -> bool {
+        let is_partial = self.is_over_limit(answer)
+            && operations.commands().len() > 1
+            && operations.has(Act::changes_data);
+        self.tablet.missed.large_data |= is_partial;
+        is_partial && self.tablet.has_large_elements()
     }
 
     /// Like `step`, but also carries out a compound action.
