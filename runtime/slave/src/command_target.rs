@@ -1,7 +1,6 @@
 //! Describes a command that a batch has already sent. The protocols use this description to build replies,
 //! and the activity statistics use it to find hot keys and big keys.
 
-use dkc_kv::operation::stream::GroupAct;
 use dkc_kv::operation::{Act, CompoundAct, StreamAct};
 use dkc_kv::{Adjustment, Command, Expiry, Key, Operations, Read, Write};
 use dkc_platform::clock;
@@ -67,13 +66,7 @@ pub(crate) fn fallback_write(write: &Write) -> Option<Command> {
 }
 
 fn only_needs_clock(operations: &Operations) -> bool {
-    let reports_idle_times = |act: &Act| {
-        matches!(
-            act,
-            Act::Stream(StreamAct::Group { act: GroupAct::Pending { .. } | GroupAct::Consumers, .. })
-        )
-    };
-    operations.has(reports_idle_times)
-        && !operations.has(|act| act.is_write() && !reports_idle_times(act))
+    operations.is_write()
+        && !operations.has(Act::changes_data)
         && operations.watched.as_ref().is_none_or(Vec::is_empty)
 }

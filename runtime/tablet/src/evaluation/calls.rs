@@ -110,7 +110,9 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     }
 
     pub fn operation(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
-        self.usage.may_write |= operation.act.is_write();
+        self.usage.may_write |= operation.act.changes_data();
+        // Idle times are measured with the batch's time, which only a log entry makes the replicated clock.
+        self.usage.saw_expiry |= operation.act.is_write() && !operation.act.changes_data();
         match operation.act {
             Act::Key(KeyAct::Delete { others }) if !others.is_empty() => {
                 self.delete_each(std::iter::once(operation.key).chain(others))
@@ -365,7 +367,7 @@ impl<R: Rows> RunningScript<'_, '_, '_, R> {
     }
 
     fn operation(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
-        if operation.act.is_write() && !self.may_write {
+        if operation.act.changes_data() && !self.may_write {
             return Ok(Value::error("ERR Write commands are not allowed from read-only scripts."));
         }
         let Key { namespace, bytes } = &self.calls.command.key;
