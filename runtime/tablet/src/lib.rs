@@ -100,7 +100,7 @@ use apply::ApplyContext;
 pub use batch::{EntryTerms, Layout};
 pub use budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, WORK_MAX_BYTES, answer_max_bytes};
 use bytes::Bytes;
-pub use capabilities::Need;
+pub use capabilities::{LONG_NAME_REFUSAL, Need};
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;
@@ -120,7 +120,10 @@ use rows::{
     RECOUNT_ROW, STANDBY_ROW, STATE_ROW, SWEEP_ROW, State,
 };
 use sessions::Sessions;
-pub use sessions::{KEEP_MIN_MS, KEPT_VALUE_MAX_BYTES, LARGE_REPLIES_MAX_BYTES, REPLIES_PER_SESSION_MAX, SESSIONS_MAX};
+pub use sessions::{
+    KEEP_MIN_MS, KEPT_VALUE_MAX_BYTES, LARGE_REPLIES_MAX_BYTES, REPLIES_PER_SESSION_MAX, SESSIONS_MAX,
+    is_row_of_session,
+};
 pub use sizes::NamespaceSizes;
 pub use split::{ChildTablet, Split};
 use transactions::Transactions;
@@ -346,7 +349,7 @@ impl Tablet {
         let writes_collection = |item: &Item| match &item.write {
             Write::Operations(operations) => operations.has(|act| match act {
                 Act::Key(KeyAct::Restore { content, .. }) => !matches!(content, Content::String(_)),
-                _ => act.is_write() && act.is_for_collection(),
+                _ => act.changes_data() && act.is_for_collection(),
             }),
             _ => false,
         };
@@ -356,7 +359,9 @@ impl Tablet {
         };
         // The leader evaluates a batch with the current layout, and replicas must apply it with the same one.
         // So a batch that needs an evaluation never starts a layout.
-        self.capability < layout.feature().capability() && has_use() && !batch.items.iter().any(Item::needs_evaluation)
+        self.capability < layout.feature().capability()
+            && has_use()
+            && !batch.items.iter().any(Item::needs_evaluation)
     }
 
     /// Whether commands have a memory budget and are rolled back when they fail. A command that fails halfway
@@ -398,8 +403,11 @@ impl Tablet {
         } else if row == RECOUNT_ROW {
             self.recount = Some(Recount::decode(value)?);
         } else if row == FEATURE_ROW {
-            self.capability =
-                self.capability.max(if value.is_empty() { Capability::Scripts } else { Capability::Settings });
+            self.capability = self.capability.max(if value.is_empty() {
+                Capability::Scripts
+            } else {
+                Capability::Settings
+            });
         } else if row == CONVERSION_ROW {
             self.capability = self.capability.max(Capability::Trees);
             self.convert_from = Some(rows::decode_sweep(value)?).filter(|from| !from.is_empty());

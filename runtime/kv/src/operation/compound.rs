@@ -106,8 +106,8 @@ pub enum CompoundAct {
         expiry: Expiry,
         replaces: bool,
     },
-    /// Makes a tablet track stream consumers as Redis 7.4 does. The leader logs it as an effect of the first
-    /// `XINFO CONSUMERS`. It does nothing except need the feature.
+    /// Makes a tablet track stream consumers as Redis 7.4 does. The leader logs it before the first write
+    /// that uses a consumer. It does nothing except need the feature.
     #[doc(hidden)]
     TrackConsumers,
     /// Returns 1 if the tablet tracks consumers, and has not seen this one since `since_ms`.

@@ -4,8 +4,7 @@
 use bytes::Bytes;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::channels::{self, LeaderQueryKind, Message};
-use dkc_kv::operation::stream::GroupAct;
-use dkc_kv::operation::{Act, CompoundAct, KeyAct, NamespaceAct, OPERATIONS_MAX, Script, StreamAct};
+use dkc_kv::operation::{Act, KeyAct, NamespaceAct, OPERATIONS_MAX, Script};
 use dkc_kv::quota::{is_use, may_grow};
 use dkc_kv::{
     Feature, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, OPERATIONS_ROOM_BYTES, Operation, Operations,
@@ -118,25 +117,8 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
                 self.delete_each(std::iter::once(operation.key).chain(others))
             }
             Act::Compound(ref act) => compound_writes::carry_out(self, &operation, act),
-            Act::Stream(StreamAct::Group { act: GroupAct::Consumers, .. }) => self.list_consumers(operation),
             _ => self.step(operation),
         }
-    }
-
-    /// Answers `XINFO CONSUMERS`, and starts to track consumers if every server can. Replicas start a feature
-    /// before the first effect of a command, so the command must have no effect yet (S1).
-    fn list_consumers(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
-        let start = Operation { key: operation.key.clone(), act: CompoundAct::TrackConsumers.into() };
-        let (answer, feature) = (self.step(operation)?, start.act.feature());
-        if matches!(answer, Value::Array(_))
-            && self.written.is_empty()
-            && self.context.tablet.feature() < feature
-            && self.leader.is_known(feature)
-        {
-            self.context.use_capability(feature.capability());
-            self.record(start);
-        }
-        Ok(answer)
     }
 
     /// Deletes keys one at a time, which keeps the absent ones out of the log. Job queues delete every key

@@ -54,6 +54,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         name: &[u8],
         at_ms: u64,
     ) -> ActResult<(), R> {
+        self.tablet.missed.consumers = true;
         self.change_consumer(stream, group, name, &|consumer| {
             (consumer.seen_ms, consumer.activity) = (at_ms, Activity::WhenSeen);
         })
