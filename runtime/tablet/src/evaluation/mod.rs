@@ -19,6 +19,8 @@ mod tests;
 mod tests_of_consumers;
 #[cfg(test)]
 mod tests_of_costs;
+#[cfg(test)]
+mod tests_of_large_data;
 mod unlogged;
 
 use std::borrow::Cow;
@@ -306,7 +308,8 @@ impl Evaluation {
                         && logged.write.payload_bytes() <= LOGGED_MAX_BYTES;
                     let Write::Effects(effects) = &mut logged.write else { unreachable!("it has effects") };
                     large_answers[place] = effects.answer.take_if(|_| !is_logged);
-                    outcomes[place] = effects.answer.clone().map(Reply::Value).map_or(Outcome::Unknown, Outcome::Reply);
+                    outcomes[place] =
+                        effects.answer.clone().map(Reply::Value).map_or(Outcome::Unknown, Outcome::Reply);
                     items.push(logged);
                 }
                 Ok((written, answer)) => {

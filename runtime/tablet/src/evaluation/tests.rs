@@ -119,7 +119,7 @@ fn an_aborted_script_changes_nothing_and_ends_its_entry() {
 }
 
 #[test]
-fn a_large_answer_stays_out_of_the_log() {
+fn a_large_answer_stays_out_of_the_log_before_state_format_12() {
     let value = "v".repeat(2 * KEPT_VALUE_MAX_BYTES);
     let items = vec![script(1, &format!("set n {value}; get n"), false)];
     assert_eq!(answers(&mut BTreeMap::new(), items), [Value::Text(value.into())]);
@@ -137,10 +137,12 @@ fn a_transaction_with_dump_may_restore_more_than_a_script_may_write() {
 
 #[test]
 fn keys_that_were_not_fetched_from_an_upstream_are_refused() {
-    let items = vec![script(1, "incr n", true), script(2, "incr other", true), script(3, "keys *", true)];
     let refused =
         Value::error("ERR on a pair with an upstream a script may use only the keys that it declares");
-    assert_eq!(answers(&mut BTreeMap::new(), items), [Value::Integer(1), refused.clone(), refused]);
+    for (line, want) in [("incr n", Value::Integer(1)), ("incr other", refused.clone()), ("keys *", refused)]
+    {
+        assert_eq!(answers(&mut BTreeMap::new(), vec![script(1, line, true)]), [want]);
+    }
 }
 
 /// A leader, which may reuse its evaluations, and a follower, which never has one.

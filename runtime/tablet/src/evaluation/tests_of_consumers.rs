@@ -39,6 +39,15 @@ impl Replica {
         }
     }
 
+    /// Applies the entry that the leader proposes before this command, if it proposes one.
+    fn prepare_for(&mut self, line: &str) {
+        let (mut tablet, batch) = (self.tablet(), Batch { now_ms: 0, epoch: 1, items: vec![plain(1, line)] });
+        if let Some(need) = tablet.needs_before(&batch).pop() {
+            let (_, changes) = tablet.apply(&self.0, &Batch::decode(&need.entry(&batch)).unwrap()).unwrap();
+            write_changes(&mut self.0, changes);
+        }
+    }
+
     /// Returns the numbers in the reply to the last command.
     fn run(&mut self, now_ms: u64, lines: &str) -> Vec<i64> {
         let mut reply = Value::Nil;
@@ -80,9 +89,11 @@ fn xinfo_consumers_after_a_write_in_a_script_does_not_enable_consumer_time_track
 }
 
 #[test]
-fn empty_reads_reset_a_consumers_idle_time_after_the_first_xinfo_consumers() {
+fn empty_reads_reset_a_consumers_idle_time_once_a_write_has_started_the_tracking() {
     let mut replica = Replica::with_consumer();
     assert_eq!(replica.run(4000, CONSUMERS), [1, 3000, 3000]);
+    assert!(replica.tablet().feature() < Feature::Transactions);
+    replica.prepare_for("xreadgroup group g a streams n >");
     replica.run(5000, "xreadgroup group g a streams n >; xreadgroup group g b streams n >");
     replica.run(5500, "xreadgroup group g b streams n >; xautoclaim n g c 99999 0");
     assert_eq!(replica.run(6000, CONSUMERS), [1, 1000, 5000, 0, 1000, -1, 0, 500, -1]);
@@ -96,6 +107,17 @@ fn trimmed_entries_do_not_count_as_lag() {
     replica.run(4000, "xadd n 2 f v; xadd n 3 f v; xadd n 4 f v; xtrim n maxlen 2");
     // The numbers are `consumers`, `pending`, `entries-read` and `lag`.
     assert_eq!(replica.run(4000, "xinfo groups n"), [1, 1, 1, 2]);
-    replica.run(4000, CONSUMERS);
+    replica.prepare_for("xreadgroup group g a streams n >");
     assert_eq!(replica.run(4000, "xreadgroup group g a streams n >; xinfo groups n"), [1, 3, 4, 0]);
+}
+
+#[test]
+fn a_read_only_script_may_list_pending_entries_and_consumers() {
+    for (line, want) in [("xpending n g - + 9", &[3000, 1][..]), (CONSUMERS, &[1, 3000, 3000])] {
+        let mut item = script(1, line, false);
+        let Write::Operations(operations) = &mut item.write else { unreachable!() };
+        let Act::Script(script) = &mut operations.all[0].act else { unreachable!() };
+        script.is_read_only = true;
+        assert_eq!(numbers(&Replica::with_consumer().apply(4000, item, true)), want);
+    }
 }
