@@ -5,6 +5,8 @@ use dkc_kv::codec::PutFields;
 use dkc_kv::decimal::score_text;
 use dkc_kv::{Fault, Value};
 
+use crate::refusal::with_visible_code;
+
 /// The protocol version of a connection. A new connection uses RESP2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Version {
@@ -19,6 +21,10 @@ pub enum Version {
 /// this message. The text of `Fault::CrossSlot` omits the remedy: replicas may store it, so it cannot change.
 pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot. \
     Use a one-slot pair (dkc register pair --protocol redis --one-slot), or give the keys the same {tag}.";
+
+/// Replaces the text of `Fault::ElementTooLong`, which cannot change either.
+const ELEMENT_TOO_LONG: &str = "TOOLARGE element is too long: a group or consumer may have 16384 bytes. \
+    A field or member may have value_max_bytes, or 65024 bytes until the upgrade to dkc 0.4.0 is complete.";
 
 /// The maximum length of an error message. Longer messages are truncated.
 const ERROR_MAX_BYTES: usize = 4096;
@@ -68,6 +74,7 @@ pub fn write_value(out: &mut BytesMut, value: &Value, version: Version, now_ms: 
             write_number(out, b':', remaining(*until_ms, *in_seconds, now_ms));
         }
         Value::Fault(Fault::CrossSlot) => write_error(out, CROSS_SLOT),
+        Value::Fault(Fault::ElementTooLong) => write_error(out, ELEMENT_TOO_LONG),
         Value::Fault(fault) => write_error(out, &fault.to_string()),
     }
 }
@@ -83,8 +90,10 @@ pub fn write_push(out: &mut BytesMut, all: &[Value], version: Version) {
     write_all(out, if version == Version::Three { b'>' } else { b'*' }, all.len(), all, version, 0);
 }
 
-/// Appends an error reply. Line breaks in the text are replaced by spaces.
+/// Appends an error reply. Line breaks in the text are replaced by spaces, and an error about a limit gets
+/// the code `TOOLARGE`.
 pub fn write_error(out: &mut BytesMut, text: &str) {
+    let text = with_visible_code(text);
     out.put_u8(b'-');
     let end = text.floor_char_boundary(ERROR_MAX_BYTES);
     out.extend(text[..end].bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));

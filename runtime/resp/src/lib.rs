@@ -96,6 +96,7 @@ mod encode;
 mod examples;
 pub mod inline;
 mod parse;
+pub mod refusal;
 pub mod reply;
 pub mod settings;
 #[cfg(any(test, feature = "testing"))]

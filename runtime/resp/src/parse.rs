@@ -13,6 +13,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use dkc_kv::{OPERATIONS_ROOM_BYTES, RESTORE_MAX_BYTES};
 
 use crate::inline;
+use crate::refusal::TOO_LARGE;
 
 /// The maximum number of words in one command.
 pub const ARGUMENTS_MAX: usize = 1024 * 1024;
@@ -59,6 +60,7 @@ enum Limit {
     Value,
     Payload,
     Command,
+    Arguments,
 }
 
 #[derive(Debug)]
@@ -99,8 +101,9 @@ impl Parser {
             Limit::Value => ("value", self.value_max_bytes, " (value_max_bytes)"),
             Limit::Payload => ("payload of RESTORE", RESTORE_MAX_BYTES, ""),
             Limit::Command => ("command", COMMAND_MAX_BYTES, ""),
+            Limit::Arguments => return format!("{TOO_LARGE}a command has at most {ARGUMENTS_MAX} arguments"),
         };
-        format!("ERR the {subject} is too large; the limit is {limit} bytes{parameter}")
+        format!("{TOO_LARGE}the {subject} is too large; the limit is {limit} bytes{parameter}")
     }
 
     /// Removes the next command from the input and returns it.
@@ -167,12 +170,16 @@ impl Parser {
             Err(LineError::TooLong) => return Some(protocol_error("too big mbulk count string")),
             Ok(found) => found,
         };
-        let Some(count) = count.filter(|count| *count <= ARGUMENTS_MAX as i64) else {
+        let Some(count) = count.filter(|count| *count <= ARRAY_LENGTH_MAX) else {
             return Some(protocol_error("invalid multibulk length"));
         };
         input.advance(end);
         self.has_started = true;
-        if count > 0 {
+        if count > ARGUMENTS_MAX as i64 {
+            self.exceeded = Limit::Arguments;
+            self.state =
+                State::Swallowing { missing: count as usize, bytes: 0, outcome: RespParseOutcome::TooLarge };
+        } else if count > 0 {
             self.state = State::Strings { found: Vec::new(), missing: count as usize, at: 0 };
         }
         None
@@ -284,8 +291,10 @@ fn string_head(input: &BytesMut, at: usize) -> Result<(usize, usize), RespParseO
     }
 }
 
+/// Redis's limit for the words of a command. A greater number is a protocol error.
+const ARRAY_LENGTH_MAX: i64 = i32::MAX as i64;
 /// Redis's limit for a bulk string. A greater length is a protocol error.
-const BULK_MAX_BYTES: i64 = 512 * 1024 * 1024;
+pub(crate) const BULK_MAX_BYTES: i64 = 512 * 1024 * 1024;
 
 /// Parses the line that starts at `at`. Returns its number, if it is valid, and the offset of the next line.
 fn parse_number_line(input: &BytesMut, at: usize) -> Result<(Option<i64>, usize), LineError> {

@@ -46,6 +46,16 @@ fn an_oversized_string_is_discarded_and_the_next_command_is_executed() {
 }
 
 #[test]
+fn a_command_with_too_many_arguments_is_discarded_and_the_next_command_is_executed() {
+    let count = ARGUMENTS_MAX + 1;
+    let bytes = format!("*{count}\r\n{}PING\r\n", "$0\r\n\r\n".repeat(count));
+    let (mut parser, mut input) = (Parser::new(VALUE_MAX_BYTES), BytesMut::from(bytes.as_bytes()));
+    assert_eq!(parser.next(&mut input), RespParseOutcome::TooLarge);
+    assert_eq!(parser.too_large_error(), "TOOLARGE a command has at most 1048576 arguments");
+    assert_eq!(parser.next(&mut input), command(&["PING"]));
+}
+
+#[test]
 fn an_http_request_of_any_method_ends_the_connection_at_its_first_line() {
     for line in ["PUT / HTTP/1.0", "get /x?y HTTP/1.1", "SET /k HTTP/1.1", "OPTIONS * HTTP/1.1"] {
         check(&format!("{line}\r\n\r\nSET k v\r\n"), &[RespParseOutcome::Foreign]);
@@ -61,7 +71,7 @@ fn an_http_request_of_any_method_ends_the_connection_at_its_first_line() {
 #[test]
 fn errors_use_the_messages_of_redis() {
     check("*x\r\n", &[broken("invalid multibulk length")]);
-    check("*1048577\r\n", &[broken("invalid multibulk length")]);
+    check("*2147483648\r\n", &[broken("invalid multibulk length")]);
     check("*1\r\n+PING\r\n", &[broken("expected '$', got '+'")]);
     check("*1\r\n$-1\r\n", &[broken("invalid bulk length")]);
     check("*1\r\n$536870913\r\n", &[broken("invalid bulk length")]);

@@ -328,7 +328,7 @@ fn a_pipeline_continues_in_order_after_an_aborted_script_a_refusal_and_a_full_lo
     });
     let key = "k".repeat(66_000);
     bench.check(2, 1..=4, |n| {
-        let refusal = "-ERR the key has 66000 bytes; the limit is 65024\r\n";
+        let refusal = "-TOOLARGE the key has 66000 bytes; the limit is 65024\r\n";
         (
             format!("INCR r\r\n{}INCRBY r 0\r\n", command(&["INCR", &key])),
             format!(":{n}\r\n{refusal}:{n}\r\n"),
@@ -362,7 +362,7 @@ fn a_refused_store_does_not_fail_the_other_stores_of_its_pipeline() {
         !replies.iter().any(|reply| reply.starts_with("-UNKNOWN"))
     });
     for (size, reply) in sizes.into_iter().zip(replies) {
-        assert!(reply.starts_with(if size > 1024 { "-ERR" } else { "+OK" }), "{size} bytes: {reply}");
+        assert!(reply.starts_with(if size > 1024 { "-TOOLARGE" } else { "+OK" }), "{size} bytes: {reply}");
     }
     for (n, size) in sizes.into_iter().enumerate() {
         application

@@ -178,7 +178,7 @@ async fn ask_server(
         match server.request(DataRequest::Run { namespace, commands: vec![args], watched: None }).await? {
             dkc_kv::Reply::Value(value) => value,
             dkc_kv::Reply::TooLarge => {
-                return Ok(Reply::Error("ERR the value is longer than value_max_bytes".into()));
+                return Ok(Reply::Error("TOOLARGE the value is longer than value_max_bytes".into()));
             }
             other => return Err(CommandError::bug(format!("unexpected reply to a command: {other:?}"))),
         };

@@ -183,7 +183,7 @@ fn check_count(names: &[Bytes]) -> Result<(), ErrorMessage> {
     if names.len() <= NAMES_MAX {
         Ok(())
     } else {
-        Err(format!("ERR name at most {NAMES_MAX} commands").into())
+        Err(format!("TOOLARGE name at most {NAMES_MAX} commands").into())
     }
 }
 

@@ -175,7 +175,8 @@ fn restore(args: &mut Args<'_>) -> Result<Act, ErrorMessage> {
         }
         Ok(Some(ValuePart { content, .. })) => Ok(KeyAct::Restore { content, expiry, replaces }.into()),
         Ok(None) => Err(format!(
-            "ERR the payload of RESTORE expands to more than {RESTORE_MAX_BYTES} bytes or {} strings and numbers",
+            "TOOLARGE the payload of RESTORE expands to more than {RESTORE_MAX_BYTES} bytes or {} \
+             strings and numbers",
             rdb::RESTORE_ITEMS_MAX
         )
         .into()),

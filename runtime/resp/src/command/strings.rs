@@ -8,6 +8,7 @@ use dkc_kv::operation::{Act, CompoundAct, Condition, OPERATIONS_MAX, SetAnswer, 
 use super::args::{Args, MILLISECONDS, SECONDS};
 use super::row::*;
 use super::{ErrorMessage, Parse, SYNTAX, on_key};
+use crate::parse::BULK_MAX_BYTES;
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("string", [
@@ -66,7 +67,12 @@ fn get_range(args: &mut Args<'_>) -> Parse {
 fn set_range(args: &mut Args<'_>) -> Parse {
     let key = args.next()?;
     let offset = u64::try_from(args.integer()?).map_err(|_| "ERR offset is out of range")?;
-    on_key(key, SetRange { offset, value: args.next()? })
+    let value = args.next()?;
+    // Redis refuses this too, so the error is not `TOOLARGE`.
+    if !value.is_empty() && offset + value.len() as u64 > BULK_MAX_BYTES as u64 {
+        return Err("ERR string exceeds maximum allowed size (proto-max-bulk-len)".into());
+    }
+    on_key(key, SetRange { offset, value })
 }
 
 fn set_without_expiry(args: &mut Args<'_>, condition: Option<Condition>, answer: SetAnswer) -> Parse {
@@ -147,7 +153,7 @@ fn set_many_expiring(args: &mut Args<'_>) -> Parse {
         return Err("ERR wrong number of key-value pairs".into());
     }
     if count > OPERATIONS_MAX as u64 {
-        return Err(format!("ERR MSETEX sets at most {OPERATIONS_MAX} keys").into());
+        return Err(format!("TOOLARGE MSETEX sets at most {OPERATIONS_MAX} keys").into());
     }
     let (key, value) = (args.next()?, args.next()?);
     let others = (1..count).map(|_| Ok((args.next()?, args.next()?))).collect::<Result<_, ErrorMessage>>()?;

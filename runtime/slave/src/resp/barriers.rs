@@ -199,7 +199,7 @@ impl Resp {
         gather: ReplyAggregation,
     ) -> ParseOutcome<Resp> {
         if all.len() > OPERATIONS_MAX {
-            return self.refuse(format!("ERR an atomic command takes at most {OPERATIONS_MAX} keys"));
+            return self.refuse(format!("TOOLARGE an atomic command takes at most {OPERATIONS_MAX} keys"));
         }
         let answer = Answer::Barrier {
             form: Form::Split(gather, all.len()),
@@ -224,7 +224,7 @@ impl Resp {
             return None;
         };
         Some(format!(
-            "ERR the keys and values of this atomic command take {bytes} bytes together; the limit is {}. \
+            "TOOLARGE the keys and values of this atomic command take {bytes} bytes together; the limit is {}. \
              Send fewer keys at once, or raise value_max_bytes",
             limit_bytes + OPERATIONS_ROOM_BYTES
         ))

@@ -26,7 +26,7 @@ const IN_TRANSACTION: &str = "ERR MOVE and COPY to another database are not supp
 const WITH_UPSTREAM: &str =
     "ERR MOVE and COPY to another database are not supported on a pair with an upstream";
 const TOO_LARGE: &str =
-    "ERR the value is too large for MOVE or COPY to another database; copy its elements in batches";
+    "TOOLARGE the value is too large for MOVE or COPY to another database; copy its elements in batches";
 
 impl Resp {
     /// Turns a `COPY` to the selected database into an ordinary operation, and refuses a transfer that could

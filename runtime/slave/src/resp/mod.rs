@@ -515,7 +515,9 @@ impl Resp {
     /// Returns an error reply for a command that is refused before it is sent, and makes an open transaction
     /// fail at `EXEC`.
     fn refuse(&mut self, reason: impl Into<Arc<str>>) -> ParseOutcome<Resp> {
+        let reason: Arc<str> = reason.into();
         self.transaction.mark_aborted();
+        self.transaction.note_error(&reason);
         error(reason)
     }
 

@@ -151,7 +151,7 @@ impl<T: Setting> Settings<T> {
                 || pairs.iter().any(|(_, text)| text.len() > service.value_max_bytes)
             {
                 return Err(format!(
-                    "ERR {} have at most value_max_bytes each, and {MAX_BYTES} bytes together",
+                    "TOOLARGE {} have at most value_max_bytes each, and {MAX_BYTES} bytes together",
                     T::KEY
                 ));
             }

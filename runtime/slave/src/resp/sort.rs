@@ -14,8 +14,8 @@ use super::Resp;
 use super::optimistic::first_error_or;
 use crate::memory::MemoryShare;
 
-const TOO_LARGE: &str =
-    "ERR the result is too large for another slot; give the source and the destination the same hash tag";
+const TOO_LARGE: &str = "TOOLARGE the result is too large for another slot; \
+    give the source and the destination the same hash tag";
 
 /// The arguments of a `SORT … STORE` across slots.
 pub(crate) struct SortStore {
@@ -67,7 +67,8 @@ impl Resp {
     }
 }
 
-/// Returns the write that replaces the destination. Only `RESTORE` can carry more than `value_max_bytes`.
+/// Returns the write that replaces the destination. Servers up to release 0.3.0 accept more than
+/// `value_max_bytes` only in a `RESTORE`.
 fn store_act(elements: &[Value]) -> Act {
     if elements.is_empty() {
         return Act::Key(KeyAct::Delete { others: Vec::new() });

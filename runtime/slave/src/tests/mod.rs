@@ -22,6 +22,7 @@ mod recache;
 mod redis;
 mod redis_fixed;
 mod redis_newer;
+mod refusals;
 mod restore;
 mod runs;
 mod scan;

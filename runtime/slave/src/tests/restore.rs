@@ -68,11 +68,11 @@ async fn the_value_limit_applies_to_restored_elements_and_to_arguments_other_tha
     let large = vec![b'x'; VALUE_MAX_BYTES_DEFAULT + 1];
     for payload in [list_of([1, large.len()]), rdb::encode(&Content::String(large.clone().into()))] {
         let answer = client.send("restore k 0 PAYLOAD", &payload).await;
-        assert_eq!(answer, "-ERR string exceeds maximum allowed size (value_max_bytes)");
+        assert_eq!(answer, "-TOOLARGE string exceeds maximum allowed size (value_max_bytes)");
     }
     for line in ["restore PAYLOAD 0 x", "restore k 0 x PAYLOAD", "hset k f PAYLOAD"] {
         let answer = client.send(line, &large).await;
-        assert_eq!(answer, "-ERR the value is too large; the limit is 1048576 bytes (value_max_bytes)");
+        assert_eq!(answer, "-TOOLARGE the value is too large; the limit is 1048576 bytes (value_max_bytes)");
     }
     assert_eq!(client.ask("exists k").await, ":0");
 }
@@ -85,7 +85,7 @@ async fn the_largest_payload_is_restored_and_one_more_byte_is_refused() {
     let payload = list_of([element; 63].into_iter().chain([element - 13]));
     assert_eq!(payload.len(), RESTORE_MAX_BYTES);
     let answer = client.send("restore k 0 PAYLOAD", &[&payload[..], b"x"].concat()).await;
-    assert_eq!(answer, "-ERR the payload of RESTORE is too large; the limit is 67108864 bytes");
+    assert_eq!(answer, "-TOOLARGE the payload of RESTORE is too large; the limit is 67108864 bytes");
     client.ask("multi").await;
     assert_eq!(client.send("restore k 0 PAYLOAD replace", &payload).await, "+QUEUED");
     assert_eq!(client.ask("llen k").await, "+QUEUED");
@@ -93,7 +93,7 @@ async fn the_largest_payload_is_restored_and_one_more_byte_is_refused() {
     client.ask("multi").await;
     client.send("restore small 0 PAYLOAD", &list_of([element])).await;
     let answer = client.send("restore other 0 PAYLOAD", &payload).await;
-    assert_eq!(answer, "-ERR a transaction with RESTORE queues at most 67108864 bytes");
+    assert_eq!(answer, "-TOOLARGE a transaction with RESTORE queues at most 67108864 bytes");
     assert!(client.ask("exec").await.starts_with("-EXECABORT"));
 }
 

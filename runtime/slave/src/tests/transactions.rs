@@ -132,7 +132,7 @@ async fn an_atomic_pair_sends_each_command_across_slots_as_one_transaction() {
     assert_eq!(pipeline.next().await, redis::RespReply::Line(":9".into()));
 
     let reply = Client::of(&slave).await.ask(&format!("del {}", numbered_keys(OPERATIONS_MAX + 1))).await;
-    assert_eq!(reply, "-ERR an atomic command takes at most 65536 keys");
+    assert_eq!(reply, "-TOOLARGE an atomic command takes at most 65536 keys");
 }
 
 #[tokio::test]

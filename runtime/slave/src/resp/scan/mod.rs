@@ -74,7 +74,8 @@ impl Resp {
             }
             if bytes > ANSWER_MAX_BYTES && found.len() > KEYS_SOFT_MAX {
                 let reason = format!(
-                    "more than {KEYS_SOFT_MAX} keys of more than {ANSWER_MAX_BYTES} bytes match; use SCAN"
+                    "the answer is too large: more than {KEYS_SOFT_MAX} keys of more than {ANSWER_MAX_BYTES} \
+                     bytes match; use SCAN"
                 );
                 return Err(RouteError::Refused(reason));
             }

@@ -25,6 +25,7 @@ use dkc_kv::{
     Command, Fault, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, RESTORE_MAX_BYTES,
     VALUE_MAX_BYTES_DEFAULT, Value, Write, channels,
 };
+use dkc_resp::refusal::Reason;
 use dkc_resp::slave::ScriptVerb;
 use dkc_tablet::ANSWER_MAX_BYTES;
 use slots::{NEEDS_ONE_SLOT, UsedSlots};
@@ -44,9 +45,9 @@ pub(super) const QUEUED: Value = Value::Word(Bytes::from_static(b"QUEUED"));
 pub(super) struct Transaction {
     is_open: bool,
     is_spoiled: bool,
-    /// The `CROSSSLOT` error with which a command was refused when it was queued. The error of `EXEC`
-    /// includes it, because some clients show only the error of `EXEC`.
-    cross_slot_error: Option<&'static str>,
+    /// The first error that has refused a command which Redis would have queued. The error of `EXEC` includes
+    /// it, because some clients show only the error of `EXEC`.
+    cause: Option<Arc<str>>,
     /// `None` before the first command on keys.
     slots: Option<UsedSlots>,
     /// The number of queued operations. A split command has one for each key.
@@ -124,6 +125,13 @@ impl Transaction {
 
     pub fn mark_aborted(&mut self) {
         self.is_spoiled |= self.is_open;
+    }
+
+    /// Keeps the error of a refused command for the reply to `EXEC`, if Redis would not have given it.
+    pub fn note_error(&mut self, error: &Arc<str>) {
+        if self.is_open && self.cause.is_none() && Reason::of(error).is_some() {
+            self.cause = Some(error.clone());
+        }
     }
 
     pub fn defer_watches(&mut self, keys: Vec<Bytes>) {
@@ -300,12 +308,12 @@ impl Resp {
 
     fn queue(&mut self, mut queued: QueuedCommand) -> ParseOutcome<Resp> {
         if self.transaction.queue.len() >= OPERATIONS_MAX {
-            return self.refuse(format!("ERR a transaction queues at most {OPERATIONS_MAX} commands"));
+            return self.refuse(format!("TOOLARGE a transaction queues at most {OPERATIONS_MAX} commands"));
         }
         // The whole transaction is sent as one write, so the size limit of a write applies.
         let bytes_max = self.service.value_max_bytes.max(VALUE_MAX_BYTES_DEFAULT);
         if self.transaction.queued_bytes >= bytes_max {
-            let reason = format!("ERR a transaction queues at most {bytes_max} bytes (value_max_bytes)");
+            let reason = format!("TOOLARGE a transaction queues at most {bytes_max} bytes (value_max_bytes)");
             return self.refuse(reason);
         }
         match &mut queued {
@@ -326,14 +334,13 @@ impl Resp {
             }
             if let Err(reason) = self.fit_into_slots(&mut queued) {
                 self.service.statistics.count_cross_slot(&self.namespace);
-                self.transaction.cross_slot_error = Some(reason);
                 return self.refuse(reason);
             }
             let all = queued.operations().to_vec();
             self.transaction.operation_count += all.len();
             if self.transaction.operation_count > OPERATIONS_MAX {
                 return self.refuse(format!(
-                    "ERR a transaction queues at most {OPERATIONS_MAX} commands, \
+                    "TOOLARGE a transaction queues at most {OPERATIONS_MAX} commands, \
                      and a command across slots counts once for each key"
                 ));
             }
@@ -346,7 +353,7 @@ impl Resp {
             let all_bytes = transaction.queued_bytes + transaction.restored_bytes;
             if transaction.restored_bytes > 0 && all_bytes > RESTORE_MAX_BYTES + OPERATIONS_ROOM_BYTES {
                 let reason =
-                    format!("ERR a transaction with RESTORE queues at most {RESTORE_MAX_BYTES} bytes");
+                    format!("TOOLARGE a transaction with RESTORE queues at most {RESTORE_MAX_BYTES} bytes");
                 return self.refuse(reason);
             }
         }
@@ -376,7 +383,7 @@ impl Resp {
         let mut transaction = std::mem::take(&mut self.transaction);
         if transaction.is_spoiled {
             let reason = "EXECABORT Transaction discarded because of previous errors.";
-            if let Some(cause) = transaction.cross_slot_error {
+            if let Some(cause) = transaction.cause {
                 return dkc_resp::write_error(output.buffer(), &format!("{reason} {cause}"));
             }
             return dkc_resp::write_error(output.buffer(), reason);

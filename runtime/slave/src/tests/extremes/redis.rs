@@ -89,7 +89,9 @@ impl Client {
         let mut is_error = false;
         if mode != Mode::Script && needs_own_connection(args) {
             let answers = converse(&self.slave.redis, &sent).await;
-            is_error = answers.split(|byte| *byte == b'\n').any(|line| line.starts_with(b"-ERR"));
+            is_error = answers
+                .split(|byte| *byte == b'\n')
+                .any(|line| line.starts_with(b"-ERR") || line.starts_with(b"-TOOLARGE"));
         } else {
             self.answers.stream.write_all(&sent).await.unwrap();
             for _ in 0..count {
