@@ -173,7 +173,7 @@ def many_keys_and_a_large_transaction() -> None:
     large = client.pipeline()
     for number in range(1100):
         large.set(f"large:{number}", "x" * 1000)
-    assert "at most 1048576 bytes (value_max_bytes)" in refusal(large.execute) and not client.exists("large:0")
+    assert large.execute() == [True] * 1100 and client.strlen("large:1099") == 1000
 
 
 def messages_without_a_tag() -> None:

@@ -92,7 +92,8 @@ def command_limit() -> None:
 def large_answers() -> None:
     """A part with answers above 64 KiB restarts its transaction. All answers together may have 32 MiB."""
     values = [key.ljust(100_000, b".") for key in KEYS]
-    plain.mset(dict(zip(KEYS, values)))
+    # Together, these values exceed 1 MiB.
+    assert all(transaction(plain, [("SET", key, value) for key, value in zip(KEYS, values)]))
     reads, counters = [("GET", key) for key in KEYS], [b"{%s}runs" % key for key in KEYS]
     writes = [("INCR", counter) for counter in counters]
     assert transaction(plain, reads) == values

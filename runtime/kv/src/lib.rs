@@ -97,9 +97,12 @@ pub const VALUE_MAX_BYTES_LIMIT: usize = 64 * 1024 * 1024;
 /// each element of the restored value.
 pub const RESTORE_MAX_BYTES: usize = VALUE_MAX_BYTES_LIMIT;
 
-/// The number of bytes by which [`Operations`] may exceed `value_max_bytes`, to leave room for keys, fields
-/// and arguments.
+/// The room for keys, fields and arguments that [`Operations`] have beside their values.
 pub const OPERATIONS_ROOM_BYTES: usize = 256 * 1024;
+/// The maximum encoded size of the [`Operations`] of one write, whatever `value_max_bytes` is. Servers up to
+/// release 0.3.0 accept only `value_max_bytes` plus [`OPERATIONS_ROOM_BYTES`] from a client, but they
+/// replicate and apply this size.
+pub const OPERATIONS_MAX_BYTES: usize = VALUE_MAX_BYTES_LIMIT + OPERATIONS_ROOM_BYTES;
 
 /// A key inside a namespace.
 #[derive(Serialize, Deserialize, Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -440,37 +443,28 @@ impl Key {
 }
 
 impl Write {
-    /// Checks the sizes of the keys and the value. Only the tablet can check the result of an append.
+    /// Checks the sizes of the keys and the value, or the total size of [`Operations`]. The tablet checks
+    /// each of their values, and the result of an append.
     pub fn check_limits(&self, value_max_bytes: usize) -> Result<(), OverLimit> {
         self.key().map_or(Ok(()), Key::check_limit)?;
-        let allowance = match self {
+        let bytes_max = match self {
             // A part comes from a transaction that has passed this check.
             Write::Operations(part) if matches!(part.step(), Some(TransactionStep::Prepare { .. })) => {
                 return part.check_limits();
             }
             Write::Operations(operations) => {
                 operations.check_limits()?;
-                OPERATIONS_ROOM_BYTES
+                OPERATIONS_MAX_BYTES
             }
             // The primary has already accepted these values.
-            Write::Standby(_) => {
-                VALUE_MAX_BYTES_LIMIT.saturating_sub(value_max_bytes) + OPERATIONS_ROOM_BYTES
-            }
-            _ => 0,
+            Write::Standby(_) => OPERATIONS_MAX_BYTES,
+            _ => value_max_bytes,
         };
         let bytes = self.value_bytes();
-        if bytes > value_max_bytes + allowance && !self.is_large_restore(bytes, value_max_bytes) {
+        if bytes > bytes_max {
             return Err(OverLimit::Value { bytes, limit_bytes: value_max_bytes });
         }
         Ok(())
-    }
-
-    /// Returns whether the write exceeds `value_max_bytes` only because of restored values, and still fits
-    /// into an entry. The tablet checks their elements.
-    fn is_large_restore(&self, bytes: usize, value_max_bytes: usize) -> bool {
-        let Write::Operations(operations) = self else { return false };
-        let restored_bytes: usize = operations.all.iter().map(Operation::restored_bytes).sum();
-        bytes <= OPERATIONS_ROOM_BYTES + RESTORE_MAX_BYTES.min(value_max_bytes + restored_bytes)
     }
 
     /// Returns the size of the value that the write carries.

@@ -19,7 +19,8 @@ use crate::refusal::TOO_LARGE;
 pub const ARGUMENTS_MAX: usize = 1024 * 1024;
 /// The maximum length of an inline command, and of the header line of an array or bulk string.
 const LINE_MAX_BYTES: usize = 64 * 1024;
-/// The maximum size of a whole command. It is small enough to fit into one frame to a server.
+/// The maximum size of a whole command, without `OPERATIONS_ROOM_BYTES` for its name, key and options. It is
+/// small enough to fit into one frame to a server.
 pub const COMMAND_MAX_BYTES: usize = 64 * 1024 * 1024;
 
 /// The result of [`Parser::next`]. For every variant except `NeedMore`, the parser has consumed the
@@ -242,7 +243,7 @@ impl Parser {
 }
 
 /// Checks the next string of a command, whose earlier strings are at `found`. The payload of `RESTORE` holds
-/// a whole collection, so it has its own limit, with room for the key and the options beside it.
+/// a whole collection, so it has its own limit.
 fn exceeded_limit(
     input: &[u8],
     found: &[Range<usize>],
@@ -257,11 +258,10 @@ fn exceeded_limit(
         3 if is_restore => (Limit::Payload, RESTORE_MAX_BYTES),
         _ => (Limit::Value, value_max_bytes),
     };
-    let allowance = if is_restore { OPERATIONS_ROOM_BYTES } else { 0 };
     if next.len() > max_bytes {
         Some(limit)
     } else {
-        (next.end > COMMAND_MAX_BYTES + allowance).then_some(Limit::Command)
+        (next.end > COMMAND_MAX_BYTES + OPERATIONS_ROOM_BYTES).then_some(Limit::Command)
     }
 }
 

@@ -84,8 +84,8 @@ fn memory_is_bounded_inside_and_outside_lua() {
         ("return cmsgpack.pack(t)", "bytes of memory"),
         ("return redis.call(unpack(t))", "bytes of memory"),
         ("return t", "answer is too large"),
-        ("return table.concat(t, '', 1, 33)", "answer is too large"),
-        ("return {err = table.concat(t, '', 1, 33)}", "answer is too large"),
+        ("s = table.concat(t, '', 1, 33) return {s, s}", "answer is too large"),
+        ("s = table.concat(t, '', 1, 33) return {s, {err = s}}", "answer is too large"),
     ] {
         let source = format!("local s, t = ('x'):rep(2^20), {{}} for i = 1, 5000 do t[i] = s end {rest}");
         let Err(ScriptAbort(reason)) = run(&source, vec![], LONG) else { panic!("{rest} was not ended") };

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use dkc_kv::decimal::score_text;
-use dkc_kv::{SCRIPT_DEPTH_MAX, Score, Value as Answer};
-use dkc_tablet::ANSWER_MAX_BYTES;
+use dkc_kv::{SCRIPT_DEPTH_MAX, Score, VALUE_MAX_BYTES_LIMIT, Value as Answer};
+use dkc_tablet::answer_max_bytes;
 use mlua::{Either, Lua, LuaString, Result, Table, Value};
 
 use crate::arguments::{Arguments, build_values, check_size, fail, number_of};
@@ -111,7 +111,12 @@ struct ReturnConverter<'a> {
 impl ReturnConverter<'_> {
     fn reserve(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
-        if self.bytes > ANSWER_MAX_BYTES { fail("its answer is too large") } else { Ok(()) }
+        // The tablet then applies the limit of the cluster's `value_max_bytes`.
+        if self.bytes > answer_max_bytes(VALUE_MAX_BYTES_LIMIT) {
+            fail("its answer is too large")
+        } else {
+            Ok(())
+        }
     }
 
     fn answer(&mut self, value: Value, depth: u8) -> Result<Answer> {

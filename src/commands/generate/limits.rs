@@ -64,14 +64,14 @@ pub static LIMITS: &[Limit] = &[
         "items",
     ),
     count_limit("Commands of one Redis transaction", dkc_kv::operation::OPERATIONS_MAX as u64, "commands"),
-    byte_limit("One Redis transaction, unless `value_max_bytes` is larger", dkc_kv::VALUE_MAX_BYTES_DEFAULT),
+    byte_limit("One Redis transaction", dkc_kv::OPERATIONS_MAX_BYTES - dkc_kv::OPERATIONS_ROOM_BYTES),
     count_limit(
         "Elements that one Redis command reads or changes",
         dkc_tablet::ELEMENTS_MAX as u64,
         "elements",
     ),
     byte_limit(
-        "One Redis reply (for `KEYS`, only if it has more than 100,000 keys)",
+        "One Redis reply, unless `value_max_bytes` is larger (for `KEYS`, only above 100,000 keys)",
         dkc_tablet::ANSWER_MAX_BYTES,
     ),
     byte_limit("Data that one Redis command loads", dkc_tablet::WORK_MAX_BYTES),

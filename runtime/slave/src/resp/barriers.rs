@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dkc_kv::channels::Message;
 use dkc_kv::operation::{Act, OPERATIONS_MAX, ReplyAggregation, Script, gathered};
 use dkc_kv::{
-    Command, Fault, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, OverLimit, Reply, Value, Write,
+    Command, Fault, Key, OPERATIONS_MAX_BYTES, Operation, Operations, OverLimit, Reply, Value, Write,
     channels,
 };
 use dkc_resp::matching;
@@ -219,14 +219,12 @@ impl Resp {
     /// too, but as if it had one oversized value.
     fn total_size_error(&self, command: &Command) -> Option<String> {
         let Command::Write(write) = command else { return None };
-        let Err(OverLimit::Value { bytes, limit_bytes }) = write.check_limits(self.service.value_max_bytes)
-        else {
+        let Err(OverLimit::Value { bytes, .. }) = write.check_limits(self.service.value_max_bytes) else {
             return None;
         };
         Some(format!(
-            "TOOLARGE the keys and values of this atomic command take {bytes} bytes together; the limit is {}. \
-             Send fewer keys at once, or raise value_max_bytes",
-            limit_bytes + OPERATIONS_ROOM_BYTES
+            "TOOLARGE the keys and values of this atomic command take {bytes} bytes together; the limit is \
+             {OPERATIONS_MAX_BYTES}. Send fewer keys at once"
         ))
     }
 

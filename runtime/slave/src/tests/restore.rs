@@ -93,7 +93,7 @@ async fn the_largest_payload_is_restored_and_one_more_byte_is_refused() {
     client.ask("multi").await;
     client.send("restore small 0 PAYLOAD", &list_of([element])).await;
     let answer = client.send("restore other 0 PAYLOAD", &payload).await;
-    assert_eq!(answer, "-TOOLARGE a transaction with RESTORE queues at most 67108864 bytes");
+    assert_eq!(answer, "-TOOLARGE a transaction queues at most 67371008 bytes");
     assert!(client.ask("exec").await.starts_with("-EXECABORT"));
 }
 

@@ -136,16 +136,21 @@ async fn an_atomic_pair_sends_each_command_across_slots_as_one_transaction() {
 }
 
 #[tokio::test]
-async fn an_oversized_atomic_mset_reports_its_total_size() {
+async fn an_atomic_mset_may_exceed_the_size_of_a_value_and_an_oversized_one_reports_its_total_size() {
     let (slave, _) = start(|pair| pair.set_consistency(None, true).unwrap()).await;
     let (mut client, value) = (Client::of(&slave).await, "v".repeat(500_000));
     for tag in ["", "{t}"] {
-        let fitting = format!("mset {tag}a {value} {tag}b {value}");
-        let reply = client.ask(&format!("{fitting} {tag}c {value}")).await;
-        assert!(reply.contains("bytes together; the limit is 1310720"), "{reply}");
-        assert_eq!(client.ask(&format!("exists {tag}a {tag}b {tag}c")).await, ":0");
-        assert_eq!(client.ask(&fitting).await, "+OK");
+        assert_eq!(client.ask(&format!("mset {tag}a {value} {tag}b {value} {tag}c {value}")).await, "+OK");
+        assert_eq!(client.ask(&format!("exists {tag}a {tag}b {tag}c")).await, ":3");
     }
+    // The parser accepts this command, but the write has its first key twice.
+    let (key, value) = ("k".repeat(60_000), "v".repeat(1 << 20));
+    let others: Vec<String> = (0..64).map(|number| format!("d{number}")).collect();
+    let mut args = vec!["mset", key.as_str(), &value[..170_000]];
+    args.extend(others.iter().flat_map(|other| [other.as_str(), value.as_str()]));
+    let redis::RespReply::Line(reply) = client.send(&args).await else { panic!("an error") };
+    assert!(reply.starts_with("-TOOLARGE") && reply.contains("together; the limit is 67371008"), "{reply}");
+    assert_eq!(client.ask("exists d0").await, ":0");
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use dkc_kv::channels::{self, LeaderQueryKind, Message};
 use dkc_kv::operation::{Act, KeyAct, NamespaceAct, OPERATIONS_MAX, Script};
 use dkc_kv::quota::{is_use, may_grow};
 use dkc_kv::{
-    Feature, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, OPERATIONS_ROOM_BYTES, Operation, Operations,
+    Feature, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, OPERATIONS_MAX_BYTES, Operation, Operations,
     VALUE_MAX_BYTES_LIMIT, Value,
 };
 use dkc_resp::Request;
@@ -18,10 +18,8 @@ use super::{Host, Leader, ScriptAbort, Shortage};
 use crate::apply::ApplyContext;
 use crate::operations::compound_writes::{self, SimpleActs};
 use crate::operations::{Step, abort_text};
-use crate::{Need, Rows};
+use crate::{LONG_NAME_REFUSAL, Need, Rows};
 
-/// The maximum encoded size of one script's write commands, unless a single value may be larger.
-const WRITTEN_MAX_BYTES: usize = 16 * 1024 * 1024;
 /// Consecutive deletions are recorded as one `DEL` of at most this many keys.
 const DELETED_TOGETHER_MAX: usize = 1024;
 /// The maximum number of bytes that a script may add to the tablet. This needs its own limit, because a short
@@ -135,12 +133,13 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     }
 
     fn step(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
-        if !self.context.tablet.has_large_elements()
-            && operation.act.adds_long_name()
-            && self.leader.postpone_for(Need::LONG_NAME)
-        {
-            self.usage.is_postponed = true;
-            return Err(ScriptAbort::because("must wait for a new storage format"));
+        if !self.context.tablet.has_large_elements() && operation.act.adds_long_name() {
+            self.usage.is_postponed = self.leader.postpone_for(Need::LONG_NAME);
+            return Err(if self.usage.is_postponed {
+                ScriptAbort::because("must wait for a new storage format")
+            } else {
+                ScriptAbort(abort_text(self.command, &Value::error(format!("ERR {LONG_NAME_REFUSAL}"))))
+            });
         }
         let before = self.context.change_count();
         if self.written.is_empty() && !self.usage.saw_expiry {
@@ -193,7 +192,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     /// it exceeds one.
     fn count(&mut self, operation: &Operation) -> Result<(), ScriptAbort> {
         let tablet = &*self.context.tablet;
-        let bytes_max = WRITTEN_MAX_BYTES.max(tablet.value_max_bytes + OPERATIONS_ROOM_BYTES);
+        let bytes_max = OPERATIONS_MAX_BYTES;
         self.written_bytes += postcard::experimental::serialized_size(operation).unwrap_or(0);
         if (self.may_expand && self.written_bytes > bytes_max) || self.written.len() >= OPERATIONS_MAX {
             return Err(ScriptAbort::because(format_args!(
@@ -273,7 +272,9 @@ impl<R: Rows> Host for RunningScript<'_, '_, '_, R> {
             Request::Channels(query) => self.describe_channels(&query)?,
             other => match self.on_namespace(&other) {
                 Some(_) if self.script.caller.has_upstream => return self.refuse(UNDECLARED),
-                Some(_) if self.calls.command.key.namespace.tag().is_none() => return self.refuse(OTHER_SLOT),
+                Some(_) if self.calls.command.key.namespace.tag().is_none() => {
+                    return self.refuse(OTHER_SLOT);
+                }
                 Some(operation) => self.operation(operation)?,
                 None => Value::error(NOT_ALLOWED),
             },

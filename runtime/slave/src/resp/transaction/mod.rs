@@ -22,8 +22,8 @@ use dkc_base::ids::Namespace;
 use dkc_kv::channels::Message;
 use dkc_kv::operation::{Act, OPERATIONS_MAX, ReplyAggregation, gathered};
 use dkc_kv::{
-    Command, Fault, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, RESTORE_MAX_BYTES,
-    VALUE_MAX_BYTES_DEFAULT, Value, Write, channels,
+    Command, Fault, Key, OPERATIONS_MAX_BYTES, OPERATIONS_ROOM_BYTES, Operation, Operations, Value, Write,
+    channels,
 };
 use dkc_resp::refusal::Reason;
 use dkc_resp::slave::ScriptVerb;
@@ -34,14 +34,16 @@ use tokio::time::Instant;
 use super::answer::error_message;
 use super::barriers::{Form, explain_refusal};
 use super::flush::FLUSH_ALL;
-use super::{Alone, Resp, fixed_reply};
-use crate::memory::MemoryShare;
+use super::{Alone, NO_ROOM, Resp, fixed_reply};
+use crate::memory::{Memory, MemoryShare};
 use crate::output::Output;
 use crate::protocol::{ParseOutcome, partly_done};
 
 pub(super) const QUEUED: Value = Value::Word(Bytes::from_static(b"QUEUED"));
+/// A transaction may queue this many bytes without reserving memory.
+const UNRESERVED_MAX_BYTES: usize = 1024 * 1024;
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Transaction {
     is_open: bool,
     is_spoiled: bool,
@@ -58,10 +60,11 @@ pub(super) struct Transaction {
     is_sealed: bool,
     has_select: bool,
     queue: Vec<QueuedCommand>,
-    /// The size of the queued commands, without `restored_bytes`.
+    /// The size of the queued commands.
     queued_bytes: usize,
-    /// The size of the values that the queued `RESTORE` commands carry.
-    restored_bytes: usize,
+    /// The memory for the bytes beyond `UNRESERVED_MAX_BYTES`. It is held until `EXEC` has its reply, so such
+    /// a transaction does not join a batch.
+    reserved: Option<Arc<MemoryShare>>,
     /// The digests of the scripts whose source is already in the queue.
     scripts: HashSet<Bytes>,
     /// The watched keys of the selected database, with their versions.
@@ -134,6 +137,19 @@ impl Transaction {
         }
     }
 
+    /// Counts the bytes of one more command. Returns false if the slave has no memory for them.
+    fn reserve(&mut self, bytes: usize, memory: &Arc<Memory>) -> bool {
+        let excess_bytes = (self.queued_bytes + bytes).saturating_sub(UNRESERVED_MAX_BYTES).min(bytes);
+        if excess_bytes > 0 {
+            self.reserved = self.reserved.take().or_else(|| memory.connection());
+            if !self.reserved.as_ref().is_some_and(|share| share.try_take(excess_bytes)) {
+                return false;
+            }
+        }
+        self.queued_bytes += bytes;
+        true
+    }
+
     pub fn defer_watches(&mut self, keys: Vec<Bytes>) {
         self.deferred_watches += keys.len();
         self.watched.extend(keys.into_iter().map(|key| (key, 0)));
@@ -151,6 +167,7 @@ impl Transaction {
         let is_for_tablet = |queued: &QueuedCommand| !matches!(queued, QueuedCommand::Known(_));
         !self.is_spoiled
             && !self.is_watch_lost
+            && self.reserved.is_none()
             && self.watched_elsewhere.is_empty()
             && self.queue.iter().any(is_for_tablet)
             && !self.queue.iter().any(QueuedCommand::is_for_slave)
@@ -269,14 +286,7 @@ impl Resp {
             }
             dkc_resp::Request::Operation(operation) => QueuedCommand::Operation(operation),
             dkc_resp::Request::Blocking(blocking) => QueuedCommand::Operation(blocking.operation),
-            dkc_resp::Request::Known(value) => {
-                // `ECHO` and `PING` keep their argument until `EXEC`, so it counts towards the transaction's
-                // size limit. The limit is checked before a command is counted, so only later commands can be
-                // refused because of this one.
-                let answer = self.queue(QueuedCommand::Known(value));
-                self.transaction.queued_bytes += bytes;
-                return answer;
-            }
+            dkc_resp::Request::Known(value) => QueuedCommand::Known(value),
             dkc_resp::Request::Unwatch => QueuedCommand::Known(Value::OKAY),
             dkc_resp::Request::Subscription(_)
             | dkc_resp::Request::Replies(_)
@@ -291,7 +301,6 @@ impl Resp {
                 transaction.has_select |= self.command == "select";
                 transaction.is_sealed |=
                     is_on_keys && (transaction.is_watching() || transaction.operation_count > 0);
-                transaction.queued_bytes += bytes;
                 if self.command == FLUSH_ALL {
                     QueuedCommand::FlushAll(None)
                 } else {
@@ -299,25 +308,20 @@ impl Resp {
                 }
             }
         };
-        self.queue(queued)
+        self.queue(queued, bytes)
     }
 
     fn refuse_without_abort(&mut self, reason: &'static str) -> ParseOutcome<Resp> {
         super::error(reason)
     }
 
-    fn queue(&mut self, mut queued: QueuedCommand) -> ParseOutcome<Resp> {
+    /// Queues a command whose arguments have this many bytes. An operation counts with its encoded size.
+    fn queue(&mut self, mut queued: QueuedCommand, mut bytes: usize) -> ParseOutcome<Resp> {
         if self.transaction.queue.len() >= OPERATIONS_MAX {
             return self.refuse(format!("TOOLARGE a transaction queues at most {OPERATIONS_MAX} commands"));
         }
-        // The whole transaction is sent as one write, so the size limit of a write applies.
-        let bytes_max = self.service.value_max_bytes.max(VALUE_MAX_BYTES_DEFAULT);
-        if self.transaction.queued_bytes >= bytes_max {
-            let reason = format!("TOOLARGE a transaction queues at most {bytes_max} bytes (value_max_bytes)");
-            return self.refuse(reason);
-        }
         match &mut queued {
-            QueuedCommand::Message(message) => self.transaction.queued_bytes += message.size_bytes(),
+            QueuedCommand::Message(message) => bytes = message.size_bytes(),
             QueuedCommand::Operation(Operation { act: Act::Script(script), .. })
                 if !self.transaction.scripts.insert(script.digest.clone()) =>
             {
@@ -344,18 +348,16 @@ impl Resp {
                      and a command across slots counts once for each key"
                 ));
             }
-            let restored_bytes: usize = all.iter().map(Operation::restored_bytes).sum();
             let key = Key { namespace: self.namespace.clone(), bytes: all[0].key.clone() };
-            let bytes = Operations { key, watched: None, all }.payload_bytes();
-            let transaction = &mut self.transaction;
-            transaction.queued_bytes += bytes - restored_bytes;
-            transaction.restored_bytes += restored_bytes;
-            let all_bytes = transaction.queued_bytes + transaction.restored_bytes;
-            if transaction.restored_bytes > 0 && all_bytes > RESTORE_MAX_BYTES + OPERATIONS_ROOM_BYTES {
-                let reason =
-                    format!("TOOLARGE a transaction with RESTORE queues at most {RESTORE_MAX_BYTES} bytes");
-                return self.refuse(reason);
-            }
+            bytes = Operations { key, watched: None, all }.payload_bytes();
+        }
+        // The whole transaction is sent as one write, so the size limit of a write applies.
+        if self.transaction.queued_bytes + bytes > OPERATIONS_MAX_BYTES {
+            return self
+                .refuse(format!("TOOLARGE a transaction queues at most {OPERATIONS_MAX_BYTES} bytes"));
+        }
+        if !self.transaction.reserve(bytes, &self.service.memory) {
+            return self.refuse(NO_ROOM);
         }
         self.transaction.queue.push(queued);
         fixed_reply(QUEUED)
@@ -381,6 +383,7 @@ impl Resp {
 
     pub(super) async fn exec(&mut self, share: &Arc<MemoryShare>, output: &mut Output) {
         let mut transaction = std::mem::take(&mut self.transaction);
+        let _reserved = transaction.reserved.take();
         if transaction.is_spoiled {
             let reason = "EXECABORT Transaction discarded because of previous errors.";
             if let Some(cause) = transaction.cause {

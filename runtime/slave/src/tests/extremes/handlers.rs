@@ -198,7 +198,9 @@ async fn a_short_request_cannot_make_the_slave_build_an_unbounded_reply() {
     let list = [vec!["client", "list", "id"], vec![&id[1..]; 40]].concat();
     assert!(send(&list).await.contains("too large"));
     assert_eq!(send(&["multi"]).await, "+OK");
-    assert_eq!(send(&["echo", &large]).await, "+QUEUED");
+    for _ in 0..64 {
+        assert_eq!(send(&["echo", &large]).await, "+QUEUED");
+    }
     assert!(send(&["echo", &large]).await.contains("a transaction queues at most"));
 }
 
