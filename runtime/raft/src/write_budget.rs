@@ -1,7 +1,7 @@
 //! Limits the memory of writes that are not yet applied, across all tablets of a server.
 //!
-//! *Invariant:* however slow the disks are, these writes stay within their share of `memory_bytes`. A write
-//! that is larger than the whole budget is admitted only when no other write is pending.
+//! *Invariant:* however slow the disks are, these writes stay within their share of `memory_bytes`, apart
+//! from one large write. No other write is admitted while that one exceeds the budget.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,10 +23,12 @@ impl WriteBudget {
         Arc::new(WriteBudget { bytes_max: bytes_max as usize, taken_bytes: AtomicUsize::new(0) })
     }
 
-    /// Reserves `bytes`, or returns `None` if they exceed the remaining budget. If nothing is reserved, any
-    /// size is granted.
+    /// Reserves `bytes`, or returns `None` if they exceed the remaining budget. If at most a quarter is
+    /// reserved, any size is granted, so that a steady flow of small writes does not starve a large one.
     pub fn take(self: &Arc<Self>, bytes: usize) -> Option<WriteReservation> {
-        let fits = |taken: usize| (taken == 0 || taken + bytes <= self.bytes_max).then_some(taken + bytes);
+        let fits = |taken: usize| {
+            (taken <= self.bytes_max / 4 || taken + bytes <= self.bytes_max).then_some(taken + bytes)
+        };
         self.taken_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
         Some(WriteReservation { budget: self.clone(), bytes })
     }
@@ -61,5 +63,13 @@ mod tests {
         assert!(budget.take(1).is_none());
         drop(large);
         assert!(budget.take(100).is_some());
+    }
+
+    #[test]
+    fn a_few_small_writes_do_not_keep_out_a_large_one() {
+        let budget = WriteBudget::new(100);
+        let _small = budget.take(25).expect("it is empty");
+        let _large = budget.take(1_000).expect("a quarter is reserved");
+        assert!(budget.take(1).is_none() && budget.take(1_000).is_none());
     }
 }

@@ -38,8 +38,10 @@ use tokio::time::Instant;
 
 use crate::state::replicas::Replicas;
 
-/// The total size of the transactions that a server coordinates at once. A larger one runs alone.
+/// The total size of the transactions that a server coordinates at once.
 const RUNNING_MAX_BYTES: usize = 16 * 1024 * 1024;
+/// A larger transaction counts only this much. Two of them never run at once, but small ones cannot starve it.
+const COUNTED_MAX_BYTES: usize = RUNNING_MAX_BYTES / 4 * 3;
 /// The bytes that each transaction counts in addition to its commands, which limits their number.
 const TRANSACTION_BYTES: usize = 8 * 1024;
 /// The extra time for preparing a large transaction, such as the `MOVE` of a million elements. The slave
@@ -104,7 +106,7 @@ impl Coordinator {
         }
         let payload_bytes = operations.payload_bytes();
         let overtime = EXTRA_TIME_MAX.min(EXTRA_TIME_PER_MIB * (payload_bytes >> 20) as u32);
-        let bytes = RUNNING_MAX_BYTES.min(TRANSACTION_BYTES + payload_bytes);
+        let bytes = COUNTED_MAX_BYTES.min(TRANSACTION_BYTES + payload_bytes);
         let (Some(router), Ok(memory)) =
             (self.router.get(), self.memory.clone().try_acquire_many_owned(bytes as u32))
         else {
