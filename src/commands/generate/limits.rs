@@ -53,7 +53,10 @@ pub static LIMITS: &[Limit] = &[
     byte_limit("Line of a memcached command, except `get` of several keys", dkc_memcache::LINE_MAX_BYTES),
     byte_limit("Line of a memcached `get` of several keys", dkc_memcache::MULTIGET_LINE_MAX_BYTES),
     byte_limit("Login over the memcached protocol, on a pair with a password", dkc_memcache::LOGIN_MAX_BYTES),
-    byte_limit("Field of a hash, or member of a set or sorted set", dkc_kv::KEY_MAX_BYTES),
+    byte_limit(
+        "Field of a hash, or member of a set or sorted set, with the highest `value_max_bytes`",
+        dkc_kv::VALUE_MAX_BYTES_LIMIT,
+    ),
     byte_limit("Name of a stream's group or consumer", dkc_kv::operation::stream::NAME_MAX_BYTES),
     count_limit("Arguments of one Redis command", dkc_resp::ARGUMENTS_MAX as u64, "arguments"),
     byte_limit("One Redis command with all its arguments", dkc_resp::COMMAND_MAX_BYTES),

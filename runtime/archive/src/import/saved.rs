@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use dkc_base::text::quoted;
 use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord};
-use dkc_kv::KEY_MAX_BYTES;
 use dkc_kv::change::Attributes;
 use dkc_kv::model::{InvalidContent, ValuePart};
 use dkc_kv::operation::stream::NAME_MAX_BYTES;
 use dkc_kv::rdb::file::SavedKey;
+use dkc_kv::{KEY_MAX_BYTES, VALUE_MAX_BYTES_LIMIT};
 
 /// Target size of each record when a large collection is split into several.
 const PIECE_BYTES: usize = 1024 * 1024;
@@ -48,11 +48,13 @@ impl ImportLimits {
 
     fn describe_refusal(&self, record: &ExportedRecord, invalid: Option<InvalidContent>) -> Option<String> {
         let key_bytes = record.key.to_bytes().map_or(0, |key| key.len());
-        let long_key = (key_bytes > KEY_MAX_BYTES).then_some(InvalidContent::LongName(key_bytes));
-        if let Some(invalid) = invalid.or(long_key) {
+        if key_bytes > KEY_MAX_BYTES {
+            return Some(format!("with a name of more than {KEY_MAX_BYTES} bytes"));
+        }
+        if let Some(invalid) = invalid {
             return Some(match invalid {
                 InvalidContent::LongName(_) => {
-                    format!("with a name, field or member of more than {KEY_MAX_BYTES} bytes")
+                    format!("with a field or member of more than {VALUE_MAX_BYTES_LIMIT} bytes")
                 }
                 InvalidContent::StreamEntry => {
                     "with a stream entry that lacks an id above 0-0, or pairs of fields and values".into()
@@ -132,14 +134,15 @@ mod tests {
 
     #[test]
     fn an_overlong_member_is_refused_even_if_its_record_has_a_bad_score_or_bad_base64() {
-        let limits = ImportLimits { database: None, value_max_bytes: usize::MAX, now_ms: 0 };
-        let long = || Blob::Text("m".repeat(KEY_MAX_BYTES + 1));
+        let limits = ImportLimits { database: None, value_max_bytes: 100_000, now_ms: 0 };
+        let long = || Blob::Text("m".repeat(100_001));
         for content in [
             ExportedContent::SortedSet(vec![(long(), "bad".into())]),
             ExportedContent::Set(vec![Blob::Base64("!".into()), long()]),
         ] {
             let record = ExportedRecord::new(Blob::from_bytes(b"key"), content, Attributes::default(), false);
-            assert!(limits.refusal(&record).unwrap().contains("field or member"));
+            assert!(limits.refusal(&record).unwrap().contains("value_max_bytes"));
+            assert_eq!(ImportLimits { value_max_bytes: 100_001, ..limits }.refusal(&record), None);
         }
     }
 }

@@ -23,7 +23,7 @@ use bytes::Bytes;
 pub use read::{GENERIC_READ, PartReader, Position, field_expiries, field_times_act};
 pub use write::{ELEMENT_REST_BYTES, WRITE_BYTES, expire_fields};
 
-use crate::KEY_MAX_BYTES;
+use crate::VALUE_MAX_BYTES_LIMIT;
 use crate::operation::Content;
 use crate::operation::stream::{NAME_MAX_BYTES, StreamId, StreamPart};
 
@@ -56,7 +56,7 @@ impl ValuePart {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum InvalidContent {
-    #[error("a field or member has {0} bytes; the limit is {KEY_MAX_BYTES}")]
+    #[error("a field or member has {0} bytes; the limit is {VALUE_MAX_BYTES_LIMIT}")]
     LongName(usize),
     #[error("a stream entry needs an id above 0-0, and pairs of names and values")]
     StreamEntry,
@@ -85,7 +85,7 @@ impl Content {
         if let Content::Stream(parts) = self {
             parts.iter().try_for_each(check_stream_part)?;
         }
-        let long = self.names_and_values().find(|(name, _)| name.len() > KEY_MAX_BYTES);
+        let long = self.names_and_values().find(|(name, _)| name.len() > VALUE_MAX_BYTES_LIMIT);
         long.map_or(Ok(()), |(name, _)| Err(InvalidContent::LongName(name.len())))
     }
 

@@ -6,10 +6,10 @@ mod codec;
 pub(super) mod plain;
 mod writes;
 
-use dkc_kv::Recache;
 use dkc_kv::change::{Attributes, group_by_size};
 use dkc_kv::model::ELEMENT_REST_BYTES;
 use dkc_kv::operation::stream::{StreamPart, entry_value_bytes};
+use dkc_kv::{KEY_MAX_BYTES, Recache};
 use serde::{Deserialize, Serialize};
 
 use super::Blob;
@@ -85,19 +85,25 @@ impl ExportedContent {
     }
 
     /// Returns the size of the largest value, which is the minimum `value_max_bytes` for storing this
-    /// content. Hash field names and members of sets and sorted sets do not count, because they have the size
-    /// limit of keys.
+    /// content. A field or member counts only if it is longer than a key, because every cluster stores the
+    /// shorter ones.
     pub fn largest_value_bytes(&self) -> usize {
         let bytes = Blob::decoded_len;
+        let name = |blob: &Blob| Some(bytes(blob)).filter(|length| *length > KEY_MAX_BYTES).unwrap_or(0);
         let largest = match self {
             ExportedContent::String(value) => Some(bytes(value)),
             ExportedContent::List(all) => all.iter().map(bytes).max(),
-            ExportedContent::Hash(all) => all.iter().map(|(_, value)| bytes(value)).max(),
-            ExportedContent::ExpiringHash(all) => all.iter().map(|(_, value, _)| bytes(value)).max(),
+            ExportedContent::Hash(all) => {
+                all.iter().map(|(field, value)| name(field).max(bytes(value))).max()
+            }
+            ExportedContent::ExpiringHash(all) => {
+                all.iter().map(|(field, value, _)| name(field).max(bytes(value))).max()
+            }
             ExportedContent::Stream(all) => {
                 all.iter().map(|part| entry_value_bytes(part.texts().into_iter().map(bytes))).max()
             }
-            ExportedContent::Set(_) | ExportedContent::SortedSet(_) => None,
+            ExportedContent::Set(all) => all.iter().map(name).max(),
+            ExportedContent::SortedSet(all) => all.iter().map(|(member, _)| name(member)).max(),
         };
         largest.unwrap_or(0)
     }

@@ -9,7 +9,8 @@ use dkc_base::ids::Namespace;
 use dkc_kv::model::WRITE_BYTES;
 use dkc_kv::operation::{Act, Content, KeyAct};
 use dkc_kv::{
-    Expiry, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, OverLimit, Recache, StoreMode, Write,
+    Expiry, Key, OPERATIONS_MAX_BYTES, OPERATIONS_ROOM_BYTES, Operation, Operations, OverLimit, Recache,
+    StoreMode, Write,
 };
 
 use super::ExportedRecord;
@@ -89,7 +90,8 @@ impl ExportedRecord {
     }
 }
 
-/// Packs the operations on one key into writes of at most `bytes_max`.
+/// Packs the operations on one key into writes of at most `bytes_max`, which servers of all releases accept.
+/// Only a single operation, such as one with a large field and a large value, makes a larger write.
 struct Packer<'k> {
     key: &'k Key,
     bytes_max: usize,
@@ -114,9 +116,8 @@ impl Packer<'_> {
             }
             bytes += more;
             write.all.push(operation);
-            if bytes > self.bytes_max && write.payload_bytes() > self.bytes_max {
-                let limit_bytes = self.bytes_max - OPERATIONS_ROOM_BYTES;
-                return Err(OverLimit::Value { bytes, limit_bytes }.to_string());
+            if bytes > OPERATIONS_MAX_BYTES && write.payload_bytes() > OPERATIONS_MAX_BYTES {
+                return Err(format!("an element needs {bytes} bytes; the limit is {OPERATIONS_MAX_BYTES}"));
             }
         }
         self.all.push(write);
@@ -165,7 +166,26 @@ mod tests {
                 let record = record(key_bytes, content.clone());
                 for write in record.writes(&Namespace::default(), keeps_existing, VALUE_MAX_BYTES).unwrap() {
                     assert_eq!(write.check_limits(VALUE_MAX_BYTES), Ok(()));
+                    assert!(write.value_bytes() <= VALUE_MAX_BYTES + OPERATIONS_ROOM_BYTES);
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn a_field_or_member_may_be_as_large_as_a_value() {
+        const LIMIT_BYTES: usize = 1 << 20;
+        for bytes in [LIMIT_BYTES, LIMIT_BYTES + 1] {
+            for content in [
+                ExportedContent::Set(vec![text(bytes)]),
+                ExportedContent::SortedSet(vec![(text(bytes), "1".into())]),
+                ExportedContent::Hash(vec![(text(bytes), text(LIMIT_BYTES))]),
+                ExportedContent::ExpiringHash(vec![(text(bytes), text(LIMIT_BYTES), Some(7))]),
+            ] {
+                assert_eq!(content.largest_value_bytes(), bytes);
+                let writes = record(1, content).writes(&Namespace::default(), false, LIMIT_BYTES);
+                assert_eq!(writes.is_ok(), bytes == LIMIT_BYTES);
+                assert!(writes.iter().flatten().all(|write| write.check_limits(LIMIT_BYTES).is_ok()));
             }
         }
     }
@@ -197,7 +217,7 @@ mod tests {
             (scored(""), "is not a score"),
             (ExportedContent::List(Vec::new()), "at least one element"),
             (ExportedContent::List(vec![text(1), text(VALUE_MAX_BYTES + 1)]), "value_max_bytes"),
-            (ExportedContent::Set(vec![text(KEY_MAX_BYTES + 1)]), "a field or member has 65025 bytes"),
+            (ExportedContent::Set(vec![text(KEY_MAX_BYTES + 1)]), "65025 bytes; the limit is 1024"),
             (ExportedContent::String(Blob::Base64("Z".into())), "not base64"),
             (entry(StreamId::MIN, vec![text(1), text(1)]), "above 0-0"),
             (entry(StreamId(1, 0), vec![text(1)]), "pairs of names and values"),
