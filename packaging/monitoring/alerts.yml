@@ -216,3 +216,10 @@ groups:
         annotations:
           summary: "slave {{ $labels.instance }} could not say whether a write was applied"
           description: "The application was told so; a server was out of reach for longer than request_deadline_ms"
+      - alert: DkcCommandsRefused
+        expr: increase(dkc_slave_refusals_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "slave {{ $labels.instance }} refuses commands that Redis would accept ({{ $labels.reason }})"
+          description: "Some clients hide these errors. See: dkc status"

@@ -73,6 +73,8 @@ fn the_atomic_option_of_a_pair_reaches_its_slave_and_can_be_reset() {
     // Only a transaction has this limit.
     let too_many = format!("exists c{}", " a".repeat(65_536));
     assert!(ask(&port, &too_many).contains("an atomic command takes at most"));
+    assert!(loopback.ok("status slave --id 0").contains("refused 1 command for too large a request"));
+    loopback.ok("status slave --id 0 --quiet");
 
     loopback.ok(&modify("--reset atomic"));
     assert!(!loopback.ok("show pair --id 0").contains("atomic"));

@@ -28,6 +28,8 @@ tests:
       - { series: 'dkc_raft_leader{cluster="good",group="1",node="0"}', values: 0+0x340 }
       - { series: 'dkc_raft_leader{cluster="good",group="1",node="1"}', values: 2+0x340 }
       - { series: 'dkc_raft_leader{cluster="bad",group="1",node="0"}', values: 0+0x340 }
+      - { series: 'dkc_slave_refusals_total{cluster="good",reason="value"}', values: 7+0x340 }
+      - { series: 'dkc_slave_refusals_total{cluster="bad",reason="value"}', values: 0+1x340 }
     promql_expr_test:
       - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
         eval_time: 27h
@@ -35,6 +37,7 @@ tests:
           - { labels: '{alertname="DkcAuthorityExpiring",cluster="bad"}', value: 1 }
           - { labels: '{alertname="DkcBackupOld",cluster="bad"}', value: 1 }
           - { labels: '{alertname="DkcCertificateExpiring",cluster="bad"}', value: 1 }
+          - { labels: '{alertname="DkcCommandsRefused",cluster="bad"}', value: 1 }
           - { labels: '{alertname="DkcDiskFilling",cluster="bad"}', value: 1 }
           - { labels: '{alertname="DkcDiskNearlyFull",cluster="bad"}', value: 1 }
           - { labels: '{alertname="DkcFollowerBehind",cluster="bad"}', value: 1 }

@@ -95,6 +95,8 @@ metrics! {
     SLAVE_RELAYED = "dkc_slave_relayed_total", Counter, "Requests relayed through another server, because the slave cannot reach this server directly.";
     SLAVE_OLD_PASSWORD = "dkc_slave_old_password_connections", Gauge, "Open connections that logged in with the old password of a pair.";
     SLAVE_OLD_LOGINS = "dkc_slave_old_password_logins_total", Counter, "Logins with the old password of a pair. It also reveals clients with short connections.";
+    SLAVE_REFUSALS = "dkc_slave_refusals_total", Counter, "Redis commands that were refused because of a limit or of keys in different slots, by reason.";
+    SLAVE_LAST_REFUSAL = "dkc_slave_refusal_timestamp_seconds", Gauge, "Time of the latest such refusal, by reason. 0 if there was none.";
     SLAVE_BATCH_LATENCY = "dkc_slave_batch_seconds", Histogram, "Latency of a batch of application requests, from its last byte to its last reply.";
 }
 

@@ -32,6 +32,17 @@ const ERROR_MAX_BYTES: usize = 4096;
 /// Appends a reply to `out`. `now_ms` is the current Unix time, from which a remaining time to live is
 /// computed.
 pub fn write_value(out: &mut BytesMut, value: &Value, version: Version, now_ms: u64) {
+    write_observed(out, value, version, now_ms, &|_| {});
+}
+
+/// Like [`write_value`], but also passes each error in the reply to `on_error`.
+pub fn write_observed(
+    out: &mut BytesMut,
+    value: &Value,
+    version: Version,
+    now_ms: u64,
+    on_error: &dyn Fn(&str),
+) {
     match value {
         Value::Nil if version == Version::Three => out.put_slice(b"_\r\n"),
         Value::Nil => out.put_slice(b"$-1\r\n"),
@@ -50,33 +61,38 @@ pub fn write_value(out: &mut BytesMut, value: &Value, version: Version, now_ms: 
         }
         Value::Double(score) => write_bulk(out, score_text(score.0).as_bytes()),
         Value::Text(text) => write_bulk(out, text),
-        Value::Array(all) => write_all(out, b'*', all.len(), all, version, now_ms),
+        Value::Array(all) => write_all(out, b'*', all.len(), all, version, now_ms, on_error),
         Value::Set(all) => {
             let mark = if version == Version::Three { b'~' } else { b'*' };
-            write_all(out, mark, all.len(), all, version, now_ms);
+            write_all(out, mark, all.len(), all, version, now_ms, on_error);
         }
         Value::Map(all) | Value::Keyed(all) if version == Version::Three => {
-            write_all(out, b'%', all.len() / 2, all, version, now_ms);
+            write_all(out, b'%', all.len() / 2, all, version, now_ms, on_error);
         }
         Value::Map(all) | Value::Pairs(all) if version == Version::Two => {
-            write_all(out, b'*', all.len(), all, version, now_ms)
+            write_all(out, b'*', all.len(), all, version, now_ms, on_error)
         }
         Value::Map(all) | Value::Pairs(all) | Value::Keyed(all) => {
             write_number(out, b'*', (all.len() / 2) as i64);
-            all.chunks(2).for_each(|pair| write_all(out, b'*', pair.len(), pair, version, now_ms));
+            all.chunks(2).for_each(|pair| write_all(out, b'*', pair.len(), pair, version, now_ms, on_error));
         }
         Value::Boolean(is) if version == Version::Three => {
             out.put_slice(if *is { b"#t\r\n" } else { b"#f\r\n" })
         }
         Value::Boolean(is) => write_number(out, b':', i64::from(*is)),
-        Value::Error(text) => write_error(out, &String::from_utf8_lossy(text)),
+        Value::Error(text) => write_observed_error(out, on_error, &String::from_utf8_lossy(text)),
         Value::Remaining { until_ms, in_seconds } => {
             write_number(out, b':', remaining(*until_ms, *in_seconds, now_ms));
         }
-        Value::Fault(Fault::CrossSlot) => write_error(out, CROSS_SLOT),
-        Value::Fault(Fault::ElementTooLong) => write_error(out, ELEMENT_TOO_LONG),
-        Value::Fault(fault) => write_error(out, &fault.to_string()),
+        Value::Fault(Fault::CrossSlot) => write_observed_error(out, on_error, CROSS_SLOT),
+        Value::Fault(Fault::ElementTooLong) => write_observed_error(out, on_error, ELEMENT_TOO_LONG),
+        Value::Fault(fault) => write_observed_error(out, on_error, &fault.to_string()),
     }
+}
+
+fn write_observed_error(out: &mut BytesMut, on_error: &dyn Fn(&str), text: &str) {
+    on_error(text);
+    write_error(out, text);
 }
 
 /// Returns the integer for a [`Value::Remaining`] at the time `now_ms`.
@@ -87,7 +103,7 @@ pub fn remaining(until_ms: u64, in_seconds: bool, now_ms: u64) -> i64 {
 
 /// Appends a push message, such as a message for a subscriber. RESP2 clients get an array.
 pub fn write_push(out: &mut BytesMut, all: &[Value], version: Version) {
-    write_all(out, if version == Version::Three { b'>' } else { b'*' }, all.len(), all, version, 0);
+    write_all(out, if version == Version::Three { b'>' } else { b'*' }, all.len(), all, version, 0, &|_| {});
 }
 
 /// Appends an error reply. Line breaks in the text are replaced by spaces, and an error about a limit gets
@@ -135,7 +151,15 @@ fn write_number(out: &mut BytesMut, mark: u8, number: i64) {
     out.put_slice(b"\r\n");
 }
 
-fn write_all(out: &mut BytesMut, mark: u8, count: usize, all: &[Value], version: Version, now_ms: u64) {
+fn write_all(
+    out: &mut BytesMut,
+    mark: u8,
+    count: usize,
+    all: &[Value],
+    version: Version,
+    now_ms: u64,
+    on_error: &dyn Fn(&str),
+) {
     write_number(out, mark, count as i64);
-    all.iter().for_each(|value| write_value(out, value, version, now_ms));
+    all.iter().for_each(|value| write_observed(out, value, version, now_ms, on_error));
 }

@@ -113,7 +113,7 @@ pub use command::{
 };
 pub use cursor::Cursor;
 pub use encode::{
-    CROSS_SLOT, Version, command, remaining, write_array_head, write_bulk_head, write_error, write_push,
-    write_value,
+    CROSS_SLOT, Version, command, remaining, write_array_head, write_bulk_head, write_error, write_observed,
+    write_push, write_value,
 };
 pub use parse::{ARGUMENTS_MAX, COMMAND_MAX_BYTES, Parser, RespParseOutcome};

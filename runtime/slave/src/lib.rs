@@ -277,6 +277,7 @@ impl Slave {
             text.sample(&metrics::SLAVE_RELAYED, &label(link), link.relayed);
         }
         text.latency(&metrics::SLAVE_BATCH_LATENCY, &self.shared.traffic.latency.counted());
+        self.shared.traffic.refusals.write_metrics(&mut text);
         statistics::write_metrics(&mut text, all);
         text.end()
     }

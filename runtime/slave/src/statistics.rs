@@ -3,9 +3,12 @@
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
+use dkc_cluster::metrics::{SLAVE_LAST_REFUSAL, SLAVE_REFUSALS};
 use dkc_net::Handshakes;
 use dkc_node::prometheus::Text;
+use dkc_platform::clock;
 use dkc_platform::histogram::Histogram;
+use dkc_resp::refusal::Reason;
 use parking_lot::Mutex;
 
 /// A set of counters with names.
@@ -63,6 +66,32 @@ pub(crate) struct Traffic {
     pub counters: TrafficCounters,
     /// The time from sending a batch's commands to receiving their last outcome.
     pub latency: Histogram,
+    pub refusals: Refusals,
+}
+
+/// The commands that the slave has refused although Redis would accept them, by [`Reason`]. Some clients hide
+/// errors, so the operator must be able to see them.
+#[derive(Default)]
+pub(crate) struct Refusals {
+    counts: [AtomicU64; Reason::ALL.len()],
+    /// The Unix time of the latest refusal, or 0.
+    latest_s: [AtomicU64; Reason::ALL.len()],
+}
+
+impl Refusals {
+    pub fn count(&self, reason: Reason) {
+        add(&self.counts[reason as usize], 1);
+        self.latest_s[reason as usize].store(clock::now_ms() / 1000, Ordering::Relaxed);
+    }
+
+    pub fn write_metrics(&self, text: &mut Text) {
+        for (metric, values) in [(&SLAVE_REFUSALS, &self.counts), (&SLAVE_LAST_REFUSAL, &self.latest_s)] {
+            for (reason, value) in Reason::ALL.into_iter().zip(values) {
+                let labels = format!("{{reason=\"{}\"}}", reason.label());
+                text.sample(metric, &labels, value.load(Ordering::Relaxed));
+            }
+        }
+    }
 }
 
 /// Counts a connection until it is dropped.

@@ -4,6 +4,7 @@
 mod clients;
 mod draw;
 mod drift;
+mod refusals;
 mod since;
 mod workers;
 
@@ -230,7 +231,10 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
         .filter_map(|name| ClusterReport::of(&inventory, &observed, name))
         .map(|report| report.only(&wanted.numbers))
         .collect();
-    let slaves = SlaveReport::all(&inventory, &observed, &wanted.slaves);
+    let mut slaves = SlaveReport::all(&inventory, &observed, &wanted.slaves);
+    if !args.quiet && !args.short {
+        refusals::add_notices(&session.world, &inventory, &observed, &mut slaves).await;
+    }
     // Slaves that joined with a token come and go, so they affect the exit status only when named with
     // `--id`.
     let states = clusters.iter().map(|c| c.status).chain(slaves.iter().map(|s| s.status));

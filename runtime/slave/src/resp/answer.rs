@@ -7,7 +7,8 @@ use dkc_kv::quota::NO_SPACE;
 use dkc_kv::standby::{LOADING, READ_ONLY};
 use dkc_kv::{Fault, Record, Reply, Value};
 use dkc_platform::clock;
-use dkc_resp::{matching, write_array_head, write_bulk_head, write_error, write_value};
+use dkc_resp::refusal::Reason;
+use dkc_resp::{matching, write_array_head, write_bulk_head, write_error, write_observed};
 use dkc_router::RouteError;
 use serde::de::DeserializeOwned;
 
@@ -19,7 +20,7 @@ impl Resp {
     pub(super) fn write_answer(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
         match answer {
             Answer::Known(value) => self.write(value, output),
-            Answer::Error(reason) => write_error(output.buffer(), reason),
+            Answer::Error(reason) => self.write_counted_error(reason, output),
             Answer::Barrier { form, wants_reply: true, preamble, .. } => {
                 self.write_preamble(*preamble, output);
                 if form.is_mget() {
@@ -175,7 +176,22 @@ impl Resp {
     }
 
     pub(super) fn write(&self, value: &Value, output: &mut Output) {
-        write_value(output.buffer(), value, self.version, clock::now_ms());
+        let on_error = |error: &str| self.count_refusal(error);
+        write_observed(output.buffer(), value, self.version, clock::now_ms(), &on_error);
+    }
+
+    pub(super) fn write_counted_error(&self, error: &str, output: &mut Output) {
+        self.count_refusal(error);
+        write_error(output.buffer(), error);
+    }
+
+    /// Counts an error that Redis would not give. The clients of a Redis Cluster expect `CROSSSLOT`.
+    fn count_refusal(&self, error: &str) {
+        match Reason::of(error) {
+            Some(Reason::CrossSlot) if self.service.emulation.is_cluster() => {}
+            Some(reason) => self.service.traffic.refusals.count(reason),
+            None => {}
+        }
     }
 
     fn count_failure(&self, error: &RouteError) {
@@ -184,7 +200,7 @@ impl Resp {
 
     pub(super) fn fail(&self, error: &RouteError, output: &mut Output) {
         self.count_failure(error);
-        write_error(output.buffer(), &error_message(error));
+        self.write_counted_error(&error_message(error), output);
     }
 }
 

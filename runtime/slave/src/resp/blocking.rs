@@ -41,7 +41,7 @@ const _: () = {
 impl Resp {
     pub(super) async fn block(&mut self, mut blocking: BlockingCommand, output: &mut Output) {
         if !self.is_in_one_slot(blocking.operation.keys()) {
-            return write_error(output.buffer(), self.cross_slot());
+            return self.write_counted_error(self.cross_slot(), output);
         }
         let until = blocking.timeout_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
 

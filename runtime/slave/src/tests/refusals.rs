@@ -67,3 +67,19 @@ async fn queued_commands_count_towards_the_memory_of_the_slave() {
     assert_eq!(first.ask("discard").await, "+OK");
     assert_eq!(second.ask(&echoes).await, "+QUEUED");
 }
+
+#[tokio::test]
+async fn the_metrics_count_each_refusal_once_and_no_other_error() {
+    let store = Store::default();
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
+    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
+    let mut client = Client::of(&slave).await;
+    client.ask("setrange k 2000000 v; multi; setrange k 2000000 v; exec").await;
+    client.ask("rename a b; multi; rename a b; exec; brpoplpush a b 1").await;
+    client.ask("set k v; lpop k; incr k; nonsense").await;
+    let reply = super::pairs::ask(&slave, &dkc_cluster::control::ControlRequest::Metrics).await;
+    let ControlReply::Text(text) = reply else { panic!("{reply:?}") };
+    let samples = text.lines().filter_map(|line| line.strip_prefix("dkc_slave_refusals_total"));
+    let counted: Vec<&str> = samples.filter(|sample| !sample.ends_with(" 0")).collect();
+    assert_eq!(counted, ["{reason=\"value\"} 2", "{reason=\"cross_slot\"} 3"]);
+}

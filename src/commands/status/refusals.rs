@@ -1,0 +1,88 @@
+//! Reports the commands that slaves have recently refused although Redis would accept them. Some clients hide
+//! these errors, so the operator may see them nowhere else.
+
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::metrics::{Metric, SLAVE_LAST_REFUSAL, SLAVE_REFUSALS};
+use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::status::SlaveReport;
+use dkc_inventory::troubles::{HealthProblem, Severity};
+use dkc_resp::refusal::Reason;
+
+use crate::operation;
+use crate::ui::numbers;
+use crate::world::World;
+
+/// A refusal is reported for this long.
+const REPORTED_S: u64 = 24 * 3_600;
+
+/// Adds a notice to each slave's report for each reason of its recent refusals. The states stay unchanged.
+pub async fn add_notices(
+    world: &World,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    slaves: &mut [SlaveReport],
+) {
+    let nodes = slaves.iter().filter_map(|slave| inventory.slave_node(slave.id)).collect();
+    let replies = operation::ask_running(world, inventory, observed, nodes, &ControlRequest::Metrics).await;
+    let now_s = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    for answer in replies {
+        let (NodeName::Slave(_, id), ControlReply::Text(metrics)) = answer else { continue };
+        let Some(slave) = slaves.iter_mut().find(|slave| slave.id == id) else { continue };
+        // The slave's row already names the pairs with such errors, unless only scripts have caused them.
+        let status = slave.long.as_ref().and_then(|status| status.slave());
+        let names_pairs = status.is_some_and(|status| !status.cross_slot.is_empty());
+        let reasons = Reason::ALL.into_iter().filter(|reason| *reason != Reason::CrossSlot || !names_pairs);
+        let subject = format!("slave {id}");
+        slave.troubles.extend(reasons.filter_map(|reason| notice(&subject, &metrics, reason, now_s)));
+    }
+}
+
+/// Returns the notice for one reason. A slave of an earlier release lacks the metrics, and so gets none.
+fn notice(subject: &str, metrics: &str, reason: Reason, now_s: u64) -> Option<HealthProblem> {
+    let sample = |metric: &Metric| -> Option<u64> {
+        let start = format!("{}{{reason=\"{}\"}} ", metric.name, reason.label());
+        metrics.lines().find_map(|line| line.strip_prefix(start.as_str()))?.parse().ok()
+    };
+    let age_s = now_s.saturating_sub(sample(&SLAVE_LAST_REFUSAL)?);
+    if age_s >= REPORTED_S {
+        return None;
+    }
+    let (cause, advice) = match reason {
+        Reason::Value => ("for too large a value", "raise the parameter value_max_bytes, up to 64 MiB"),
+        Reason::Name => ("for too long a key or name", "make the application use shorter keys and names"),
+        Reason::Request => ("for too large a request", "make the application split its bulk calls"),
+        Reason::Reply => ("for too large a reply", "make the application read its data in parts"),
+        Reason::Work => ("for too much work at once", "make the application change its data in parts"),
+        Reason::Memory => ("for lack of memory", "raise the parameter slave_memory_bytes"),
+        Reason::CrossSlot => ("with CROSSSLOT", "give the application a pair with --one-slot"),
+    };
+    let commands = numbers::count(sample(&SLAVE_REFUSALS)?, "command");
+    Some(HealthProblem {
+        severity: Severity::Notice,
+        subject: subject.to_owned(),
+        what: format!("refused {commands} {cause}, the latest {} ago", numbers::duration(age_s)),
+        since_s: None,
+        advice: Some(advice.to_owned()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_reported_for_a_day() {
+        let metrics = "dkc_slave_refusals_total{reason=\"value\"} 3\n\
+            dkc_slave_refusals_total{reason=\"name\"} 0\n\
+            dkc_slave_refusal_timestamp_seconds{reason=\"value\"} 1000000\n\
+            dkc_slave_refusal_timestamp_seconds{reason=\"name\"} 0\n";
+        let what =
+            |reason, age_s: u64| notice("slave 0", metrics, reason, 1_000_000 + age_s).map(|it| it.what);
+        let want = "refused 3 commands for too large a value, the latest 2 min ago";
+        assert_eq!(what(Reason::Value, 120).as_deref(), Some(want));
+        assert_eq!(what(Reason::Value, REPORTED_S), None);
+        assert_eq!(what(Reason::Name, 120), None);
+        assert_eq!(what(Reason::Work, 120), None);
+    }
+}
