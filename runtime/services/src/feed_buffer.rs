@@ -6,8 +6,8 @@
 //!
 //! *Invariant (C1):* a replica returns every change in a range of its log, or says that it lacks some.
 //!
-//! *Invariant:* the changes of all replicas together take at most `feed_buffer_bytes`. The oldest are dropped
-//! first, and a write never waits for a consumer.
+//! *Invariant:* the changes of all replicas together take at most `feed_buffer_bytes`, plus the room for one
+//! large entry. The oldest are dropped first, and a write never waits for a consumer.
 
 mod recording;
 
@@ -17,6 +17,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dkc_base::mutant::{self, Mutant};
+use dkc_kv::OPERATIONS_MAX_BYTES;
 use dkc_kv::change::{ChangeForm, Slots};
 use dkc_tablet::{Captured, CapturedChanges};
 use parking_lot::Mutex;
@@ -33,6 +34,11 @@ const IDLE_MAX: Duration = Duration::from_secs(3600);
 const REMOVED_IDLE_MAX: Duration = Duration::from_secs(10);
 /// The bytes that each recorded entry counts towards the buffer's limit in addition to its changes.
 const ENTRY_BYTES: u64 = 128;
+/// The newest entry above this size does not count towards the buffer's limit. Otherwise one transaction or
+/// value could empty the buffer, and every consumer would have to copy again.
+const LARGE_ENTRY_BYTES: u64 = 16 * 1024 * 1024;
+/// The most bytes of a large entry that do not count.
+const UNCOUNTED_MAX_BYTES: u64 = 2 * OPERATIONS_MAX_BYTES as u64;
 /// A page, which is one reply to a consumer, ends with the change that brings it to this size.
 const PAGE_BYTES: usize = if cfg!(test) { 1024 } else { 2 * 1024 * 1024 };
 /// The maximum number of recorded entries in one page. Entries without changes do not count.
@@ -53,6 +59,9 @@ struct Queue {
     /// The recorded entries of all replicas, oldest first, each with its index and size.
     entries: VecDeque<(Weak<ReplicaFeed>, u64, u64)>,
     bytes: u64,
+    /// The number of large entries, and the bytes of the newest one that do not count.
+    large_count: usize,
+    uncounted_bytes: u64,
     /// The time until which each consumer wants the recording. Consumers without a name share one entry.
     wanted_until: BTreeMap<String, Instant>,
 }
@@ -63,6 +72,11 @@ impl Queue {
             && let Some((replica, index, bytes)) = self.entries.pop_front()
         {
             self.bytes -= bytes;
+            // Entries that were saved before a restart are not in the count.
+            self.large_count = self.large_count.saturating_sub(usize::from(bytes > LARGE_ENTRY_BYTES));
+            if self.large_count == 0 {
+                self.uncounted_bytes = 0;
+            }
             replica.upgrade().inspect(|replica| replica.state.lock().forget_through(index));
         }
     }
@@ -223,7 +237,12 @@ impl ReplicaFeed {
         let mut queue = self.buffer.queue.lock();
         queue.entries.push_back((Arc::downgrade(self), applied.index, bytes));
         queue.bytes += bytes;
-        queue.shrink_to(self.buffer.limit_bytes());
+        if bytes > LARGE_ENTRY_BYTES {
+            queue.large_count += 1;
+            queue.uncounted_bytes = bytes.min(UNCOUNTED_MAX_BYTES);
+        }
+        let bytes_max = self.buffer.limit_bytes().saturating_add(queue.uncounted_bytes);
+        queue.shrink_to(bytes_max);
     }
 
     /// Returns [`ReplicaFeed::page_in_form`] for the full form.
@@ -340,6 +359,19 @@ mod tests {
         assert_eq!((count(ChangeForm::Compact, 1, 0), count(ChangeForm::Full, 1, 0)), (Ok(1), Ok(3)));
         assert_eq!((count(ChangeForm::Compact, 1, 1), count(ChangeForm::Full, 2, 0)), (Ok(2), Ok(1)));
         assert_eq!(count(ChangeForm::Full, 2, 1), Err(Missing::Lost));
+    }
+
+    #[test]
+    fn the_newest_large_entry_does_not_count_towards_the_limit() {
+        let [replica, _] = replicas(1 << 20);
+        let large = LARGE_ENTRY_BYTES as usize;
+        for (index, bytes) in [(1, 1), (2, large), (3, 1)] {
+            replica.advance(at(index), rows(&[&index.to_string()], bytes));
+        }
+        assert_eq!(indexes(&replica, 1, 1), Ok(vec![1]));
+        replica.advance(at(4), rows(&["4"], large));
+        assert_eq!(indexes(&replica, 2, 2), Err(Missing::Lost));
+        assert_eq!(indexes(&replica, 3, 4), Ok(vec![3, 4]));
     }
 
     #[test]
