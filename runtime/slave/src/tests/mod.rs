@@ -11,6 +11,7 @@ mod differential;
 mod discovery;
 mod examples;
 mod extremes;
+mod failed_watch;
 mod flush;
 mod geo;
 mod order;

@@ -10,6 +10,8 @@
 //!
 //! *Invariant:* if a transaction skips the check of a deferred `WATCH`, no command of the connection has run
 //! between the two.
+//!
+//! *Invariant:* after a failed `WATCH`, `EXEC` answers nil. Some clients ignore the reply to `WATCH`.
 
 use bytes::Bytes;
 use dkc_kv::{Command, Operations, Value};
@@ -91,6 +93,12 @@ impl Resp {
 
     /// Reads the keys' current versions, adds them to the watched keys, and returns the reply to `WATCH`.
     async fn read_versions(&mut self, keys: Vec<Bytes>) -> Result<Value, RouteError> {
+        let outcome = self.try_read_versions(keys).await;
+        self.transaction.is_watch_lost |= !outcome.as_ref().is_ok_and(|reply| *reply == Value::OKAY);
+        outcome
+    }
+
+    async fn try_read_versions(&mut self, keys: Vec<Bytes>) -> Result<Value, RouteError> {
         if keys.is_empty() {
             return Ok(Value::OKAY);
         }
@@ -121,7 +129,8 @@ impl Resp {
     fn add_watch(&mut self, key: Bytes, version: u64, connected_since: Option<Instant>) {
         if !self.transaction.is_watching() {
             let since = connected_since.or_else(|| self.service.router.connected_since());
-            (self.transaction.connected_since, self.transaction.is_watch_lost) = (since, since.is_none());
+            self.transaction.connected_since = since;
+            self.transaction.is_watch_lost |= since.is_none();
         }
         self.transaction.watched.push((key, version));
     }
@@ -130,7 +139,7 @@ impl Resp {
     /// created again meanwhile, and would then use the same versions for other values.
     pub(super) fn check_watch_continuity(&mut self) {
         if let Some(since) = self.transaction.connected_since {
-            self.transaction.is_watch_lost = self.service.router.connected_since() != Some(since);
+            self.transaction.is_watch_lost |= self.service.router.connected_since() != Some(since);
         }
     }
 }

@@ -170,6 +170,9 @@ async fn a_slow_redis_upstream_causes_no_data_loss() {
         }
         // The same holds in transactions and pipelines. Commands that need no old value still succeed.
         for (line, want) in [
+            // The first transaction follows the refused `WATCH`.
+            ("MULTI", "+OK"),
+            ("EXEC", "*-1"),
             ("MULTI", "+OK"),
             ("INCR n", "+QUEUED"),
             ("EXEC", ""),
