@@ -15,7 +15,7 @@ use mlua::{Function, Lua, ffi};
 
 /// A larger command takes the general path, which checks its size.
 const COMMAND_MAX_BYTES: usize = 16 * 1024;
-/// Redis writes an integer below this with all its digits.
+/// A larger integer takes the general path.
 const INTEGER_MAX: f64 = 1e14;
 
 /// The arguments of a command, one after the other.
@@ -41,7 +41,7 @@ impl StagedCommand {
 
     fn push_integer(&mut self, number: f64) -> bool {
         let magnitude = number.abs() as u64;
-        if number.is_sign_negative() {
+        if number < 0.0 {
             self.bytes.push(b'-');
         }
         let (digits, start) = decimal(magnitude);

@@ -60,15 +60,35 @@ fn arguments_of_a_call_keep_all_their_digits_and_bytes() {
         ("99999999999999", &b"99999999999999"[..]),
         ("-1e14", b"-100000000000000"),
         ("2^53", b"9007199254740992"),
-        ("0.1", b"0.10000000000000001"),
+        ("1e17", b"100000000000000000"),
+        ("-2^62", b"-4611686018427387904"),
+        ("2^63", b"9223372036854776000"),
+        ("1e19", b"1e+19"),
+        ("-1.5e300", b"-1.5e+300"),
+        ("0.1", b"0.1"),
+        ("0.1 + 0.2", b"0.30000000000000004"),
+        ("-19.99", b"-19.99"),
+        ("1798778400.123", b"1798778400.123"),
+        ("1234.5678901", b"1234.5678901"),
+        ("12345.6789012", b"1.23456789012e+4"),
+        ("1e-6", b"0.000001"),
+        ("1e-7", b"1e-7"),
         ("0", b"0"),
+        ("-tonumber('0')", b"0"),
         ("1/0", b"inf"),
+        ("-1/0", b"-inf"),
         ("ARGV[1]", b"\0\xff"),
     ] {
         let answer =
             run(&format!("return redis.call({argument})"), vec![Bytes::from_static(b"\0\xff")], LONG);
         assert_eq!(answer, Ok(Value::texts([Bytes::from_static(want)])), "{argument}");
     }
+}
+
+#[test]
+fn minus_zero_loses_its_sign_beside_a_fraction_too() {
+    let answer = run("return redis.call(-tonumber('0'), 0.5)", vec![], LONG);
+    assert_eq!(answer, Ok(Value::texts(["0", "0.5"].map(Bytes::from))));
 }
 
 #[test]

@@ -31,6 +31,20 @@ fn list(lua: &Lua, all: impl ExactSizeIterator<Item = Result<Value>>) -> Result<
     Ok(table)
 }
 
+/// Formats a number that a script passes to a command, as Redis 7.4 does. An integer up to 2^62 keeps all its
+/// digits. Any other number gets the fewest digits that identify it, in the layout of `fpconv_dtoa`.
+fn argument_text(number: f64) -> String {
+    if number.fract() == 0.0 && number.abs() <= (1_u64 << 62) as f64 {
+        return (number as i64).to_string();
+    }
+    let scientific = format!("{number:e}");
+    let Some((mantissa, exponent)) = scientific.split_once('e') else { return score_text(number) };
+    let exponent: i32 = exponent.parse().unwrap_or(0);
+    let decimals = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32 - 1 - exponent;
+    let is_plain = if decimals <= 0 { decimals > -8 } else { decimals < 7 || exponent.abs() < 4 };
+    if is_plain { number.to_string() } else { format!("{mantissa}e{exponent:+}") }
+}
+
 /// Converts the arguments of `redis.call` into a command. The inner error is the reply for invalid arguments.
 pub fn command(arguments: &Arguments) -> Result<std::result::Result<Vec<Bytes>, &'static str>> {
     let (mut parts, mut bytes) = (Vec::with_capacity(arguments.count), 0);
@@ -38,7 +52,7 @@ pub fn command(arguments: &Arguments) -> Result<std::result::Result<Vec<Bytes>, 
         let value = arguments.value(place)?;
         check_size(bytes + value.as_string().map_or(0, |text| text.as_bytes().len()))?;
         let Some(word) =
-            value.as_string().map(bytes_of).or_else(|| Some(score_text(number_of(&value)?).into()))
+            value.as_string().map(bytes_of).or_else(|| Some(argument_text(number_of(&value)?).into()))
         else {
             return Ok(Err("ERR Lua redis lib command arguments must be strings or integers"));
         };

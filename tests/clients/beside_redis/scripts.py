@@ -30,7 +30,7 @@ return {pcall(redis.call, 'lpush', 'kept', 1)}
 return {xpcall(function() error('a') end, function(e) return e .. 'b' end)}
 return {redis.pcall('lpush', 'kept', 1).err, redis.call('ping').ok, #redis.call('time'), redis.call('dbsize')}
 redis.call('set', 'e', 1, 'ex', 100) return {redis.call('ttl', 'e')}
-redis.call('rpush', 'numbers', 0.1, 1e15, 1e17, 2^53, -3, 1/0) return redis.call('lrange', 'numbers', 0, -1)
+redis.call('rpush', 'numbers', 0.5, 1e15, 1e16, 0.1 + 0.2, 2^53, -3, 1/0) return redis.call('lrange', 'numbers', 0, -1)
 redis.setresp(3) return {true, false, redis.call('get', 'none') == nil}
 return {redis.replicate_commands(), redis.REPL_ALL, redis.LOG_WARNING, _VERSION, math.random(1), coroutine.wrap(select)('#', 1)}
 return cjson.encode(cjson.decode(' [1e2, -0.5, "\\u00e4\\ud83d\\ude00\\/\\n", null, {}, [], {"a": [true]}] '))
