@@ -118,16 +118,23 @@ async fn next_delivery(
         return Delivery::UnknownBase;
     }
     let mut after = listen.after.unwrap_or(now);
+    let mut superseded = std::pin::pin!(channels.until_superseded(namespace, listen));
+    let mut is_superseded = false;
     loop {
         let arrived = channels.arrived.notified();
-        let may_wait = listen.base == listen.generation && Instant::now() < until;
+        let may_wait = !is_superseded && listen.base == listen.generation && Instant::now() < until;
         match channels.delivery(namespace, listen, after, now) {
             Delivery::Messages { reached, messages, .. } if messages.is_empty() && may_wait => {
                 after = reached
             }
             delivery => return delivery,
         }
-        // After a message or a timeout, the loop checks for messages once more.
-        let _ = tokio::time::timeout_at(until, arrived).await;
+        // After the wait, the loop checks for messages once more. An abandoned poll must end at once, because
+        // it counts towards the limit on the unfinished jobs of its connection.
+        tokio::select! {
+            biased;
+            _ = tokio::time::timeout_at(until, arrived) => {}
+            () = &mut superseded => is_superseded = true,
+        }
     }
 }

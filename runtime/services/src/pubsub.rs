@@ -8,6 +8,7 @@
 //! *Invariant:* a write never waits for a slave.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -53,6 +54,8 @@ struct Listener {
     generation: u64,
     last_contact: Instant,
     subscribers: BTreeMap<Topic, u32>,
+    /// Wakes the slave's waiting polls when `generation` increases.
+    changed: Arc<Notify>,
 }
 
 impl RecentMessages {
@@ -111,6 +114,7 @@ impl Channels {
             generation: 0,
             last_contact,
             subscribers: BTreeMap::new(),
+            changed: Arc::default(),
         });
         if listener.generation < listen.generation {
             match listen.base {
@@ -119,6 +123,7 @@ impl Channels {
                 _ => {}
             }
             listener.generation = listen.generation;
+            listener.changed.notify_waiters();
             for (topic, count) in &listen.changes {
                 match count {
                     0 => listener.subscribers.remove(topic),
@@ -128,6 +133,20 @@ impl Channels {
         }
         listener.last_contact = last_contact;
         true
+    }
+
+    /// Completes once the slave has sent a newer generation of its subscriptions. It has abandoned this poll
+    /// by then.
+    pub(crate) async fn until_superseded(&self, namespace: &Namespace, listen: &Listen) {
+        let changed = {
+            let listeners = self.listeners.lock();
+            let listener = listeners.get(namespace).and_then(|all| all.get(&listen.listener));
+            let current = listener.filter(|known| known.generation <= listen.generation);
+            current.map(|known| known.changed.clone().notified_owned())
+        };
+        if let Some(changed) = changed {
+            changed.await;
+        }
     }
 
     /// Returns the messages after the position `after` to which the slave subscribes, or a gap if messages
@@ -227,6 +246,17 @@ mod tests {
         assert_eq!(channels.receivers(&"other".parse().unwrap(), &message(0)), 0);
         tokio::time::advance(SILENCE_MAX).await;
         assert_eq!(channels.receivers(&namespace, &message(0)), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_poll_is_superseded_only_by_a_newer_generation() {
+        let (channels, namespace, poll) = (Channels::behind(0), Namespace::default(), listen(1, 1, 1));
+        channels.hear(&namespace, &listen(0, 1, 1));
+        let mut superseded = std::pin::pin!(channels.until_superseded(&namespace, &poll));
+        for (next, want) in [(listen(1, 1, 1), false), (listen(1, 1, 1), false), (listen(1, 2, 2), true)] {
+            channels.hear(&namespace, &next);
+            assert_eq!(tokio::time::timeout(SILENCE_MAX, &mut superseded).await.is_ok(), want);
+        }
     }
 
     #[test]
