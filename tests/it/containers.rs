@@ -77,6 +77,36 @@ fn serve_answers_both_protocols_and_keeps_its_data() {
 }
 
 #[test]
+fn databases_share_their_channels() {
+    let loopback = Loopback::bare(0);
+    let store = Foreground::start(&loopback, "serve", "store");
+    let mut subscriber = TcpStream::connect(format!("127.0.0.1:{}", store.redis)).unwrap();
+    subscriber.set_read_timeout(Some(LIMIT)).unwrap();
+    subscriber.write_all(b"select 1\r\nssubscribe shard\r\nsubscribe news __keyevent@2__:set\r\n").unwrap();
+    let mut lines = BufReader::new(&subscriber).lines();
+    let mut expect = |want: &str| assert!(lines.any(|line| line.unwrap() == want), "{want}");
+    expect(":2");
+    for database in 0..3 {
+        assert_eq!(ask(&store.redis, &format!("-n {database} publish news in{database}")), "1");
+        expect(&format!("in{database}"));
+    }
+    assert_eq!(ask(&store.redis, "-n 2 pubsub numsub news"), "news\n1");
+    assert_eq!(ask(&store.redis, "-n 2 spublish shard sharded"), "1");
+    expect("sharded");
+    assert_eq!(ask(&store.redis, "-n 2 eval return(redis.call(ARGV[1],ARGV[2],7)) 0 publish news"), "1");
+    expect("7");
+    let replies = exchange(
+        store.redis.parse::<u16>().unwrap(),
+        "select 2\r\nmulti\r\nincr n\r\npublish news queued\r\nexec\r\nquit\r\n",
+    );
+    assert!(replies.contains("*2\r\n:1\r\n:1\r\n"), "{replies}");
+    expect("queued");
+    assert_eq!(ask(&store.redis, "-n 2 config set notify-keyspace-events EA"), "OK");
+    assert_eq!(ask(&store.redis, "-n 2 set changed 1"), "OK");
+    expect("changed");
+}
+
+#[test]
 fn two_stores_run_side_by_side_with_the_arguments_of_redis_server() {
     let loopback = Loopback::bare(0);
     let directory = loopback.stage.state().join("redis");

@@ -136,6 +136,14 @@ impl Credentials {
         self.state.lock().may_select(&login.presented.lock(), namespace)
     }
 
+    /// Returns whether a database shares its channels with the pair's other databases. It does not if another
+    /// pair serves it and either pair has a password, because messages would then get around that password.
+    pub(super) fn shares_channels(&self, namespace: &Namespace) -> bool {
+        let state = self.state.lock();
+        state.databases.passwords_of(namespace).is_empty()
+            && !(self.has_password && state.databases.has_pair_for(namespace))
+    }
+
     /// Returns whether a reload can change the databases to `wanted` with [`Self::replace`], without
     /// reopening the pair.
     pub fn can_become(&self, wanted: &Databases) -> bool {

@@ -70,6 +70,11 @@ impl Databases {
         database.map_or(&[], |database| &database.passwords)
     }
 
+    /// Returns whether another pair of the slave serves the namespace.
+    pub fn has_pair_for(&self, namespace: &Namespace) -> bool {
+        self.0.iter().any(|database| database.namespace == *namespace)
+    }
+
     /// Returns the namespaces that need a password.
     pub fn protected_namespaces(&self) -> impl Iterator<Item = &Namespace> {
         self.0.iter().filter(|database| !database.passwords.is_empty()).map(|database| &database.namespace)

@@ -5,6 +5,7 @@ mod activity;
 mod allocations;
 mod binary;
 mod budget;
+mod channels;
 mod cost;
 mod counting_store;
 mod differential;

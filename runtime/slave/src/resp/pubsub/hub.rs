@@ -2,12 +2,17 @@
 //! (`dkc_kv::channels`). While there are subscribers, one task long-polls for messages at the leader of the
 //! tablet that holds the channels.
 //!
+//! In Redis, all databases share their channels. Here a message stays in the namespace of its database, so
+//! that it is atomic with its script or transaction, and reaches slaves of every release. A subscriber
+//! therefore also joins the hubs of the pair's other databases, as a *guest*.
+//!
 //! *Invariant (P1):* a subscriber receives every message that is published between the confirmations of its
 //! subscribe and its unsubscribe, exactly once and in order. If the hub cannot guarantee that, it closes the
 //! subscriber's connection.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use dkc_base::ids::Namespace;
 use dkc_kv::channels::{Delivery, LeaderQuery, LeaderQueryKind, Listen, Message, Topic, TopicKind};
@@ -15,9 +20,12 @@ use dkc_kv::glob::topics_of;
 use dkc_kv::{Command, Read, Value};
 use dkc_platform::{random, worker};
 use dkc_router::{RouteError, Router};
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
+use crate::databases::DATABASES;
 use crate::protocol::{Protocol, Service};
 use crate::resp::answer::{unpack_reply, value_of};
 use crate::resp::inbox::{Inbox, PushItem};
@@ -26,6 +34,11 @@ use crate::resp::inbox::{Inbox, PushItem};
 /// All topics must fit into one query to the leader, which keeps them in memory. A subscribe that would
 /// exceed the limit gets an error, and its connection is closed.
 const TOPICS_MAX_BYTES: usize = 32 * 1024 * 1024;
+/// The part of [`TOPICS_MAX_BYTES`] that guests may use, so that the copies in the 15 other hubs together
+/// stay below that limit. A guest's subscription that would exceed it succeeds without joining the hub.
+const GUEST_TOPICS_MAX_BYTES: usize = TOPICS_MAX_BYTES / DATABASES as usize;
+/// How long a pair remembers which databases the slave's certificate allows.
+const ALLOWED_TTL: Duration = Duration::from_secs(1);
 /// The estimated overhead of a topic, in addition to its name.
 const TOPIC_BYTES: usize = 128;
 
@@ -39,15 +52,57 @@ pub struct Change {
     pub inbox: Arc<Inbox>,
     pub topics: Vec<Topic>,
     pub is_ending: bool,
+    /// Whether the subscriber has selected another database than the hub's.
+    pub is_guest: bool,
     pub done: oneshot::Sender<Result<(), RouteError>>,
 }
 
 #[derive(Default)]
-pub struct Hubs(Mutex<HashMap<Namespace, mpsc::WeakUnboundedSender<Change>>>);
+pub struct Hubs {
+    running: Mutex<HashMap<Namespace, mpsc::WeakUnboundedSender<Change>>>,
+    /// The last result of [`Hubs::allowed_databases`], and its time.
+    allowed: Mutex<Option<(Instant, Vec<Namespace>)>>,
+    /// Lets subscribers that arrive together share one round of queries.
+    query_lock: tokio::sync::Mutex<()>,
+}
 
 impl Hubs {
+    /// Returns the namespaces of those databases of `first` that the slave's certificate allows.
+    pub async fn allowed_databases(
+        &self,
+        router: &Router,
+        first: &Namespace,
+    ) -> Result<Vec<Namespace>, RouteError> {
+        // The timeout keeps callers from waiting for each other's deadlines while the cluster is down.
+        let _turn = tokio::time::timeout(ALLOWED_TTL, self.query_lock.lock()).await;
+        let known = self.allowed.lock().clone();
+        if let Some((_, allowed)) = known.filter(|(at, _)| at.elapsed() < ALLOWED_TTL) {
+            return Ok(allowed);
+        }
+        let others: Vec<Namespace> =
+            (1..DATABASES).filter_map(|number| first.database(number).ok()).collect();
+        let (mut probes, mut allowed) = (Vec::new(), vec![first.clone()]);
+        for namespace in &others {
+            probes.push(inquire(
+                router,
+                namespace,
+                LeaderQueryKind::Subscribers(TopicKind::Channel, Vec::new()),
+            ));
+        }
+        let outcomes = join_all(probes).await;
+        for (namespace, outcome) in others.iter().zip(outcomes) {
+            match outcome {
+                Ok(_) => allowed.push(namespace.clone()),
+                Err(RouteError::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        *self.allowed.lock() = Some((Instant::now(), allowed.clone()));
+        Ok(allowed)
+    }
+
     pub fn for_namespace(&self, namespace: &Namespace, service: &Service<impl Protocol>) -> Changes {
-        let mut hubs = self.0.lock();
+        let mut hubs = self.running.lock();
         hubs.get(namespace).and_then(|hub| hub.upgrade()).unwrap_or_else(|| {
             let (sender, changes) = mpsc::unbounded_channel();
             hubs.insert(namespace.clone(), sender.downgrade());
@@ -131,6 +186,10 @@ struct Hub {
     /// The subscribers of each topic, keyed by the address of their inbox.
     topics: BTreeMap<Topic, HashMap<usize, Member>>,
     topics_bytes: usize,
+    /// The part of `topics_bytes` that belongs to guests.
+    guest_bytes: usize,
+    /// Whether the log already says that a guest did not fit.
+    has_reported_full: bool,
     generation: u64,
     /// The version (`generation`) of the hub's topic list that the leader has confirmed. If it is 0, the
     /// leader has no list, and the next poll sends all topics instead of only the changes.
@@ -173,7 +232,15 @@ impl Hub {
 
     fn take(&mut self, change: Change) {
         if !change.is_ending {
-            if self.topics_bytes + change.topics.iter().map(size_bytes).sum::<usize>() > TOPICS_MAX_BYTES {
+            let bytes: usize = change.topics.iter().map(size_bytes).sum();
+            let is_full = self.topics_bytes + bytes > TOPICS_MAX_BYTES;
+            if change.is_guest && (is_full || self.guest_bytes + bytes > GUEST_TOPICS_MAX_BYTES) {
+                if !std::mem::replace(&mut self.has_reported_full, true) {
+                    tracing::warn!("too many subscriptions: new ones get no messages from other databases");
+                }
+                return change.answer(Ok(()));
+            }
+            if is_full {
                 return change.answer(Err(RouteError::Refused(format!(
                     "the subscriptions of a pair have at most {TOPICS_MAX_BYTES} bytes"
                 ))));
@@ -188,6 +255,7 @@ impl Hub {
                     .is_none()
                 {
                     self.topics_bytes += size_bytes(topic);
+                    self.guest_bytes += if change.is_guest { size_bytes(topic) } else { 0 };
                 }
                 self.changed.insert(topic.clone());
             }
@@ -255,6 +323,7 @@ impl Hub {
             let Some(members) = self.topics.get_mut(topic) else { continue };
             if members.remove(&inbox_id(&change.inbox)).is_some() {
                 self.topics_bytes -= size_bytes(topic);
+                self.guest_bytes -= if change.is_guest { size_bytes(topic) } else { 0 };
             }
             if members.is_empty() {
                 self.topics.remove(topic);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dkc_base::ids::Namespace;
 use dkc_kv::Value;
 use dkc_kv::channels::{Message, Topic, TopicKind};
 use dkc_resp::{Request, Subscription, Version, write_error, write_push};
@@ -21,7 +22,8 @@ use crate::resp::{NO_ROOM, Resp};
 const SWITCH_MASTER: &str = "+switch-master";
 
 pub(crate) struct Subscriber {
-    hub: Changes,
+    /// The hub of the selected database, followed by those in which the subscriber is a guest.
+    hubs: Vec<Changes>,
     inbox: Arc<Inbox>,
     pub topics: BTreeSet<Topic>,
     /// The number of sharded channels among `topics`. Redis counts them separately.
@@ -31,16 +33,22 @@ pub(crate) struct Subscriber {
 }
 
 impl Subscriber {
+    /// Sends a change to every hub, and returns the receivers of their outcomes.
     fn request_change(
         &self,
-        topics: Vec<Topic>,
+        topics: &[Topic],
         is_ending: bool,
-    ) -> oneshot::Receiver<Result<(), RouteError>> {
-        let (done, outcome) = oneshot::channel();
-        // The send can fail only while the slave stops, because the hub's task runs as long as a sender
-        // exists.
-        let _ = self.hub.send(Change { inbox: self.inbox.clone(), topics, is_ending, done });
-        outcome
+    ) -> Vec<oneshot::Receiver<Result<(), RouteError>>> {
+        let mut outcomes = Vec::new();
+        for (place, hub) in self.hubs.iter().enumerate() {
+            let (done, outcome) = oneshot::channel();
+            let (inbox, topics) = (self.inbox.clone(), topics.to_vec());
+            // The send can fail only while the slave stops, because the hub's task runs as long as a sender
+            // exists.
+            let _ = hub.send(Change { inbox, topics, is_ending, is_guest: place > 0, done });
+            outcomes.push(outcome);
+        }
+        outcomes
     }
 
     /// Adds or removes a topic. Returns whether the set has changed.
@@ -62,7 +70,7 @@ impl Drop for Subscriber {
         self.inbox.close();
         let topics = std::mem::take(&mut self.topics);
         if !topics.is_empty() {
-            drop(self.request_change(topics.into_iter().collect(), true));
+            drop(self.request_change(&Vec::from_iter(topics), true));
         }
     }
 }
@@ -108,10 +116,24 @@ impl Resp {
         })
     }
 
-    fn new_subscriber(&self) -> Option<Subscriber> {
+    /// Returns the other databases that share their channels with the selected one.
+    async fn sharing_databases(&self) -> Result<Vec<Namespace>, RouteError> {
+        let service = &self.service;
+        if !service.credentials.shares_channels(&self.namespace) {
+            return Ok(Vec::new());
+        }
+        let mut all = service.common.hubs.allowed_databases(&service.router, &service.namespace).await?;
+        all.retain(|other| *other != self.namespace && service.credentials.shares_channels(other));
+        Ok(all)
+    }
+
+    fn new_subscriber(&self, others: &[Namespace]) -> Option<Subscriber> {
         let inbox = Arc::new(Inbox::new(self.service.memory.connection()?));
+        let all = std::iter::once(&self.namespace).chain(others);
         Some(Subscriber {
-            hub: self.service.common.hubs.for_namespace(&self.namespace, &self.service),
+            hubs: all
+                .map(|namespace| self.service.common.hubs.for_namespace(namespace, &self.service))
+                .collect(),
             inbox,
             topics: BTreeSet::new(),
             shards: 0,
@@ -124,7 +146,16 @@ impl Resp {
         Subscription { verb, kind, names, is_ending }: Subscription,
         output: &mut Output,
     ) {
-        let Some(mut subscriber) = self.subscriber.take().or_else(|| self.new_subscriber()) else {
+        let is_first = self.subscriber.is_none() && !is_ending;
+        let others = if is_first { Box::pin(self.sharing_databases()).await } else { Ok(Vec::new()) };
+        let others = match others {
+            Ok(others) => others,
+            Err(error) => {
+                self.is_closing = true;
+                return self.fail(&error, output);
+            }
+        };
+        let Some(mut subscriber) = self.subscriber.take().or_else(|| self.new_subscriber(&others)) else {
             return write_error(output.buffer(), NO_ROOM);
         };
         // Copy the names, because a slice would keep the whole input buffer alive.
@@ -149,11 +180,13 @@ impl Resp {
         if confirmations.is_empty() {
             confirmations.push([text(verb), Value::Nil, subscriber.count(kind)]);
         }
-        if !topics.is_empty()
-            && let Ok(Err(error)) = subscriber.request_change(topics, is_ending).await
-        {
-            self.is_closing = true;
-            return self.fail(&error, output);
+        let outcomes =
+            if topics.is_empty() { Vec::new() } else { subscriber.request_change(&topics, is_ending) };
+        for outcome in outcomes {
+            if let Ok(Err(error)) = outcome.await {
+                self.is_closing = true;
+                return self.fail(&error, output);
+            }
         }
         if is_ending {
             loop {
