@@ -26,6 +26,10 @@ const MAXMEMORY_MIN_BYTES: u64 = 1_000_000;
 const DATA_FILES: [&str; 3] = ["dump.rdb", "appendonly.aof", "appendonlydir"];
 /// The directives that add to earlier ones of the same name, instead of replacing them.
 const CUMULATIVE: [&str; 5] = ["include", "loadmodule", "rename-command", "sentinel", "user"];
+/// The modules that come with Redis 8. They add only commands, so a store without them is still safe.
+const BUNDLED_MODULES: [&str; 4] = ["redisbloom.so", "redisearch.so", "redistimeseries.so", "rejson.so"];
+/// The most levels of `include`. The limit stops a file that includes itself.
+const INCLUDE_DEPTH_MAX: usize = 16;
 /// The most directives without effect that a note names.
 const NAMED_MAX: usize = 8;
 
@@ -65,7 +69,7 @@ impl RedisConf {
             None => Vec::new(),
         };
         directives.extend(syntax::parse_options(&words[usize::from(path.is_some())..])?);
-        let mut conf = RedisConf::from_directives(&directives)?;
+        let mut conf = RedisConf::from_directives(&with_includes(directives, 0)?)?;
         conf.is_given |= path.is_some();
         Ok(conf)
     }
@@ -116,6 +120,11 @@ impl RedisConf {
             }
             // `CONFIG REWRITE` adds this line to every file without a password.
             "user" if value.replace(" sanitize-payload", "") == "default on nopass ~* &* +@all" => {}
+            // `with_includes` has inserted the file's directives.
+            "include" => {}
+            "loadmodule" if values.first().is_some_and(|path| is_bundled_module(path)) => {
+                self.differences.insert("modules are not loaded, so their commands are unknown");
+            }
             "maxmemory" => {
                 let bytes = size_bytes(&value).filter(|bytes| !(1..MAXMEMORY_MIN_BYTES).contains(bytes));
                 self.maxmemory_bytes = bytes.ok_or("expected 0 or a size of at least 1mb, such as 256mb")?;
@@ -184,6 +193,55 @@ impl RedisConf {
         }
         notes
     }
+}
+
+fn is_bundled_module(path: &[u8]) -> bool {
+    BUNDLED_MODULES.iter().any(|name| Path::new(OsStr::from_bytes(path)).ends_with(name))
+}
+
+/// Inserts the directives of each included file at the place of its `include`.
+fn with_includes(directives: Vec<Directive>, depth: usize) -> Result<Vec<Directive>, String> {
+    let mut all = Vec::new();
+    for directive in directives {
+        if directive.name == "include" {
+            let at_place = |error: String| format!("{}: {error}", directive.place);
+            if depth == INCLUDE_DEPTH_MAX {
+                return Err(at_place("too many levels of include".into()));
+            }
+            for path in included_paths(&directive.values).map_err(at_place)? {
+                let text = read_file(&path).map_err(at_place)?;
+                all.extend(with_includes(syntax::parse_file(&path, &text)?, depth + 1)?);
+            }
+        }
+        all.push(directive);
+    }
+    Ok(all)
+}
+
+/// Returns the files that an `include` names, in alphabetical order. A pattern may match no file.
+fn included_paths(values: &[Vec<u8>]) -> Result<Vec<String>, String> {
+    let [pattern] = values else { return Err("expected one path".into()) };
+    let pattern = String::from_utf8_lossy(pattern).into_owned();
+    let Some((before, end)) = pattern.split_once('*') else { return Ok(vec![pattern]) };
+    if end.contains(['*', '/']) || pattern.contains(['?', '[']) {
+        return Err("the only supported wildcard is one * in the file's name".into());
+    }
+    let (directory, start) = before.rsplit_once('/').unwrap_or((".", before));
+    let unreadable = |error: std::io::Error| format!("cannot read the directory {directory}/: {error}");
+    let entries = match std::fs::read_dir(format!("{directory}/")) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(unreadable)?,
+    };
+    let mut paths = Vec::new();
+    for entry in entries {
+        let name = entry.map_err(unreadable)?.file_name().to_string_lossy().into_owned();
+        let is_hidden = start.is_empty() && name.starts_with('.');
+        if !is_hidden && name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)) {
+            paths.push(format!("{directory}/{name}"));
+        }
+    }
+    paths.sort();
+    Ok(paths)
 }
 
 fn read_file(path: &str) -> Result<Vec<u8>, String> {

@@ -25,6 +25,41 @@ fn the_file_of_debian_is_accepted_and_options_override_it() {
 }
 
 #[test]
+fn the_stock_settings_of_newer_releases_are_accepted() {
+    for line in [
+        "dual-channel-replication-enabled no",
+        "hide-user-data-from-log yes",
+        "array-slice-size 4096",
+        "commandlog-execution-slower-than 10000",
+        "log-format logfmt",
+        "server_cpulist 0-7:2",
+        "import-mode no",
+        "loadmodule ./modules/redisjson/rejson.so",
+    ] {
+        assert_eq!(file(line.as_bytes()).map(|conf| conf.notes().len()), Ok(1), "{line}");
+    }
+}
+
+#[test]
+fn an_included_file_takes_effect_at_the_place_of_its_include() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path().display().to_string();
+    for (name, text) in [("a.conf", "port 1\nrequirepass p"), ("b.conf", "port 2"), ("c.old", "port 3")] {
+        std::fs::write(format!("{at}/{name}"), text).unwrap();
+    }
+    std::fs::write(format!("{at}/main"), format!("port 4\ninclude '{at}/*.conf'")).unwrap();
+    std::fs::write(format!("{at}/loop"), format!("include '{at}/loop'")).unwrap();
+    let conf = options(&format!("{at}/main")).unwrap();
+    assert_eq!((conf.port, conf.password), (Some(2), Some(PasswordHash::of(b"p"))));
+    let conf = options(&format!("--include|{at}/b.conf|--port|5|--include|{at}/none/*.conf")).unwrap();
+    assert_eq!(conf.port, Some(5));
+    for (name, want) in [("loop", "too many levels"), ("none", "cannot read"), ("*/a.conf", "wildcard")] {
+        let error = options(&format!("--include|{at}/{name}")).unwrap_err();
+        assert!(error.contains(want), "{error}");
+    }
+}
+
+#[test]
 fn options_are_read_in_their_usual_spellings() {
     for save in ["--save|", "--save", "--save|60|1", "--save|60 1", "--save 60 1", "--save \"\"", "--save|''"]
     {
@@ -58,7 +93,9 @@ fn a_refusal_names_the_line_and_the_equivalent_but_no_value() {
         ("replicaof other 6379", "data migrate"),
         ("min-replicas-to-write 1", "launch cluster"),
         ("cluster-enabled yes", "--emulate cluster"),
-        ("include other.conf", "copy the lines"),
+        ("loadmodule /lib/libvalkey_ldap.so s3cret", "no modules"),
+        ("import-mode yes", "set it to no"),
+        ("rdma-port 6379", "TCP port"),
         ("databases 17", "16 databases"),
         ("maxmemory 256", "at least 1mb"),
         ("maxmemory 99999999999gb", "a size"),

@@ -1,4 +1,4 @@
-//! Lists the directives of Redis that `serve` does not apply. A `*` in a name stands for any text.
+//! Lists the directives of Redis and Valkey that `serve` does not apply. A `*` in a name stands for any text.
 
 /// The directives that change neither who has access nor which data is kept. Those for replication, clusters
 /// and TLS only tune a feature, and [`REFUSED`] has the directives that switch it on.
@@ -11,10 +11,15 @@ const HARMLESS: &str = "
     maxmemory-eviction-tenacity maxmemory-samples min-*-max-lag no-appendfsync-on-rewrite oom-score-*
     pidfile primaryauth primaryuser proc-title-template rdb* repl-* replica-* set-max-* set-proc-title
     shutdown-* slave-* slowlog-* stop-writes-on-bgsave-error stream-node-* supervised syslog-* tcp-* timeout
-    sanitize-dump-payload tls-* tracking-table-max-keys unixsocketperm zset-max-*";
+    sanitize-dump-payload tls-* tracking-table-max-keys unixsocketperm zset-max-*
+    *cpulist array-* availability-zone bf-* bind-source-addr cf-* dual-channel-replication-enabled
+    events-per-io-thread extended-redis-compatibility hash-seed hide-user-data-from-log key-memory-histograms
+    loading-process-events-interval-bytes log-* lookahead lua-replicate-commands max-new-* mptcp
+    prefetch-batch-max-size propagation-error-behavior rdma-* search-* slot-migration-* socket-mark-id
+    stream-idmp-* ts-* unixsocketgroup vset-* watchdog-period";
 
 /// Each row has names, the value with which they ask for nothing, and the equivalent of any other value.
-const REFUSED: [(&str, &str, &str); 11] = [
+const REFUSED: [(&str, &str, &str); 12] = [
     ("user aclfile", "", "set requirepass, and create users with ACL SETUSER, which dkc stores"),
     (
         "rename-command",
@@ -28,7 +33,8 @@ const REFUSED: [(&str, &str, &str); 11] = [
     ("cluster-enabled sentinel", "no", "use --emulate cluster or --emulate sentinel:NAME"),
     ("notify-keyspace-events", "", "run CONFIG SET notify-keyspace-events once, which dkc stores"),
     ("proto-max-bulk-len", "", "use --parameter value_max_bytes=SIZE, with at most 64MiB"),
-    ("include", "", "copy the lines of the included file into this one"),
+    ("rdma-port", "0", "use the TCP port"),
+    ("gopher-enabled import-mode", "no", "set it to no"),
     ("loadmodule", "", "dkc has no modules, but it runs Lua scripts and functions"),
 ];
 
