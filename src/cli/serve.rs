@@ -9,6 +9,9 @@ const REDIS_SERVER: &str = "redis_server";
 /// The options that Redis has too, with values that dkc's parser would refuse.
 const OPTIONS_SHARED_WITH_REDIS: [&str; 2] = ["--bind", "--timeout"];
 
+/// The container image sets this variable.
+const IN_IMAGE: &str = "DKC_IN_IMAGE";
+
 /// Marks the arguments of `redis-server` as secret, because a password may be among them. The crate that
 /// defines `serve` does not know [`Secret`].
 pub(super) fn with_secrets(root: clap::Command) -> clap::Command {
@@ -21,9 +24,33 @@ pub(super) fn with_secrets(root: clap::Command) -> clap::Command {
     root.mut_subcommands(|verb| if verb.get_name() == "serve" { verb.mut_args(mark) } else { verb })
 }
 
+/// Turns a command for the image of Redis or Valkey into one for `serve`. Such a command starts with the
+/// server's name, a configuration file or an option that the shell does not have.
+fn with_implied_serve(program: &clap::Command, mut arguments: Vec<OsString>) -> Vec<OsString> {
+    let first = arguments.get(1).map(|word| word.to_string_lossy().into_owned()).unwrap_or_default();
+    let name = first.split_once('=').map_or(first.as_str(), |(name, _)| name);
+    let is_for_shell = |long: &str| {
+        matches!(long, "" | "help" | "version")
+            || program.get_arguments().any(|option| option.get_long() == Some(long))
+    };
+    let has_verb = arguments.iter().skip(1).any(|word| program.find_subcommand(word).is_some());
+    let is_for_serve = match name.strip_prefix("--") {
+        Some(long) => !is_for_shell(long) || (OPTIONS_SHARED_WITH_REDIS.contains(&name) && !has_verb),
+        None => first.ends_with(".conf"),
+    };
+    if first == "redis-server" || first == "valkey-server" {
+        arguments[1] = "serve".into();
+    } else if is_for_serve {
+        arguments.insert(1, "serve".into());
+    }
+    arguments
+}
+
 /// Moves the arguments of `redis-server` behind `--`, because clap recognises no option after the first of
-/// them. The arguments of any other command stay as they are.
+/// them. The arguments of any other command stay as they are. In the image, `serve` may be left out.
 pub(crate) fn own_options_first(program: &clap::Command, arguments: Vec<OsString>) -> Vec<OsString> {
+    let is_in_image = std::env::var_os(IN_IMAGE).is_some_and(|value| !value.is_empty());
+    let arguments = if is_in_image { with_implied_serve(program, arguments) } else { arguments };
     let mut words = arguments.iter().cloned();
     let (mut own, mut redis) = (Vec::from_iter(words.next()), Vec::new());
     let mut serve: Option<&clap::Command> = None;
@@ -75,6 +102,24 @@ pub(crate) fn own_options_first(program: &clap::Command, arguments: Vec<OsString
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_command_for_the_image_of_redis_implies_serve() {
+        let program = crate::cli::program();
+        let words = |line: &str| format!("dkc {line}").split(' ').map(OsString::from).collect::<Vec<_>>();
+        for (typed, want) in [
+            ("--appendonly yes --requirepass x", "serve --appendonly yes --requirepass x"),
+            ("--timeout=0", "serve --timeout=0"),
+            ("/etc/redis.conf --port 1", "serve /etc/redis.conf --port 1"),
+            ("valkey-server --port 1", "serve --port 1"),
+            ("sidecar --check", "sidecar --check"),
+            ("--timeout 5s status", "--timeout 5s status"),
+            ("--version", "--version"),
+            ("--inventory=a.conf status", "--inventory=a.conf status"),
+        ] {
+            assert_eq!(with_implied_serve(&program, words(typed)), words(want));
+        }
+    }
 
     #[test]
     fn dkc_options_can_be_mixed_with_redis_server_options() {

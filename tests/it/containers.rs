@@ -132,6 +132,20 @@ fn two_stores_run_side_by_side_with_the_arguments_of_redis_server() {
 }
 
 #[test]
+fn the_image_takes_bare_options_and_a_password_from_a_variable() {
+    let (loopback, port) = (Loopback::bare(0), free_port());
+    let options = format!("--port {port} --dir {}", loopback.stage.state().join("store").display());
+    let mut program = loopback.stage.program();
+    program.args(["--appendonly", "yes", "--requirepass", "overridden"]).args(options.split(' '));
+    program.env("DKC_IN_IMAGE", "1").env("DKC_PASSWORD", "S3CRET");
+    let (child, line) = (program.stderr(Stdio::null()).spawn().unwrap(), format!("serve {options}"));
+    let store = Foreground { loopback: &loopback, line, child, redis: port.to_string(), memcached: 0 };
+    wait_for("readiness", LIMIT, || store.is_ready().then_some(()));
+    assert!(exchange(port, "incr n\r\nquit\r\n").starts_with("-NOAUTH"));
+    assert_eq!(ask(&store.redis, "--no-auth-warning -a S3CRET incr n"), "1");
+}
+
+#[test]
 fn sidecars_share_a_token_drain_and_leave_nothing_behind() {
     let loopback = Loopback::running(1);
     let file = loopback.stage.state().join("token");

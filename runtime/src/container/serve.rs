@@ -1,12 +1,15 @@
 //! `dkc serve` runs a server and a slave in one process, for development and CI.
 
 use std::net::{IpAddr, Ipv6Addr, TcpListener};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use dkc_base::ids::{Namespace, NodeAddress};
-use dkc_cluster::config::{DATABASES, Emulation, NodeConfig, Pair, Parameter, Parameters, Protocol, layout};
+use dkc_cluster::config::{
+    DATABASES, Emulation, NodeConfig, Pair, Parameter, Parameters, PasswordHash, Protocol, layout,
+};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_node::directory_lock::DirectoryLock;
 use dkc_node::logging;
@@ -21,6 +24,8 @@ use crate::cli::{Failure, run_on_threads};
 
 /// The status with which the argument parser refuses an option.
 const EXIT_USAGE: i32 = 2;
+/// The password has no option of dkc's own, because `ps` shows options.
+const PASSWORD_VARIABLE: &str = "DKC_PASSWORD";
 const SERVER_DIR: &str = "server";
 const SLAVE_DIR: &str = "slave";
 /// Redis clients get one slot, so that every command works as on a standalone Redis.
@@ -39,7 +44,8 @@ const DEFAULTS: [(&str, &str); 4] = [
 /// Run a complete store in the foreground, for development and CI
 ///
 /// One process serves the Redis and memcached protocols, without TLS, and keeps its data in a directory. It
-/// has a single copy of the data and cannot grow into a cluster. Ctrl-C or SIGTERM stops it.
+/// has a single copy of the data and cannot grow into a cluster. Ctrl-C or SIGTERM stops it. The variable
+/// DKC_PASSWORD sets a password for both ports.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  serve --dir data\n  serve --dir data --redis 6380 --memcached off\n  \
                   serve --dir data --parameter value_max_bytes=8MiB\n  serve --dir data --check\n  \
@@ -78,10 +84,13 @@ fn with_port(word: &str) -> Result<NodeAddress, String> {
 
 /// Runs `dkc serve` to its end.
 pub fn serve(mut arguments: ServeArguments) -> ExitCode {
-    let conf = match RedisConf::read(&arguments.redis_server) {
+    let mut conf = match RedisConf::read(&arguments.redis_server) {
         Ok(conf) => conf,
         Err(message) => return Failure { message, status: EXIT_USAGE }.report(),
     };
+    if let Some(password) = std::env::var_os(PASSWORD_VARIABLE).filter(|password| !password.is_empty()) {
+        conf.password = Some(PasswordHash::of(password.as_bytes()));
+    }
     let common = &mut arguments.common;
     let Port(port) = *common.redis.get_or_insert(Port(conf.port.or(Some(REDIS_PORT))));
     if conf.is_given {
