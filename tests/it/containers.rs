@@ -113,6 +113,7 @@ fn two_stores_run_side_by_side_with_the_arguments_of_redis_server() {
     std::fs::create_dir_all(&directory).unwrap();
     let file = directory.join("redis.conf");
     let text = format!("dir '{}'\nrequirepass S3CRET\nmaxmemory 2mb\n", directory.display());
+    let text = text + "rename-command FLUSHDB ''\n";
     std::fs::write(&file, text).unwrap();
     let stores = [free_port(), free_port()].map(|port| {
         let line = format!("serve {} --port {port} --save 60 1", file.display());
@@ -124,6 +125,11 @@ fn two_stores_run_side_by_side_with_the_arguments_of_redis_server() {
         assert!(exchange(*port, "incr n\r\nquit\r\n").starts_with("-NOAUTH"));
         let logged_in = |line: &str| ask(&store.redis, &format!("--no-auth-warning -a S3CRET -n 7 {line}"));
         assert_eq!(logged_in("incr n"), "1");
+        let flushes =
+            "auth S3CRET\r\nselect 7\r\nflushdb\r\neval \"return redis.call('flushdb')\" 0\r\nquit\r\n";
+        let replies = exchange(*port, flushes);
+        assert_eq!(replies.lines().filter(|line| line.starts_with('-')).count(), 2, "{replies}");
+        assert_eq!(logged_in("incr n"), "2");
         assert!(logged_in("config get maxmemory").contains("2097152"));
     }
     std::fs::write(directory.join("dump.rdb"), "REDIS").unwrap();

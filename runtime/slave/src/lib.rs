@@ -116,6 +116,7 @@ mod connection;
 mod console;
 mod credentials;
 mod databases;
+mod disabled_commands;
 mod emulation;
 mod endpoints;
 mod handler;
@@ -148,6 +149,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::{Duration, Instant};
 
+pub use disabled_commands::disable_commands;
 use dkc_base::ids::{Namespace, SlaveId};
 use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_cluster::control::ServerLink;

@@ -199,6 +199,7 @@ fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), 
         eprintln!("note: --dir or DKC_DIR overrides the setting dir, so the data is in {}", root.display());
     }
     dkc_slave::accept_passwords_without_tls();
+    dkc_slave::disable_commands(&conf.disabled_commands);
     let (server_dir, slave_dir) = (root.join(SERVER_DIR), root.join(SLAVE_DIR));
     std::fs::create_dir_all(root.join(layout::RUN_DIR)).map_err(unwritable(root))?;
     let _lock = DirectoryLock::take(&root.join(layout::DAEMON_LOCK)).map_err(StartError::from)?;

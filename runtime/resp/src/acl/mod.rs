@@ -84,6 +84,16 @@ impl User {
         if self.to_string().len() > RULES_MAX_BYTES { Err(too_long()) } else { Ok(self) }
     }
 
+    /// Returns the user without these commands in any selector. Unknown names are ignored.
+    pub fn without_commands(mut self, names: &[String]) -> User {
+        for selector in std::iter::once(&mut self.root).chain(&mut self.further) {
+            for name in names {
+                let _ = selector.apply(&format!("-{name}"));
+            }
+        }
+        self
+    }
+
     fn apply(&mut self, rule: &str) -> Result<(), String> {
         match rule.to_ascii_lowercase().as_str() {
             state @ ("on" | "off") => self.is_on = state == "on",

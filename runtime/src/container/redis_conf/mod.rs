@@ -17,6 +17,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use dkc_cluster::config::{DATABASES, Parameter, PasswordHash, Setting};
+use dkc_resp::acl::User;
 use syntax::Directive;
 
 const FILE_MAX_BYTES: u64 = 4 << 20;
@@ -52,6 +53,8 @@ pub struct RedisConf {
     pub is_protected: bool,
     pub dir: Option<PathBuf>,
     pub connections_max: Option<u32>,
+    /// The commands that `rename-command` disables, in lower case.
+    pub disabled_commands: Vec<String>,
     maxmemory_bytes: u64,
     /// The policy of the quotas, if they evict keys.
     eviction: Option<&'static str>,
@@ -120,6 +123,14 @@ impl RedisConf {
             }
             // `CONFIG REWRITE` adds this line to every file without a password.
             "user" if value.replace(" sanitize-payload", "") == "default on nopass ~* &* +@all" => {}
+            "rename-command" if values.len() == 2 && values[1].is_empty() => {
+                let command = value.trim_end();
+                let is_word = command.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+                if !is_word || User::default().with([format!("-{command}").as_str()]).is_err() {
+                    return Err("expected the name of a command".into());
+                }
+                self.disabled_commands.push(command.to_owned());
+            }
             // `with_includes` has inserted the file's directives.
             "include" => {}
             "loadmodule" if values.first().is_some_and(|path| is_bundled_module(path)) => {

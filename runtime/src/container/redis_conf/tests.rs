@@ -88,7 +88,8 @@ fn overridden_settings_and_the_default_user_of_a_rewritten_file_are_accepted() {
 fn a_refusal_names_the_line_and_the_equivalent_but_no_value() {
     for (line, want) in [
         ("user default on >s3cret", "ACL SETUSER"),
-        ("rename-command FLUSHALL \"\"", "ACL SETUSER"),
+        ("rename-command FLUSHALL s3cret", "ACL SETUSER"),
+        ("rename-command FLUSHAL \"\"", "name of a command"),
         ("tls-port 6380", "--password"),
         ("replicaof other 6379", "data migrate"),
         ("min-replicas-to-write 1", "launch cluster"),

@@ -24,7 +24,7 @@ const REFUSED: [(&str, &str, &str); 12] = [
     (
         "rename-command",
         "",
-        "set requirepass, and create a user without the command: ACL SETUSER NAME -COMMAND",
+        "disable the command with the new name \"\", or create a user without it: ACL SETUSER NAME -COMMAND",
     ),
     ("tls-port", "0", "for TLS, use a cluster and dkc register pair --password"),
     ("unixsocket", "", "use the TCP port, or a cluster and dkc register pair --listen PATH"),

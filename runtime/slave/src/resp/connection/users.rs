@@ -139,6 +139,7 @@ impl Resp {
     }
 
     pub(crate) fn check_rights(&self, args: &[Bytes], request: &Request) -> Result<(), String> {
+        crate::disabled_commands::check(args)?;
         let Some((name, user)) = &self.user else { return Ok(()) };
         user.check(args, request).map_err(|denied| {
             let (reason, object) = denied.what();

@@ -121,7 +121,8 @@ impl Resp {
         } else {
             script.digest = scripts.load(&script.source)?;
         }
-        script.caller.rights = self.user.as_ref().map(|(_, user)| user.rights());
+        let user = self.user.as_ref().map(|(_, user)| &**user);
+        script.caller.rights = crate::disabled_commands::script_rights(user);
         script.caller.has_upstream = self.service.upstream.is_some();
         if self.is_monitored() {
             script.ask_for_trace();
