@@ -16,6 +16,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::admission::{Admission, EvictionSignal};
 use crate::connection::{ClientStream, serve};
@@ -29,9 +30,12 @@ use crate::timeouts::{WaitReason, WaitState};
 
 /// The most unsent output that the TLS layer buffers, which is one TLS record.
 const TLS_OUTPUT_MAX_BYTES: usize = 16 * 1024;
-/// How long connections may take to finish their current requests when their pair stops. After that, they are
-/// aborted.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long clients may take to read their replies when their pair stops.
+const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long connections may take to finish their commands when their pair stops. After that, they are
+/// aborted. It is above the default `request_deadline_ms`, and below the time after which the supervisor
+/// kills a stopping node.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a stopping pair checks whether its connections have finished.
 const STOP_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -105,11 +109,10 @@ impl<P: Protocol> Listener<P> {
         drop(stop);
         let timeouts = &self.service.timeouts;
         let ended = async {
-            let mut retry = Retry::unlimited(STOP_INTERVAL);
+            let (mut retry, since) = (Retry::unlimited(STOP_INTERVAL), Instant::now());
             while !connections.is_empty() {
-                // The pause lets a connection that has just begun a request record that it is busy.
+                timeouts.end_waiting(&is_ending, since.elapsed() >= SLOW_CLIENT_TIMEOUT);
                 retry.sleep().await;
-                timeouts.end_waiting();
                 while connections.try_join_next().is_some() {}
             }
         };
@@ -259,7 +262,13 @@ async fn serve_with_password<P: Protocol>(
     service.timeouts.note(&wait_state, WaitReason::Login);
     stream.set_nodelay(true)?;
     let limited = |tls: &mut rustls::ServerConnection| tls.set_buffer_limit(Some(TLS_OUTPUT_MAX_BYTES));
-    let stream = tls.acceptor().accept_with(stream, limited).await?;
+    wait_state.set_idle(true);
+    let stream = tokio::select! {
+        biased;
+        stream = tls.acceptor().accept_with(stream, limited) => stream?,
+        () = wait_state.until_idle_at_end() => return Ok(()),
+    };
+    wait_state.set_idle(false);
     serve_or_refuse(Box::new(stream), service, Some(place), wait_state).await
 }
 

@@ -27,7 +27,7 @@ use crate::memory::{Memory, MemoryShare};
 use crate::output::Output;
 use crate::read_cache::ReadCache;
 use crate::statistics::{CounterBaseline, Counters, Traffic};
-use crate::timeouts::Timeouts;
+use crate::timeouts::{Timeouts, WaitState};
 use crate::upstream::{Dialect, Upstream};
 
 /// An application protocol. A value of the implementing type is the state of one connection.
@@ -154,10 +154,12 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
 
     /// Executes a request outside any batch and appends its reply. It may block, as `BLPOP` does. It reserves
     /// the memory for a large reply in `share`, and the connection releases that after sending the reply.
+    /// It marks the waits as idle in which a stopping pair may cancel it.
     fn execute_alone(
         &mut self,
         request: Self::Alone,
         share: &Arc<MemoryShare>,
+        wait_state: &WaitState,
         output: &mut Output,
     ) -> impl Future<Output = ()> + Send;
 

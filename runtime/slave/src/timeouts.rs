@@ -2,15 +2,20 @@
 //! replies.
 //!
 //! One task checks all connections once a second, at each *tick*. A connection only records what it is
-//! waiting for, so a request needs no timer. When a pair stops, the same records identify its idle
-//! connections.
+//! waiting for, so a request needs no timer.
+//!
+//! *Invariant:* when a pair stops, only a connection's own task decides that it is idle. Another task could
+//! see it idle just before it sends a command, such as the pop of a blocked client.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use dkc_cluster::config::Parameters;
 use dkc_platform::worker;
+use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
@@ -45,10 +50,8 @@ pub(crate) enum WaitReason {
 }
 
 impl WaitReason {
-    /// The states in which a stopping pair closes a connection at once. No reply is being sent, and no
-    /// request is executing, except for a blocking command.
-    const IDLE: [WaitReason; 4] =
-        [WaitReason::Request, WaitReason::Rest, WaitReason::Login, WaitReason::Others];
+    /// The states in which a slow client can delay the stop of its pair.
+    const ON_CLIENT: [WaitReason; 3] = [WaitReason::Rest, WaitReason::Taking, WaitReason::Login];
 }
 
 /// The configured timeouts of client connections.
@@ -89,11 +92,14 @@ pub(crate) struct WaitState {
     waiting: AtomicU64,
     /// Set when the connection's pair stops.
     is_ending: Arc<AtomicBool>,
+    is_idle: AtomicBool,
+    /// Wakes the connection's task when its pair stops.
+    waker: AtomicWaker,
 }
 
 impl WaitState {
     pub fn new(is_ending: Arc<AtomicBool>) -> WaitState {
-        WaitState { waiting: AtomicU64::new(0), is_ending }
+        WaitState { is_ending, ..WaitState::default() }
     }
 
     /// Returns whether the pair has stopped, in which case the connection must not begin a new request.
@@ -106,9 +112,24 @@ impl WaitState {
         ((wait_state >> 32) as u8, wait_state as u32)
     }
 
+    /// Marks the start or the end of an *idle* wait, which can be cancelled without losing a request or a
+    /// reply.
+    pub fn set_idle(&self, is_idle: bool) {
+        self.is_idle.store(is_idle, Ordering::Relaxed);
+    }
+
     fn is_idle(&self) -> bool {
-        let (waiting, _) = self.get();
-        WaitReason::IDLE.iter().any(|idle| *idle as u8 == waiting)
+        self.is_idle.load(Ordering::Relaxed)
+    }
+
+    /// Completes when the pair has stopped and the connection is idle. The connection's task must poll this
+    /// after its other work, because the start of an idle wait wakes nobody.
+    pub async fn until_idle_at_end(&self) {
+        poll_fn(|context| {
+            self.waker.register(context.waker());
+            if self.is_ending() && self.is_idle() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
     }
 }
 
@@ -158,13 +179,22 @@ impl Timeouts {
         self.connections.lock().push((wait_state, task));
     }
 
-    /// Closes the connections of stopped pairs that are in one of the states `WaitReason::IDLE`. Connections
-    /// that are executing a non-blocking request or sending replies stay open.
-    pub fn end_waiting(&self) {
-        let connections = self.connections.lock();
-        let ending =
-            connections.iter().filter(|(wait_state, _)| wait_state.is_ending() && wait_state.is_idle());
-        ending.for_each(|(_, task)| task.abort());
+    /// Tells the connections of the stopped pair with this flag to end if they are idle. With
+    /// `closes_slow_clients`, it also closes the others if they have waited for their client for a whole
+    /// tick. A connection that is executing a command stays open.
+    pub fn end_waiting(&self, is_ending: &Arc<AtomicBool>, closes_slow_clients: bool) {
+        let (now, connections) = (self.ticks.load(Ordering::Relaxed), self.connections.lock());
+        let of_pair = connections.iter().filter(|(state, _)| Arc::ptr_eq(&state.is_ending, is_ending));
+        for (wait_state, task) in of_pair {
+            let (waiting, since) = wait_state.get();
+            let is_slow = WaitReason::ON_CLIENT.iter().any(|reason| *reason as u8 == waiting)
+                && now.saturating_sub(since) > 1;
+            if wait_state.is_idle() {
+                wait_state.waker.wake();
+            } else if closes_slow_clients && is_slow {
+                task.abort();
+            }
+        }
     }
 
     pub async fn run(self: Arc<Timeouts>) {
@@ -227,20 +257,30 @@ mod tests {
     async fn a_stopping_pair_closes_only_its_waiting_connections() {
         let limits = Limits { idle: Duration::from_secs(100), stall: Duration::from_secs(10) };
         let timeouts = Timeouts::new(limits, Memory::new(1 << 20), Arc::default());
-        let check = async |is_ending: bool, waiting: WaitReason, want: bool| {
-            let wait_state = Arc::new(WaitState::new(Arc::new(AtomicBool::new(is_ending))));
-            let task = tokio::spawn(std::future::pending::<()>());
+        let check = async |is_ending: bool, waiting: WaitReason, is_idle: bool, want: [bool; 2]| {
+            let flag = Arc::new(AtomicBool::new(false));
+            let wait_state = Arc::new(WaitState::new(flag.clone()));
+            let own = wait_state.clone();
+            let task = tokio::spawn(async move { own.until_idle_at_end().await });
             timeouts.watch(wait_state.clone(), task.abort_handle());
             timeouts.note(&wait_state, waiting);
-            timeouts.end_waiting();
+            wait_state.set_idle(is_idle);
             tokio::task::yield_now().await;
-            assert_eq!(task.is_finished(), want, "{waiting:?}, the pair ends: {is_ending}");
+            timeouts.tick();
+            timeouts.tick();
+            flag.store(is_ending, Ordering::Relaxed);
+            for (closes_slow_clients, want) in [false, true].into_iter().zip(want) {
+                timeouts.end_waiting(&flag, closes_slow_clients);
+                tokio::task::yield_now().await;
+                assert_eq!(task.is_finished(), want, "{waiting:?}, the pair ends: {is_ending}");
+            }
         };
-        check(true, WaitReason::Request, true).await;
-        check(true, WaitReason::Others, true).await;
-        check(true, WaitReason::NotWaiting, false).await;
-        check(true, WaitReason::Taking, false).await;
-        check(false, WaitReason::Request, false).await;
+        check(true, WaitReason::Request, true, [true, true]).await;
+        check(true, WaitReason::Others, true, [true, true]).await;
+        check(true, WaitReason::Others, false, [false, false]).await;
+        check(true, WaitReason::NotWaiting, false, [false, false]).await;
+        check(true, WaitReason::Taking, false, [false, true]).await;
+        check(false, WaitReason::Request, true, [false, false]).await;
     }
 
     #[tokio::test]

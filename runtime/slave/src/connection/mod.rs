@@ -71,7 +71,7 @@ pub(super) async fn serve<P: Protocol>(
         socket: Socket::new(stream),
         service,
         share,
-        wait_state,
+        wait_state: wait_state.clone(),
         protocol: P::new(service.clone(), admission),
         input: BytesMut::new(),
         has_filled_input: false,
@@ -83,7 +83,12 @@ pub(super) async fn serve<P: Protocol>(
     };
     let killed = connection.protocol.until_killed();
     let serving = async {
-        while !connection.is_over() && connection.step().await? {}
+        tokio::select! {
+            biased;
+            ended = connection.run() => ended?,
+            () = wait_state.until_idle_at_end() => {}
+        }
+        wait_state.set_idle(false);
         connection.close().await
     };
     tokio::select! {
@@ -152,6 +157,14 @@ impl<P: Protocol> Connection<'_, P> {
         self.wait_state.is_ending() && self.held.is_none()
     }
 
+    /// Serves requests until the connection must end or its pair has stopped.
+    async fn run(&mut self) -> io::Result<()> {
+        while !self.is_over() && self.step().await? {
+            self.wait_state.set_idle(false);
+        }
+        Ok(())
+    }
+
     /// Executes and answers one batch, then reads more input if needed. Returns false when the connection
     /// must end.
     async fn step(&mut self) -> io::Result<bool> {
@@ -203,12 +216,12 @@ impl<P: Protocol> Connection<'_, P> {
             }
             self.note(WaitReason::Others);
             tokio::select! {
-                () = self.protocol.execute_alone(request, &self.share, &mut self.output) => {}
+                () = self.protocol.execute_alone(request, &self.share, &self.wait_state, &mut self.output) => {}
                 () = self.socket.until_closed(&mut self.input, READ_BYTES, &self.service.memory) => return false,
             }
         } else if !(self.socket.is_broken() && P::only_reads(&request)) {
             self.note(WaitReason::NotWaiting);
-            self.protocol.execute_alone(request, &self.share, &mut self.output).await;
+            self.protocol.execute_alone(request, &self.share, &self.wait_state, &mut self.output).await;
         }
         let bytes = self.output.len().saturating_sub(bytes_before);
         self.service.activity.record_alone(self.protocol.meter(), name, started, bytes);
@@ -427,6 +440,7 @@ impl<P: Protocol> Connection<'_, P> {
         }
         let has_partial_request = !self.input.is_empty() || bytes_min > 1;
         let is_subscribed = self.protocol.is_subscribed();
+        self.wait_state.set_idle(true);
         let count = if (is_subscribed || self.protocol.may_get_pushes()) && !has_partial_request {
             self.note(if is_subscribed { WaitReason::Others } else { WaitReason::Request });
             tokio::select! {

@@ -35,6 +35,7 @@ use crate::protocol::{
     CommandTarget, Commands, Fallback, Flow, MultiGet, Outcome, ParseOutcome, Part, Protocol, Request,
     Service,
 };
+use crate::timeouts::WaitState;
 use crate::upstream::Dialect;
 
 /// The reply to `version`. The compatible memcached release comes first, because clients derive the supported
@@ -301,7 +302,13 @@ impl Protocol for Memcache {
         answer::answer_multi_get(&self.service, gets, records, with_version, output);
     }
 
-    async fn execute_alone(&mut self, request: Alone, _: &Arc<MemoryShare>, output: &mut Output) {
+    async fn execute_alone(
+        &mut self,
+        request: Alone,
+        _: &Arc<MemoryShare>,
+        _: &WaitState,
+        output: &mut Output,
+    ) {
         self.walk = unbatched::carry_out(&self.service, request, output).await;
     }
 

@@ -1,6 +1,8 @@
 //! Implements blocking pops and blocking stream reads. A client that finds nothing joins a wait queue on the
 //! leader (`runtime/services/src/wait_queues.rs`). When the leader wakes it, the slave pops with one log
 //! entry.
+//!
+//! *Invariant:* a stopping pair cancels only the wait in the queue, never a pop.
 
 use std::time::Duration;
 
@@ -17,6 +19,7 @@ use tokio::time::Instant;
 use super::Resp;
 use super::answer::unpack_reply;
 use crate::output::Output;
+use crate::timeouts::WaitState;
 
 /// How often a blocked command checks for an element if the leader refuses to put it in a wait queue, as an
 /// older release without wait queues does.
@@ -39,7 +42,12 @@ const _: () = {
 };
 
 impl Resp {
-    pub(super) async fn block(&mut self, mut blocking: BlockingCommand, output: &mut Output) {
+    pub(super) async fn block(
+        &mut self,
+        mut blocking: BlockingCommand,
+        wait_state: &WaitState,
+        output: &mut Output,
+    ) {
         if !self.is_in_one_slot(blocking.operation.keys()) {
             return self.write_counted_error(self.cross_slot(), output);
         }
@@ -88,17 +96,20 @@ impl Resp {
             });
             let wait =
                 Wait { ticket, looks: checks.clone(), left_ms: left.map(|left| left.as_millis() as u64 + 1) };
-            let wait_reply = tokio::select! {
+            wait_state.set_idle(true);
+            let woken = tokio::select! {
                 biased;
-                is_error = &mut unblocked => return match is_error {
-                    Ok(true) => write_error(output.buffer(), "UNBLOCKED client unblocked via CLIENT UNBLOCK"),
-                    _ => self.write(&blocking.nothing, output),
-                },
-                wait_reply = self.wait_in_queue(&blocking.operation, wait) => wait_reply,
+                is_error = &mut unblocked => Err(is_error == Ok(true)),
+                wait_reply = self.wait_in_queue(&blocking.operation, wait) => Ok(wait_reply),
             };
-            match wait_reply {
-                Ok(wait_reply) => (ticket, is_turn) = wait_reply,
-                Err(error) => return self.fail(&error, output),
+            wait_state.set_idle(false);
+            match woken {
+                Ok(Ok(wait_reply)) => (ticket, is_turn) = wait_reply,
+                Ok(Err(error)) => return self.fail(&error, output),
+                Err(true) => {
+                    return write_error(output.buffer(), "UNBLOCKED client unblocked via CLIENT UNBLOCK");
+                }
+                Err(false) => return self.write(&blocking.nothing, output),
             }
             if !self.renew_user().await || rights(self) != allowed_by {
                 return write_error(output.buffer(), "UNBLOCKED the rights of this user have changed");

@@ -67,6 +67,7 @@ use crate::protocol::{
     CommandTarget, Commands, Fallback, Flow, MultiGet, Outcome, ParseOutcome, Part, Protocol, Request,
     Service,
 };
+use crate::timeouts::WaitState;
 use crate::upstream::Dialect;
 
 const NOAUTH: &str = "NOAUTH Authentication required.";
@@ -363,14 +364,20 @@ impl Protocol for Resp {
         }
     }
 
-    async fn execute_alone(&mut self, request: Alone, share: &Arc<MemoryShare>, output: &mut Output) {
+    async fn execute_alone(
+        &mut self,
+        request: Alone,
+        share: &Arc<MemoryShare>,
+        wait_state: &WaitState,
+        output: &mut Output,
+    ) {
         let mut discarded = Output::default();
         // `CLIENT REPLY` does not suppress subscription confirmations. It does not affect a deferred `WATCH`
         // either, because a `WATCH` is deferred only if its reply is wanted.
         let wants_reply =
             !self.is_reply_suppressed || matches!(request, Alone::Subscription(_) | Alone::DeferredWatch(_));
         let output = if wants_reply { output } else { &mut discarded };
-        self.carry_out(request, share, output).await;
+        self.carry_out(request, share, wait_state, output).await;
     }
 
     fn refuse_unfinished(&mut self, input: &mut BytesMut, output: &mut Output) -> Flow {

@@ -15,9 +15,16 @@ use crate::connection::large_replies::read_bounded;
 use crate::memory::MemoryShare;
 use crate::output::Output;
 use crate::protocol::Outcome;
+use crate::timeouts::WaitState;
 
 impl Resp {
-    pub(super) async fn carry_out(&mut self, request: Alone, share: &Arc<MemoryShare>, output: &mut Output) {
+    pub(super) async fn carry_out(
+        &mut self,
+        request: Alone,
+        share: &Arc<MemoryShare>,
+        wait_state: &WaitState,
+        output: &mut Output,
+    ) {
         let result = match request {
             Alone::Operation(operation) => self.run(operation, share).await,
             Alone::Script(operation) => self.run_script(operation, share).await,
@@ -25,11 +32,11 @@ impl Resp {
             Alone::Server(request) => self.serve(request, share).await,
             Alone::FlushAll => Box::pin(self.flush_all()).await,
             Alone::SortStore(sort) => Box::pin(self.sort_store(&sort, share)).await,
-            Alone::Prepare(keys) => return self.prepare(keys, output).await,
+            Alone::Prepare(keys) => return self.prepare(keys, wait_state, output).await,
             Alone::Watch { keys } => return self.watch(keys, output).await,
             Alone::DeferredWatch(preamble) => return self.run_deferred_watch(preamble, output).await,
             Alone::Exec => return self.exec(share, output).await,
-            Alone::Blocking(blocking) => return self.block(blocking, output).await,
+            Alone::Blocking(blocking) => return self.block(blocking, wait_state, output).await,
         };
         match result {
             Ok(value) => self.write(&value, output),
@@ -66,9 +73,12 @@ impl Resp {
 
     /// Makes the command in `held` ready to run. It waits for the end of `CLIENT PAUSE`, reloads the function
     /// libraries and the connection's ACL user if necessary, and registers `keys` for `CLIENT TRACKING`.
-    async fn prepare(&mut self, keys: Vec<Bytes>, output: &mut Output) {
+    async fn prepare(&mut self, keys: Vec<Bytes>, wait_state: &WaitState, output: &mut Output) {
+        let is_write = self.held.as_ref().is_some_and(|held| self.is_write(&held.1));
+        wait_state.set_idle(true);
+        self.service.common.clients.end_of_pause(is_write).await;
+        wait_state.set_idle(false);
         let Some((args, mut request)) = self.held.take().map(|held| *held) else { return };
-        self.service.common.clients.end_of_pause(self.is_write(&request)).await;
         if self.lacks_library(&request)
             && let Err(reason) = self.service.common.libraries.latest(&self.service).await
         {

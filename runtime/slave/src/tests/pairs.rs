@@ -174,3 +174,35 @@ async fn a_closed_pair_still_answers_pending_requests() {
     gate.add_permits(1);
     assert_eq!(rest(pending).await, b"STORED\r\n");
 }
+
+#[tokio::test]
+async fn a_stopping_slave_answers_a_blocking_pop_that_is_under_way() {
+    let (is_held, held_writes) = (Arc::new(watch::Sender::new(false)), Arc::new(watch::Sender::new(0_u32)));
+    let (store, holds, count) = (Store::default(), is_held.clone(), held_writes.clone());
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+        if *holds.borrow() && matches!(request.command, Command::Write(_)) {
+            count.send_modify(|count| *count += 1);
+            return Act::Answer(Answer::Busy);
+        }
+        store.carry_out(request, tablet)
+    };
+    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
+    let mut idle = TcpStream::connect(&slave.redis).await.unwrap();
+    let mut worker = TcpStream::connect(&slave.redis).await.unwrap();
+    worker.write_all(b"LPUSH queue job\r\n").await.unwrap();
+    let mut pushed = [0; 4];
+    worker.read_exact(&mut pushed).await.unwrap();
+    assert_eq!(&pushed, b":1\r\n");
+    is_held.send_replace(true);
+    worker.write_all(b"BRPOP queue 0\r\n").await.unwrap();
+    let mut attempts = held_writes.subscribe();
+    attempts.wait_for(|count| *count > 0).await.unwrap();
+    slave.stop.send_replace(true);
+    // The end of this connection shows that the slave is closing the idle ones.
+    assert_eq!(idle.read_to_end(&mut Vec::new()).await.unwrap(), 0);
+    is_held.send_replace(false);
+    let mut reply = String::new();
+    worker.read_to_string(&mut reply).await.unwrap();
+    assert_eq!(reply, "*2\r\n$5\r\nqueue\r\n$3\r\njob\r\n");
+    slave.stop().await;
+}
