@@ -21,6 +21,7 @@ use dkc_node::{config, control, logging, versions};
 use dkc_platform::background::{BackgroundError, DetachHandle};
 use dkc_platform::{background, confine, fatal, notify};
 use dkc_server::StartError;
+use dkc_slave::{HANDOVER_FORMAT, Inheritance};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::before_start::{self, Verdict};
@@ -44,7 +45,13 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Run the node in the foreground until SIGTERM
-    Run(Directory),
+    Run {
+        #[command(flatten)]
+        directory: Directory,
+        /// Only check that this program could take over from the running slave, whose state has this format
+        #[arg(long, hide = true, value_name = "FORMAT", value_parser = handover_format)]
+        trial: Option<u32>,
+    },
     /// Run a slave; with a token the machine becomes one first
     #[cfg(not(feature = "simulation"))]
     Slave(SlaveArguments),
@@ -121,6 +128,10 @@ fn protocol(word: &str) -> Result<Protocol, String> {
     Protocol::named(word).ok_or_else(|| "one of memcache, redis".into())
 }
 
+fn handover_format(word: &str) -> Result<u32, String> {
+    word.parse().ok().filter(|format| *format == HANDOVER_FORMAT).ok_or_else(|| "an unknown format".into())
+}
+
 #[derive(clap::Args)]
 struct Directory {
     /// The node's directory
@@ -185,7 +196,10 @@ impl From<BackgroundError> for Failure {
 
 fn run_command(command: Command) -> Result<ExitCode, Failure> {
     match command {
-        Command::Run(directory) => run_config(&directory.path, config::read(&directory.path)?)?,
+        Command::Run { directory, trial: None } => run_node(&directory.path)?,
+        Command::Run { directory, trial: Some(_) } => {
+            crate::start::check_slave(&directory.path, &config::read(&directory.path)?)?
+        }
         #[cfg(not(feature = "simulation"))]
         Command::Slave(arguments) => run_slave(arguments)?,
         Command::Supervise { directory, foreground } => {
@@ -270,6 +284,35 @@ fn salvage(directory: &Path) -> Result<(), Failure> {
     result.map_err(Failure::new)
 }
 
+/// Starts the node, or takes over from the slave that has executed this program in its own process.
+fn run_node(directory: &Path) -> Result<(), Failure> {
+    let received = Inheritance::receive();
+    let mut inheritance = received.map_err(|error| Failure::new(format!("cannot take over: {error}")))?;
+    if inheritance.is_empty() {
+        return run_config(directory, config::read(directory)?);
+    }
+    let ended = take_over(directory, &mut inheritance);
+    if let Err(failure) = &ended {
+        inheritance.give_back(directory, &failure.message);
+    }
+    ended
+}
+
+/// Clients are waiting, so this skips the steps before a start. The process is confined already.
+fn take_over(directory: &Path, inheritance: &mut Inheritance) -> Result<(), Failure> {
+    let config = match inheritance.returned_config() {
+        Some(text) => NodeConfig::parse(text, layout::CONFIG).map_err(ConfigError::from)?,
+        None => config::read(directory)?,
+    };
+    logging::begin(&config.parameters);
+    run_role(directory, config, inheritance)
+}
+
+fn run_role(directory: &Path, config: NodeConfig, inheritance: &mut Inheritance) -> Result<(), Failure> {
+    let role = config.role.clone();
+    Ok(run_on_threads(&role, crate::start::run_restartable(directory.to_owned(), config, inheritance))??)
+}
+
 fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {
     logging::begin(&config.parameters);
     confine::begin();
@@ -278,8 +321,7 @@ fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {
     }
     notify::begins();
     // What was deployed meanwhile counts on being read.
-    let config = config::read(directory)?;
-    Ok(run_on_threads(&config.role.clone(), crate::start::run(directory.to_owned(), config))??)
+    run_role(directory, config::read(directory)?, &mut Inheritance::default())
 }
 
 /// Runs a future on the threads that a node of this role needs.

@@ -10,6 +10,7 @@ use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_node::directory_lock::DirectoryLock;
 use dkc_platform::{durable_file, fatal, notify, worker};
 use dkc_server::{ServerProcess, StartError};
+use dkc_slave::Inheritance;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -77,12 +78,32 @@ fn check_no_mark(path: PathBuf, refused: impl Fn(PathBuf, String) -> StartError)
 
 /// Runs the node until a signal stops it. Returns after a clean shutdown.
 pub async fn run(directory: PathBuf, config: NodeConfig) -> Result<(), StartError> {
+    run_until(directory, config, stop_at_signal()).await
+}
+
+/// Like [`run`], for a node that is alone in its process. A slave can then restart in place.
+pub async fn run_restartable(
+    directory: PathBuf,
+    config: NodeConfig,
+    inheritance: &mut Inheritance,
+) -> Result<(), StartError> {
+    lock_and_run(directory, config, Some(inheritance), stop_at_signal()).await
+}
+
+/// Checks that this program could take over from the slave that runs in the directory.
+pub fn check_slave(directory: &Path, config: &NodeConfig) -> Result<(), StartError> {
+    check_identity(directory, config.node_uuid)?;
+    check_not_removed(directory)?;
+    Ok(dkc_slave::check_start(directory, config)?)
+}
+
+fn stop_at_signal() -> watch::Receiver<bool> {
     let ((stop, stopped), signal) = (watch::channel(false), next_signal());
     dkc_platform::task::spawn(async move {
         signal.await;
         stop.send_replace(true);
     });
-    run_until(directory, config, stopped).await
+    stopped
 }
 
 /// Runs the node until `stopped` is true.
@@ -91,8 +112,18 @@ pub async fn run_until(
     config: NodeConfig,
     stopped: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
+    lock_and_run(directory, config, None, stopped).await
+}
+
+async fn lock_and_run(
+    directory: PathBuf,
+    config: NodeConfig,
+    inheritance: Option<&mut Inheritance>,
+    stopped: watch::Receiver<bool>,
+) -> Result<(), StartError> {
+    // A restart in place closes the file, so the next program can take the lock.
     let mut lock = DirectoryLock::take(&directory.join(layout::DAEMON_LOCK))?;
-    let ended = run_locked(directory, config, lock.follows_failure(), stopped).await;
+    let ended = run_locked(directory, config, lock.follows_failure(), inheritance, stopped).await;
     if ended.is_err() {
         lock.note_failure();
     }
@@ -103,6 +134,7 @@ async fn run_locked(
     directory: PathBuf,
     config: NodeConfig,
     has_failed_before: bool,
+    inheritance: Option<&mut Inheritance>,
     mut stopped: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
     check_identity(&directory, config.node_uuid)?;
@@ -139,7 +171,12 @@ async fn run_locked(
         }
         Role::Slave(_) => {
             fatal::set_node(format!("{}-slave", config.cluster), directory.clone());
-            Ok(dkc_slave::run(&directory, config, ready, stopped).await?)
+            Ok(match inheritance {
+                Some(inheritance) => {
+                    dkc_slave::run_restartable(&directory, config, inheritance, ready, stopped).await
+                }
+                None => dkc_slave::run(&directory, config, ready, stopped).await,
+            }?)
         }
     }
 }

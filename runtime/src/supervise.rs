@@ -12,14 +12,15 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::{Role, layout};
+use dkc_node::config;
 use dkc_node::directory_lock::{DirectoryLock, LockError};
 use dkc_platform::background::{BackgroundError, DetachHandle, own_program};
 use dkc_platform::durable_file::if_exists;
@@ -137,9 +138,10 @@ struct Supervisor<'a> {
 impl Supervisor<'_> {
     fn keep_running(&mut self, mut log: Log) -> Result<(), SuperviseError> {
         let mut pauses = RestartBackoff(PAUSE_MIN);
+        let is_slave = config::read(self.directory).is_ok_and(|config| matches!(config.role, Role::Slave(_)));
         loop {
             let started = Instant::now();
-            let mut child = start_daemon(self.directory)?;
+            let mut child = start_daemon(self.directory, is_slave)?;
             let (output, wake) = (child.stderr.take(), self.wake.clone());
             let writer = thread::spawn(move || {
                 let last_line = output.map(|output| log.take_all(output)).unwrap_or_default();
@@ -227,8 +229,11 @@ impl RestartBackoff {
     }
 }
 
-fn start_daemon(directory: &Path) -> Result<Child, SuperviseError> {
-    let mut command = own_program()?;
+/// A slave is upgraded in place, while its supervisor keeps the old program. So a slave is started from the
+/// node's link, as under systemd.
+fn start_daemon(directory: &Path, is_slave: bool) -> Result<Child, SuperviseError> {
+    let link = directory.join(layout::PROGRAM_LINK);
+    let mut command = if is_slave && link.exists() { Command::new(link) } else { own_program()? };
     command.args(["run", "--dir"]).arg(directory).env_remove("DKC_DETACH");
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     command.spawn().map_err(step_error("cannot start the daemon"))

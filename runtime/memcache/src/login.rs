@@ -51,6 +51,11 @@ pub struct LoginParser {
 }
 
 impl LoginParser {
+    /// Returns whether a new parser could continue with the unconsumed input.
+    pub fn is_replaceable(&self) -> bool {
+        self.value_bytes.is_none() && !self.is_over
+    }
+
     /// Removes the next login attempt or other command from the buffer, and returns the result.
     pub fn next(&mut self, buffer: &mut BytesMut) -> Login {
         if self.is_over {

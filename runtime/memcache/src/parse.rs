@@ -83,6 +83,11 @@ impl Parser {
         }
     }
 
+    /// Returns whether a new parser could continue with the unconsumed input.
+    pub fn is_replaceable(&self) -> bool {
+        self.swallow_bytes == 0 && !self.is_over
+    }
+
     /// Removes the next request from the buffer and returns it.
     pub fn next(&mut self, buffer: &mut BytesMut) -> MemcacheParseOutcome {
         if self.is_over {

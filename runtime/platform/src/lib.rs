@@ -19,7 +19,7 @@
 //! | long work     blocking, worker, retry, accept                                       |
 //! | failures      fatal, crash, contain                                                 |
 //! | Linux         durable_file, unix_socket, names, notify, confine, background,        |
-//! |               socket_table, resident, remote_file, secrets                          |
+//! |               socket_table, resident, remote_file, secrets, exec                    |
 //! | measurement   activity, histogram, recent                                           |
 //! +-------------------+--------------------------------------------+--------------------+
 //!                     | normal build                               | feature `simulation`
@@ -63,6 +63,7 @@ pub mod counting_allocator;
 #[cfg(not(feature = "simulation"))]
 pub mod crash;
 pub mod durable_file;
+pub mod exec;
 pub mod fatal;
 pub mod histogram;
 pub mod names;

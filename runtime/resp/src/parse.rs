@@ -107,6 +107,17 @@ impl Parser {
         format!("{TOO_LARGE}the {subject} is too large; the limit is {limit} bytes{parameter}")
     }
 
+    /// Returns whether a new parser could continue with [`Self::consumed_start`] and the unconsumed input.
+    pub fn is_replaceable(&self) -> bool {
+        matches!(self.state, State::Start | State::Strings { .. })
+    }
+
+    /// Returns the part of an incomplete command that the parser has removed from the input.
+    pub fn consumed_start(&self) -> Vec<u8> {
+        let State::Strings { found, missing, .. } = &self.state else { return Vec::new() };
+        format!("*{}\r\n", found.len() + missing).into_bytes()
+    }
+
     /// Removes the next command from the input and returns it.
     pub fn next(&mut self, input: &mut BytesMut) -> RespParseOutcome {
         loop {

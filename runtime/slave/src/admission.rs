@@ -16,9 +16,11 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use dkc_base::ids::Namespace;
+use dkc_cluster::config::PasswordHash;
 use dkc_net::{Eviction, HandshakeSlot};
 use futures::FutureExt;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::credentials::{Credentials, Login};
@@ -46,6 +48,17 @@ pub(crate) struct Admission {
     failed_logins: u32,
     /// The client's address, for `CLIENT LIST` and `MONITOR`. `None` on a Unix socket.
     pub peer: Option<SocketAddr>,
+}
+
+/// The authentication state that a connection keeps over a restart.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SavedLogin {
+    is_admitted: bool,
+    failed_logins: u32,
+    /// The pair's password with which the connection has logged in.
+    own: Option<PasswordHash>,
+    /// The passwords with which it has unlocked other databases.
+    others: Vec<PasswordHash>,
 }
 
 /// Passes the [`Eviction`] of a connection's latest slot to its [`EvictionSignal`].
@@ -194,6 +207,21 @@ impl Admission {
         self.take_login_slot(connections_max);
     }
 
+    pub fn save(&self) -> SavedLogin {
+        let (own, others) = self.login.passwords();
+        SavedLogin { is_admitted: self.is_admitted, failed_logins: self.failed_logins, own, others }
+    }
+
+    /// Repeats a saved login with the pair's current passwords. Returns false if the connection was admitted
+    /// and no longer is. `is_acl_user` says that its login does not depend on the pair's password.
+    pub fn restore(&mut self, saved: SavedLogin, is_acl_user: bool) -> bool {
+        self.failed_logins = saved.failed_logins;
+        if self.credentials.restore(&self.login, saved.own, saved.others) || is_acl_user {
+            (self.is_admitted, self.place) = (true, None);
+        }
+        self.is_admitted || !saved.is_admitted
+    }
+
     /// Returns whether the connection must be closed because of too many wrong passwords.
     pub fn is_over(&self) -> bool {
         self.failed_logins >= FAILED_LOGINS_MAX
@@ -236,6 +264,27 @@ mod tests {
         let counted = &traffic.counters;
         assert_eq!(counted.auth_cmds.load(Ordering::Relaxed), u64::from(FAILED_LOGINS_MAX) + 1);
         assert_eq!(counted.auth_errors.load(Ordering::Relaxed), u64::from(FAILED_LOGINS_MAX));
+    }
+
+    #[test]
+    fn a_login_survives_a_restart_only_if_its_password_is_still_valid() {
+        let traffic = Arc::<Traffic>::default();
+        let check = |before: Option<&str>, after: Option<&str>, is_acl_user: bool, want: bool| {
+            let new = |password: Option<&str>| {
+                Admission::new(&credentials(password.map(str::as_bytes)), &traffic, None, 100).0
+            };
+            let (mut old, mut restored) = (new(before), new(after));
+            assert!(old.log_in(USER, before.unwrap_or_default().as_bytes()));
+            assert_eq!(restored.restore(old.save(), is_acl_user), want, "{before:?} to {after:?}");
+            assert_eq!(restored.is_admitted(), want);
+            let mut stranger = new(Some("a"));
+            assert!(stranger.restore(new(Some("a")).save(), false) && !stranger.is_admitted());
+        };
+        check(Some("a"), Some("a"), false, true);
+        check(Some("a"), Some("b"), false, false);
+        check(Some("a"), None, false, true);
+        check(None, Some("a"), false, false);
+        check(None, Some("a"), true, true);
     }
 
     #[test]

@@ -53,6 +53,12 @@ impl Login {
         self.presented.lock().own = None;
     }
 
+    /// Returns the pair's password with which the connection has logged in, and the passwords of other pairs.
+    pub fn passwords(&self) -> (Option<PasswordHash>, Vec<PasswordHash>) {
+        let presented = self.presented.lock();
+        (presented.own, presented.others.clone())
+    }
+
     pub fn forget_all(&self) {
         let mut presented = self.presented.lock();
         presented.own = None;
@@ -142,6 +148,22 @@ impl Credentials {
         let state = self.state.lock();
         state.databases.passwords_of(namespace).is_empty()
             && !(self.has_password && state.databases.has_pair_for(namespace))
+    }
+
+    /// Records those passwords from [`Login::passwords`] that are still valid after a restart. Returns
+    /// whether `own` is one of them.
+    pub(super) fn restore(
+        &self,
+        login: &Arc<Login>,
+        own: Option<PasswordHash>,
+        others: Vec<PasswordHash>,
+    ) -> bool {
+        let mut state = self.state.lock();
+        let mut presented = login.presented.lock();
+        presented.own = own.filter(|own| state.passwords.contains(own));
+        presented.others = others.into_iter().filter(|other| state.databases.have(other)).collect();
+        state.register(login, &mut presented);
+        presented.own.is_some()
     }
 
     /// Returns whether a reload can change the databases to `wanted` with [`Self::replace`], without

@@ -18,6 +18,7 @@ use crate::console::ConsoleHandler;
 use crate::credentials::Credentials;
 use crate::databases::Databases;
 use crate::emulation::PairEmulation;
+use crate::handover::Handover;
 use crate::listener::{Listener, Socket};
 use crate::memcache::Memcache;
 use crate::memory::Memory;
@@ -43,6 +44,7 @@ pub(super) struct SharedResources {
     pub own: Arc<RecentWrites>,
     pub started: Instant,
     pub workers: Arc<Workers>,
+    pub handover: Arc<Handover>,
 }
 
 /// An open pair.
@@ -115,8 +117,10 @@ fn listen<P: Protocol<Statistics: Default>>(
         connections_max: shared.connections_max.clone(),
         started: shared.started,
         workers: shared.workers.clone(),
+        handover: shared.handover.clone(),
     });
     let listener = Listener {
+        protocol: pair.protocol,
         socket: socket.clone(),
         second_socket: second_socket.clone(),
         tls: crate::listener::uses_tls(pair).then(|| shared.tls.clone()),

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use dkc_base::ids::RingVersion;
 use dkc_cluster::config::{ConfigChange, Parameters};
-use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus, SlaveStatus};
+use dkc_cluster::control::{
+    ControlReply, ControlRequest, NodeStatus, RestartProgress, RoleStatus, SlaveStatus,
+};
 use dkc_node::config;
 use dkc_node::config::ReloadError;
 use dkc_node::control::{Handler, reloaded};
@@ -187,8 +189,14 @@ impl Slave {
         match line.split_whitespace().next().unwrap_or_default() {
             "VERSION" => ControlReply::Text(format!("dkcd {}\n", env!("CARGO_PKG_VERSION"))),
             "SELFSTATUS" => ControlReply::Text(self.self_status()),
+            RestartProgress::BEGIN => {
+                self.shared.handover.request();
+                // The restart may have failed or been declined already.
+                ControlReply::Text(format!("{}\n", self.shared.handover.progress()))
+            }
+            RestartProgress::QUERY => ControlReply::Text(format!("{}\n", self.shared.handover.progress())),
             word => ControlReply::refusal(format!(
-                "ERROR: a slave does not know {word}; it knows VERSION and SELFSTATUS"
+                "ERROR: a slave does not know {word}; it knows VERSION, SELFSTATUS, RESTART and RESTARTSTATUS"
             )),
         }
     }

@@ -29,7 +29,8 @@
 //!
 //! The slave saves the latest ring map on disk, so it can start even if all servers in its configuration have
 //! been replaced. A *reload* rereads the configuration file, and changes the pairs and the dynamic parameters
-//! without a restart.
+//! without a restart. A *restart in place* replaces the program and keeps the ports and the plain
+//! connections.
 //!
 //! # Terms
 //!
@@ -105,6 +106,7 @@
 //! 6. `upstream/mod.rs` explains how keys migrate from an existing store.
 //! 7. `activity/mod.rs` finds the slow commands, hot keys and busy clients that `dkc top` shows.
 //! 8. `partner/mod.rs` makes the slave follow when a standby cluster is promoted.
+//! 9. `restart.rs` hands the ports and connections over to a new program.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
@@ -120,6 +122,7 @@ mod disabled_commands;
 mod emulation;
 mod endpoints;
 mod handler;
+mod handover;
 mod keepalive;
 mod key_access;
 mod keys;
@@ -133,6 +136,7 @@ mod protocol;
 mod read_cache;
 mod reported_counters;
 mod resp;
+mod restart;
 mod saved_ring;
 mod second_sentinel;
 mod sibling_probe;
@@ -152,7 +156,7 @@ use std::time::{Duration, Instant};
 pub use disabled_commands::disable_commands;
 use dkc_base::ids::{Namespace, SlaveId};
 use dkc_cluster::config::{NodeConfig, Role, layout};
-use dkc_cluster::control::ServerLink;
+use dkc_cluster::control::{RestartProgress, ServerLink};
 use dkc_cluster::feed::PartnerLink;
 use dkc_cluster::metrics;
 use dkc_net::certificates::{Certificates, Signer};
@@ -173,6 +177,7 @@ pub use listener::accept_passwords_without_tls;
 use memory::Memory;
 use pairs::Pairs;
 use read_cache::RecentWrites;
+pub use restart::{HANDOVER_FORMAT, Inheritance};
 use saved_ring::SavedRing;
 use statistics::{Traffic, counts};
 use timeouts::{Limits, Timeouts};
@@ -207,8 +212,7 @@ impl Slave {
         id: SlaveId,
         own: Arc<RecentWrites>,
     ) -> Result<Slave, SlaveError> {
-        let identity = Identity { cluster: config.cluster_id, role: NodeRole::Slave, node: config.node_uuid };
-        let tls = Tls::load(directory, identity)?;
+        let tls = load_tls(directory, &config)?;
         let workers = Arc::new(Workers::default());
         let router = start_router(directory, &config, tls.clone(), own.clone(), &workers);
         let traffic = Arc::new(Traffic::default());
@@ -227,6 +231,7 @@ impl Slave {
             own,
             started: Instant::now(),
             workers,
+            handover: Arc::default(),
         });
         let directory = directory.to_owned();
         let certificates = Certificates::new(tls, directory.clone());
@@ -293,12 +298,39 @@ pub async fn run(
     started: impl FnOnce(),
     mut stop: watch::Receiver<bool>,
 ) -> Result<(), SlaveError> {
-    let running = RunningSlave::start(directory, config).await?;
+    let running = RunningSlave::start(directory, config, None).await?;
     started();
     // An error means that the sender is gone, which also asks the slave to stop.
     let _ = stop.wait_for(|stop| *stop).await;
     running.stop().await;
     Ok(())
+}
+
+/// Like [`run`], for a slave that is alone in its process. It continues with the `inheritance`, and on
+/// request it replaces the process's program. After an error, the inheritance can be given back.
+pub async fn run_restartable(
+    directory: &Path,
+    config: NodeConfig,
+    inheritance: &mut Inheritance,
+    started: impl FnOnce(),
+    stop: watch::Receiver<bool>,
+) -> Result<(), SlaveError> {
+    let running = RunningSlave::start(directory, config, Some(inheritance)).await?;
+    started();
+    running.restart_on_request(stop).await;
+    running.stop().await;
+    Ok(())
+}
+
+/// Checks what a start needs apart from the ports. It changes nothing, also beside a running slave.
+pub fn check_start(directory: &Path, config: &NodeConfig) -> Result<(), SlaveError> {
+    let Role::Slave(_) = &config.role else { return Err(SlaveError::NotASlave) };
+    load_tls(directory, config).map(drop)
+}
+
+fn load_tls(directory: &Path, config: &NodeConfig) -> Result<Arc<Tls>, SlaveError> {
+    let identity = Identity { cluster: config.cluster_id, role: NodeRole::Slave, node: config.node_uuid };
+    Ok(Tls::load(directory, identity)?)
 }
 
 /// A slave that serves applications. Its futures are boxed, so that their code is generated in this crate and
@@ -310,8 +342,44 @@ struct RunningSlave {
 }
 
 impl RunningSlave {
-    fn start(directory: &Path, config: NodeConfig) -> BoxFuture<'_, Result<RunningSlave, SlaveError>> {
-        Box::pin(start(directory, config))
+    fn start<'a>(
+        directory: &'a Path,
+        config: NodeConfig,
+        inheritance: Option<&'a mut Inheritance>,
+    ) -> BoxFuture<'a, Result<RunningSlave, SlaveError>> {
+        Box::pin(start(directory, config, inheritance))
+    }
+
+    /// Replaces the program when the control socket asks for it. Returns when `stop` is true.
+    fn restart_on_request(&self, mut stop: watch::Receiver<bool>) -> BoxFuture<'static, ()> {
+        let (slave, history) = (self.slave.clone(), self.history.clone());
+        Box::pin(async move {
+            let handover = &slave.shared.handover;
+            let prepared = async {
+                loop {
+                    handover.requested.notified().await;
+                    match restart::prepare(&slave).await {
+                        Ok(saved) => break saved,
+                        Err(progress) => {
+                            tracing::warn!(%progress, "not restarted in place");
+                            handover.set_progress(progress);
+                        }
+                    }
+                }
+            };
+            let saved = tokio::select! {
+                biased;
+                () = listener::until_stopped(&mut stop) => return,
+                saved = prepared => saved,
+            };
+            history.close().await;
+            handover.begin();
+            slave.pairs.close().await;
+            // The next program would not know of a signal that has arrived meanwhile.
+            if !*stop.borrow() {
+                saved.hand_over(&slave);
+            }
+        })
     }
 
     fn stop(self) -> BoxFuture<'static, ()> {
@@ -327,14 +395,29 @@ impl RunningSlave {
     }
 }
 
-/// Connects to the servers, opens the pairs and the control socket, and starts the background tasks.
-async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, SlaveError> {
+/// Connects to the servers, opens the pairs and the control socket, and starts the background tasks. Without
+/// an inheritance, not even an empty one, the slave declines to restart in place.
+async fn start(
+    directory: &Path,
+    config: NodeConfig,
+    inheritance: Option<&mut Inheritance>,
+) -> Result<RunningSlave, SlaveError> {
     let Role::Slave(role) = config.role.clone() else { return Err(SlaveError::NotASlave) };
     let own = Arc::new(RecentWrites::new());
     let slave = Arc::new(Slave::new(directory, config, role.id, own.clone())?);
     let possible = pairs::openable_pairs(&role.pairs);
-    let sockets = slave.pairs.bind(&possible).await?;
+    if inheritance.is_some() {
+        slave.shared.handover.set_progress(RestartProgress::Serving);
+    }
+    let mut nothing = Inheritance::default();
+    let inheritance = inheritance.unwrap_or(&mut nothing);
+    let unbound = inheritance.unbound_pairs(&possible);
+    let bound = slave.pairs.bind(&unbound).await?;
     let control = control::open(&directory.join(layout::CONTROL_SOCKET))?;
+    let mut offered = inheritance.take(&possible, &slave.shared.handover);
+    offered.extend(unbound.into_iter().map(|pair| pair.listen).zip(bound));
+    slave.pairs.offer(offered);
+    let sockets = slave.pairs.bind(&possible).await?;
     // Load the saved choice between this cluster and its partner before opening the pairs, so that no command
     // goes to a cluster that is known to be no longer the primary.
     let partner = partner::Follower::load(slave.clone(), own.clone());

@@ -3,12 +3,13 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dkc_cluster::config::Pair;
+use dkc_cluster::config::{self, Pair};
 use dkc_net::Tls;
 use dkc_platform::retry::Retry;
 use dkc_platform::{accept, unix_socket};
@@ -19,8 +20,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::admission::{Admission, EvictionSignal};
-use crate::connection::{ClientStream, serve};
+use crate::connection::{ClientStream, Served, serve};
 use crate::console::ConsoleHandler;
+use crate::handover::{SavedConnection, SavedPair};
 use crate::keepalive;
 use crate::memory::MemoryShare;
 use crate::protocol::{Protocol, Service};
@@ -32,6 +34,8 @@ use crate::timeouts::{WaitReason, WaitState};
 const TLS_OUTPUT_MAX_BYTES: usize = 16 * 1024;
 /// How long clients may take to read their replies when their pair stops.
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a restart. It is shorter, because all other clients wait meanwhile.
+const SLOW_CLIENT_RESTART_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long connections may take to finish their commands when their pair stops. After that, they are
 /// aborted. It is above the default `request_deadline_ms`, and below the time after which the supervisor
 /// kills a stopping node.
@@ -75,6 +79,7 @@ impl AcceptedStream {
 
 /// The accept loop of one pair.
 pub(super) struct Listener<P: Protocol> {
+    pub protocol: config::Protocol,
     pub socket: Arc<Socket>,
     /// The socket on which the pair acts as a second Sentinel (see `second_sentinel.rs`).
     pub second_socket: Option<Arc<Socket>>,
@@ -87,9 +92,14 @@ pub(super) struct Listener<P: Protocol> {
 impl<P: Protocol> Listener<P> {
     /// Accepts connections until `stop` is true. Then it drops the socket and `stop`, which tells a reload
     /// that the address is released. It closes idle connections, and gives busy ones `STOP_TIMEOUT` to
-    /// finish.
+    /// finish. In a restart, it saves the plain connections instead of closing them.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let (mut connections, is_ending) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
+        for (stream, saved) in self.restore() {
+            let noted = Arc::new(WaitState::new(is_ending.clone()));
+            let task = connections.spawn(self.connection(stream, noted.clone(), Some(Box::new(saved))));
+            self.service.timeouts.watch(noted, task);
+        }
         let mut acceptor = accept::Acceptor::new("client", accept::PAUSE);
         loop {
             tokio::select! {
@@ -98,7 +108,7 @@ impl<P: Protocol> Listener<P> {
                 Some(_) = connections.join_next() => {}
                 accepted = acceptor.next(|| accept_either(&self.socket, self.second_socket.as_deref())) => {
                     let noted = Arc::new(WaitState::new(is_ending.clone()));
-                    let task = connections.spawn(self.connection(accepted, noted.clone()));
+                    let task = connections.spawn(self.connection(accepted, noted.clone(), None));
                     self.service.timeouts.watch(noted, task);
                 }
             }
@@ -107,17 +117,50 @@ impl<P: Protocol> Listener<P> {
         drop(self.socket);
         drop(self.second_socket);
         drop(stop);
-        let timeouts = &self.service.timeouts;
+        let (service, mut saved) = (&self.service, Vec::new());
+        let is_restart = service.handover.is_under_way();
+        let slow_client_timeout = if is_restart { SLOW_CLIENT_RESTART_TIMEOUT } else { SLOW_CLIENT_TIMEOUT };
         let ended = async {
             let (mut retry, since) = (Retry::unlimited(STOP_INTERVAL), Instant::now());
             while !connections.is_empty() {
-                timeouts.end_waiting(&is_ending, since.elapsed() >= SLOW_CLIENT_TIMEOUT);
+                service.timeouts.end_waiting(&is_ending, since.elapsed() >= slow_client_timeout);
                 retry.sleep().await;
-                while connections.try_join_next().is_some() {}
+                while let Some(ended) = connections.try_join_next() {
+                    saved.extend(ended.ok().flatten().map(|connection| *connection));
+                }
             }
         };
         // Connections that are still busy after the timeout are aborted.
         let _ = tokio::time::timeout(STOP_TIMEOUT, ended).await;
+        if is_restart {
+            let pair = SavedPair {
+                listen: service.listen.clone(),
+                protocol: self.protocol,
+                namespace: service.namespace.clone(),
+                shared: P::save_shared(service),
+                connections: saved,
+            };
+            service.handover.pairs.lock().push(pair);
+        }
+    }
+
+    /// Restores what the slave's previous program has saved of this pair, and returns its connections.
+    fn restore(&self) -> Vec<(AcceptedStream, SavedConnection)> {
+        let mut restored = Vec::new();
+        for pair in self.service.handover.take_pairs(&self.service.listen) {
+            P::restore_shared(&self.service, pair.shared);
+            for mut saved in pair.connections {
+                let Some(socket) = saved.socket.take() else { continue };
+                let stream = match &*self.socket {
+                    Socket::Unix(..) => UnixStream::from_std(socket.into()).map(AcceptedStream::Unix),
+                    // The pair has got a password, and with it TLS.
+                    Socket::Tcp(_) if self.service.credentials.has_password() => continue,
+                    Socket::Tcp(_) => TcpStream::from_std(socket.into()).map(AcceptedStream::Tcp),
+                };
+                restored.extend(stream.ok().map(|stream| (stream, saved)));
+            }
+        }
+        restored
     }
 
     /// Returns the function that serves an operator's console. The console's own time limit replaces the
@@ -130,7 +173,8 @@ impl<P: Protocol> Listener<P> {
                 let admission = Admission::for_control_socket(&service.credentials, &service.traffic);
                 let place = service.memory.connection().map(|share| (share, admission));
                 if let Err(error) =
-                    serve_or_refuse(stream, &service, place, Arc::new(WaitState::new(Arc::default()))).await
+                    serve_or_refuse(stream, &service, place, Arc::new(WaitState::new(Arc::default())), None)
+                        .await
                 {
                     tracing::debug!(%error, "console connection ended");
                 }
@@ -143,7 +187,8 @@ impl<P: Protocol> Listener<P> {
         &self,
         accepted: AcceptedStream,
         wait_state: Arc<WaitState>,
-    ) -> impl Future<Output = ()> + Send + use<P> {
+        saved: Option<Box<SavedConnection>>,
+    ) -> impl Future<Output = Option<Box<SavedConnection>>> + Send + use<P> {
         let service = self.service.clone();
         let connections_max = service.connections_max.load(Ordering::Relaxed);
         let (sources, tls) = (self.sources.clone(), self.tls.clone());
@@ -163,11 +208,11 @@ impl<P: Protocol> Listener<P> {
             }
             let ended = match (accepted, tls) {
                 (AcceptedStream::Unix(stream), _) => {
-                    serve_or_refuse(Box::new(stream), &service, place, wait_state).await
+                    serve_or_refuse(Box::new(stream), &service, place, wait_state, saved).await
                 }
                 (AcceptedStream::Tcp(stream), None) if !service.credentials.has_password() => {
                     match stream.set_nodelay(true) {
-                        Ok(()) => serve_or_refuse(Box::new(stream), &service, place, wait_state).await,
+                        Ok(()) => serve_or_refuse(Box::new(stream), &service, place, wait_state, saved).await,
                         Err(error) => Err(error),
                     }
                 }
@@ -182,16 +227,17 @@ impl<P: Protocol> Listener<P> {
                             ended = entered => ended,
                             () = eviction.notified() => {
                                 reject();
-                                Ok(())
+                                Ok(None)
                             }
                         }
                     })
                     .await
                 }
             };
-            if let Err(error) = ended {
+            ended.unwrap_or_else(|error| {
                 tracing::debug!(%error, "client connection ended");
-            }
+                None
+            })
         }
     }
 }
@@ -205,7 +251,7 @@ async fn accept_either(first: &Socket, second: Option<&Socket>) -> io::Result<Ac
 }
 
 /// Waits until `stop` is true or its sender is dropped.
-async fn until_stopped(stop: &mut watch::Receiver<bool>) {
+pub(super) async fn until_stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
@@ -232,12 +278,13 @@ async fn serve_or_refuse<P: Protocol>(
     service: &Arc<Service<P>>,
     place: Option<ConnectionResources>,
     wait_state: Arc<WaitState>,
-) -> io::Result<()> {
+    saved: Option<Box<SavedConnection>>,
+) -> Served {
     let Some((share, admission)) = place else {
         stream.write_all(P::TOO_MANY_CONNECTIONS).await?;
-        return stream.shutdown().await;
+        return stream.shutdown().await.map(|()| None);
     };
-    serve(stream, service, share, wait_state, admission).await
+    serve(stream, service, share, wait_state, admission, saved).await
 }
 
 /// Serves a connection of a pair that has a password. With TLS, a refused connection (`place` is `None`) is
@@ -248,16 +295,16 @@ async fn serve_with_password<P: Protocol>(
     service: &Arc<Service<P>>,
     place: Option<ConnectionResources>,
     wait_state: Arc<WaitState>,
-) -> io::Result<()> {
+) -> Served {
     let Some(tls) = tls else {
         stream.set_nodelay(true)?;
-        return serve_or_refuse(Box::new(stream), service, place, wait_state).await;
+        return serve_or_refuse(Box::new(stream), service, place, wait_state, None).await;
     };
-    let Some(place) = place else { return Ok(()) };
+    let Some(place) = place else { return Ok(None) };
     // TLS buffers records of 16 KiB, so it reserves as much memory as a second connection.
     let Some(_for_tls) = service.memory.connection() else {
         add(&service.traffic.counters.rejected_connections, 1);
-        return Ok(());
+        return Ok(None);
     };
     service.timeouts.note(&wait_state, WaitReason::Login);
     stream.set_nodelay(true)?;
@@ -266,10 +313,10 @@ async fn serve_with_password<P: Protocol>(
     let stream = tokio::select! {
         biased;
         stream = tls.acceptor().accept_with(stream, limited) => stream?,
-        () = wait_state.until_idle_at_end() => return Ok(()),
+        () = wait_state.until_idle_at_end() => return Ok(None),
     };
     wait_state.set_idle(false);
-    serve_or_refuse(Box::new(stream), service, Some(place), wait_state).await
+    serve_or_refuse(Box::new(stream), service, Some(place), wait_state, None).await
 }
 
 impl Socket {
@@ -278,6 +325,23 @@ impl Socket {
             open_unix(Path::new(listen))
         } else {
             Ok(Socket::Tcp(TcpListener::bind(listen).await?))
+        }
+    }
+
+    /// Continues to listen on a socket from the slave's previous program.
+    pub fn adopt(listen: &str, socket: OwnedFd) -> io::Result<Socket> {
+        if listen.starts_with('/') {
+            Ok(Socket::Unix(UnixListener::from_std(socket.into())?, listen.into()))
+        } else {
+            Ok(Socket::Tcp(TcpListener::from_std(socket.into())?))
+        }
+    }
+
+    /// Returns another descriptor of the socket, for the slave's next program.
+    pub fn duplicate(&self) -> io::Result<OwnedFd> {
+        match self {
+            Socket::Tcp(listener) => listener.as_fd().try_clone_to_owned(),
+            Socket::Unix(listener, _) => listener.as_fd().try_clone_to_owned(),
         }
     }
 

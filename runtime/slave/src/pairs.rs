@@ -10,6 +10,7 @@
 //! list differs, or if its passwords change and one of them stays valid, as in a rotation (see
 //! `credentials.rs`).
 
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +47,8 @@ struct State {
     closed: Vec<(&'static str, u64)>,
     /// One task for each pair, including closed pairs whose connections are still finishing.
     tasks: JoinSet<()>,
+    /// Sockets by address that are bound already, for the pairs that the slave opens at its start.
+    offered: HashMap<String, Arc<Socket>>,
 }
 
 /// Pairs that have been asked to stop.
@@ -69,7 +72,8 @@ impl Pairs {
     pub async fn bind(&self, wanted: &[Pair]) -> Result<Vec<Arc<Socket>>, SlaveError> {
         let mut sockets = Vec::new();
         for Pair { listen, .. } in wanted {
-            sockets.push(match self.socket(listen) {
+            let known = self.socket(listen).or_else(|| self.state.lock().offered.remove(listen));
+            sockets.push(match known {
                 Some(socket) => socket,
                 None => {
                     let error = |source| SlaveError::Listen { listen: listen.clone(), source };
@@ -78,6 +82,22 @@ impl Pairs {
             });
         }
         Ok(sockets)
+    }
+
+    /// Provides sockets for the next [`Self::bind`] and [`Self::replace`], which closes the unused ones.
+    pub fn offer(&self, sockets: HashMap<String, Arc<Socket>>) {
+        self.state.lock().offered = sockets;
+    }
+
+    /// Returns all listening sockets with their addresses.
+    pub fn sockets(&self) -> Vec<(String, Arc<Socket>)> {
+        let mut sockets = Vec::new();
+        for Endpoint { pair, socket, second_socket, .. } in &self.state.lock().open {
+            sockets.push((pair.listen.clone(), socket.clone()));
+            let second_address = second_sentinel::address(pair).map(|address| address.to_string());
+            sockets.extend(second_address.zip(second_socket.clone()));
+        }
+        sockets
     }
 
     pub fn is_open(&self, pair: &Pair) -> bool {
@@ -141,6 +161,7 @@ impl Pairs {
                             .find_map(|old| {
                                 old.second_socket.take_if(|socket| socket.address() == Some(address))
                             })
+                            .or_else(|| state.offered.remove(&address.to_string()))
                             .or_else(|| second_sentinel::bind(address))
                     });
                     let (endpoint, run) = endpoints::open(
@@ -161,6 +182,7 @@ impl Pairs {
             };
             state.open.push(endpoint);
         }
+        state.offered.clear();
         ClosingPairs(closed.into_iter().map(|endpoint| endpoint.stop).collect())
     }
 

@@ -17,12 +17,14 @@ use dkc_platform::worker::Workers;
 /// The outcome of one command.
 pub(crate) use dkc_router::Outcome;
 use dkc_router::{RouteError, Router};
+use futures::future::BoxFuture;
 
 use crate::activity::{Meter, PairActivity};
 use crate::admission::Admission;
 pub(crate) use crate::command_target::{CommandTarget, Fetch};
 use crate::credentials::Credentials;
 use crate::emulation::PairEmulation;
+use crate::handover::Handover;
 use crate::memory::{Memory, MemoryShare};
 use crate::output::Output;
 use crate::read_cache::ReadCache;
@@ -178,6 +180,25 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// Returns whether the request changes nothing, so that it can be dropped if the client has disconnected.
     fn only_reads(request: &Self::Alone) -> bool;
 
+    /// Returns whether the connection can end or be saved now, because the input has everything that is still
+    /// to be executed.
+    fn is_between_requests(&self) -> bool;
+
+    /// Returns the bytes that must go back to the start of the input, and the state for the slave's next
+    /// program. It is called between requests or in an idle wait. `None` closes the connection.
+    fn save(&self) -> Option<(Vec<u8>, serde_json::Value)>;
+
+    /// Restores the state from [`Self::save`] on a new connection. An error closes the connection.
+    fn restore(&mut self, saved: serde_json::Value) -> BoxFuture<'_, Result<(), String>>;
+
+    /// Like [`Self::save`], for the state that the connections of a pair share.
+    fn save_shared(_service: &Service<Self>) -> serde_json::Value {
+        serde_json::Value::Null
+    }
+
+    /// Restores the state from [`Self::save_shared`], before the pair has any connection.
+    fn restore_shared(_service: &Service<Self>, _saved: serde_json::Value) {}
+
     /// Returns whether the client expects pushes, as a pub/sub subscriber does. If so, the idle timeout does
     /// not apply, and the connection awaits [`Self::next_pushes`] as well as requests.
     fn is_subscribed(&self) -> bool {
@@ -321,6 +342,7 @@ pub(crate) struct Service<P: Protocol> {
     /// When the slave started, for `uptime`.
     pub started: Instant,
     pub workers: Arc<Workers>,
+    pub handover: Arc<Handover>,
 }
 
 impl<P: Protocol> Service<P> {

@@ -34,6 +34,7 @@ mod import;
 mod json;
 mod latency;
 mod replicas;
+mod restart;
 #[cfg(test)]
 mod tests;
 mod workers;
@@ -52,6 +53,7 @@ pub use replicas::{
     Comparison, FREQUENT_ELECTIONS, FailedEntry, LockedKeys, RECENT_ELECTIONS_S, ReplicaChecksum,
     ReplicaProblems, ReplicaRequest, StoppedReplica, UNREADABLE,
 };
+pub use restart::RestartProgress;
 pub use workers::WorkerStatus;
 
 pub use crate::meta::MetaView;

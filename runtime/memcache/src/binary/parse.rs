@@ -79,6 +79,11 @@ impl BinaryParser {
         BinaryParser { namespace, value_max_bytes, swallow_bytes: 0, is_over: false }
     }
 
+    /// Returns whether a new parser could continue with the unconsumed input.
+    pub fn is_replaceable(&self) -> bool {
+        self.swallow_bytes == 0 && !self.is_over
+    }
+
     /// Removes the next request from the buffer and returns it. Unless `is_admitted` is set, only the SASL
     /// commands and `version` are accepted, and any other request ends the connection.
     pub fn next(&mut self, buffer: &mut BytesMut, is_admitted: bool) -> Packet {

@@ -13,6 +13,7 @@ mod multi_get;
 mod probes;
 mod read_ahead;
 mod recache;
+mod saved;
 mod sending;
 mod socket;
 mod stores;
@@ -37,6 +38,7 @@ use window::Window;
 use crate::activity::AnsweredBatch;
 use crate::admission::Admission;
 use crate::batch::PipelineBatch;
+use crate::handover::SavedConnection;
 use crate::memory::MemoryShare;
 use crate::output::Output;
 use crate::protocol::{Commands, Flow, Outcome, ParseOutcome, Protocol, Request, Service};
@@ -57,14 +59,19 @@ const MEMORY_WAIT: Duration = Duration::from_secs(5);
 /// in the input buffer and in the queue to the server.
 const INPUT_COPIES: usize = 2;
 
-/// Serves one client until it disconnects, quits, or violates the protocol.
+/// How a connection has ended. It has a state if the slave's next program is to continue it.
+pub(super) type Served = io::Result<Option<Box<SavedConnection>>>;
+
+/// Serves one client until it disconnects, quits, or violates the protocol, or its pair stops. `saved` is its
+/// state from the slave's previous program.
 pub(super) async fn serve<P: Protocol>(
     stream: ClientStream,
     service: &Arc<Service<P>>,
     share: Arc<MemoryShare>,
     wait_state: Arc<WaitState>,
     admission: Admission,
-) -> io::Result<()> {
+    saved: Option<Box<SavedConnection>>,
+) -> Served {
     let _counted = service.traffic.connection();
     let revoked = admission.until_revoked();
     let mut connection = Connection {
@@ -81,20 +88,26 @@ pub(super) async fn serve<P: Protocol>(
         window: Window::default(),
         skipped: None,
     };
+    if let Some(saved) = saved {
+        Box::pin(connection.restore(*saved)).await?;
+    }
     let killed = connection.protocol.until_killed();
     let serving = async {
-        tokio::select! {
+        let is_open = tokio::select! {
             biased;
-            ended = connection.run() => ended?,
-            () = wait_state.until_idle_at_end() => {}
-        }
+            is_open = connection.run() => is_open?,
+            () = wait_state.until_idle_at_end() => true,
+        };
         wait_state.set_idle(false);
-        connection.close().await
+        if is_open && let Some(saved) = connection.save() {
+            return Ok(Some(Box::new(saved)));
+        }
+        connection.close().await.map(|()| None)
     };
     tokio::select! {
         biased;
-        () = killed => Ok(()),
-        () = revoked => Ok(()),
+        () = killed => Ok(None),
+        () = revoked => Ok(None),
         ended = serving => ended,
     }
 }
@@ -151,18 +164,22 @@ enum Next<P: Protocol> {
 }
 
 impl<P: Protocol> Connection<'_, P> {
-    /// Returns whether the connection must end because its pair has stopped. A request in `held` is finished
-    /// first.
+    /// Returns whether the connection must end because its pair has stopped. A request that has been parsed
+    /// is finished first.
     fn is_over(&self) -> bool {
-        self.wait_state.is_ending() && self.held.is_none()
+        self.wait_state.is_ending() && self.held.is_none() && self.protocol.is_between_requests()
     }
 
-    /// Serves requests until the connection must end or its pair has stopped.
-    async fn run(&mut self) -> io::Result<()> {
-        while !self.is_over() && self.step().await? {
+    /// Serves requests. Returns true when the pair has stopped, and false when the connection must end for
+    /// another reason.
+    async fn run(&mut self) -> io::Result<bool> {
+        while !self.is_over() {
+            if !self.step().await? {
+                return Ok(false);
+            }
             self.wait_state.set_idle(false);
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Executes and answers one batch, then reads more input if needed. Returns false when the connection
@@ -440,7 +457,7 @@ impl<P: Protocol> Connection<'_, P> {
         }
         let has_partial_request = !self.input.is_empty() || bytes_min > 1;
         let is_subscribed = self.protocol.is_subscribed();
-        self.wait_state.set_idle(true);
+        self.wait_state.set_idle(self.protocol.is_between_requests());
         let count = if (is_subscribed || self.protocol.may_get_pushes()) && !has_partial_request {
             self.note(if is_subscribed { WaitReason::Others } else { WaitReason::Request });
             tokio::select! {

@@ -2,6 +2,7 @@
 //! directions.
 
 use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -9,7 +10,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dkc_net::redis_client::Stream;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::server::TlsStream;
 
 use super::backlog::{Backlog, CHUNK_BYTES, Queue};
 use crate::memory::Memory;
@@ -20,7 +23,31 @@ use crate::output::Output;
 const BLOCKED_AFTER: Duration = Duration::from_millis(200);
 
 /// A TCP, TLS or Unix stream. The box hides its type, so that the code of a connection is compiled only once.
-pub type ClientStream = Box<dyn Stream>;
+pub type ClientStream = Box<dyn Transport>;
+
+/// A stream to a client.
+pub trait Transport: Stream {
+    /// Returns the socket if the stream has no other state, so that another program can continue on it.
+    fn plain_socket(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+}
+
+impl Transport for TcpStream {
+    fn plain_socket(&self) -> Option<BorrowedFd<'_>> {
+        Some(self.as_fd())
+    }
+}
+
+impl Transport for UnixStream {
+    fn plain_socket(&self) -> Option<BorrowedFd<'_>> {
+        Some(self.as_fd())
+    }
+}
+
+impl Transport for TlsStream<TcpStream> {}
+
+impl Transport for DuplexStream {}
 
 pub(super) struct Socket {
     stream: ClientStream,
@@ -44,6 +71,11 @@ impl Socket {
     /// Returns whether replies can no longer reach the client.
     pub fn is_broken(&self) -> bool {
         self.failure.is_some()
+    }
+
+    /// Returns a descriptor that keeps a plain connection open after this value is dropped.
+    pub fn duplicate(&self) -> Option<OwnedFd> {
+        self.stream.plain_socket()?.try_clone_to_owned().ok()
     }
 
     pub fn has_ended(&self) -> bool {

@@ -24,11 +24,13 @@ use dkc_memcache::{
 };
 use dkc_platform::clock;
 use dkc_router::RouteError;
+use futures::future::BoxFuture;
 use listing::ListingProgress;
+use serde::{Deserialize, Serialize};
 use statistics::{Statistics, WriteKind};
 
 use crate::activity::Meter;
-use crate::admission::Admission;
+use crate::admission::{Admission, SavedLogin};
 use crate::memory::MemoryShare;
 use crate::output::Output;
 use crate::protocol::{
@@ -69,6 +71,14 @@ pub(super) struct Memcache {
     has_skipped: bool,
     /// The header of the binary request that is answered with `PIPELINE_TOO_LONG`.
     skipped_packet: Option<Head>,
+}
+
+/// The state that a connection keeps over a restart.
+#[derive(Serialize, Deserialize)]
+struct SavedClient {
+    login: SavedLogin,
+    has_started: bool,
+    is_binary: bool,
 }
 
 /// How a request is answered.
@@ -356,6 +366,36 @@ impl Protocol for Memcache {
 
     fn only_reads(request: &Alone) -> bool {
         matches!(request, Alone::List(_))
+    }
+
+    fn is_between_requests(&self) -> bool {
+        self.parser.is_replaceable()
+            && self.login.is_replaceable()
+            && self.binary.as_ref().is_none_or(BinaryParser::is_replaceable)
+            && self.walk.is_none()
+            && self.refused.is_none()
+            && self.refused_packet.is_none()
+            && !self.admission.is_over()
+    }
+
+    fn save(&self) -> Option<(Vec<u8>, serde_json::Value)> {
+        let (login, is_binary) = (self.admission.save(), self.binary.is_some());
+        let saved = SavedClient { login, has_started: self.has_started, is_binary };
+        Some((Vec::new(), serde_json::to_value(saved).ok()?))
+    }
+
+    fn restore(&mut self, saved: serde_json::Value) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let saved: SavedClient = serde_json::from_value(saved).map_err(|error| error.to_string())?;
+            let parser = || BinaryParser::new(self.service.namespace.clone(), self.service.value_max_bytes);
+            self.binary = saved.is_binary.then(parser);
+            self.has_started = saved.has_started;
+            if self.admission.restore(saved.login, false) {
+                Ok(())
+            } else {
+                Err("its login is no longer valid".to_owned())
+            }
+        })
     }
 }
 

@@ -13,6 +13,7 @@ use dkc_kv::{Command, Feature, Key, Operation, Operations, Read, Reply, Value};
 use dkc_platform::clock;
 use dkc_resp::{BlockingCommand, write_error};
 use dkc_router::RouteError;
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -41,6 +42,36 @@ const _: () = {
     }
 };
 
+/// What a blocked command must keep when the slave's next program parses it again.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct WaitProgress {
+    /// The time of day at which the wait ends.
+    until_ms: Option<u64>,
+    /// The ids after which an `XREAD` waits, with `$` and `+` resolved.
+    after: Option<Vec<Option<StreamId>>>,
+}
+
+impl WaitProgress {
+    fn of(operation: &Operation, until: Option<Instant>) -> WaitProgress {
+        let left_ms = until.map(|until| until.saturating_duration_since(Instant::now()).as_millis() as u64);
+        let after = match &operation.act {
+            Act::Stream(StreamAct::Read { after, .. }) => Some(after.clone()),
+            _ => None,
+        };
+        WaitProgress { until_ms: left_ms.map(|left_ms| clock::now_ms().saturating_add(left_ms)), after }
+    }
+
+    pub fn apply_to(&self, blocking: &mut BlockingCommand) {
+        blocking.timeout_ms = self.until_ms.map(|until_ms| until_ms.saturating_sub(clock::now_ms()));
+        wait_for_new_entries(&mut blocking.operation);
+        if let Act::Stream(StreamAct::Read { after, .. }) = &mut blocking.operation.act
+            && let Some(resolved) = &self.after
+        {
+            after.clone_from(resolved);
+        }
+    }
+}
+
 impl Resp {
     pub(super) async fn block(
         &mut self,
@@ -64,6 +95,9 @@ impl Resp {
         }
         if let Err(error) = self.resolve_last_ids(&mut blocking.operation).await {
             return self.fail(&error, output);
+        }
+        if let Some((_, progress)) = self.blocked.as_deref_mut() {
+            *progress = WaitProgress::of(&blocking.operation, until);
         }
         let pop = Operations::one(self.namespace.clone(), blocking.operation.clone()).into_command();
         if let Some(read) = with_last_entries {

@@ -15,6 +15,7 @@ mod inbox;
 mod introspection;
 mod optimistic;
 mod pubsub;
+mod saved;
 mod scan;
 mod scripting;
 mod settings;
@@ -28,6 +29,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use barriers::Form;
+use blocking::WaitProgress;
 use bytes::{Bytes, BytesMut};
 use clients::{Client, ClientDetails, Clients};
 use connection::reply_suppression::ReplySuppression;
@@ -45,11 +47,13 @@ use dkc_resp::settings::Library;
 use dkc_resp::{BlockingCommand, ConnectionCommand, Parser, Subscription, Version};
 use dkc_router::RouteError;
 use flush::FLUSH_ALL;
+use futures::future::BoxFuture;
 use introspection::discovery::ExpectedRole;
 use introspection::role::ROLE;
 use introspection::statistics::Statistics;
 use pubsub::hub::Hubs;
 use pubsub::subscriber::Subscriber;
+use saved::SavedSharedState;
 use scan::positions::ScanPositions;
 use scripting::scripts::Scripts;
 use settings::Settings;
@@ -57,6 +61,7 @@ use sort::SortStore;
 use tracking::Tracking;
 use tracking::broadcast::Broadcasts;
 use transaction::Transaction;
+use transaction::saved::QueuedWords;
 use transaction::watch::Preamble;
 
 use crate::activity::Meter;
@@ -125,6 +130,11 @@ pub(super) struct Resp {
     /// The seed for commands that need random numbers, such as `SPOP`.
     seed: u64,
     transaction: Transaction,
+    queued_words: QueuedWords,
+    /// The words and the progress of the blocking command that is being executed, for a restart.
+    blocked: Option<Box<(Vec<Bytes>, WaitProgress)>>,
+    /// After a restart, the progress of the next command, which was blocked in the previous program.
+    resumed_wait: Option<Box<WaitProgress>>,
     /// Counts the replies that the slave holds back while it defers a `WATCH`: those to the `WATCH`, and to
     /// the `MULTI` and queued commands after it (see `watch.rs`).
     preamble: Preamble,
@@ -245,6 +255,9 @@ impl Protocol for Resp {
             has_answered_info: false,
             held: None,
             transaction: Transaction::default(),
+            queued_words: QueuedWords::default(),
+            blocked: None,
+            resumed_wait: None,
             preamble: Preamble::default(),
             postponed: None,
             subscriber: None,
@@ -422,6 +435,32 @@ impl Protocol for Resp {
         }
     }
 
+    fn is_between_requests(&self) -> bool {
+        self.parser.is_replaceable() && self.held.is_none() && self.postponed.is_none() && !self.is_closing
+    }
+
+    fn save(&self) -> Option<(Vec<u8>, serde_json::Value)> {
+        let (input, saved) = self.save_client()?;
+        Some((input, serde_json::to_value(saved).ok()?))
+    }
+
+    fn restore(&mut self, saved: serde_json::Value) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let saved = serde_json::from_value(saved).map_err(|error| error.to_string())?;
+            self.restore_client(saved).await
+        })
+    }
+
+    fn save_shared(service: &Service<Resp>) -> serde_json::Value {
+        serde_json::to_value(SavedSharedState::of(service)).unwrap_or_default()
+    }
+
+    fn restore_shared(service: &Service<Resp>, saved: serde_json::Value) {
+        if let Ok(saved) = serde_json::from_value::<SavedSharedState>(saved) {
+            saved.restore(service);
+        }
+    }
+
     fn is_subscribed(&self) -> bool {
         self.subscriber.is_some() || self.client.inbox.get().is_some()
     }
@@ -472,7 +511,8 @@ impl Resp {
     fn next(&mut self, input: &mut BytesMut) -> ParseOutcome<Resp> {
         self.command = "";
         if let Some(held) = self.held.take() {
-            return self.begin(&held.0, held.1);
+            let (args, request) = *held;
+            return self.begin(args, request);
         }
         let parsed = self.parser.next(input);
         if !self.admission.is_admitted()
@@ -542,7 +582,7 @@ impl Resp {
             self.held = Some(Box::new((args, request)));
             return ParseOutcome::Alone(Alone::Prepare(keys));
         }
-        self.begin(&args, request)
+        self.begin(args, request)
     }
 
     fn is_write(&self, request: &dkc_resp::Request) -> bool {
@@ -563,8 +603,13 @@ impl Resp {
         script.caller.function.as_deref().is_some_and(is_missing)
     }
 
-    fn begin(&mut self, args: &[Bytes], request: dkc_resp::Request) -> ParseOutcome<Resp> {
-        if let Err(reason) = self.check_rights(args, &request) {
+    fn begin(&mut self, args: Vec<Bytes>, mut request: dkc_resp::Request) -> ParseOutcome<Resp> {
+        if let Some(progress) = self.resumed_wait.take()
+            && let dkc_resp::Request::Blocking(blocking) = &mut request
+        {
+            progress.apply_to(blocking);
+        }
+        if let Err(reason) = self.check_rights(&args, &request) {
             return self.refuse(reason);
         }
         if self.service.upstream.is_some()
@@ -572,14 +617,19 @@ impl Resp {
         {
             return self.refuse("ERR on a pair with an upstream SORT takes no patterns");
         }
-        let name = dkc_resp::whole_name(args);
+        let name = dkc_resp::whole_name(&args);
         self.command = name;
         self.meter.count_call(name);
-        self.feed_monitors(name, args);
-        let parsed = self.route(args, request);
+        self.feed_monitors(name, &args);
+        let parsed = self.route(&args, request);
+        let queued = self.transaction.length().filter(|_| name != "exec");
+        if matches!(parsed, ParseOutcome::Alone(Alone::Blocking(_))) {
+            self.blocked = Some(Box::new((args, WaitProgress::default())));
+        } else {
+            self.queued_words.record(queued, args);
+        }
         let mut shown = self.client.shown.lock();
-        (shown.last, shown.queued) =
-            (Some((name, tokio::time::Instant::now())), self.transaction.length().filter(|_| name != "exec"));
+        (shown.last, shown.queued) = (Some((name, tokio::time::Instant::now())), queued);
         parsed
     }
 

@@ -36,7 +36,11 @@ impl Resp {
             Alone::Watch { keys } => return self.watch(keys, output).await,
             Alone::DeferredWatch(preamble) => return self.run_deferred_watch(preamble, output).await,
             Alone::Exec => return self.exec(share, output).await,
-            Alone::Blocking(blocking) => return self.block(blocking, wait_state, output).await,
+            Alone::Blocking(blocking) => {
+                self.block(blocking, wait_state, output).await;
+                self.blocked = None;
+                return;
+            }
         };
         match result {
             Ok(value) => self.write(&value, output),

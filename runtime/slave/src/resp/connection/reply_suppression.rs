@@ -1,11 +1,12 @@
 //! Implements `CLIENT REPLY`, which suppresses the replies to commands.
 
 use dkc_resp::Replies;
+use serde::{Deserialize, Serialize};
 
 use crate::resp::{Answer, ParseOutcome, Resp};
 
 /// The upcoming commands whose replies are suppressed.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ReplySuppression {
     #[default]
     None,
@@ -30,6 +31,15 @@ impl ReplySuppression {
         if *self == ReplySuppression::All {
             *self = ReplySuppression::None;
         }
+    }
+
+    /// Suppresses one more reply, for a command that is parsed a second time.
+    pub fn put_back(&mut self) {
+        *self = match *self {
+            ReplySuppression::None => ReplySuppression::Some(1),
+            ReplySuppression::All => ReplySuppression::All,
+            ReplySuppression::Some(count) => ReplySuppression::Some(count + 1),
+        };
     }
 
     /// Returns whether the next command's reply is suppressed, and advances the count.

@@ -1,6 +1,6 @@
 //! Caches Lua scripts by digest, and adds the source to each call. A connection to a server sends each source
-//! only once (`dkc_cluster::wire::sources`). As in Redis, a restart empties the cache, and clients load their
-//! scripts again after `NOSCRIPT`.
+//! only once (`dkc_cluster::wire::sources`). A restart in place keeps the cache. After any other start,
+//! clients load their scripts again when they get `NOSCRIPT`, as with Redis.
 
 use std::sync::Arc;
 
@@ -57,6 +57,16 @@ impl Default for Scripts {
 impl Scripts {
     fn source(&self, digest: &[u8]) -> Option<Bytes> {
         self.sources.lock().get(digest).cloned()
+    }
+
+    /// Returns the digest and the source of each cached script.
+    pub fn cached(&self) -> Vec<(Bytes, Bytes)> {
+        self.sources.lock().iter().map(|(digest, source)| (digest.clone(), source.clone())).collect()
+    }
+
+    /// Caches a script that the slave's previous program has checked.
+    pub fn restore(&self, digest: Bytes, source: Bytes) {
+        self.sources.lock().insert(digest, source);
     }
 
     /// Returns whether the script may call `PUBLISH`. The result is cached.

@@ -13,11 +13,13 @@ use dkc_kv::operation::Act;
 use dkc_kv::{Command, KEY_MAX_BYTES, Key, Read, Value};
 use dkc_resp::Request;
 use dkc_router::{Call, RouteError};
+use serde::{Deserialize, Serialize};
 
 use super::answer::error_message;
 use super::inbox::{Inbox, PushItem};
 use super::{CommandResult, Resp, SYNTAX};
 use crate::batch::BATCH_MAX;
+use crate::handover::SavedBytes;
 use crate::protocol::Service;
 use crate::tracked::InvalidationSink;
 use broadcast::Broadcast;
@@ -40,6 +42,29 @@ type Sources = BTreeMap<Namespace, Arc<Broadcast>>;
 /// The most `BCAST` prefixes of one client, because each changed key is compared with all of them. A
 /// `CLIENT TRACKING` that would exceed it is refused.
 const PREFIXES_MAX: usize = 1024;
+
+/// The tracking mode that a connection keeps over a restart.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SavedTracking {
+    /// The arguments of a `CLIENT TRACKING` that selects the mode.
+    words: Vec<SavedBytes>,
+    has_opted: bool,
+    /// The databases that `BCAST` covers.
+    namespaces: Vec<Namespace>,
+}
+
+impl Tracking {
+    pub(super) fn save(&self) -> SavedTracking {
+        let (mut words, mut namespaces) = (vec![Bytes::from("on")], Vec::new());
+        words.extend(self.opts_in.map(|opts_in| Bytes::from(if opts_in { "optin" } else { "optout" })));
+        if let Some((prefixes, sources)) = &self.broadcast {
+            words.push(Bytes::from("bcast"));
+            words.extend(prefixes.iter().flat_map(|prefix| [Bytes::from("prefix"), prefix.clone()]));
+            namespaces.extend(sources.keys().cloned());
+        }
+        SavedTracking { words: SavedBytes::list(&words), has_opted: self.has_opted, namespaces }
+    }
+}
 
 struct Receiver(Arc<Inbox>);
 
@@ -119,6 +144,20 @@ impl Resp {
         self.client.shown.lock().redirect =
             self.tracking.as_ref().map(|_| redirect.map_or(0, |other| other.id));
         Ok(Value::OKAY)
+    }
+
+    pub(super) async fn restore_tracking(&mut self, saved: SavedTracking) -> Result<(), String> {
+        self.set_tracking(&SavedBytes::words(saved.words)).await?;
+        for namespace in &saved.namespaces {
+            if !self.admission.may_open(namespace) {
+                return Err(format!("the tracked namespace {namespace} now needs another password"));
+            }
+            self.track_database(namespace).await?;
+        }
+        if let Some(tracking) = &mut self.tracking {
+            tracking.has_opted = saved.has_opted;
+        }
+        Ok(())
     }
 
     fn prefixes(&self) -> &[Bytes] {

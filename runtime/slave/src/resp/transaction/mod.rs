@@ -11,6 +11,7 @@
 //! all.
 
 mod other_databases;
+pub(super) mod saved;
 mod slots;
 pub(super) mod watch;
 
