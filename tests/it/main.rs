@@ -41,6 +41,7 @@ mod fetch;
 mod from_backup;
 mod gate;
 mod grow;
+mod handover;
 mod host_variants;
 mod import;
 mod import_cycles;

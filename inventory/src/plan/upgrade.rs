@@ -331,7 +331,10 @@ fn impact_lines(name: &ClusterName, upgrades: &[NodeUpgrade<'_>]) -> Vec<String>
     let slaves = upgrades.iter().filter(|upgrade| upgrade.is_started && !upgrade.place.node.is_server());
     let slaves: Vec<String> = slaves.map(|upgrade| upgrade.place.node.to_string()).collect();
     if !slaves.is_empty() {
-        lines.push(format!("applications lose their connections to {} for a moment", slaves.join(", ")));
+        lines.push(format!(
+            "TLS clients and subscribers of {} must reconnect (all clients, from or to 0.3.0 or earlier)",
+            slaves.join(", ")
+        ));
     }
     lines
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{HostAddress, NodeId, NodeUuid};
 use dkc_cluster::config::layout;
-use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus};
+use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RestartProgress, RoleStatus};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{Author, ServiceManager};
 use dkc_inventory::plan::{HostAction, Plan, Step};
@@ -19,7 +19,7 @@ use dkc_platform::retry::Retry;
 use super::super::journal::JournalError;
 use super::feed_wait::wait_for_consumers;
 use super::servers::ANSWER_TIMEOUT;
-use super::service;
+use super::{handover, service};
 use crate::authority::AuthorityError;
 use crate::interrupt::Interrupt;
 use crate::store::{holder, now_text};
@@ -191,7 +191,7 @@ impl HostStep<'_> {
                 check_reply(self.host.ask(dir, &ControlRequest::Found, BOOTSTRAP_TIMEOUT).await?)
             }
             HostAction::PrepareStop { dir } => self.prepare_stop(dir).await,
-            HostAction::StopNode { dir, manager } => Ok(service::stop(self.host, *manager, dir).await?),
+            HostAction::StopNode { dir, manager } => self.stop(dir, *manager).await,
             HostAction::RemoveNode { dir, uuid, manager } => self.remove_node(dir, *uuid, *manager).await,
             HostAction::RemoveRoot { root } => {
                 self.run_as_root_dir_owner("remove directory", REMOVE_ROOT, &[root]).await
@@ -336,6 +336,23 @@ impl HostStep<'_> {
             }
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Stops a node. A slave that the plan starts again at once restarts in place instead, if it can.
+    async fn stop(&self, dir: &str, manager: ServiceManager) -> Result<(), StepError> {
+        if handover::is_restart_of_slave(&self.plan.steps, self.step) {
+            match handover::restart_in_place(self.host, manager, dir).await? {
+                Some(RestartProgress::Serving) => return Ok(()),
+                Some(RestartProgress::Failed(cause)) => {
+                    let (log_tail, log_place) = service::read_log(self.host, dir, service::LAST_LINES).await;
+                    let name = service::node_name(dir);
+                    let reason = format!("{name} did not restart, and keeps serving as before: {cause}");
+                    return Err(StepError::NotReady { reason, log_tail, log_place });
+                }
+                _ => {}
+            }
+        }
+        Ok(service::stop(self.host, manager, dir).await?)
     }
 
     /// Returns whether another step of the plan waits for this node.

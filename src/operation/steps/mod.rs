@@ -14,6 +14,7 @@ mod canary;
 mod certificates;
 mod cluster;
 mod feed_wait;
+mod handover;
 mod host;
 mod joined_servers;
 mod live_restore;

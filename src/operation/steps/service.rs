@@ -39,6 +39,7 @@ const INSTALL: &str = concat!(with_digest!(""), with_systemd!("scripts/install_s
 const START: &str = with_systemd!("scripts/start_node.sh");
 const STOP: &str = with_systemd!("scripts/stop_node.sh");
 const REMOVE: &str = with_systemd!("scripts/remove_service.sh");
+const UNIT_IS_NEWER: &str = with_systemd!("scripts/unit_is_newer.sh");
 
 const STATE: &str =
     concat!(include_str!("../../world/scripts/alive.sh"), include_str!("scripts/node_state.sh"));
@@ -85,6 +86,17 @@ pub async fn stop(host: &Host, manager: ServiceManager, dir: &str) -> Result<(),
     host.must(Script::new("stop", STOP, &[manager_name(manager), dir, &unit_of(dir)], STOP_TIMEOUT))
         .await
         .map(drop)
+}
+
+/// Returns whether the node's unit may have changed since its daemon started.
+pub async fn has_newer_unit(host: &Host, manager: ServiceManager, dir: &str) -> Result<bool, WorldError> {
+    if matches!(manager, ServiceManager::Cron | ServiceManager::Supervise) {
+        return Ok(false);
+    }
+    let unit = unit_of(dir);
+    let arguments = [manager_name(manager), dir, unit.as_str()];
+    let output = host.run_as_owner(dir, Script::new("look", UNIT_IS_NEWER, &arguments, STEP_LIMIT)).await?;
+    Ok(output.status != 0 || !output.stdout.is_empty())
 }
 
 /// Stops the node and removes its service. Its directory stays.

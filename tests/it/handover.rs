@@ -1,0 +1,135 @@
+//! Restarts a slave while applications are connected to it.
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
+use std::time::Duration;
+
+use crate::loopback::Loopback;
+use crate::support::shared::free_port;
+use crate::support::wait_for;
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+struct Client(TcpStream);
+
+impl Client {
+    /// Connects, and checks the replies to the first requests.
+    #[track_caller]
+    fn new(port: u16, sent: &str, want: &str) -> Client {
+        let stream = TcpStream::connect(("127.0.0.1", port)).expect("the pair listens");
+        stream.set_read_timeout(Some(LIMIT)).expect("a limit");
+        let mut client = Client(stream);
+        client.check(sent, want);
+        client
+    }
+
+    #[track_caller]
+    fn check(&mut self, sent: &str, want: &str) {
+        self.0.write_all(sent.as_bytes()).expect("the connection is open");
+        let mut got = vec![0; want.len()];
+        self.0.read_exact(&mut got).expect("a reply");
+        assert_eq!(String::from_utf8_lossy(&got), want, "{sent}");
+    }
+
+    /// Sends a request, and returns the reply up to and including `end`.
+    #[track_caller]
+    fn ask(&mut self, sent: &str, end: &str) -> String {
+        self.check(sent, "");
+        let mut reply = String::new();
+        while !reply.ends_with(end) {
+            let mut byte = [0];
+            self.0.read_exact(&mut byte).expect("a reply");
+            reply.push(byte[0].into());
+        }
+        reply
+    }
+}
+
+/// Asks the slave itself to restart, and returns the result.
+fn restart_directly(loopback: &Loopback, dir: &Path) -> String {
+    let ask = |word: &str| {
+        let output = loopback.run(&format!("daemon ctl --dir {} {word}", dir.display()));
+        String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    };
+    ask("RESTART");
+    let has_ended = |text: &String| !text.is_empty() && text != "restarting";
+    wait_for("the end of the restart", LIMIT, || Some(ask("RESTARTSTATUS")).filter(has_ended))
+}
+
+fn restarts_that_fail_leave_the_old_program_serving(loopback: &Loopback, memcached: u16) {
+    let dir = loopback.dir("c0-slave0");
+    let (link, script) = (dir.join("dkcd"), dir.join("other-program"));
+    let program = std::fs::read_link(&link).unwrap();
+    let point_at = |target: &Path| {
+        std::fs::remove_file(&link).unwrap();
+        symlink(target, &link).unwrap();
+    };
+    point_at(&script);
+    for (text, want) in [
+        ("echo broken >&2; exit 2", "failed: its trial ended with exit status: 2: broken"),
+        // Release 0.3.0 does not know the trial.
+        ("[ \"$1\" = version ] || exit 2", "declined: the new program cannot take over from this one"),
+    ] {
+        std::fs::write(&script, format!("#!/bin/sh\n{text}\n")).unwrap();
+        std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
+        assert_eq!(restart_directly(loopback, &dir), want);
+    }
+    point_at(&program);
+
+    // The trial binds no port, so this start fails after the old program is gone.
+    let (file, taken) = (dir.join("node.yaml"), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (config, address) = (std::fs::read_to_string(&file).unwrap(), taken.local_addr().unwrap());
+    std::fs::write(&file, config.replace(&format!("127.0.0.1:{memcached}"), &address.to_string())).unwrap();
+    let result = restart_directly(loopback, &dir);
+    assert!(result.starts_with("failed: ") && result.contains(&address.to_string()), "{result}");
+    std::fs::write(&file, config).unwrap();
+}
+
+#[test]
+fn connections_keep_their_state_when_a_slave_restarts_or_fails_to() {
+    let (loopback, redis, memcached) = (Loopback::running(1), free_port(), free_port());
+    loopback.ok("register slave --cluster c0 --host 127.0.0.1");
+    loopback.ok(&format!("register pair --id 0 --protocol redis --listen 127.0.0.1:{redis}"));
+    loopback.ok(&format!("register pair --id 0 --protocol memcache --listen 127.0.0.1:{memcached}"));
+    loopback.deploy();
+    loopback.ok("start slave --id 0 --yes");
+
+    let mut plain = Client::new(redis, "CLIENT SETNAME shop\r\nSET a 1\r\nSET n 0\r\n", &"+OK\r\n".repeat(3));
+    let id = plain.ask("CLIENT ID\r\n", "\r\n");
+    let digest = plain.ask("SCRIPT LOAD 'return 7'\r\nPING\r\n", "+PONG\r\n")[5..45].to_owned();
+    plain.check("ACL SETUSER reader on >secret ~* +get\r\n", "+OK\r\n");
+    plain.check("XADD events 1-1 f old\r\n", "$3\r\n1-1\r\n");
+    let mut reader = Client::new(redis, "AUTH reader secret\r\n", "+OK\r\n");
+    let mut partial = Client::new(redis, "PING\r\n*3\r\n$3\r\nSET\r\n$1\r\np\r\n$4\r\nha", "+PONG\r\n");
+    let mut worker = Client::new(redis, "BRPOP queue 600\r\n", "");
+    let mut follower = Client::new(redis, "XREAD BLOCK 0 STREAMS events $\r\n", "");
+    let mut unchanged = Client::new(redis, "WATCH n\r\nMULTI\r\nINCR n\r\n", "+OK\r\n+OK\r\n+QUEUED\r\n");
+    let mut changed = Client::new(redis, "WATCH a\r\nMULTI\r\nINCR a\r\n", "+OK\r\n+OK\r\n+QUEUED\r\n");
+    let mut caching = Client::new(redis, "", "");
+    caching.ask("HELLO 3\r\nCLIENT TRACKING ON\r\n", "+OK\r\n");
+    let mut subscriber = Client::new(redis, "", "");
+    subscriber.ask("SUBSCRIBE news\r\n", ":1\r\n");
+    let mut text = Client::new(memcached, "mn\r\nset m 0 0 4\r\nha", "MN\r\n");
+    wait_for("two blocked clients", LIMIT, || {
+        (plain.ask("CLIENT LIST\r\n", "\n\r\n").matches("flags=b").count() == 2).then_some(())
+    });
+
+    loopback.ok("restart slave --id 0 --yes");
+    assert_eq!(subscriber.0.read(&mut [0]).unwrap(), 0, "it may have missed messages");
+    caching.check("", ">2\r\n$10\r\ninvalidate\r\n_\r\n");
+    restarts_that_fail_leave_the_old_program_serving(&loopback, memcached);
+
+    plain.check("CLIENT GETNAME\r\nCLIENT ID\r\n", &format!("$4\r\nshop\r\n{id}"));
+    plain.check(&format!("EVALSHA {digest} 0\r\n"), ":7\r\n");
+    reader.check("GET a\r\nSET a 5\r\n", "$1\r\n1\r\n-NOPERM");
+    partial.check("lf\r\nGET p\r\n", "+OK\r\n$4\r\nhalf\r\n");
+    plain.check("LPUSH queue job\r\nXADD events 2-1 f new\r\nSET a 2\r\n", ":1\r\n$3\r\n2-1\r\n+OK\r\n");
+    worker.check("", "*2\r\n$5\r\nqueue\r\n$3\r\njob\r\n");
+    assert!(!follower.ask("", "new\r\n").contains("old"));
+    unchanged.check("INCR n\r\nEXEC\r\n", "+QUEUED\r\n*2\r\n:1\r\n:2\r\n");
+    changed.check("EXEC\r\n", "*-1\r\n");
+    text.check("lf\r\nget m\r\n", "STORED\r\nVALUE m 0 4\r\nhalf\r\nEND\r\n");
+    Client::new(memcached, "mn\r\n", "MN\r\n");
+}
