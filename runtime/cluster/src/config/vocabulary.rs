@@ -69,6 +69,8 @@ const THIRD_PAIR_FIELDS: &[&str] = &["upstream_access"];
 const FIFTH_PAIR_FIELDS: &[&str] = &["old_password_sha256"];
 /// Fields of a pair that the sixth vocabulary added.
 const SIXTH_PAIR_FIELDS: &[&str] = &["emulate", "announce"];
+/// Fields of a pair that the eighth vocabulary added. It added no parameter.
+const EIGHTH_PAIR_FIELDS: &[&str] = &["atomic"];
 /// The sections inside a pair, each with its fields as of the third release. The second release has the same
 /// fields in the sections that it knows.
 const PAIR_SECTIONS: &[(&str, &[&str])] = &[
@@ -107,8 +109,10 @@ impl Vocabulary {
     pub const SIXTH: Vocabulary = Vocabulary(6);
     /// The vocabulary of release 0.2.0.
     pub const SEVENTH: Vocabulary = Vocabulary(7);
+    /// The vocabulary of release 0.3.0.
+    pub const EIGHTH: Vocabulary = Vocabulary(8);
     /// The vocabulary of this program.
-    pub const NEWEST: Vocabulary = Vocabulary(8);
+    pub const NEWEST: Vocabulary = Vocabulary(9);
 
     /// Returns whether this vocabulary includes `word`. `added` lists the words that each release added,
     /// oldest first.
@@ -132,6 +136,8 @@ impl Vocabulary {
                     &[],
                     FIFTH_PAIR_FIELDS,
                     SIXTH_PAIR_FIELDS,
+                    &[],
+                    EIGHTH_PAIR_FIELDS,
                 ],
                 &name,
             ) {
@@ -363,6 +369,19 @@ mod tests {
         assert!(Vocabulary::SEVENTH.reads(&text) && !Vocabulary::SIXTH.reads(&text));
         for later in ["parameters: {later: 1}", "role: {slave: {pairs: [{later: 1}]}}"] {
             assert!(!Vocabulary::SEVENTH.reads(later) && Vocabulary::NEWEST.reads(later), "{later}");
+        }
+    }
+
+    #[test]
+    fn the_eighth_vocabulary_has_the_fields_of_0_3_0_and_no_later_ones() {
+        let mut atomic = redis();
+        atomic.set_consistency(None, true).unwrap();
+        let eighth = slave(atomic).in_words_of(Vocabulary::EIGHTH).unwrap();
+        assert_eq!(eighth["parameters"].as_mapping().unwrap().len(), 39, "0.3.0 has 39 parameters");
+        let text = serde_yaml::to_string(&eighth).unwrap();
+        assert!(Vocabulary::EIGHTH.reads(&text) && !Vocabulary::SEVENTH.reads(&text));
+        for later in ["parameters: {later: 1}", "role: {slave: {pairs: [{later: 1}]}}"] {
+            assert!(!Vocabulary::EIGHTH.reads(later) && Vocabulary::NEWEST.reads(later), "{later}");
         }
     }
 
