@@ -194,7 +194,7 @@ pub fn members() -> ArgValueCandidates {
 }
 
 fn parameter_candidates() -> impl Iterator<Item = CompletionCandidate> {
-    let all = dkc_cluster::config::PARAMETERS.iter();
+    let all = Parameter::all();
     all.map(|p| CompletionCandidate::new(format!("{}=", p.name)).help(Some(p.explanation.into())))
 }
 

@@ -3,7 +3,7 @@
 //! *Invariant:* `diff config`, `apply config` and `deploy` all use this module, so the differences that dkc
 //! shows are the differences that it acts on.
 
-use dkc_cluster::config::{ConfigChange, NodeConfig, Parameter, layout};
+use dkc_cluster::config::{ConfigChange, NodeConfig, NodeFile, Parameter, layout};
 use dkc_cluster::control::RoleStatus;
 use dkc_cluster::wire::WIRE_VERSION_REPLICAS;
 use serde::Serialize;
@@ -40,8 +40,8 @@ impl ConfigAction {
         if view.identity.is_none() || !view.files.contains_key(layout::CONFIG) {
             return ConfigAction::NotInstalled;
         }
-        let is_written = render::is_written(&wanted, view);
-        match (change_in_use(view, &wanted), view.is_running()) {
+        let is_written = render::is_file_written(&wanted, view);
+        match (file_change_in_use(view, &wanted), view.is_running()) {
             (Some(change), true) => match (change.restart_needed.is_empty(), change.dynamic.is_empty()) {
                 (false, _) => ConfigAction::Restart(Some(change)),
                 (true, false) => ConfigAction::Reload(change),
@@ -62,14 +62,24 @@ impl ConfigAction {
 /// Returns `None` if the node is not running, does not report its configuration, or reports one that this
 /// release cannot parse. In the last two cases only a restart is certain to apply a change.
 pub fn in_use(view: &NodeView) -> Option<NodeConfig> {
+    file_in_use(view).map(|file| file.config)
+}
+
+/// Like [`in_use`], with the added parameters.
+pub(crate) fn file_in_use(view: &NodeView) -> Option<NodeFile> {
     let text = view.status.as_ref().filter(|_| view.is_running())?.config_in_use.as_deref()?;
-    NodeConfig::parse(text, layout::CONFIG).ok()
+    NodeFile::parse(text, layout::CONFIG).ok()
 }
 
 /// Returns the parameters that a running node must change, divided into those that its program can reload and
 /// those that need a restart. Returns `None` whenever [`in_use`] does.
 pub fn change_in_use(view: &NodeView, wanted: &NodeConfig) -> Option<ConfigChange> {
-    let change = in_use(view)?.change_to(&render::as_read(wanted, view));
+    file_change_in_use(view, &NodeFile { config: wanted.clone(), added: file_in_use(view)?.added })
+}
+
+/// Like [`change_in_use`], with the added parameters.
+pub(crate) fn file_change_in_use(view: &NodeView, wanted: &NodeFile) -> Option<ConfigChange> {
+    let change = file_in_use(view)?.change_to(&render::file_as_read(wanted, view));
     let status = view.status.as_ref()?;
     Some(match &status.role {
         RoleStatus::Slave(slave) if !slave.reloads_pairs => change.with_fixed_pairs(),
@@ -154,10 +164,10 @@ fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> 
         ConfigAction::Restart(None) => {
             file_row("runs and does not report its configuration".into(), "restart", false)
         }
-        ConfigAction::Reload(change) => changed_rows(node, in_use(&view), wanted, &change),
-        ConfigAction::Restart(Some(change)) => changed_rows(node, in_use(&view), wanted, &change),
+        ConfigAction::Reload(change) => changed_rows(node, file_in_use(&view), wanted, &change),
+        ConfigAction::Restart(Some(change)) => changed_rows(node, file_in_use(&view), wanted, &change),
         ConfigAction::Write => {
-            let written = view.written_config();
+            let written = view.written_file();
             let change =
                 written.as_ref().zip(wanted.as_ref()).map(|(written, wanted)| written.change_to(wanted));
             match change.filter(|change| !view.is_running() && *change != ConfigChange::default()) {
@@ -177,12 +187,12 @@ fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> 
 /// Returns one row for each parameter or section, such as the pairs, that differs.
 fn changed_rows(
     node: &NodeName,
-    now: Option<NodeConfig>,
-    wanted: Option<NodeConfig>,
+    now: Option<NodeFile>,
+    wanted: Option<NodeFile>,
     change: &ConfigChange,
 ) -> Vec<DiffRow> {
-    let value = |config: &Option<NodeConfig>, name: &str| match (config, Parameter::named(name)) {
-        (Some(config), Some(parameter)) => parameter.value_in(&config.parameters).to_string(),
+    let value = |config: &Option<NodeFile>, name: &str| match (config, Parameter::named(name)) {
+        (Some(config), Some(parameter)) => config.value_of(parameter).to_string(),
         (Some(config), None) if name == "replicas" => config.replicas().unwrap_or_default().to_string(),
         _ => String::new(),
     };

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{HostAddress, Namespace, NodeUuid};
-use dkc_cluster::config::{NodeConfig, Vocabulary, layout};
+use dkc_cluster::config::{NodeConfig, NodeFile, Vocabulary, layout};
 use dkc_cluster::control::{MetaView, NodeStatus, RunningProgram, ServerStatus, TokensView};
 use dkc_cluster::versions::ProgramVersions;
 use serde::{Deserialize, Serialize};
@@ -455,6 +455,11 @@ impl NodeView {
     /// Returns the configuration in the node's directory, unless it is missing or invalid.
     pub(crate) fn written_config(&self) -> Option<NodeConfig> {
         NodeConfig::parse(self.config_text.as_deref()?, layout::CONFIG).ok()
+    }
+
+    /// Like [`Self::written_config`], with the added parameters.
+    pub(crate) fn written_file(&self) -> Option<NodeFile> {
+        NodeFile::parse(self.config_text.as_deref()?, layout::CONFIG).ok()
     }
 
     /// Returns the status that the node reported, if it is a server and answered.

@@ -5,7 +5,7 @@
 //! it.
 
 use dkc_base::ids::{ClusterName, ConfigName};
-use dkc_cluster::config::{PARAMETERS, Parameter, Parameters, Setting};
+use dkc_cluster::config::{AddedParameters, Parameter, Parameters, Setting};
 
 use crate::model::{Cluster, Inventory, Overrides};
 
@@ -48,6 +48,11 @@ impl Inventory {
         Parameters::with_overrides(&self.overrides_of(cluster))
     }
 
+    /// Returns a cluster's values of the parameters that [`Parameters`] has no fields for.
+    pub fn added_parameters_of(&self, cluster: &Cluster) -> AddedParameters {
+        AddedParameters::in_overrides(&self.overrides_of(cluster))
+    }
+
     /// Returns the clusters that are attached to a configuration group.
     pub fn attached_to(&self, config: &ConfigName) -> Vec<&ClusterName> {
         let is_attached = |cluster: &Cluster| cluster.config.as_ref() == Some(config);
@@ -85,7 +90,7 @@ fn resolve_all(resolve: impl Fn(&'static Parameter) -> (Setting, Origin)) -> Vec
         let (value, origin) = resolve(parameter);
         ResolvedParameter { parameter, value, origin }
     };
-    PARAMETERS.iter().map(resolve_one).collect()
+    Parameter::all().map(resolve_one).collect()
 }
 
 // Names that releases up to 0.2.0 made public.

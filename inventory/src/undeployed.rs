@@ -2,12 +2,12 @@
 //! that the last deploy recorded.
 
 use crate::model::{Inventory, NodeName};
-use crate::render::{is_digest_of, node_config};
+use crate::render::{is_digest_of, node_file};
 
 impl Inventory {
     /// Returns the nodes that were never deployed, or whose configuration has changed since the last deploy.
     pub fn undeployed(&self) -> Vec<NodeName> {
-        let differs = |node: &NodeName| match (node_config(self, node), self.deployed_of(node)) {
+        let differs = |node: &NodeName| match (node_file(self, node), self.deployed_of(node)) {
             (Some(config), Some(deployed)) => !is_digest_of(&config, deployed),
             (config, deployed) => config.is_some() || deployed.is_some(),
         };

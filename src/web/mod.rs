@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use access::Access;
 use clusters::Clusters;
-use dkc_cluster::config::PARAMETERS;
+use dkc_cluster::config::Parameter;
 use dkc_inventory::model::Inventory;
 use dkc_platform::accept;
 use forms::Form;
@@ -156,7 +156,7 @@ impl<'s> Site<'s> {
             "clusters": Vec::from_iter(inventory.clusters.keys()),
             "hosts": Vec::from_iter(inventory.hosts.keys()),
             "groups": Vec::from_iter(inventory.configs.keys()),
-            "parameters": Vec::from_iter(PARAMETERS.iter().map(|parameter| parameter.name)),
+            "parameters": Vec::from_iter(Parameter::all().map(|parameter| parameter.name)),
             "jobs": self.jobs.summaries(),
             "is_terminal_asking": self.session.world.is_somebody_asked(),
         })

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress, NodeId, NodeUuid};
-use dkc_cluster::config::{NodeConfig, PARAMETERS, Parameters, Role, ServerEntry, ServerRole, layout};
+use dkc_cluster::config::{NodeFile, Parameter, Role, ServerEntry, ServerRole, layout};
 use dkc_cluster::control::{MetaView, RoleStatus};
 
 use super::catch_up::{catch_up, joining_addresses};
@@ -29,7 +29,7 @@ pub struct Fetch {
 /// A node found on a host, with its parsed configuration.
 struct FetchedNode<'a> {
     host: &'a HostAddress,
-    config: NodeConfig,
+    config: NodeFile,
     view: &'a NodeView,
 }
 
@@ -104,12 +104,12 @@ fn usable_nodes<'a>(observed: &'a ObservedState, lines: &mut Vec<String>) -> Vec
     found
 }
 
-fn read_node_config(name: &NodeName, view: &NodeView) -> Result<NodeConfig, String> {
+fn read_node_config(name: &NodeName, view: &NodeView) -> Result<NodeFile, String> {
     if view.is_closed {
         return Err("the login user cannot read its directory".into());
     }
     let text = view.config_text.as_deref().ok_or("it has no node.yaml")?;
-    let config = NodeConfig::parse(text, layout::CONFIG).map_err(|error| error.to_string())?;
+    let config = NodeFile::parse(text, layout::CONFIG).map_err(|error| error.to_string())?;
     let own = match &config.role {
         Role::Server(server) => NodeName::Server(config.cluster.clone(), server.number),
         Role::Slave(slave) => NodeName::Slave(config.cluster.clone(), slave.id),
@@ -199,7 +199,7 @@ fn fetched_cluster(nodes: &[&FetchedNode<'_>]) -> Option<Cluster> {
         servers: sorted_by_number(present),
         removed: sorted_by_number(all_removed.into_values().collect()),
         config: None,
-        parameters: non_default_parameters(&parameters.config.parameters),
+        parameters: non_default_parameters(&parameters.config),
         founded: nodes.iter().any(|node| shows_sign_of_bootstrap(node)),
     })
 }
@@ -270,9 +270,9 @@ fn removed_servers(
 }
 
 /// Returns the parameters that differ from this release's defaults.
-fn non_default_parameters(parameters: &Parameters) -> Overrides {
-    let set = PARAMETERS.iter().filter(|row| row.value_in(parameters) != row.default_value());
-    set.map(|row| (row.name.to_owned(), row.value_in(parameters))).collect()
+fn non_default_parameters(file: &NodeFile) -> Overrides {
+    let set = Parameter::all().filter(|row| file.value_of(row) != row.default_value());
+    set.map(|row| (row.name.to_owned(), file.value_of(row))).collect()
 }
 
 fn merge_cluster(

@@ -11,9 +11,9 @@ use crate::render;
 pub fn record_deployed(inventory: &Inventory, nodes: &[NodeName]) -> EditOutcome {
     let mut after = inventory.clone();
     for node in nodes {
-        let digest = render::node_config(inventory, node).map(|config| {
-            let kept = inventory.deployed_of(node).filter(|recorded| render::is_digest_of(&config, recorded));
-            kept.map_or_else(|| render::config_digest(&config), str::to_owned)
+        let digest = render::node_file(inventory, node).map(|file| {
+            let kept = inventory.deployed_of(node).filter(|recorded| render::is_digest_of(&file, recorded));
+            kept.map_or_else(|| render::digest(&render::file_text(&file)), str::to_owned)
         });
         set_deployed(&mut after, node, digest);
     }

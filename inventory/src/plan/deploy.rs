@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_base::text::join;
-use dkc_cluster::config::{ConfigChange, NodeConfig, Vocabulary, layout};
+use dkc_cluster::config::{ConfigChange, NodeConfig, NodeFile, Vocabulary, layout};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate, replaced_authorities};
 use super::forecast::Draft;
@@ -22,7 +22,7 @@ use super::timeouts::{timeouts_refusal, wanted_timeouts};
 use super::{
     Danger, HostAction, Operation, PastPlan, Plan, PlanRefusals, Program, Refusal, Selection, grants, unified,
 };
-use crate::config_drift::{change_in_use, closed_by_reload};
+use crate::config_drift::{closed_by_reload, file_change_in_use};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, NodeView, ObservedState, ServiceManager, UNIT_FILE};
@@ -254,7 +254,7 @@ pub(super) fn node_steps(
     let config = if request.config_only {
         render::installed_config(inventory, &place.node, &view)
     } else {
-        render::node_config(inventory, &place.node)
+        render::node_file(inventory, &place.node)
     };
     let (Some(config), Some(uuid)) = (config, inventory.uuid_of(&place.node)) else { return };
     let dir = place.dir();
@@ -295,11 +295,11 @@ pub(super) fn node_steps(
 /// reports the second case.
 pub(super) fn config_step(
     dir: &str,
-    config: &NodeConfig,
+    config: &NodeFile,
     view: &NodeView,
     vocabulary: Vocabulary,
 ) -> Option<HostAction> {
-    let text = render::config_text_for(config, vocabulary, view.config_text.as_deref()).ok()?;
+    let text = render::file_text_for(config, vocabulary, view.config_text.as_deref()).ok()?;
     let present = view.files.get(layout::CONFIG);
     (present != Some(&render::digest(&text))).then(|| HostAction::WriteFile {
         path: format!("{dir}/{}", layout::CONFIG),
@@ -321,7 +321,7 @@ pub(super) fn unsupported_config_refusal(inventory: &Inventory, place: &Observed
 /// node is not running or does not report its configuration.
 fn pending_config_change(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<ConfigChange> {
     let view = place.view();
-    change_in_use(&view, &render::installed_config(inventory, &place.node, &view)?)
+    file_change_in_use(&view, &render::installed_config(inventory, &place.node, &view)?)
 }
 
 pub(super) fn reload_step(steps: &mut Steps, inventory: &Inventory, place: &ObservedNode<'_>) {

@@ -4,7 +4,7 @@
 //! not have the cluster's inventory, so the planner derives a minimal one from the slave's configuration.
 
 use dkc_base::ids::NodeId;
-use dkc_cluster::config::{NodeConfig, Role, Vocabulary};
+use dkc_cluster::config::{AddedParameters, NodeConfig, NodeFile, Role, Vocabulary};
 
 use super::deploy::{config_step, host_steps, install_refusals, runs_as, service_step};
 use super::forecast::Draft;
@@ -60,6 +60,16 @@ pub fn inventory_of(config: &NodeConfig) -> Option<(Inventory, NodeName)> {
 
 /// Plans the remaining steps to get the slave running on this machine. The plan is empty if it already runs.
 pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, PlanRefusals> {
+    join_with(observed, request, &AddedParameters::default())
+}
+
+/// Like [`join`], for a slave that has received added parameters.
+pub fn join_with(
+    observed: &ObservedState,
+    request: &JoinRequest,
+    added: &AddedParameters,
+) -> Result<Plan, PlanRefusals> {
+    let file = NodeFile { config: request.config.clone(), added: added.clone() };
     let (mut inventory, node) = inventory_of(&request.config).expect("a slave's configuration");
     inventory.generation = request.generation;
     let deploy = DeployRequest::to_install(&request.operation, &request.program, &Default::default());
@@ -71,7 +81,7 @@ pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, Pla
     let mut steps = Steps::default();
     host_steps(&mut steps, &inventory, &deploy.program, &nodes);
     for place in &nodes {
-        node_steps(&mut steps, &inventory, request, place);
+        node_steps(&mut steps, &inventory, request, &file, place);
     }
     let mut plan = Draft::new(&inventory, &request.operation, Danger::Reversible);
     // The plan does not depend on the content of this machine's inventory.
@@ -82,8 +92,14 @@ pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, Pla
     plan.check(&inventory, observed)
 }
 
-fn node_steps(steps: &mut Steps, inventory: &Inventory, request: &JoinRequest, place: &ObservedNode<'_>) {
-    let JoinRequest { config, program, staged, .. } = request;
+fn node_steps(
+    steps: &mut Steps,
+    inventory: &Inventory,
+    request: &JoinRequest,
+    config: &NodeFile,
+    place: &ObservedNode<'_>,
+) {
+    let JoinRequest { program, staged, .. } = request;
     let (view, dir, uuid) = (place.view(), place.dir(), config.node_uuid);
     let owner = runs_as(inventory, place);
     let mut actions = Vec::new();

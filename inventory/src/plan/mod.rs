@@ -106,7 +106,7 @@ pub use destroy::{DestroyRequest, DestroyTarget, destroy};
 pub use diff::unified;
 use dkc_base::ids::{HostAddress, RingVersion};
 pub use header::Operation;
-pub use join::{JoinRequest, inventory_of, join};
+pub use join::{JoinRequest, inventory_of, join, join_with};
 pub use launch::{LaunchRequest, launch, launch_with_size_check};
 #[doc(hidden)]
 pub use maintenance::{MaintenanceAction, MaintenanceRequest, maintenance};

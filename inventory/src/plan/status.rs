@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, HostAddress};
-use dkc_cluster::config::{NodeConfig, layout};
+use dkc_cluster::config::{NodeConfig, NodeFile, layout};
 use serde::Serialize;
 
 use super::authority::{Authorities, AuthorityView};
@@ -169,7 +169,7 @@ impl DriftChecker<'_> {
     fn config(
         &self,
         place: &ObservedNode<'_>,
-        config: &NodeConfig,
+        config: &NodeFile,
         view: &NodeView,
         advice: &str,
     ) -> Option<FileDrift> {

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
-use dkc_cluster::config::{Pair, Parameters, PasswordHash, Setting};
+use dkc_cluster::config::{AddedParameters, Pair, Parameters, PasswordHash, Setting};
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 
 use super::{ClusterSpec, HostSpec, PairSpec};
@@ -160,7 +160,12 @@ fn match_settings(inventory: &Inventory, spec: &ClusterSpec) -> Result<EditOutco
             set.insert("quotas".into(), Setting::Text(now.quotas.clone()));
         }
     }
-    if Parameters::with_overrides(&set).as_ref() != Ok(&now) {
+    // Commands such as `upgrade` set added parameters, so they stay unless the description names them.
+    let added = inventory.added_parameters_of(cluster);
+    for (name, value) in added.overrides() {
+        set.entry(name).or_insert(value);
+    }
+    if Parameters::with_overrides(&set).as_ref() != Ok(&now) || AddedParameters::in_overrides(&set) != added {
         request.unset = cluster.parameters.keys().cloned().collect();
         request.set = set;
         request.config = Change::Reset;

@@ -138,7 +138,7 @@ fn changed_configuration(context: &DiagnosisContext<'_>, node: &NodeName, view: 
 /// Returns whether `node.yaml` equals the file that a deploy would write.
 pub(super) fn is_written(context: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView) -> bool {
     render::installed_config(context.inventory, node, view)
-        .is_some_and(|wanted| render::is_written(&wanted, view))
+        .is_some_and(|wanted| render::is_file_written(&wanted, view))
 }
 
 /// Explains why a node is not serving. Returns `None` if its daemon answers and its data was not rolled back.

@@ -7,11 +7,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dkc_cluster::config::{BadConfig, ConfigChange, NodeConfig, Parameters, layout};
+use dkc_cluster::config::{
+    AddedParameters, BadConfig, ConfigChange, NodeConfig, NodeFile, Parameters, layout,
+};
 use dkc_cluster::control::ControlReply;
 use tokio::sync::{Mutex, MutexGuard, watch};
 
 use crate::logging;
+
+/// How often [`read_added`] tries to read the file, so that a passing error does not reset its parameters.
+const READ_ATTEMPTS: usize = 3;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -23,10 +28,22 @@ pub enum ConfigError {
 
 /// Reads and checks the configuration of the node in `directory`.
 pub fn read(directory: &Path) -> Result<NodeConfig, ConfigError> {
+    read_file(directory).map(|file| file.config)
+}
+
+/// Returns the added parameters of a node whose other settings [`read`] has returned. A node without a file,
+/// as in the simulation, has their defaults.
+pub fn read_added(directory: &Path) -> AddedParameters {
+    let file = (0..READ_ATTEMPTS).find_map(|_| read_file(directory).ok());
+    file.map(|file| file.added).unwrap_or_default()
+}
+
+/// Like [`read`], with the added parameters.
+pub fn read_file(directory: &Path) -> Result<NodeFile, ConfigError> {
     let path = directory.join(layout::CONFIG);
     let text = std::fs::read_to_string(&path)
         .map_err(|source| ConfigError::NoConfig { path: path.clone(), source })?;
-    Ok(NodeConfig::parse(&text, &path.display().to_string())?)
+    Ok(NodeFile::parse(&text, &path.display().to_string())?)
 }
 
 /// The configuration in use, shared by all parts of the node.
@@ -36,6 +53,7 @@ pub struct ActiveConfig(Arc<Inner>);
 struct Inner {
     directory: PathBuf,
     config: watch::Sender<Arc<NodeConfig>>,
+    added: watch::Sender<AddedParameters>,
     /// Serialises reloads, so that an older version of the file cannot replace a newer one.
     reloading: Mutex<()>,
 }
@@ -56,18 +74,29 @@ pub enum ReloadError {
 }
 
 impl ActiveConfig {
+    /// Starts with `config`, and with the added parameters of the file in `directory`.
     pub fn new(directory: &Path, mut config: NodeConfig) -> ActiveConfig {
         // This retired parameter has no effect. Ignore it, so that changing it does not require a restart.
         config.parameters.retired_cache_bytes = None;
         ActiveConfig(Arc::new(Inner {
             directory: directory.to_owned(),
             config: watch::Sender::new(Arc::new(config)),
+            added: watch::Sender::new(read_added(directory)),
             reloading: Mutex::default(),
         }))
     }
 
     pub fn config(&self) -> Arc<NodeConfig> {
         self.0.config.borrow().clone()
+    }
+
+    /// Returns the added parameters in use.
+    pub fn added(&self) -> AddedParameters {
+        self.0.added.borrow().clone()
+    }
+
+    fn file(&self) -> NodeFile {
+        NodeFile { config: NodeConfig::clone(&self.config()), added: self.added() }
     }
 
     /// Returns a receiver that is notified after each successful reload.
@@ -77,7 +106,7 @@ impl ActiveConfig {
 
     /// Returns the configuration in use as YAML, for the status report.
     pub fn text(&self) -> Option<String> {
-        Some(self.config().to_yaml())
+        Some(self.file().to_yaml())
     }
 
     /// Reads the file again without applying it. Fails if a changed setting needs a restart.
@@ -85,14 +114,20 @@ impl ActiveConfig {
         let guard = self.0.reloading.lock().await;
         let directory = self.0.directory.clone();
         // Reading a file may block on a slow disk.
-        let read = dkc_platform::task::spawn_blocking(move || read(&directory)).await;
+        let read = dkc_platform::task::spawn_blocking(move || read_file(&directory)).await;
         let mut wanted = read.map_err(|_| ReloadError::Stopping)??;
-        wanted.parameters.retired_cache_bytes = None;
-        let change = self.config().change_to(&wanted);
+        wanted.config.parameters.retired_cache_bytes = None;
+        let change = self.file().change_to(&wanted);
         if !change.restart_needed.is_empty() {
             return Err(ReloadError::RestartNeeded(change.restart_needed));
         }
-        Ok(Reload { in_use: self, wanted: Arc::new(wanted), change, _guard: guard })
+        Ok(Reload {
+            in_use: self,
+            wanted: Arc::new(wanted.config),
+            added: wanted.added,
+            change,
+            _guard: guard,
+        })
     }
 }
 
@@ -100,6 +135,7 @@ impl ActiveConfig {
 pub struct Reload<'a> {
     in_use: &'a ActiveConfig,
     pub wanted: Arc<NodeConfig>,
+    added: AddedParameters,
     pub change: ConfigChange,
     _guard: MutexGuard<'a, ()>,
 }
@@ -114,6 +150,7 @@ impl Reload<'_> {
         logging::set_level(log_level).map_err(|_| ReloadError::LogLevel(log_level.clone()))?;
         logging::set_format(*log_format);
         let applied = apply(&self.wanted);
+        self.in_use.0.added.send_replace(self.added.clone());
         self.in_use.0.config.send_replace(self.wanted.clone());
         tracing::info!(changed = self.change.dynamic.join(", "), "configuration reloaded");
         Ok(applied)
@@ -170,6 +207,10 @@ parameters:
             }
         };
         check(CONFIG, Ok(&[])).await;
+        check(&format!("{CONFIG}  hold_formats: 0.3.0\n"), Ok(&["hold_formats"])).await;
+        assert!(in_use.added().format_hold().is_some());
+        assert!(in_use.text().expect("a text").contains("hold_formats"));
+        check(CONFIG, Ok(&["hold_formats"])).await;
         check(&format!("{CONFIG}  cache_bytes: 16777216\n"), Ok(&[])).await;
         let more = CONFIG.replace("merge_incoming_max: 2", "merge_incoming_max: 5");
         check(&more, Ok(&["merge_incoming_max"])).await;
@@ -186,6 +227,6 @@ parameters:
         std::fs::remove_file(folder.path().join(layout::CONFIG)).expect("it was there");
         assert!(reload().await.is_err(), "no file");
         assert_eq!(in_use.config().parameters.merge_incoming_max, 5, "the last good one stays");
-        assert_eq!(applied.into_inner(), [2, 2, 5], "what is refused reaches nobody");
+        assert_eq!(applied.into_inner(), [2, 2, 2, 2, 5], "what is refused reaches nobody");
     }
 }

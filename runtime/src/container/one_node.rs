@@ -113,7 +113,7 @@ pub fn write(nodes: [(&Path, &NodeConfig); 2]) -> Result<(), Failure> {
             durable_file::replace(&path, text.as_bytes(), PRIVATE_MODE).map_err(unwritable(&path))?;
         }
         // The configuration comes first, because the next start takes the identity from it.
-        write_config(directory, config)?;
+        write_config(directory, &config.clone().into())?;
         initialise(directory, config.node_uuid)?;
     }
     Ok(())

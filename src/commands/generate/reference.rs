@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use clap::{Arg, Command};
-use dkc_cluster::config::{PARAMETERS, Range};
+use dkc_cluster::config::{Parameter, Range};
 use dkc_cluster::metrics;
 use dkc_inventory::status::State;
 use dkc_platform::fatal;
@@ -162,7 +162,7 @@ fn parameters_page() -> String {
          and prints them in JSON and YAML.\n\n\
          | parameter | default | unit | allowed | takes effect | meaning |\n|---|---|---|---|---|---|\n",
     );
-    for parameter in PARAMETERS {
+    for parameter in Parameter::all() {
         let default = parameter.spell(&parameter.default_value());
         let (name, unit, change) = (parameter.name, parameter.unit, parameter.takes_effect());
         let range = match parameter.range {

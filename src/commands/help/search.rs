@@ -1,7 +1,7 @@
 //! Searches the help of all commands, options and parameters for words.
 
 use clap::Command;
-use dkc_cluster::config::PARAMETERS;
+use dkc_cluster::config::Parameter;
 
 use crate::spellings::{self, OBJECTS, VERBS, VERBS_WITH_NOUN, has, rows};
 
@@ -59,7 +59,7 @@ fn commands_for_spelling(word: &str) -> Vec<&'static str> {
 fn find(root: &Command, words: &[String]) -> Vec<Entry> {
     let mut all = Vec::new();
     collect_entries(root, "", &mut all);
-    all.extend(PARAMETERS.iter().map(|parameter| Entry {
+    all.extend(Parameter::all().map(|parameter| Entry {
         name: parameter.name.into(),
         summary: format!("parameter: {}", parameter.explanation),
         details: String::new(),

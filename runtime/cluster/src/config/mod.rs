@@ -10,8 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::ring::Node;
 
+mod added;
 mod change;
 mod emulation;
+mod hold;
 mod pair;
 mod parameters;
 mod parse;
@@ -22,12 +24,14 @@ mod setting;
 mod tests;
 mod vocabulary;
 
+pub use added::{AddedParameters, NodeFile};
 pub use change::ConfigChange;
 pub use emulation::Emulation;
+pub use hold::FormatHold;
 pub use pair::{DATABASES, Pair, PairCache, Upstream, UpstreamAccess, UpstreamWrites};
 pub use parameters::{
-    Change, LogFormat, MetricsAccess, PARAMETERS, Parameter, Parameters, RETIRED, Range, ReadPolicy,
-    RetiredParameter, SERVICEOUT_AFTER_MIN_MS, Switch,
+    ADDED_PARAMETERS, Change, LogFormat, MetricsAccess, PARAMETERS, Parameter, Parameters, RETIRED, Range,
+    ReadPolicy, RetiredParameter, SERVICEOUT_AFTER_MIN_MS, Switch,
 };
 pub use parse::BadConfig;
 pub use password::{PasswordHash, password_text};

@@ -2,6 +2,9 @@
 //!
 //! The [`Parameters`] struct, its defaults, the output of `show config`, the validation of input and the
 //! reload logic are all derived from this table.
+//!
+//! Release 0.3.0 has fixed the fields of [`Parameters`]. Later parameters are in the second part of the
+//! table, and their values are in [`AddedParameters`](super::AddedParameters).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,6 +17,7 @@ use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::PasswordHash;
+use super::hold::FormatHold;
 use super::setting::{Setting, ValueKind, choice};
 
 /// The minimum election timeout, in heartbeats. With fewer, one late packet could replace a leader.
@@ -154,8 +158,15 @@ fn next_value<'de, M: MapAccess<'de>, T: Deserialize<'de> + ValueKind>(
     T::from_setting(&number).ok_or_else(|| de::Error::custom(UnitError::TooLarge))
 }
 
+/// Validates the value of an added parameter in a file.
+fn check_next_value<'de, M: MapAccess<'de>>(map: &mut M, name: &str) -> Result<(), M::Error> {
+    let value: Setting = map.next_value()?;
+    Parameter::named(name).map_or(Ok(()), |parameter| parameter.check(&value)).map_err(de::Error::custom)
+}
+
 macro_rules! parameters {
-    ($($name:ident: $type:ty = $default:expr, $unit:literal, $range:expr, $change:ident, $explanation:literal;)+) => {
+    ($($name:ident: $type:ty = $default:expr, $unit:literal, $range:expr, $change:ident, $explanation:literal;)+
+     [$($added:ident = $added_default:expr, $added_unit:literal, $added_range:expr, $added_change:ident, $added_explanation:literal;)+]) => {
         /// The values of all parameters of a node. The names of sizes and times end with their unit.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
         pub struct Parameters {
@@ -174,14 +185,14 @@ macro_rules! parameters {
         }
 
         /// This is written by hand, because a field's unit decides which texts it accepts. Missing fields get
-        /// their defaults, and unknown or repeated fields are refused.
+        /// their defaults, and unknown or repeated fields are refused. Added parameters are only validated.
         impl<'de> Deserialize<'de> for Parameters {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Parameters, D::Error> {
                 #[derive(Clone, Copy, Deserialize)]
                 #[serde(field_identifier)]
                 #[allow(non_camel_case_types)]
-                enum Field { $($name,)+ cache_bytes }
-                const NAMES: &[&str] = &[$(stringify!($name),)+ "cache_bytes"];
+                enum Field { $($name,)+ $($added,)+ cache_bytes }
+                const NAMES: &[&str] = &[$(stringify!($name),)+ $(stringify!($added),)+ "cache_bytes"];
 
                 struct Fields;
                 impl<'de> Visitor<'de> for Fields {
@@ -197,6 +208,7 @@ macro_rules! parameters {
                             }
                             match field {
                                 $(Field::$name => parameters.$name = next_value(&mut map, $unit)?,)+
+                                $(Field::$added => check_next_value(&mut map, stringify!($added))?,)+
                                 Field::cache_bytes => parameters.retired_cache_bytes = map.next_value()?,
                             }
                         }
@@ -207,7 +219,19 @@ macro_rules! parameters {
             }
         }
 
-        /// Every parameter, in the order of `Parameters`.
+        /// The parameters that were added after 0.3.0.
+        pub static ADDED_PARAMETERS: &[Parameter] = &[$(Parameter {
+            name: stringify!($added),
+            unit: $added_unit,
+            range: $added_range,
+            change: Change::$added_change,
+            explanation: $added_explanation,
+            get: |_| $added_default,
+            set: |_, _| true,
+        },)+];
+
+        /// The parameters that are fields of `Parameters`, in their order. [`Parameter::all`] also has the
+        /// added ones.
         pub static PARAMETERS: &[Parameter] = &[$(Parameter {
             name: stringify!($name),
             unit: $unit,
@@ -244,7 +268,8 @@ parameters! {
     request_deadline_ms: u64 = 10_000, "ms", number(100, 600_000), Dynamic,
         "How long a slave retries before it reports an error to the application.";
     value_max_bytes: u64 = VALUE_MAX_BYTES_DEFAULT as u64, "bytes", number(KIB, VALUE_MAX_BYTES_LIMIT as u64), RestartNeeded,
-        "Size of the largest value. After the cluster's first start, it can be raised but not lowered.";
+        "Size of the largest value. New clusters get 64MiB. After the cluster's first start, it can be raised \
+         but not lowered.";
     connections_max: u32 = 4096, "connections", number(16, 1_000_000), Dynamic,
         "Maximum number of open connections of a node. Slaves never use up the connections between servers. \
          A slave at the limit admits up to a quarter more from local users who have few connections.";
@@ -334,12 +359,25 @@ parameters! {
          `info,dkcd::raft=debug`.";
     log_format: LogFormat = LogFormat::Text, "", Range::Words(LogFormat::WORDS), Dynamic,
         "Log each event as a line of text or as a JSON object.";
+    [
+        memcached_value_max_bytes = Setting::Number(0), "bytes", number(0, VALUE_MAX_BYTES_LIMIT as u64), RestartNeeded,
+            "Size of the largest value that memcached pairs accept, up to value_max_bytes. 0 means \
+             value_max_bytes, or 1MiB if that is 64MiB, as in a new cluster.";
+        hold_formats = Setting::Text(FormatHold::OFF.to_owned()), "", Range::Words(FormatHold::WORDS), Dynamic,
+            "Keep the data readable for this release, so that a rollback stays possible. Commands that need a \
+             newer disk format are refused. `upgrade --hold-formats` sets it.";
+    ]
 }
 
 impl Parameter {
+    /// Returns every parameter, in the order of the table.
+    pub fn all() -> impl Iterator<Item = &'static Parameter> {
+        PARAMETERS.iter().chain(ADDED_PARAMETERS)
+    }
+
     /// Returns the parameter with this name.
     pub fn named(name: &str) -> Option<&'static Parameter> {
-        PARAMETERS.iter().find(|parameter| parameter.name == name)
+        Parameter::all().find(|parameter| parameter.name == name)
     }
 
     /// Returns the parameter's default value.
@@ -347,7 +385,8 @@ impl Parameter {
         self.value_in(&Parameters::default())
     }
 
-    /// Returns this parameter's value in `parameters`.
+    /// Returns this parameter's value in `parameters`. For an added parameter that is always the default, so
+    /// use [`NodeFile::value_of`](super::NodeFile::value_of) unless the row is from [`PARAMETERS`].
     pub fn value_in(&self, parameters: &Parameters) -> Setting {
         (self.get)(parameters)
     }
@@ -661,6 +700,6 @@ fn unknown_name_message(name: &str) -> String {
     if let Some(retired) = RetiredParameter::named(name) {
         return format!("'{name}' is not a parameter any more; {} replaces it", retired.instead);
     }
-    let names: Vec<&str> = PARAMETERS.iter().map(|parameter| parameter.name).collect();
+    let names: Vec<&str> = Parameter::all().map(|parameter| parameter.name).collect();
     format!("'{name}' is not a parameter; use one of {}", names.join(", "))
 }

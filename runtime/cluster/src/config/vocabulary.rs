@@ -151,7 +151,8 @@ impl Vocabulary {
         unknown
     }
 
-    fn has_parameter(self, name: &str) -> bool {
+    /// Returns whether a program with this vocabulary knows the parameter.
+    pub fn has_parameter(self, name: &str) -> bool {
         self.has(&[FIRST, SECOND, THIRD, &[], &METRICS_ACCESS, &[], SEVENTH], name)
             || (self == Vocabulary::FIRST && name == CACHE_BYTES)
     }

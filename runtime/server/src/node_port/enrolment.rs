@@ -90,7 +90,8 @@ impl Admission {
         let nodes = state.ring().map(|ring| ring.nodes.as_slice()).unwrap_or_default();
         let servers = nodes.iter().filter(|node| node.stays()).cloned().collect();
         let cluster = self.local.config().cluster.clone();
-        let parameters = self.local.parameters().for_joining_slave();
+        let mut parameters = self.local.parameters().for_joining_slave();
+        parameters.push_str(&self.local.in_use().added().for_joining_slave());
         Ok(Enrolment { cluster, node: first_request.node, slave, namespaces, chain, servers, parameters })
     }
 }

@@ -1,0 +1,76 @@
+//! Defines the values of the parameter `hold_formats`, which keeps a cluster's data readable for an earlier
+//! release.
+//!
+//! *Invariant:* a row never changes, because it describes a published release.
+
+/// The disk formats that a release can read. While they are held, servers start no newer format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FormatHold {
+    release: &'static str,
+    state_newest: u32,
+    meta_newest: u32,
+}
+
+/// The releases whose formats can be held, oldest first.
+const HOLDS: [FormatHold; 2] = [
+    FormatHold { release: "0.2.0", state_newest: 9, meta_newest: 8 },
+    FormatHold { release: "0.3.0", state_newest: 11, meta_newest: 10 },
+];
+
+impl FormatHold {
+    /// The name of the parameter.
+    pub const PARAMETER: &'static str = "hold_formats";
+    /// The value of the parameter that holds nothing.
+    pub(super) const OFF: &'static str = "off";
+    /// All values of the parameter.
+    pub(super) const WORDS: &'static [&'static str] = &[FormatHold::OFF, HOLDS[0].release, HOLDS[1].release];
+
+    pub(super) fn named(release: &str) -> Option<FormatHold> {
+        HOLDS.into_iter().find(|hold| hold.release == release)
+    }
+
+    /// Returns the newest hold that keeps the data readable for a program with these newest formats.
+    pub fn within(state_newest: u32, meta_newest: u32) -> Option<FormatHold> {
+        HOLDS.into_iter().rfind(|hold| hold.state_newest <= state_newest && hold.meta_newest <= meta_newest)
+    }
+
+    /// Returns the release whose formats are held, which is the value of the parameter.
+    pub fn release(self) -> &'static str {
+        self.release
+    }
+
+    /// Returns whether servers may start this format of the state store.
+    pub fn allows_state(self, format: u32) -> bool {
+        format <= self.state_newest
+    }
+
+    /// Returns whether servers may start this format of the meta group's state.
+    pub fn allows_meta(self, format: u32) -> bool {
+        format <= self.meta_newest
+    }
+
+    /// Returns the error for a command that needs a newer format.
+    pub fn refusal(self) -> String {
+        format!(
+            "this would prevent a rollback to {}, whose disk formats are held; to end the hold, run `modify \
+             config hold_formats=off` and `apply config`",
+            self.release
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hold_allows_only_the_formats_of_its_release() {
+        let release = |state, meta| FormatHold::within(state, meta).map(FormatHold::release);
+        assert_eq!([release(6, 6), release(9, 8), release(10, 10)], [None, Some("0.2.0"), Some("0.2.0")]);
+        let hold = FormatHold::within(11, 10).unwrap();
+        assert_eq!((FormatHold::named("0.3.0"), FormatHold::named("off")), (Some(hold), None));
+        assert!(hold.allows_state(11) && !hold.allows_state(12));
+        assert!(hold.allows_meta(10) && !hold.allows_meta(11));
+        assert_eq!(FormatHold::WORDS.len(), HOLDS.len() + 1);
+    }
+}
