@@ -105,6 +105,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let clusters = clusters_to_check(&inventory, &hosts, &args);
     let now_s = time::OffsetDateTime::now_utc().unix_timestamp();
     findings.extend(clusters.iter().flat_map(|name| check::joined(&inventory, &observed, name, now_s)));
+    findings.extend(clusters.iter().filter_map(|name| check::value_limit(&inventory, name)));
     let sides: Vec<(ClusterName, Vec<ServerCrossCheck>)> = clusters
         .into_iter()
         .map(|name| (name.clone(), cross_check::sides(&inventory, &observed, &name)))

@@ -122,7 +122,7 @@ fn edit_inventory(session: &Session, args: &ClusterArgs) -> Result<EditOutcome, 
         request.slaves =
             chosen.servers_of(&request.name).iter().filter_map(|item| chosen.host_of(item)).collect();
     }
-    let launched = launch(&request)?;
+    let launched = edit::with_initial_limits(launch(&request)?);
     match redis {
         Some(listen) => with_redis_pairs(edited.and(launched), &request, listen),
         None => Ok(edited.and(launched)),

@@ -190,7 +190,7 @@ async fn recover(
 ) -> Result<(), CommandError> {
     let name = request.cluster.clone();
     let wanted = RecoverCluster { name: name.clone(), servers: new_servers(args, &request) };
-    let edited = edit::recover_cluster(before, &wanted, &mut Uuid::new_v4)?;
+    let edited = edit::recover_cluster(before, &wanted, &mut Uuid::new_v4).map(edit::with_initial_limits)?;
     let mut hosts = operation::cluster_hosts("recover", &edited.inventory, &name)?;
     hosts.extend(request.old.servers.iter().map(|server| server.address.host.clone()));
     // Do not wait again for hosts that did not answer a moment ago.

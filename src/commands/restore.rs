@@ -118,11 +118,13 @@ async fn restore(session: &mut Session, args: Args) -> Result<(), CommandError> 
         let NewClusterSettings { replicas, tablets, .. } = shape;
         let request =
             RegisterCluster { name: cluster.clone(), servers, replicas, tablets, config, parameters };
-        let planned = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)?;
+        let planned = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)
+            .map(edit::with_initial_limits)?;
         let records = source.check(session, &planned.inventory, &cluster)?;
         // Reading the whole backup takes time. Redo the edit, so that a concurrent change of the inventory
         // does not cause a refusal.
-        let edited = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)?;
+        let edited = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)
+            .map(edit::with_initial_limits)?;
         return launch::carry_out(session, "restore", &cluster, edited, Some(records)).await;
     }
     let hosts = operation::cluster_hosts("restore", &session.inventory()?, &cluster)?;

@@ -203,7 +203,12 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         let replicas = replicas.or(before.clusters.get(&primary).map(|source| source.replicas));
         let cluster =
             RegisterCluster { name: standby.clone(), servers, replicas, tablets, config, parameters };
-        let edited = edit::register_cluster(&before, &cluster, &mut Uuid::new_v4)?;
+        let mut edited = edit::register_cluster(&before, &cluster, &mut Uuid::new_v4)?;
+        // The clusters can swap roles, so a standby does not accept larger values than its primary.
+        let of_primary = before.clusters.get(&primary).and_then(|source| before.parameters_of(source).ok());
+        if of_primary.is_some_and(|all| all.value_max_bytes == dkc_kv::VALUE_MAX_BYTES_LIMIT as u64) {
+            edited = edit::with_initial_limits(edited);
+        }
         let hosts = operation::hosts_of_clusters("standby", &edited.inventory, &[&primary, &standby])?;
         let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
         let (edited, observed) = operation::observe_planned(session, "standby", edited, scope).await?;

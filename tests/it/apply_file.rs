@@ -122,6 +122,7 @@ fn a_cluster_under_load_matches_each_of_a_series_of_random_descriptions() {
     };
     let (loopback, port) = (empty_machine(), free_port());
     let mut wish = Wish::of(3, port);
+    wish.parameters["value_max_bytes"] = json!(1 << 20);
     let apply = format!("apply {} --yes", save(&loopback, &wish.text(&loopback)).display());
     assert!(changes(&loopback, &apply));
     let writer = Writer::start(port);

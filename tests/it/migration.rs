@@ -92,6 +92,7 @@ fn load(program: &str, file: &Path) -> Redis {
 #[test]
 fn a_redis_under_writes_is_migrated_despite_a_kill_and_exported_again() {
     let (loopback, redis) = (Loopback::registered(1), Redis::with_config(SOURCE));
+    loopback.ok("modify config -n c0 value_max_bytes=1MiB");
     let [port] = slaves(&loopback, [("c0", "default")]);
     let (writer, line) = (write(&redis, 2), migrate(&redis, "--idle 5s"));
     assert!(loopback.ok(&format!("{line} --dry-run")).contains("of database 1 into namespace default-1"));

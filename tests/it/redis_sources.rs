@@ -102,6 +102,7 @@ const FILL: &str = "for _, size in ipairs{3, 700} do for n = 1, size do
 #[test]
 fn an_rdb_file_is_imported_and_skipped_data_is_reported() {
     let (loopback, redis) = (Loopback::registered(1), Redis::start());
+    loopback.ok("modify config -n c0 value_max_bytes=1MiB");
     let [port] = slaves(&loopback, [("c0", "default")]);
     redis.cli(&["eval", FILL, "0"], b"");
     for line in

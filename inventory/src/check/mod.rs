@@ -6,6 +6,7 @@ mod host;
 mod network;
 mod nodes;
 mod text;
+mod values;
 
 use std::collections::BTreeSet;
 
@@ -14,6 +15,7 @@ use dkc_base::ids::{ClusterName, HostAddress};
 pub use network::wanted_reaches;
 use serde::Serialize;
 pub use text::{brief_text, documents, table, text};
+pub use values::value_limit;
 
 use crate::model::Inventory;
 use crate::observed::{HostView, ObservedState, Silence};

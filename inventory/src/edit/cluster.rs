@@ -8,6 +8,7 @@ use dkc_cluster::ring::{REPLICAS_MAX, SERVERS_MAX, tablets_wanted};
 
 use super::parameters::{apply_hint, change, check_cluster, check_new};
 use super::unknown::{unknown_cluster, unknown_config};
+use super::value_limits::{VALUE_MAX, add_initial_limits, remove_initial_limits};
 use super::{Change, EditError, EditOutcome, UuidSource, counted, known_cluster};
 use crate::model::{Cluster, Host, Inventory, Overrides, Server};
 
@@ -294,12 +295,19 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
     cluster.tablets = request.tablets.unwrap_or(cluster.tablets);
     check_replicas_and_tablets(cluster.replicas, cluster.tablets)?;
     request.config.apply_optional(&mut cluster.config);
+    // Until the first start, the limits of a new cluster give way to whatever the operator chooses.
+    let keeps_limit = request.set.get(VALUE_MAX) == cluster.parameters.get(VALUE_MAX);
+    let is_new = !cluster.founded && !keeps_limit && remove_initial_limits(&mut cluster.parameters);
     change(&mut cluster.parameters, &request.set, &request.unset)?;
     if let Change::Set(config) = &request.config {
         check_config_known(inventory, Some(config))?;
     }
+    let mut lines = Vec::new();
+    if is_new && !request.unset.iter().any(|name| name == VALUE_MAX) {
+        lines.extend(add_initial_limits(&mut after, &request.name));
+    }
     check_cluster(inventory, &after, &request.name)?;
-    let lines = Vec::from_iter(apply_hint(&after, &request.name).filter(|_| *inventory != after));
+    lines.extend(apply_hint(&after, &request.name).filter(|_| *inventory != after));
     Ok(EditOutcome::from(inventory, after, lines))
 }
 

@@ -21,6 +21,7 @@ mod server;
 mod slave;
 mod unknown;
 mod validation;
+mod value_limits;
 
 pub use address::change_addresses;
 pub use adopt::{AdoptSlave, adopt_slave};
@@ -57,6 +58,8 @@ pub use slave::{
 pub(crate) use unknown::{check_hosts_known, known_cluster, known_slave, unknown_config, unknown_host};
 use uuid::Uuid;
 pub(crate) use validation::{check_data_dir, check_group, check_listen, check_pin, check_user};
+pub(crate) use value_limits::remove_initial_limits;
+pub use value_limits::with_initial_limits;
 
 pub use crate::model::DEPLOYED_UNSEEN;
 use crate::model::Inventory;

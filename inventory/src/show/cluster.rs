@@ -4,7 +4,7 @@ use dkc_base::ids::{ClusterName, HostAddress};
 
 use super::{ShowOutput, field};
 use crate::document::Document;
-use crate::edit::{EditError, known_cluster};
+use crate::edit::{EditError, known_cluster, remove_initial_limits};
 use crate::model::{Cluster, Inventory, Server};
 
 /// Selects the clusters that match all fields that are set.
@@ -58,8 +58,10 @@ fn fields(name: &ClusterName, cluster: &Cluster) -> Vec<(String, Document)> {
         field("replicas", cluster.replicas),
         field("tablets", cluster.tablets),
     ];
-    let set = cluster.parameters.iter().map(|(name, value)| field(name, value.clone()));
-    let set = (!cluster.parameters.is_empty()).then(|| Document::Map(set.collect()));
+    let mut chosen = cluster.parameters.clone();
+    remove_initial_limits(&mut chosen);
+    let set = chosen.iter().map(|(name, value)| field(name, value.clone()));
+    let set = (!chosen.is_empty()).then(|| Document::Map(set.collect()));
     match (&cluster.config, &set) {
         (Some(config), _) => fields.push(field("config", config.to_string())),
         // The first release had no groups and printed the parameters under `config`. Scripts written for it

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::QUOTAS;
 use crate::document::Document;
-use crate::edit::{EditError, known_cluster};
+use crate::edit::{EditError, known_cluster, remove_initial_limits};
 use crate::model::{Cluster, Host, Inventory, this_machine};
 
 type Fields = Vec<(String, Document)>;
@@ -82,7 +82,9 @@ fn parameter_fields(inventory: &Inventory, cluster: &Cluster) -> Fields {
         };
         (name, value.into())
     };
-    inventory.overrides_of(cluster).into_iter().filter(|(name, _)| name != QUOTAS).map(spelled).collect()
+    let mut chosen = inventory.overrides_of(cluster);
+    remove_initial_limits(&mut chosen);
+    chosen.into_iter().filter(|(name, _)| name != QUOTAS).map(spelled).collect()
 }
 
 fn quota_fields(inventory: &Inventory, cluster: &Cluster) -> Fields {

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
 use dkc_cluster::config::{AddedParameters, Pair, Parameters, PasswordHash, Setting};
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
+use dkc_kv::VALUE_MAX_BYTES_LIMIT;
 
 use super::{ClusterSpec, HostSpec, PairSpec};
 use crate::edit::{
@@ -159,6 +160,10 @@ fn match_settings(inventory: &Inventory, spec: &ClusterSpec) -> Result<EditOutco
         if now.quotas != Parameters::default().quotas {
             set.insert("quotas".into(), Setting::Text(now.quotas.clone()));
         }
+    }
+    // A description that does not name the limit of values keeps the limit of a new cluster.
+    if now.value_max_bytes == VALUE_MAX_BYTES_LIMIT as u64 {
+        set.extend(Parameters::initial_limits(&spec.parameters));
     }
     // Commands such as `upgrade` set added parameters, so they stay unless the description names them.
     let added = inventory.added_parameters_of(cluster);

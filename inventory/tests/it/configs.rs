@@ -167,3 +167,57 @@ fn an_attached_group_cannot_be_removed_or_lower_the_value_limit_of_a_bootstrappe
     assert!(gone.configs.is_empty());
     assert_refused(edit::unregister_config(&gone, &prod).map(|e| e.inventory), "DKC-E0306");
 }
+
+/// Returns `three_servers` as a command registers it, with the limits of a new cluster.
+fn new_cluster() -> Inventory {
+    let inventory = three_servers();
+    let before = Inventory { clusters: Default::default(), ..inventory.clone() };
+    edit::with_initial_limits(edit::EditOutcome { before, inventory, is_changed: true, lines: Vec::new() })
+        .inventory
+}
+
+/// Returns the largest values of Redis pairs and of memcached pairs, in MiB.
+fn limits_mib(inventory: &Inventory) -> (u64, usize) {
+    let file = render::node_file(inventory, &inventory.node_names()[0]).unwrap();
+    (file.parameters.value_max_bytes >> 20, file.added.memcached_value_max_bytes(&file.parameters) >> 20)
+}
+
+#[test]
+fn a_new_cluster_gets_64_mib_until_the_operator_chooses_otherwise() {
+    let new = new_cluster();
+    assert_eq!(limits_mib(&new), (64, 1));
+    let text = render::file_text(&render::node_file(&new, &new.node_names()[0]).unwrap());
+    assert!(dkc_cluster::config::Vocabulary::EIGHTH.reads(&text), "0.3.0 reads the files");
+    let after = |set: &str| limits_mib(&cluster(&new, Change::Keep, set).unwrap());
+    assert_eq!(after("log_level=debug"), (64, 1));
+    assert_eq!(after("value_max_bytes=8388608"), (8, 8));
+    assert_eq!(after("log_segment_bytes=8388608"), (1, 1));
+    let with_group = register(&new, "small", "value_max_bytes=2097152").unwrap();
+    assert_eq!(limits_mib(&cluster(&with_group, Change::Set("small"), "").unwrap()), (2, 2));
+}
+
+#[test]
+fn an_existing_cluster_keeps_its_limit_and_a_raise_keeps_that_of_memcached() {
+    let existing = edit::record_founded(&three_servers(), &"c0".parse().unwrap());
+    let existing = edit::with_initial_limits(existing).inventory;
+    assert_eq!(limits_mib(&existing), (1, 1));
+    let highest = "value_max_bytes=67108864 log_segment_bytes=68157440";
+    assert_eq!(limits_mib(&cluster(&existing, Change::Keep, highest).unwrap()), (64, 1));
+    let chosen = cluster(&existing, Change::Keep, "value_max_bytes=8388608").unwrap();
+    assert_eq!(limits_mib(&cluster(&chosen, Change::Keep, highest).unwrap()), (64, 8));
+}
+
+#[test]
+fn check_advises_larger_values_for_redis_pairs_unless_the_limit_was_chosen() {
+    let mut existing = three_servers();
+    for pair in existing.slaves.values_mut().flat_map(|slave| &mut slave.pairs) {
+        pair.protocol = dkc_cluster::config::Protocol::Redis;
+    }
+    let advice =
+        |inventory: &Inventory| dkc_inventory::check::value_limit(inventory, &"c0".parse().unwrap())?.advice;
+    assert_eq!(
+        advice(&existing).as_deref(),
+        Some("modify config -c c0 log_segment_bytes=65MiB value_max_bytes=64MiB, then apply config -c c0")
+    );
+    assert_eq!(advice(&cluster(&existing, Change::Keep, "value_max_bytes=1048576").unwrap()), None);
+}

@@ -226,6 +226,8 @@ impl Slave {
             memory,
             timeouts,
             value_max_bytes: config.parameters.value_max_bytes as usize,
+            memcached_value_max_bytes: dkc_node::config::read_added(directory)
+                .memcached_value_max_bytes(&config.parameters),
             connections_max: Arc::new(AtomicU32::new(config.parameters.connections_max)),
             sources: Arc::default(),
             own,

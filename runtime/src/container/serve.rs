@@ -134,7 +134,7 @@ fn all_parameters(given: &[String], conf: &RedisConf) -> Result<Vec<String>, Fai
     Ok(all)
 }
 
-fn parse_parameters(given: &[String]) -> Result<Parameters, Failure> {
+fn parse_parameters(given: &[String]) -> Result<(Parameters, dkc_cluster::config::AddedParameters), Failure> {
     let given = given.iter().map(|text| {
         text.split_once('=').ok_or_else(|| invalid(format!("--parameter {text}: expected NAME=VALUE")))
     });
@@ -144,7 +144,7 @@ fn parse_parameters(given: &[String]) -> Result<Parameters, Failure> {
         Parameter::named(name).ok_or_else(|| invalid(format!("there is no parameter {name}")))?;
         all.insert(name.into(), value.parse::<u64>().map_or_else(|_| value.into(), Into::into));
     }
-    serde_yaml::from_value(all.into()).map_err(|error| invalid(format!("--parameter: {error}")))
+    one_node::parameters(all)
 }
 
 /// Returns the addresses to listen on.
@@ -190,7 +190,7 @@ fn pairs(arguments: &ServeArguments, conf: &RedisConf) -> Result<Vec<Pair>, Fail
 fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), Failure> {
     let signals = Signals::listen()?;
     let pairs = pairs(arguments, conf)?;
-    let parameters = parse_parameters(&all_parameters(&arguments.parameter, conf)?)?;
+    let (parameters, added) = parse_parameters(&all_parameters(&arguments.parameter, conf)?)?;
     check_no_redis_data(arguments, conf, root)?;
     for note in conf.notes() {
         eprintln!("note: {note}");
@@ -205,7 +205,7 @@ fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), 
     let _lock = DirectoryLock::take(&root.join(layout::DAEMON_LOCK)).map_err(StartError::from)?;
     let server = one_node::server_config(&server_dir, parameters)?;
     let slave = one_node::slave_config(&server, pairs);
-    one_node::write([(&server_dir, &server), (&slave_dir, &slave)])?;
+    one_node::write([(&server_dir, &server), (&slave_dir, &slave)], &added)?;
     logging::begin(&server.parameters);
     let role = server.role.clone();
     signals.defer();
@@ -233,6 +233,7 @@ async fn run_nodes(
         Some(_) => {}
         None => return server_node.stop().await,
     }
+    one_node::remove_added_parameters(&root.join(SERVER_DIR))?;
     let listeners: Vec<String> =
         slave.1.pairs().iter().map(|pair| format!("{} on {}", pair.protocol, pair.listen)).collect();
     let (mut slave_node, directory) = (RunningNode::start(&slave.0, slave.1), slave.0);

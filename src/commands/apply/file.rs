@@ -61,7 +61,7 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
     let matched = spec::match_spec(&adopted, &spec, &mut Uuid::new_v4, &mut new_password)
         .map_err(|error| located(&adopted, error))?;
     failure.map_or(Ok(()), Err)?;
-    let mut edited = matched.outcome;
+    let mut edited = edit::with_initial_limits(matched.outcome);
     edited.inventory.generation = saved.generation;
     edited.is_changed = edited.inventory != saved;
     edited.before = saved;

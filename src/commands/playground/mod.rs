@@ -214,7 +214,9 @@ fn build_inventory(
         config: None,
         parameters: Default::default(),
     };
-    inventory = edit::register_cluster(&inventory, &cluster, &mut uuid::Uuid::new_v4)?.inventory;
+    inventory = edit::register_cluster(&inventory, &cluster, &mut uuid::Uuid::new_v4)
+        .map(edit::with_initial_limits)?
+        .inventory;
     for (id, port) in slaves.iter().enumerate() {
         let id = SlaveId(id as u32);
         let slave = RegisterSlave { cluster: cluster_name(), id: Some(id), host: Some(host.clone()) };

@@ -32,6 +32,8 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         parameters,
     };
     session.edit(|inventory| {
-        edit::register_cluster(inventory, &request, &mut Uuid::new_v4).map(with_alias_users)
+        edit::register_cluster(inventory, &request, &mut Uuid::new_v4)
+            .map(edit::with_initial_limits)
+            .map(with_alias_users)
     })
 }

@@ -477,6 +477,24 @@ impl Parameters {
         Ok(parameters)
     }
 
+    /// Returns the overrides that give a new cluster the largest values, in addition to the `chosen` ones.
+    /// There are none if the operator has chosen the limit, or log segments that are too small for it.
+    ///
+    /// The defaults in the table stay lower, because existing clusters keep their limit.
+    pub fn initial_limits(chosen: &BTreeMap<String, Setting>) -> BTreeMap<String, Setting> {
+        let largest = VALUE_MAX_BYTES_LIMIT as u64;
+        let mut limits = BTreeMap::from([
+            ("value_max_bytes".to_owned(), Setting::Number(largest)),
+            ("log_segment_bytes".to_owned(), Setting::Number(largest + SEGMENT_ROOM_BYTES)),
+        ]);
+        limits.retain(|name, _| !chosen.contains_key(name));
+        let all: BTreeMap<String, Setting> = chosen.clone().into_iter().chain(limits.clone()).collect();
+        if chosen.contains_key("value_max_bytes") || Parameters::with_overrides(&all).is_err() {
+            limits.clear();
+        }
+        limits
+    }
+
     /// Applies extra checks, currently only of `log_level`, to values that an operator is setting now. Stored
     /// values are exempt, because earlier releases accepted them.
     pub fn check_new(overrides: &BTreeMap<String, Setting>) -> Result<(), String> {

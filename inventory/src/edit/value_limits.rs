@@ -1,0 +1,61 @@
+//! Gives new clusters the largest values, and keeps memcached's limit when the cluster's limit rises.
+//!
+//! *Invariant:* a new cluster gets its limits as ordinary overrides of parameters that every release has.
+//! Earlier shells and nodes therefore apply the same limit, and existing clusters keep theirs.
+
+use dkc_base::ids::ClusterName;
+use dkc_cluster::config::{AddedParameters, Parameters, Setting};
+use dkc_kv::{VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT};
+
+use super::EditOutcome;
+use crate::model::{Inventory, Overrides};
+
+pub(super) const VALUE_MAX: &str = "value_max_bytes";
+
+/// Adds the limits of a new cluster to each cluster that the edit has created.
+pub fn with_initial_limits(edited: EditOutcome) -> EditOutcome {
+    let (mut after, mut lines) = (edited.inventory.clone(), Vec::new());
+    for (name, cluster) in &edited.inventory.clusters {
+        if !cluster.founded && edited.before.clusters.get(name).is_none_or(|was| was.id != cluster.id) {
+            lines.extend(add_initial_limits(&mut after, name));
+        }
+    }
+    if after == edited.inventory && lines.is_empty() {
+        return edited;
+    }
+    EditOutcome::from(&edited.before, after, [edited.lines, lines].concat())
+}
+
+/// Adds the limits to a cluster. Returns a note if the cluster's log segments prevent that.
+pub(super) fn add_initial_limits(inventory: &mut Inventory, name: &ClusterName) -> Option<String> {
+    let chosen = inventory.overrides_of(inventory.clusters.get(name)?);
+    let limits = Parameters::initial_limits(&chosen);
+    let is_prevented = limits.is_empty() && !chosen.contains_key(VALUE_MAX);
+    inventory.clusters.get_mut(name)?.parameters.extend(limits);
+    is_prevented.then(|| {
+        format!("cluster {name}: values can have only 1MiB, because log_segment_bytes is below 65MiB")
+    })
+}
+
+/// Removes the limits of a new cluster, which leaves the parameters that the operator has chosen. Returns
+/// whether `overrides` had them.
+pub(crate) fn remove_initial_limits(overrides: &mut Overrides) -> bool {
+    let limits = Parameters::initial_limits(&Overrides::new());
+    let has_all = limits.iter().all(|(name, value)| overrides.get(name) == Some(value));
+    if has_all {
+        overrides.retain(|name, _| !limits.contains_key(name));
+    }
+    has_all
+}
+
+/// Keeps the limit of memcached pairs if `value_max_bytes` has risen from `before` to the highest value,
+/// where those pairs would return to their default.
+pub(super) fn keep_memcached_limit(overrides: &mut Overrides, before: Option<Setting>) {
+    let [default, highest] =
+        [VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT].map(|bytes| Setting::Number(bytes as u64));
+    if overrides.get(VALUE_MAX) == Some(&highest)
+        && let Some(before) = before.filter(|before| *before != default && *before != highest)
+    {
+        overrides.entry(AddedParameters::MEMCACHED_VALUE_MAX.to_owned()).or_insert(before);
+    }
+}
