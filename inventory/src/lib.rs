@@ -87,6 +87,7 @@ pub mod problem;
 pub mod render;
 pub mod replicas;
 pub mod ring_facts;
+pub mod rollback;
 pub mod scrape_config;
 pub mod secrets;
 pub mod show;

@@ -27,7 +27,7 @@ use crate::world::program::{Program, SHORT_DIGEST};
 #[command(after_help = "Stopped servers are upgraded first, then running servers, then running slaves. Two \
                   releases can run side by side if they share a wire version. A rollback is possible as long \
                   as the previous program can read the data on disk. Both are checked first.\n\n\
-                  EXAMPLES\n  upgrade -n c0 --dry-run\n  upgrade -n c0\n  upgrade -n c0 --to ./dkc-0.3.0\n  upgrade -n c0 --rollback")]
+                  EXAMPLES\n  upgrade -n c0 --dry-run\n  upgrade -n c0\n  upgrade -n c0 --hold-formats\n  upgrade -n c0 --to ./dkc-0.3.0\n  upgrade -n c0 --rollback")]
 pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,
@@ -37,6 +37,9 @@ pub struct Args {
     /// Return each node to its previous program
     #[arg(long, conflicts_with = "to")]
     pub rollback: bool,
+    /// Keep the data readable for the previous program, until you set the parameter hold_formats to off
+    #[arg(long, conflicts_with = "rollback")]
+    pub hold_formats: bool,
     /// Leave the slaves as they are
     #[arg(long)]
     pub without_slaves: bool,
@@ -59,12 +62,21 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         without_slaves: args.without_slaves,
         allow_silent: args.allow_silent,
     };
-    let mut plan = plan::upgrade(&inventory, &observed, &request).map_err(operation::refused("upgrade"))?;
+    let (mut plan, edited) =
+        plan::upgrade_with_parameters(&inventory, &observed, &request, args.hold_formats)
+            .map_err(operation::refused("upgrade"))?;
     let mut nodes = inventory.nodes_of(&request.cluster);
     nodes.retain(|node| node.is_server() || !request.without_slaves);
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused("upgrade"))?;
-    operation::carry_out(session, plan, InventoryChanges::default()).await
+    let mut changes = InventoryChanges::default();
+    if edited.is_changed {
+        // The plan writes the edited parameters, so a node that was up to date stays so.
+        let undeployed = inventory.undeployed();
+        nodes.retain(|node| !undeployed.contains(node));
+        changes = InventoryChanges { deployed: nodes, first: Some(edited), ..changes };
+    }
+    operation::carry_out(session, plan, changes).await
 }
 
 /// Resolves `--to`, which defaults to this executable. An existing file takes precedence over a digest with

@@ -225,7 +225,10 @@ async fn facts_of(
         }
     }
     let lacks_vocabulary = |view: &NodeView| view.program.is_some() && reported_vocabulary(view).is_none();
-    let needs_programs = scope.wants_programs || facts.nodes.values().any(lacks_vocabulary);
+    // `status` says whether the previous program of a server can still read the data.
+    let is_upgraded =
+        facts.nodes.iter().any(|(node, view)| node.is_server() && view.program_before.is_some());
+    let needs_programs = scope.wants_programs || is_upgraded || facts.nodes.values().any(lacks_vocabulary);
     let programs =
         if needs_programs { ask_program_versions(&host, &facts.root).await? } else { BTreeMap::new() };
     for view in facts.nodes.values_mut() {

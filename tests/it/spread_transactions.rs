@@ -39,3 +39,27 @@ fn transactions_across_servers_work_with_other_commands_quotas_and_a_grow() {
         grown.ok();
     });
 }
+
+#[test]
+fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
+    let loopback = Loopback::registered(1);
+    loopback.ok("modify config -n c0 hold_formats=0.2.0");
+    let [port] = slaves(&loopback, [("c0", "default")]);
+    let [one, other] = key_of_each_tablet::<2>();
+    let transaction = format!("multi\r\nset {one} 1\r\nset {other} 2\r\nexec\r\nquit\r\n");
+    let run = || crate::support::exchange(port.parse().expect("a port"), &transaction);
+    let refused = run();
+    assert!(refused.contains("hold_formats=off"), "{refused}");
+    assert_eq!(ask(&port, &format!("exists {one}")), "0");
+    let disk = loopback.ask(0, r#"{"do":"status"}"#)["status"]["program"]["disk"].clone();
+    assert!(disk["state"].as_u64().expect("a format") <= 9, "{disk}");
+    assert!(loopback.ok("status").contains("the disk formats of 0.2.0 are held"));
+    loopback.ok("status --drift --exit-code");
+
+    let pid = loopback.pid(0);
+    loopback.ok("modify config -n c0 hold_formats=off");
+    loopback.ok("apply config -c c0 --yes");
+    assert_eq!(loopback.pid(0), pid, "a reload ends the hold");
+    let committed = run();
+    assert!(committed.contains("*2\r\n+OK\r\n+OK"), "{committed}");
+}

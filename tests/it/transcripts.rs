@@ -195,6 +195,7 @@ fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
         "take_over",
         "text",
         "timeouts",
+        "trial",
         "membership_abort",
         "value_limit",
         "waves",

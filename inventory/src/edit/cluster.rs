@@ -295,7 +295,7 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
     cluster.tablets = request.tablets.unwrap_or(cluster.tablets);
     check_replicas_and_tablets(cluster.replicas, cluster.tablets)?;
     request.config.apply_optional(&mut cluster.config);
-    // Until the first start, the limits of a new cluster give way to whatever the operator chooses.
+    // Until the first start, the operator's choices replace the limits of a new cluster.
     let keeps_limit = request.set.get(VALUE_MAX) == cluster.parameters.get(VALUE_MAX);
     let is_new = !cluster.founded && !keeps_limit && remove_initial_limits(&mut cluster.parameters);
     change(&mut cluster.parameters, &request.set, &request.unset)?;

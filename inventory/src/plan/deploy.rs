@@ -310,6 +310,22 @@ pub(super) fn config_step(
     })
 }
 
+/// Returns the action that gives a node the added parameters of the inventory, for a program with this
+/// vocabulary. It leaves the other settings as they are, because their changes need the checks of a deploy.
+pub(super) fn added_parameters_step(
+    inventory: &Inventory,
+    place: &ObservedNode<'_>,
+    vocabulary: Vocabulary,
+) -> Option<HostAction> {
+    let view = place.view();
+    if vocabulary <= Vocabulary::EIGHTH || !vocabulary.reads(view.config_text.as_deref()?) {
+        return None;
+    }
+    let added = inventory.added_parameters_of(inventory.clusters.get(place.node.cluster())?);
+    let present = view.written_file().filter(|present| present.added != added)?;
+    config_step(&place.dir(), &NodeFile { config: present.config, added }, &view, vocabulary)
+}
+
 /// Refuses a configuration with settings that the node's program does not support.
 pub(super) fn unsupported_config_refusal(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
     let (view, config) = (place.view(), render::node_config(inventory, &place.node)?);

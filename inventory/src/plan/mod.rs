@@ -89,6 +89,7 @@ mod tidy;
 mod timeouts;
 mod tls;
 mod token;
+mod trial;
 mod upgrade;
 mod value_limit;
 mod waves;
@@ -147,6 +148,7 @@ pub use text::Detail;
 pub use tidy::remove_leftovers;
 pub use tls::{NamedSlave, RevokeRequest, RotateRequest, revoke, rotate};
 pub use token::{IssueTokenRequest, RevokeTokenRequest, issue_token, revoke_token};
+pub use trial::upgrade_with_parameters;
 pub use upgrade::{PROGRAMS_KEPT, UpgradeRequest, UpgradeTarget, upgrade};
 
 use crate::generation::Generation;

@@ -18,7 +18,7 @@ use dkc_cluster::versions::{DiskFormats, ProgramVersions, STATE_FORMAT_TREES};
 use goal::TargetProgram;
 
 use super::cluster_state::{is_up, members_up, tolerated_failures};
-use super::deploy::{config_step, host_refusals};
+use super::deploy::{added_parameters_step, config_step, host_refusals};
 use super::forecast::{Draft, assess};
 use super::gate::Gate;
 use super::header::ring_version;
@@ -252,7 +252,7 @@ fn steps(
     let (mut at, mut starting) = (0, Vec::new());
     for (index, upgrade) in upgrades.iter().enumerate() {
         let mut phase = Phase::Sequential(at);
-        node_steps(&mut steps, phase, request, upgrade);
+        node_steps(&mut steps, phase, inventory, request, upgrade);
         at += 1;
         starting.extend(upgrade.is_started.then_some(&upgrade.place));
         // There may be no majority, and so no ready server, before all servers that are down have started.
@@ -291,13 +291,19 @@ fn readable_config(
     let vocabulary = target.versions.as_ref()?.vocabulary;
     let view = place.view();
     let is_read = view.config_text.as_ref().is_none_or(|text| vocabulary.reads(text));
-    let config = render::node_config(inventory, &place.node).filter(|_| !is_read)?;
+    let config = render::node_file(inventory, &place.node).filter(|_| !is_read)?;
     config_step(&place.dir(), &config, &view, vocabulary)
 }
 
 /// Adds the steps for one node. The link changes while the node still serves, so the downtime is only one
 /// restart.
-fn node_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, upgrade: &NodeUpgrade<'_>) {
+fn node_steps(
+    steps: &mut Steps,
+    phase: Phase,
+    inventory: &Inventory,
+    request: &UpgradeRequest,
+    upgrade: &NodeUpgrade<'_>,
+) {
     let NodeUpgrade { place, target, .. } = upgrade;
     if upgrade.is_linked {
         let (dir, digest) = (place.dir(), target.digest.clone());
@@ -306,6 +312,12 @@ fn node_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, upgrade
             _ => HostAction::LinkProgram { dir, digest },
         };
         steps.node(phase, place, link);
+    }
+    // The old program may not read these parameters, and the new one must start with them.
+    let vocabulary = target.versions.as_ref().map(|versions| versions.vocabulary);
+    if let Some(write) = vocabulary.and_then(|vocabulary| added_parameters_step(inventory, place, vocabulary))
+    {
+        steps.node(phase, place, write);
     }
     if !upgrade.is_started {
         return;

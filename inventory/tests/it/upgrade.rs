@@ -496,3 +496,55 @@ fn a_server_that_would_restart_below_its_disk_reserve_is_refused() {
     crate::lab::facts_mut(&mut observed, first.as_str()).disk_free_bytes = 400 << 20;
     planned(&inventory, &observed, new_program()).unwrap();
 }
+
+/// Returns the versions of release 0.3.0.
+fn versions_of_0_3_0() -> ProgramVersions {
+    let (state, meta) = (VersionRange::new(1, 11), VersionRange::new(1, 10));
+    ProgramVersions { state, meta, vocabulary: dkc_cluster::config::Vocabulary::EIGHTH, ..versions("0.3.0") }
+}
+
+#[test]
+fn a_hold_reaches_each_server_between_its_link_and_its_start() {
+    let (inventory, mut observed) = running();
+    for number in 0..4 {
+        let view = view_mut(&inventory, &mut observed, number);
+        view.reads = Some(versions_of_0_3_0().vocabulary);
+        view.status.as_mut().unwrap().program.as_mut().unwrap().versions = versions_of_0_3_0();
+    }
+    let (plan, edited) =
+        plan::upgrade_with_parameters(&inventory, &observed, &request(new_program()), true).unwrap();
+    let node = inventory.node_names().remove(0);
+    let hold = dkc_inventory::render::node_file(&edited.inventory, &node).unwrap().added.format_hold();
+    assert_eq!(hold.map(|hold| hold.release()), Some("0.3.0"));
+    assert_eq!(plan.base, inventory.generation);
+    assert_eq!(plan.undo, "upgrade -n c0 --rollback, for as long as the formats are held");
+    let own = plan.steps.iter().filter(|step| step.node.as_ref() == Some(&node));
+    let order = own.filter_map(|step| match step.action.on_host()? {
+        plan::HostAction::LinkProgram { .. } => Some("link"),
+        plan::HostAction::WriteFile { text, .. } if text.contains("hold_formats") => Some("hold"),
+        plan::HostAction::PrepareStop { .. } => Some("stop"),
+        _ => None,
+    });
+    assert_eq!(order.collect::<Vec<_>>(), ["link", "hold", "stop"]);
+}
+
+#[test]
+fn status_says_whether_the_previous_program_can_read_the_data() {
+    let (inventory, mut observed) = running();
+    let words = |observed: &ObservedState| {
+        let report =
+            dkc_inventory::rollback::RollbackReport::of(&inventory, observed, &"c0".parse().unwrap());
+        report.map(|report| report.words())
+    };
+    assert_eq!(words(&observed), None);
+    let plan = planned(&inventory, &observed, new_program()).unwrap();
+    observed = after(&inventory, &observed, &plan, plan.steps.len());
+    assert_eq!(
+        words(&observed).as_deref(),
+        Some("a rollback to 0.1.0 is possible; disk formats are not held")
+    );
+    let status = view_mut(&inventory, &mut observed, 1).status.as_mut().unwrap();
+    status.program.as_mut().unwrap().disk = Some(DiskFormats { state: 99, ..disk() });
+    let words = words(&observed).unwrap();
+    assert!(words.contains("no longer possible (c0-1: the state on disk has format 99"), "{words}");
+}

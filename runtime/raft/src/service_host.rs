@@ -78,6 +78,10 @@ impl ServiceHost for ReplicaHost {
         can_start
     }
 
+    fn may_start_format(&self, state_format: u32) -> bool {
+        self.transport.may_start_format(state_format)
+    }
+
     fn now_ms(&self) -> u64 {
         self.clock.now_ms()
     }

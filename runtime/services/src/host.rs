@@ -51,6 +51,11 @@ pub trait ServiceHost: Send + Sync {
         false
     }
 
+    /// Returns whether the parameter `hold_formats` lets a leader start this state format.
+    fn may_start_format(&self, _state_format: u32) -> bool {
+        true
+    }
+
     /// Returns the time of day that the servers agree on, in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
 

@@ -165,7 +165,7 @@ impl Leader for BatchEvaluation {
     }
 
     fn is_known(&self, feature: Feature) -> bool {
-        self.host.all_speak(first_version_with(feature))
+        self.host.all_speak(first_version_with(feature)) && self.host.may_start_format(feature.state_format())
     }
 
     fn postpone_for(&self, need: Need) -> bool {

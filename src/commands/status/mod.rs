@@ -8,7 +8,7 @@ mod refusals;
 mod since;
 mod workers;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,6 +19,7 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, ObservedState};
 use dkc_inventory::plan::Target;
 use dkc_inventory::ring_facts::RingFacts;
+use dkc_inventory::rollback::RollbackReport;
 use dkc_inventory::status::{ClusterReport, JoinedSlave, SlaveReport, State, joined_slaves};
 
 pub use self::clients::connections;
@@ -111,6 +112,8 @@ struct Reports {
     joined: Vec<JoinedSlave>,
     /// Slaves that are connected but in no inventory.
     unknown: Vec<UnknownSlave>,
+    /// The clusters that were upgraded or hold their formats, by name.
+    rollbacks: BTreeMap<String, RollbackReport>,
     /// Empty without `--long`.
     workers: NodeWorkers,
 }
@@ -244,7 +247,11 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
     let nodes = inventory.node_names().into_iter().filter(|node| args.long && wanted.shows(node)).collect();
     let replies =
         operation::ask_running(&session.world, &inventory, &observed, nodes, &ControlRequest::Workers);
-    let mut reports = Reports { clusters, slaves, joined, unknown, workers: NodeWorkers::of(replies.await) };
+    let rollback =
+        |name: &ClusterName| Some((name.to_string(), RollbackReport::of(&inventory, &observed, name)?));
+    let rollbacks = wanted.clusters.iter().filter_map(rollback).collect();
+    let mut reports =
+        Reports { clusters, slaves, joined, unknown, rollbacks, workers: NodeWorkers::of(replies.await) };
     if !args.id.is_empty() {
         reports.unknown.clear();
         reports.joined.retain(|slave| args.id.contains(&slave.id));
@@ -369,7 +376,11 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         // During an incident, the problems need the room.
         let is_healthy = cluster.troubles.is_empty() && session.ui.columns().is_some();
         let clients = if is_healthy { connections(inventory, &cluster.name) } else { Vec::new() };
-        clients.iter().fold(draw::answer(cluster, &reports.slaves), |text, line| format!("{text}  {line}\n"))
+        let rollback = reports.rollbacks.get(&cluster.name).map(RollbackReport::words);
+        rollback
+            .iter()
+            .chain(&clients)
+            .fold(draw::answer(cluster, &reports.slaves), |text, line| format!("{text}  {line}\n"))
     });
     let answers: Vec<String> =
         of_clusters.chain(reports.slaves.iter().filter(is_alone).map(draw::slave_summary)).collect();
@@ -395,6 +406,9 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         let numbers =
             servers.flat_map(|(_, item)| &item.servers).map(|item| (item.node_id.0, item.number.0)).collect();
         let mut document = draw::with_leader_numbers(draw::document(cluster, args.long), &numbers);
+        if let Some(rollback) = reports.rollbacks.get(&cluster.name) {
+            document["rollback"] = serde_yaml::to_value(rollback).unwrap_or_default();
+        }
         let of_servers = document["server"].as_sequence_mut().into_iter().flatten();
         for (of_server, server) in of_servers.zip(&cluster.server) {
             let node = cluster.name.parse().ok().map(|name| NodeName::Server(name, server.number));

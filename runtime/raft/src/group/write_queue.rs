@@ -10,16 +10,19 @@ use std::sync::Arc;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, first_version_with};
+use dkc_kv::operation::Act;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::Mode;
-use dkc_kv::{Feature, NOT_EVERYWHERE};
+use dkc_kv::{Feature, KEY_MAX_BYTES, NOT_EVERYWHERE, Write};
 use dkc_tablet::Item;
+use dkc_tablet::{LONG_NAME_REFUSAL, Need};
 use tokio::sync::{Notify, mpsc};
 
 use super::Group;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::respond::write_refusal;
 use crate::tuning::QUEUE_ROOM_MAX;
+use crate::write::layout_upgrade::can_start;
 use crate::write::lock_queue::LockSignals;
 use crate::write::propose::size_bytes;
 use crate::write::queued::{AdmittedWrite, QueuedWrite};
@@ -93,8 +96,8 @@ impl Group {
 
     /// Admits a write and reserves its memory, or returns the answer to send. The write is not admitted if
     /// the replica has stopped, the cluster is not a primary (except for retries and a standby's own writes),
-    /// the write has a script while scripts are off, a server's release is too old for the write, or the
-    /// queue or the memory budget is full.
+    /// the write has a script while scripts are off, a server's release is too old for the write, the write
+    /// needs a newer format than the operator holds, or the queue or the memory budget is full.
     ///
     /// `before` is the number of earlier writes of its run. They are not queued yet, but count towards the
     /// queue's limit. `oldest_wire` is looked up once for all of them.
@@ -129,12 +132,22 @@ impl Group {
         if write.step().is_some_and(TransactionStep::is_cleanup) {
             return Ok(self.tuning.write_budget.overdraw(size_bytes(write)));
         }
+        if feature > Feature::Basic
+            && let Some(hold) = self.transport.hold_against(feature.state_format())
+        {
+            return Err(Answer::Refused(hold.refusal()));
+        }
+        let bytes = size_bytes(write);
+        // Refusing the whole write here keeps a transaction from applying its other commands.
+        if bytes > KEY_MAX_BYTES
+            && matches!(write, Write::Operations(all) if all.has(Act::adds_long_name))
+            && !can_start(&self.machine, &self.transport, Need::LONG_NAME)
+            && !self.machine.has_large_elements()
+        {
+            return Err(Answer::Refused(LONG_NAME_REFUSAL.into()));
+        }
         let queued = self.proposer.writes.max_capacity() - self.proposer.writes.capacity() + before;
-        self.tuning
-            .write_budget
-            .take(size_bytes(write))
-            .filter(|_| self.tuning.has_room(queued))
-            .ok_or(Answer::Busy)
+        self.tuning.write_budget.take(bytes).filter(|_| self.tuning.has_room(queued)).ok_or(Answer::Busy)
     }
 
     fn enqueue(&self, queued: AdmittedWrite) {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId};
-use dkc_cluster::config::MovedAddresses;
+use dkc_cluster::config::{FormatHold, MovedAddresses};
 use dkc_cluster::wire::{Kind, WIRE_VERSION, WIRE_VERSION_READ_ANY, decode_read_index};
 use dkc_net::{Client, Link, NetError, Peers, Target};
 use futures::future::BoxFuture;
@@ -70,15 +70,26 @@ pub struct Transport {
     /// The oldest wire (protocol) version in the ring, as reported by a voter of the meta group. It is used
     /// in a large ring, where this server is not connected to all others.
     oldest_wire_reported: AtomicU8,
+    /// The parameter `hold_formats`. Like an old server, it keeps this server from starting new formats.
+    format_hold: RwLock<Option<FormatHold>>,
     pub sending: SnapshotSends,
 }
 
 impl Transport {
     /// Creates a transport without targets. `sending` limits the rate of outgoing snapshots.
     pub fn new(messages: Peers, snapshots: Peers, relays: Peers, sending: SnapshotSends) -> Transport {
-        let (targets, peer_set) = Default::default();
+        let (targets, peer_set, format_hold) = Default::default();
         let oldest_wire_reported = AtomicU8::new(WIRE_VERSION);
-        Transport { messages, snapshots, relays, targets, peer_set, oldest_wire_reported, sending }
+        Transport {
+            messages,
+            snapshots,
+            relays,
+            targets,
+            peer_set,
+            oldest_wire_reported,
+            format_hold,
+            sending,
+        }
     }
 
     /// Sets the addresses of the other servers, and closes the connections to addresses that are not among
@@ -189,6 +200,26 @@ impl Transport {
         let reported =
             if peer_set.is_whole { WIRE_VERSION } else { self.oldest_wire_reported.load(Ordering::Relaxed) };
         peer_set.watched.iter().filter_map(|node| self.link(*node)?.wire_version()).fold(reported, u8::min)
+    }
+
+    /// Applies the parameter `hold_formats`.
+    pub fn set_format_hold(&self, hold: Option<FormatHold>) {
+        *self.format_hold.write() = hold;
+    }
+
+    /// Returns the disk formats that the operator holds, if any.
+    pub fn format_hold(&self) -> Option<FormatHold> {
+        *self.format_hold.read()
+    }
+
+    /// Returns the hold that forbids this state format, if there is one.
+    pub fn hold_against(&self, state_format: u32) -> Option<FormatHold> {
+        self.format_hold().filter(|hold| !hold.allows_state(state_format))
+    }
+
+    /// Returns whether the parameter `hold_formats` lets a leader start this state format.
+    pub fn may_start_format(&self, state_format: u32) -> bool {
+        self.hold_against(state_format).is_none()
     }
 
     /// Records the oldest wire version in the ring, as reported by a voter of the meta group.

@@ -27,7 +27,9 @@ pub fn need_to_meet(machine: &Machine, transport: &Transport, batch: &Batch) -> 
 
 /// Returns whether the leader may start the capability now.
 pub fn can_start(machine: &Machine, transport: &Transport, Need { capability, is_required }: Need) -> bool {
-    transport.all_speak(capability.wire_version()) && (is_required || all_replicas_have(machine, transport, capability))
+    transport.all_speak(capability.wire_version())
+        && transport.may_start_format(capability.state_format())
+        && (is_required || all_replicas_have(machine, transport, capability))
 }
 
 fn all_replicas_have(machine: &Machine, transport: &Transport, capability: Capability) -> bool {

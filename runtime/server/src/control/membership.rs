@@ -98,7 +98,11 @@ impl MetaGroup {
                 "the first maintenance needs all servers to run and support it; see `status`, and run `upgrade`",
             );
         }
-        self.propose_change(MetaCommand::Change { operation, change }).await
+        let command = MetaCommand::Change { operation, change };
+        if let Some(refusal) = self.hold_refusal(&command) {
+            return ControlReply::refusal(refusal);
+        }
+        self.propose_change(command).await
     }
 
     /// Waits until a node that is out of service no longer votes in the meta group. Returns false if it still

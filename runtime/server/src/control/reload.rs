@@ -13,6 +13,7 @@ impl ServerControl {
         let reload = self.server.local().in_use().read_again().await?;
         reload.take_over(|config| self.apply(&config.parameters))?;
         self.server.transport().set_moved(&reload.wanted.moved);
+        self.server.transport().set_format_hold(self.server.local().in_use().added().format_hold());
         Ok(reload.change)
     }
 

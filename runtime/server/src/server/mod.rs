@@ -474,6 +474,7 @@ fn new_peer_transport(local: &Arc<LocalNode>, ring: &Arc<KnownRing>, tls: Arc<Tl
     let relays = Peers::new(tls.clone(), Alpn::Peer, hello.clone());
     let transport = Transport::new(messages, Peers::new(tls, Alpn::Snapshot, hello), relays, sending);
     transport.set_moved(&local.config().moved);
+    transport.set_format_hold(local.in_use().added().format_hold());
     transport.set_targets(targets(local.config(), None, local.id()));
     Arc::new(transport)
 }

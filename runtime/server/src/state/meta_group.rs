@@ -8,7 +8,9 @@ use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId, RingVersion};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
-use dkc_cluster::meta::{MemberChange, MergePlan, MetaCommand, MetaRefusal, MetaReply, MetaState};
+use dkc_cluster::meta::{
+    META_STATE_NEWEST, MemberChange, MergePlan, MetaCommand, MetaRefusal, MetaReply, MetaState,
+};
 use dkc_cluster::ring::{ALL_SLOTS, RingMap, TabletPlace};
 use dkc_cluster::wire::{Kind, WIRE_VERSION_PLANS};
 use dkc_log::SharedLog;
@@ -114,6 +116,16 @@ impl MetaGroup {
             .map(|node| self.transport.is_known_to_speak(node, version, FIRST_CONNECT_TIMEOUT))
             .collect();
         futures::future::join_all(queried).await.into_iter().all(|can| can)
+    }
+
+    /// Returns the error for a command that would raise the meta format above the held one.
+    pub(crate) fn hold_refusal(&self, command: &MetaCommand) -> Option<String> {
+        let hold = self.transport.format_hold().filter(|hold| !hold.allows_meta(META_STATE_NEWEST.into()))?;
+        let before = self.state();
+        let mut after = MetaState::clone(&before);
+        let _ = after.apply(command);
+        let format = after.format_version();
+        (format > before.format_version() && !hold.allows_meta(format.into())).then(|| hold.refusal())
     }
 
     fn applied_index(&self) -> u64 {

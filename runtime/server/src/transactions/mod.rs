@@ -40,7 +40,8 @@ use crate::state::replicas::Replicas;
 
 /// The total size of the transactions that a server coordinates at once.
 const RUNNING_MAX_BYTES: usize = 16 * 1024 * 1024;
-/// A larger transaction counts only this much. Two of them never run at once, but small ones cannot starve it.
+/// A larger transaction counts only this much. Two of them never run at once, but small ones cannot starve
+/// it.
 const COUNTED_MAX_BYTES: usize = RUNNING_MAX_BYTES / 4 * 3;
 /// The bytes that each transaction counts in addition to its commands, which limits their number.
 const TRANSACTION_BYTES: usize = 8 * 1024;
@@ -103,6 +104,11 @@ impl Coordinator {
         }
         if !is_supported || !parts::is_divisible(&operations) {
             return respond.send(Answer::Reply(Reply::Value(Value::Fault(Fault::CrossSlot))));
+        }
+        // Even a transaction that only reads may take locks, which start the format.
+        let is_cleanup = operations.step().is_some_and(TransactionStep::is_cleanup);
+        if !is_cleanup && let Some(hold) = self.transport.hold_against(Feature::Transactions.state_format()) {
+            return respond.send(Answer::Refused(hold.refusal()));
         }
         let payload_bytes = operations.payload_bytes();
         let overtime = EXTRA_TIME_MAX.min(EXTRA_TIME_PER_MIB * (payload_bytes >> 20) as u32);

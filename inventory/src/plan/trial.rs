@@ -1,0 +1,131 @@
+//! Plans an upgrade together with the parameters that it changes, such as the hold of the disk formats during
+//! the trial of a release.
+
+use dkc_cluster::config::{AddedParameters, FormatHold, Protocol, Setting, Vocabulary};
+use dkc_cluster::versions::ProgramVersions;
+use dkc_kv::VALUE_MAX_BYTES_LIMIT;
+
+use super::upgrade::{UpgradeRequest, UpgradeTarget, upgrade};
+use super::{Plan, PlanRefusals, Refusal};
+use crate::edit::{EditOutcome, ModifyCluster, modify_cluster};
+use crate::error_ids;
+use crate::model::{Inventory, NodeName, Overrides};
+use crate::observed::ObservedState;
+
+/// Like [`upgrade`], and also returns the edit to save before the first step. With `holds_formats`, each
+/// server starts the new program with `hold_formats` set. A rollback removes that parameter, which the
+/// previous shell may not know.
+pub fn upgrade_with_parameters(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &UpgradeRequest,
+    holds_formats: bool,
+) -> Result<(Plan, EditOutcome), PlanRefusals> {
+    let name = &request.cluster;
+    let servers = inventory.servers_of(name);
+    // A program of 0.3.0 or earlier would ignore the added parameters.
+    let target =
+        target_versions(observed, &request.to).filter(|target| target.vocabulary > Vocabulary::EIGHTH);
+    let installed: Vec<&ProgramVersions> =
+        servers.iter().filter_map(|node| installed_versions(inventory, observed, node)).collect();
+    let state = installed.iter().map(|versions| versions.state.newest).min().unwrap_or(0);
+    let meta = installed.iter().map(|versions| versions.meta.newest).min().unwrap_or(0);
+    let possible = FormatHold::within(state, meta).filter(|_| target.is_some());
+    let present = inventory.clusters.get(name).and_then(|it| inventory.added_parameters_of(it).format_hold());
+
+    let mut change = ModifyCluster::parameters(name.clone(), Overrides::new(), Vec::new());
+    let starts_hold = holds_formats && present.is_none();
+    if starts_hold {
+        let hold = possible.ok_or_else(|| {
+            let refusal =
+                Refusal::new(error_ids::PARAMETERS, format!("the formats of {name} cannot be held"));
+            let reason = "that needs an upgrade from 0.2.0 or later to 0.4.0 or later";
+            refusal.because(reason).advise([format!("upgrade -n {name}")])
+        })?;
+        change.set.insert(FormatHold::PARAMETER.to_owned(), Setting::Text(hold.release().to_owned()));
+    }
+    if request.to == UpgradeTarget::Before && present.is_some() {
+        change.unset.push(FormatHold::PARAMETER.to_owned());
+    }
+    if target.is_some() && memcached_would_lose_its_limit(inventory, observed, request) {
+        let limit = Setting::Number(VALUE_MAX_BYTES_LIMIT as u64);
+        change.set.insert(AddedParameters::MEMCACHED_VALUE_MAX.to_owned(), limit);
+    }
+    let edited = if change.set.is_empty() && change.unset.is_empty() {
+        EditOutcome::nothing(inventory)
+    } else {
+        modify_cluster(inventory, &change)
+            .map_err(|error| Refusal::new(error_ids::PARAMETERS, error.to_string()))?
+    };
+
+    let mut plan = upgrade(&edited.inventory, observed, request)?;
+    plan.base = inventory.generation;
+    let nodes = plan.nodes();
+    if let Some(server) = servers.iter().find(|server| starts_hold && !nodes.contains(server)) {
+        let message = format!("the hold would not reach {server}, which this upgrade leaves as it is");
+        let advice = format!("modify config -c {name} hold_formats=RELEASE, then apply config -c {name}");
+        return Err(Refusal::new(error_ids::PARAMETERS, message).advise([advice]).into());
+    }
+    plan.impact.extend(
+        change.set.iter().map(|(parameter, value)| format!("{name} gets the parameter {parameter}={value}")),
+    );
+    plan.impact
+        .extend(change.unset.iter().map(|parameter| format!("{name} loses the parameter {parameter}")));
+    let Some(target) = target.filter(|_| !plan.is_empty()) else { return Ok((plan, edited)) };
+    if let Some(hold) = present.or(possible.filter(|_| starts_hold)) {
+        plan.impact.push(format!(
+            "the disk formats of {} are held: commands that need newer ones are refused until you \
+             set hold_formats=off",
+            hold.release()
+        ));
+        if !hold.allows_state(state + 1) && !hold.allows_meta(meta + 1) {
+            plan.undo = format!("upgrade -n {name} --rollback, for as long as the formats are held");
+        }
+    } else if possible.is_some() && (target.state.newest > state || target.meta.newest > meta) {
+        plan.impact
+            .push("an application's write can prevent the rollback, unless you add --hold-formats".into());
+    }
+    Ok((plan, edited))
+}
+
+/// Returns the versions of the program that an upgrade installs. Returns `None` for a rollback.
+fn target_versions<'a>(observed: &'a ObservedState, to: &'a UpgradeTarget) -> Option<&'a ProgramVersions> {
+    match to {
+        UpgradeTarget::Program { versions, .. } => Some(versions),
+        UpgradeTarget::Kept { digest } => {
+            observed.hosts.keys().find_map(|host| observed.facts(host)?.program_versions.get(digest))
+        }
+        UpgradeTarget::Before => None,
+    }
+}
+
+fn installed_versions<'a>(
+    inventory: &Inventory,
+    observed: &'a ObservedState,
+    node: &NodeName,
+) -> Option<&'a ProgramVersions> {
+    let facts = observed.facts(&inventory.host_of(node)?)?;
+    let view = facts.nodes.get(node)?;
+    let linked = view.program.as_ref().and_then(|digest| facts.program_versions.get(digest));
+    linked.or(view.running_program().map(|program| &program.versions))
+}
+
+/// Returns whether a memcached pair of 0.3.0 or earlier accepts values of 64 MiB. Later releases give such a
+/// pair 1 MiB, unless `memcached_value_max_bytes` is set.
+fn memcached_would_lose_its_limit(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &UpgradeRequest,
+) -> bool {
+    let Some(cluster) = inventory.clusters.get(&request.cluster) else { return false };
+    let has_large_values = |node: &NodeName| {
+        let earlier = observed.node(node).filter(|view| view.vocabulary() <= Vocabulary::EIGHTH);
+        earlier.and_then(|view| view.written_config()).is_some_and(|config| {
+            config.parameters.value_max_bytes == VALUE_MAX_BYTES_LIMIT as u64
+                && config.pairs().iter().any(|pair| pair.protocol == Protocol::Memcache)
+        })
+    };
+    !request.without_slaves
+        && !inventory.overrides_of(cluster).contains_key(AddedParameters::MEMCACHED_VALUE_MAX)
+        && inventory.nodes_of(&request.cluster).iter().any(has_large_values)
+}
