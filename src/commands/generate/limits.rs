@@ -48,8 +48,12 @@ const DAY_MS: u64 = 24 * 3_600_000;
 pub static LIMITS: &[Limit] = &[
     byte_limit("Key over the memcached protocol", dkc_memcache::KEY_MAX_BYTES),
     byte_limit("Key over RESP and in `data`", dkc_kv::KEY_MAX_BYTES),
-    byte_limit("Value, by default (`value_max_bytes`)", dkc_kv::VALUE_MAX_BYTES_DEFAULT),
-    byte_limit("Value, with the highest `value_max_bytes`", dkc_kv::VALUE_MAX_BYTES_LIMIT),
+    byte_limit("Value, by default and at most (`value_max_bytes`)", dkc_kv::VALUE_MAX_BYTES_LIMIT),
+    byte_limit("Value in a cluster from before 0.4.0, by default", dkc_kv::VALUE_MAX_BYTES_DEFAULT),
+    byte_limit(
+        "Value over the memcached protocol, by default (`memcached_value_max_bytes`)",
+        dkc_kv::VALUE_MAX_BYTES_DEFAULT,
+    ),
     byte_limit("Line of a memcached command, except `get` of several keys", dkc_memcache::LINE_MAX_BYTES),
     byte_limit("Line of a memcached `get` of several keys", dkc_memcache::MULTIGET_LINE_MAX_BYTES),
     byte_limit("Login over the memcached protocol, on a pair with a password", dkc_memcache::LOGIN_MAX_BYTES),
@@ -88,6 +92,10 @@ pub static LIMITS: &[Limit] = &[
         "Slaves per tablet whose writes can be retried after a failure (further slaves write without retries)",
         dkc_tablet::SESSIONS_MAX as u64,
         "slaves",
+    ),
+    byte_limit(
+        "Replies above 1 KiB that a tablet keeps for the retries of one slave (further writes wait)",
+        dkc_tablet::LARGE_REPLIES_MAX_BYTES,
     ),
     count_limit("Slots of the key space", ring::SLOTS as u64, "slots"),
     byte_limit("Line of commands at the prompt or in a file", crate::arguments::LINE_MAX_BYTES),
