@@ -47,6 +47,7 @@ mod import;
 mod import_cycles;
 mod incidents;
 mod incremental_backups;
+mod jobs;
 mod jump_hosts;
 mod kill_and_resume;
 mod large_ring;

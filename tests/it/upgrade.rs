@@ -30,7 +30,7 @@ fn variant_of(program: &[u8], change: (&str, &str)) -> Vec<u8> {
 }
 
 /// Writes such a copy of the program to an executable file.
-fn variant(loopback: &Loopback, name: &str, change: (&str, &str)) -> PathBuf {
+pub fn variant(loopback: &Loopback, name: &str, change: (&str, &str)) -> PathBuf {
     let deployed = std::fs::read(format!("{}/c0-0/dkcd", loopback.data())).expect("a deployed program");
     let path = loopback.stage.inventory().with_extension(name);
     write_program(&path, &variant_of(&deployed, change));
@@ -44,7 +44,7 @@ fn write_program(path: &std::path::Path, bytes: &[u8]) {
 }
 
 /// Returns the replacement that makes a variant report a newer release.
-fn newer() -> (&'static str, String) {
+pub fn newer() -> (&'static str, String) {
     (RELEASE_JSON, RELEASE_JSON.replace(env!("CARGO_PKG_VERSION"), "9.9.9"))
 }
 

@@ -1,0 +1,140 @@
+//! Workers of Sidekiq, Celery, BullMQ and Laravel run jobs of 100 bytes to 5 MB on a cluster with default
+//! settings. Meanwhile leaders are killed, the slave restarts, and the cluster is upgraded and rolled back.
+//! `tests/clients/jobs/run.py` checks that every job runs once and that no client sees an error.
+//!
+//! The faults repeat until `JOBS` jobs have run. With `RELEASED_DKC`, that program creates the cluster, and
+//! the run begins with its upgrade.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use dkc_cluster::control::{NodeStatus, RoleStatus};
+
+use crate::applications::LIMIT;
+use crate::clients::{LIBRARIES, PYTHON};
+use crate::loopback::Loopback;
+use crate::support::shared::free_port;
+use crate::support::wait_for;
+use crate::upgrade::{newer, variant};
+
+/// The first round of faults always runs more jobs than this.
+const JOBS_DEFAULT: u64 = 100;
+
+/// The producers and workers of all frameworks. They keep running jobs between calls.
+struct Applications {
+    process: Child,
+    answers: BufReader<ChildStdout>,
+}
+
+impl Applications {
+    /// Returns when every framework has run its first jobs.
+    #[track_caller]
+    fn start(port: u16, sizes: &str) -> Applications {
+        let mut command = Command::new(PYTHON);
+        command.args(["tests/clients/jobs/run.py", &port.to_string(), sizes]).envs(LIBRARIES);
+        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect(PYTHON);
+        let answers = BufReader::new(process.stdout.take().expect("a pipe"));
+        let mut applications = Applications { process, answers };
+        applications.ask("step");
+        applications
+    }
+
+    /// Sends a command of `run.py`, and returns the number of jobs that have run.
+    #[track_caller]
+    fn ask(&mut self, command: &str) -> u64 {
+        writeln!(self.process.stdin.as_mut().expect("a pipe"), "{command}").expect("run.py is running");
+        let mut answer = String::new();
+        self.answers.read_line(&mut answer).expect("an answer");
+        answer.trim().parse().expect("run.py has failed, and its standard error says why")
+    }
+}
+
+impl Drop for Applications {
+    /// `wait` closes the standard input of `run.py`, which then ends its producers and workers.
+    fn drop(&mut self) {
+        let _ = self.process.wait();
+    }
+}
+
+/// Starts three servers and a slave, and returns the port of a one-slot pair.
+fn create(loopback: &Loopback, released: Option<&str>) -> u16 {
+    let ok = |line: &str| {
+        let Some(released) = released else { return drop(loopback.ok(line)) };
+        let (current, mut command) = (loopback.stage.program(), Command::new(released));
+        command.envs(current.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let output = command.args(shlex::split(line).unwrap()).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+    };
+    let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", loopback.port(number))).join(" ");
+    let port = free_port();
+    ok(&format!("register cluster -n c0 {members}"));
+    ok("register slave -n c0 --host 127.0.0.1 --id 0");
+    ok(&format!(
+        "register pair --id 0 --protocol redis --namespace jobs --one-slot --listen 127.0.0.1:{port}"
+    ));
+    if released.is_some() {
+        ok("deploy --yes")
+    } else {
+        loopback.deploy()
+    }
+    ok("start cluster -n c0 --yes");
+    ok("start slave --id 0 --yes");
+    port
+}
+
+/// Upgrades a cluster of a release as the manual says. The release refuses large jobs, and its slave closes
+/// all connections in an upgrade. So only the servers are upgraded under load, and the jobs are small.
+fn upgrade_from_release(loopback: &Loopback, port: u16) {
+    let mut applications = Applications::start(port, "small");
+    loopback.ok("upgrade -n c0 --without-slaves --yes");
+    applications.ask("step");
+    applications.ask("end");
+    drop(applications);
+    loopback.ok("upgrade -n c0 --yes");
+    loopback.ok("modify config -c c0 value_max_bytes=64MiB log_segment_bytes=65MiB");
+    loopback.ok("apply config -c c0 --yes");
+}
+
+/// Returns the server that leads the tablet with the longest log, which is the tablet of the jobs.
+fn leader_of_jobs(loopback: &Loopback) -> Option<usize> {
+    let mut replicas = Vec::new();
+    for number in 0..3 {
+        let status = loopback.ask(number, r#"{"do":"status"}"#)["status"].take();
+        let Ok(NodeStatus { role: RoleStatus::Server(server), .. }) = serde_json::from_value(status) else {
+            return None;
+        };
+        let busiest = server.tablets.iter().max_by_key(|tablet| tablet.applied_index)?;
+        replicas.push(busiest.leader == Some(server.node_id));
+    }
+    replicas.iter().position(|leads| *leads)
+}
+
+#[test]
+fn every_job_runs_once_while_leaders_die_the_slave_restarts_and_the_cluster_is_upgraded() {
+    let jobs = std::env::var("JOBS").map_or(JOBS_DEFAULT, |text| text.parse().expect("JOBS is a number"));
+    let (loopback, released) = (Loopback::bare(3), std::env::var("RELEASED_DKC").ok());
+    let port = create(&loopback, released.as_deref());
+    if released.is_some() {
+        upgrade_from_release(&loopback, port);
+    }
+    let (from, to) = newer();
+    let upgrade = format!("--to {}", variant(&loopback, "newer", (from, &to)).display());
+
+    let mut applications = Applications::start(port, "all");
+    for target in [upgrade.as_str(), "--rollback"].into_iter().cycle() {
+        let leader = wait_for("a leader", LIMIT, || leader_of_jobs(&loopback));
+        loopback.crash(&format!("c0-{leader}"));
+        applications.ask("step");
+        loopback.ok("restart slave --id 0 --yes");
+        applications.ask("step");
+        wait_for("a healthy cluster", LIMIT, || {
+            loopback.run("status cluster -n c0 -q").status.success().then_some(())
+        });
+        let output = loopback.ok(&format!("upgrade -n c0 {target} --yes"));
+        assert!(!output.contains("nothing to do"), "{output}");
+        if applications.ask("step") >= jobs {
+            break;
+        }
+    }
+    println!("{} jobs have run", applications.ask("end"));
+}
