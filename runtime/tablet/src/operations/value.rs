@@ -4,8 +4,8 @@
 //! *Invariant (R1):* every release returns the same elements and cursors, and meters the same bytes.
 
 use bytes::Bytes;
-use dkc_kv::Score;
 use dkc_kv::change::{Element, Kind};
+use dkc_kv::{KEY_MAX_BYTES, Score};
 
 use super::collection::layout::OpenCollection;
 use super::hash::OldExpiry;
@@ -18,6 +18,10 @@ use crate::apply::ApplyContext;
 use crate::head::marks::{BY_CONSUMER, BY_SCORE, BY_TIME, ELEMENT, FIELD_TIME, REVERSED};
 use crate::stop::ActResult;
 use crate::view::View;
+
+/// The first byte of a cursor that holds the rank of the next entry, whose key is too long to repeat. No
+/// entry has this mark.
+const RANK_CURSOR: u8 = 2;
 
 /// The mark and the sizes of a collection's next entry.
 pub struct NextEntry {
@@ -33,6 +37,7 @@ pub struct NextEntry {
 impl<R: Rows> View<'_, R> {
     /// Starts at the cursor `from`, and passes elements to `take` while `fits` accepts their entries. Returns
     /// the cursor of the refused entry. Expired fields are included unless `settle` has removed them.
+    /// A cursor is valid only while the collection does not change.
     pub(super) fn read_elements(
         &self,
         open: &OpenCollection,
@@ -63,7 +68,11 @@ impl<R: Rows> View<'_, R> {
         // A small hash is held back, so that its fields come in insertion order and before their times.
         let (is_ordered, mut fields, mut times) = (from.is_none() && has_order(&open.head), vec![], vec![]);
         let (mut next, mut is_first) = (Ok(None), true);
-        self.each(open, &[], from.unwrap_or(&[ELEMENT]), &mut |key, value| {
+        let (first_key, skipped) = match from.map(<[u8]>::split_first_chunk::<9>) {
+            Some(Some(([RANK_CURSOR, rank @ ..], []))) => (&[ELEMENT][..], u64::from_be_bytes(*rank)),
+            _ => (from.unwrap_or(&[ELEMENT]), 0),
+        };
+        self.each_after(open, &[], first_key, skipped, &mut |key, value| {
             // Only indexes follow these marks.
             if matches!(key.first(), Some(&(BY_SCORE | BY_TIME | REVERSED))) {
                 return false;
@@ -86,7 +95,13 @@ impl<R: Rows> View<'_, R> {
             let fields = self.in_order(open, fields)?.into_iter();
             fields.map(|(name, value)| Element::Field(name, value)).chain(times).for_each(take);
         }
-        next
+        match next? {
+            Some(key) if key.len() > 1 + KEY_MAX_BYTES => {
+                let rank = self.count_between(open, &[], &[ELEMENT], &key)?;
+                Ok(Some([&[RANK_CURSOR][..], &rank.to_be_bytes()].concat().into()))
+            }
+            next => Ok(next),
+        }
     }
 
     /// Decodes an entry of a collection other than a list. A `value` of `None` means that the entry was

@@ -133,7 +133,7 @@ impl<R: Rows> View<'_, R> {
             bytes <= EDIT_BYTES || entry.is_first
         };
         let next = self.read_elements(open, from, &mut fits, &mut |element| elements.push(element))?;
-        if has_order(&open.head) && from.is_none() && next.is_some() {
+        if has_order(&open.head) && from.is_none() && next.is_some() && !self.has_long_field(open)? {
             return self.copy_fields(open, &self.ordered_fields(open)?).map(part);
         }
         Ok(part((elements, next)))

@@ -47,6 +47,16 @@ impl<R: Rows> View<'_, R> {
         Ok(self.in_order(open, fields.collect())?.into_iter().map(|(name, _)| name).collect())
     }
 
+    /// Returns whether a field is too long for a cursor that lists it. A copy of such a hash loses its order.
+    pub(super) fn has_long_field(&self, open: &OpenCollection) -> ActResult<bool, R> {
+        let mut is_long = false;
+        self.each(open, &[crate::head::marks::ELEMENT], &[], &mut |name, _| {
+            is_long = name.len() > dkc_kv::KEY_MAX_BYTES;
+            !is_long
+        })?;
+        Ok(is_long)
+    }
+
     /// Reads as many of these fields as fit into one edit. Also returns the cursor for the next edit, which
     /// leads to the remaining fields or else to the fields' expiry times.
     pub(super) fn copy_fields(

@@ -397,3 +397,27 @@ fn a_key_too_large_for_the_feed_becomes_a_named_gap_and_other_changes_are_kept()
         assert_eq!(decode(&captured, ChangeForm::Compact).len(), 2, "the other key's change is kept");
     }
 }
+
+#[test]
+fn long_members_reach_a_standby_and_stay_out_of_the_cursors_of_a_copy() {
+    let mut followed = Followed::new();
+    followed.primary.tablet.start_with_next_batch(dkc_kv::Capability::LargeElements);
+    let name = |end: u8| format!("{}{end}", "m".repeat(VALUE_MAX_BYTES - 1));
+    for end in 1..=3 {
+        let name = name(end);
+        followed.run(&format!("sadd e {name}|zadd z 1 {name}|hset h {name} v|hpexpire h 99 fields 1 {name}"));
+    }
+    followed.run(&format!("zadd z 2 {}|srem e {}|hdel h {}", name(1), name(2), name(3)));
+    let Replica { tablet, rows, .. } = &followed.primary;
+    let scope = CopyScope { slots: EVERY_SLOT, buckets: vec![true], is_for_deletion: false };
+    let (mut cursor, mut within_keys) = (None, 0);
+    while let Some(next) = tablet.copy(rows, &scope, cursor.as_ref()).unwrap().next {
+        assert!(next.within.as_ref().is_none_or(|within| within.len() < 16));
+        within_keys += usize::from(next.within.is_some());
+        cursor = Some(next);
+    }
+    assert!(within_keys >= 3);
+    let mut copied = Replica::standby();
+    copied.replay(followed.primary.copy());
+    assert!(copied.keys() == followed.model.keys());
+}
