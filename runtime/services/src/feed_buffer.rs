@@ -36,7 +36,7 @@ const REMOVED_IDLE_MAX: Duration = Duration::from_secs(10);
 const ENTRY_BYTES: u64 = 128;
 /// The newest entry above this size does not count towards the buffer's limit. Otherwise one transaction or
 /// value could empty the buffer, and every consumer would have to copy again.
-const LARGE_ENTRY_BYTES: u64 = 16 * 1024 * 1024;
+pub const LARGE_ENTRY_BYTES: u64 = 16 * 1024 * 1024;
 /// The most bytes of a large entry that do not count.
 const UNCOUNTED_MAX_BYTES: u64 = 2 * OPERATIONS_MAX_BYTES as u64;
 /// A page, which is one reply to a consumer, ends with the change that brings it to this size.

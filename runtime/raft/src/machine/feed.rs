@@ -6,17 +6,23 @@
 use std::sync::Arc;
 
 use dkc_cluster::feed::feed_slots;
+use dkc_kv::OPERATIONS_MAX_BYTES;
 use dkc_platform::contain::catch;
+use dkc_services::feed_buffer::LARGE_ENTRY_BYTES;
 use dkc_services::feed_buffer::{FeedBuffer, ReplicaFeed, ReplicaPosition};
 use dkc_storage::{LongWorkPolicy, StorageError, TabletStore, TimedRows};
 use dkc_tablet::{Capture, Changes, Tablet, has_feed_changes};
 
 use crate::types::LogId;
 
-/// The feed carries a full copy of each large key that an entry creates in one step. All such keys of one
-/// entry together may take at most 1/n of the feed's buffer. Above that, only their names are recorded, and
-/// the consumers that need them get a gap.
-const WHOLE_KEY_DIVISOR: u64 = 2;
+/// The feed carries a full copy of each large key that an entry creates in one step. This returns the most
+/// that all such keys of one entry may take. Above that, only their names are recorded, and the consumers
+/// that need them get a gap.
+fn whole_keys_max_bytes(buffer_bytes: u64) -> u64 {
+    // The buffer has extra room for one large entry, so the largest write of a client fits.
+    let half = buffer_bytes / 2;
+    if half < LARGE_ENTRY_BYTES { half } else { half.max(OPERATIONS_MAX_BYTES as u64) }
+}
 
 /// A replica's connection to the change feed.
 pub struct FeedRecorder {
@@ -67,7 +73,7 @@ impl FeedRecorder {
     ) {
         let changes = capture.and_then(|capture| {
             let rows = TimedRows::new(store, LongWorkPolicy::LeaveRuntime);
-            let bytes_max = self.feed.buffer.limit_bytes() / WHOLE_KEY_DIVISOR;
+            let bytes_max = whole_keys_max_bytes(self.feed.buffer.limit_bytes());
             contain_failure(|| tablet.finish_capture(&rows, capture, bytes_max))?
         });
         self.feed.advance(position_of(tablet, applied), changes);
