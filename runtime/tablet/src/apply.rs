@@ -113,6 +113,11 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
         // The session comes first, so that a write from before a fence still gets its reply.
         let verdict = self.tablet.sessions.check(self.rows, item, self.tablet.state.session_clock_ms)?;
+        if let Verdict::Answer(outcome @ Outcome::Reply(reply)) = &verdict
+            && is_large(outcome)
+        {
+            self.answer_bytes += reply.value_bytes();
+        }
         Ok(match (verdict, self.tablet.mode()) {
             (Verdict::Apply, mode) if mode != Mode::Primary && item.write.needs_primary() => {
                 Verdict::Answer(Outcome::NotPrimary(mode))
@@ -131,7 +136,12 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// Stores the outcome of an applied item in its session.
     pub fn keep_outcome(&mut self, item: &Item, outcome: &Outcome) {
-        self.tablet.sessions.keep(item, outcome, self.tablet.has_large_elements());
+        // A read in a pipeline loses nothing with its reply, and storing that would cost every replica a
+        // copy.
+        let is_read =
+            || matches!(&item.write, Write::Operations(all) if !all.is_write() && all.step().is_none());
+        let may_add_row = self.tablet.has_large_elements() && is_large(outcome) && !is_read();
+        self.tablet.sessions.keep(item, outcome, may_add_row);
     }
 
     /// Applies one item if it is admitted, and stores the outcome in its session. The first write that needs

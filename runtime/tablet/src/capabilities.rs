@@ -6,8 +6,11 @@
 
 use bytes::Bytes;
 use dkc_kv::operation::stream::GroupAct;
-use dkc_kv::operation::{Act, CompoundAct, StreamAct, StringAct};
-use dkc_kv::{Capability, Operation, Operations, Write};
+use dkc_kv::operation::transaction::{Decision, TransactionStep};
+use dkc_kv::operation::{
+    Act, CompoundAct, Content, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct,
+};
+use dkc_kv::{Capability, Operation, Operations, Value, Write};
 
 use crate::sessions::KEPT_VALUE_MAX_BYTES;
 use crate::{Batch, Item, Tablet};
@@ -49,9 +52,38 @@ impl Need {
     }
 }
 
-/// Whether the action stores elements, which a later command may remove and return.
-fn adds_elements(act: &Act) -> bool {
-    act.is_for_collection() && dkc_kv::quota::may_grow(act)
+/// Whether the operation stores elements that would make a large reply when a later command removes them.
+pub fn adds_large_elements(operation: &Operation) -> bool {
+    let act = &operation.act;
+    let adds_elements = match act {
+        Act::Key(KeyAct::Restore { content, .. }) => !matches!(content, Content::String(_)),
+        _ => act.is_for_collection() && dkc_kv::quota::may_grow(act),
+    };
+    adds_elements && postcard::experimental::serialized_size(act).unwrap_or(0) > KEPT_VALUE_MAX_BYTES
+}
+
+/// Whether the action removes and returns several elements, which can make a large reply together.
+fn pops_several(act: &Act) -> bool {
+    matches!(
+        act,
+        Act::List(ListAct::Pop { count: Some(2..), .. } | ListAct::PopFirst { count: 2.., .. })
+            | Act::Set(SetAct::Pop { count: Some(2..), .. })
+            | Act::SortedSet(
+                SortedSetAct::Pop { count: Some(2..), .. } | SortedSetAct::PopFirst { count: 2.., .. }
+            )
+    )
+}
+
+/// Whether a write is known to have a large reply, because of its many commands or of other tablets' answers.
+fn has_large_reply(all: &Operations) -> bool {
+    match all.step() {
+        Some(TransactionStep::Decide(Decision { other_bytes, writers, .. }))
+            if *other_bytes > KEPT_VALUE_MAX_BYTES as u64 =>
+        {
+            !writers.is_empty() || all.has(Act::changes_data)
+        }
+        _ => all.all.len() * size_of::<Value>() > KEPT_VALUE_MAX_BYTES && all.has(Act::changes_data),
+    }
 }
 
 /// Whether only the tablet can tell that the action exceeds `value_max_bytes`.
@@ -91,7 +123,8 @@ impl Tablet {
             let Write::Operations(all) = &item.write else { continue };
             add(Need::CONSUMERS, &|| all.has(uses_consumer));
             add(Need::LARGE_DATA, &|| all.all.len() > 1 && all.has(extends_string));
-            add(Need::LARGE_DATA, &|| all.has(adds_elements) && all.payload_bytes() > KEPT_VALUE_MAX_BYTES);
+            add(Need::LARGE_DATA, &|| all.all.iter().any(adds_large_elements));
+            add(Need::LARGE_DATA, &|| all.has(pops_several) || has_large_reply(all));
             add(Need::LONG_NAME, &|| all.has(Act::adds_long_name));
         }
         needs.sort_unstable();

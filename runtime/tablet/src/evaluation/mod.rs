@@ -40,6 +40,7 @@ use unlogged::EvaluationFacts;
 pub use unlogged::is_final_for_all_attempts;
 
 use crate::apply::ApplyContext;
+use crate::capabilities::adds_large_elements;
 use crate::erased_rows::{AnyRows, RowError, with_any_rows};
 use crate::operations::{abort_text, join_answers};
 use crate::sessions::{KEPT_VALUE_MAX_BYTES, Verdict};
@@ -282,7 +283,7 @@ impl Evaluation {
             let is_postponed = |(written, answer): &(Vec<Operation>, Value)| {
                 !context.tablet.has_large_elements()
                     && !written.is_empty()
-                    && answer.size_bytes() > KEPT_VALUE_MAX_BYTES
+                    && (answer.size_bytes() > KEPT_VALUE_MAX_BYTES || written.iter().any(adds_large_elements))
                     && leader.postpone_for(Need::LARGE_DATA)
             };
             if usage.is_postponed || performed.as_ref().is_ok_and(is_postponed) {
@@ -305,6 +306,7 @@ impl Evaluation {
                     context.answer_bytes += answer.size_bytes();
                     let mut logged = effects(written, Some(answer));
                     let is_logged = context.tablet.has_large_elements()
+                        && usage.may_write
                         && logged.write.payload_bytes() <= LOGGED_MAX_BYTES;
                     let Write::Effects(effects) = &mut logged.write else { unreachable!("it has effects") };
                     large_answers[place] = effects.answer.take_if(|_| !is_logged);

@@ -71,8 +71,10 @@ impl Replica {
     }
 
     fn answer(&mut self, item: Item) -> Value {
+        let is_script = item.write.has_script();
         match self.write(item) {
-            Outcome::Reply(Reply::Value(value)) => Script::unpack(value).0,
+            Outcome::Reply(Reply::Value(value)) if is_script => Script::unpack(value).0,
+            Outcome::Reply(Reply::Value(value)) => value,
             other => panic!("{other:?}"),
         }
     }
@@ -179,6 +181,19 @@ fn the_first_large_answer_of_a_script_is_kept() {
 }
 
 #[test]
+fn the_first_pop_of_several_small_jobs_or_of_a_scripts_large_job_is_kept() {
+    let mut replica = Replica::default();
+    (0..9).for_each(|_| drop(replica.command(&format!("rpush n {}", "j".repeat(200)))));
+    assert!(replica.tablet().capability() < Capability::LargeElements, "small jobs allow a rollback");
+    assert_eq!(replica.answer(plain(1, "lpop n 9")), replica.answer(retry(plain(1, "lpop n 9"))));
+
+    let (mut replica, job) = (Replica::default(), "j".repeat(KEPT_VALUE_MAX_BYTES + 1));
+    replica.answer(script(1, &format!("rpush n {job}"), false));
+    assert_eq!(replica.answer(plain(2, "lpop n")), text(&job));
+    assert_eq!(replica.answer(retry(plain(2, "lpop n"))), text(&job));
+}
+
+#[test]
 fn a_read_starts_no_capability() {
     let mut replica = Replica { has_old_peer: true, ..Replica::default() };
     let value = "v".repeat(KEY_MAX_BYTES + 1);
@@ -206,7 +221,10 @@ fn a_read_starts_no_capability() {
 fn writes_wait_while_their_senders_replies_fill_the_room() {
     let (mut replica, value) = (Replica::default(), "v".repeat(VALUE_MAX_BYTES_DEFAULT));
     replica.command(&format!("hset h f {value}"));
-    let read = |sequence| plain(sequence, &format!("hmget h{}", " f".repeat(16)));
+    let read = |sequence| {
+        let write = transaction(&["incr reads", &format!("hmget h{}", " f".repeat(16))]).write;
+        Item { write, ..plain(sequence, "get n") }
+    };
     let last = 1 + (LARGE_REPLIES_MAX_BYTES / (16 * value.len())) as u64;
     (2..=last).for_each(|sequence| drop(replica.answer(read(sequence))));
     assert_eq!(replica.write(plain(last + 1, "incr n")), Outcome::NotHere);
