@@ -15,6 +15,7 @@ mod uneven_servers;
 mod formats;
 mod hibernation;
 mod lab;
+mod large_elements;
 #[cfg(not(feature = "simulation"))]
 mod log;
 mod membership;

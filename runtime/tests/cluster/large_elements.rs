@@ -1,0 +1,149 @@
+//! Tests the wire version and the state format of long members, and of large replies that sessions keep.
+//!
+//! `KEEP=large-elements-12 cargo test -p dkcd --test cluster -- --ignored keeps_long_members` created
+//! `tests/formats/large-elements-12`. It has a sorted set whose members differ only after 70,000 bytes, and
+//! the reply to a pop that its sender has not received.
+
+use bytes::BytesMut;
+use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
+use dkc_cluster::control::{ControlReply, DataRequest};
+use dkc_cluster::wire::{Answer, Request};
+use dkc_kv::operation::{Act, End, ListAct};
+use dkc_kv::{Capability, Operation, Operations, Reply, Value};
+use uuid::Uuid;
+
+use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of, split};
+use crate::lab::{Lab, Server, wait_for};
+use crate::misbehaving_slaves::{ask, request, try_connect};
+use crate::rolling_upgrade::start_with_wire;
+use crate::scripts::redis;
+
+const FORMAT: u32 = Capability::LargeElements.state_format();
+
+fn job(end: &str) -> String {
+    "j".repeat(70_000) + end
+}
+
+fn run(server: &Server, words: &[&str]) -> ControlReply {
+    let commands = vec![words.iter().map(|word| (*word).to_owned().into()).collect()];
+    server.data(DataRequest::Run { namespace: Namespace::default(), commands, watched: None })
+}
+
+fn answer(value: Value) -> ControlReply {
+    ControlReply::Data(Reply::Value(value))
+}
+
+/// Pops from `queue` as the first write of one session. Returns the server that has answered, and its reply.
+fn pop(lab: &Lab, is_retry: bool) -> (usize, Reply) {
+    let (runtime, tls) = (tokio::runtime::Runtime::new().expect("a runtime"), lab.foreign_slave_tls());
+    let pop = Operation { key: "queue".into(), act: Act::List(ListAct::Pop { end: End::Left, count: None }) };
+    let command = Operations::one(Namespace::default(), pop).into_command();
+    let mut answered = None;
+    wait_for("a leader answers the pop", || {
+        for (place, server) in lab.servers.iter().enumerate().filter(|(_, server)| server.is_running()) {
+            let (group, first) = request(server, command.clone());
+            let mut body = BytesMut::new();
+            Request { is_retry, ..Request::decode(first).expect("a request") }.encode(&mut body);
+            if let Ok(client) = runtime.block_on(try_connect(server, &tls))
+                && let Answer::Reply(reply) = runtime.block_on(ask(&client, (group, body.freeze())))
+            {
+                answered = Some((place, reply));
+            }
+        }
+        answered.is_some()
+    });
+    answered.expect("a reply")
+}
+
+fn is_job(reply: &Reply, end: &str) -> bool {
+    *reply == Reply::Value(Value::Text(job(end).into()))
+}
+
+#[test]
+#[ignore = "writes into the project; see the head of the file"]
+fn keeps_long_members_and_a_large_reply_as_a_fixture() {
+    let to = kept(&std::env::var("KEEP").expect("KEEP=NAME names it"));
+    assert!(!to.exists(), "{} exists, and a kept directory never changes", to.display());
+    let ids = (ClusterId(Uuid::new_v4()), NodeUuid(Uuid::new_v4()));
+    let mut lab = Lab::of_one(ids, ADDRESS, |_| {});
+    lab.start_all();
+    lab.found();
+    lab.wait_for_leaders();
+    for end in ["d", "a", "c"] {
+        assert_eq!(run(&lab.servers[0], &["zadd", "jobs", "1", &job(end)]), answer(Value::Integer(1)));
+    }
+    assert_eq!(run(&lab.servers[0], &["rpush", "queue", &job("1"), "next"]), answer(Value::Integer(2)));
+    assert!(is_job(&pop(&lab, false).1, "1"));
+    // A clean stop writes the rows into tables.
+    assert_eq!(lab.servers[0].stop(), 0);
+    keep(&lab.servers[0], &ids.0.to_string(), &to);
+}
+
+#[test]
+fn the_fixture_has_its_long_members_and_its_large_reply() {
+    let _address = reserve_address();
+    let mut lab = server_of(&kept("large-elements-12"));
+    let (status, output) = lab.servers[0].dkcd(&["check-directory"]);
+    assert_eq!((status, output.trim()), (0, "ok"));
+    lab.start_all();
+    lab.wait_for_leaders();
+    let server = &lab.servers[0];
+    assert_eq!(formats_of(server).state, FORMAT);
+    assert!(is_job(&pop(&lab, true).1, "1"));
+    split(server);
+    assert_eq!(run(server, &["llen", "queue"]), answer(Value::Integer(1)));
+    assert_eq!(run(server, &["zadd", "jobs", "1", &job("b"), "1", &job("c")]), answer(Value::Integer(1)));
+    let all = ["a", "b", "c", "d"].map(|end| Value::Text(job(end).into()));
+    assert!(run(server, &["zrange", "jobs", "0", "-1"]) == answer(Value::Array(all.into())));
+}
+
+#[test]
+fn a_retried_pop_gets_its_large_job_from_the_next_leader_and_after_a_power_cut() {
+    let mut lab = Lab::bootstrapped(3, 1, |_| {});
+    lab.wait_for_leaders();
+    // The leader starts the format only when it has been connected to every replica.
+    wait_for("the new format", || {
+        run(&lab.servers[0], &["rpush", "other", &job("")]);
+        formats_of(&lab.servers[0]).state == FORMAT
+    });
+    assert_eq!(run(&lab.servers[0], &["rpush", "queue", &job("1"), &job("2")]), answer(Value::Integer(2)));
+    let (leader, reply) = pop(&lab, false);
+    assert!(is_job(&reply, "1"));
+    lab.servers[leader].kill();
+    assert!(is_job(&pop(&lab, true).1, "1"));
+    lab.kill_all();
+    lab.start_all();
+    lab.wait_for_leaders();
+    assert!(is_job(&pop(&lab, true).1, "1"));
+    wait_for("one job is left", || run(&lab.servers[0], &["llen", "queue"]) == answer(Value::Integer(1)));
+}
+
+#[test]
+fn long_members_change_nothing_until_the_last_server_is_upgraded() {
+    // With two servers, every leader has connected to the other one and knows its version.
+    let mut lab = Lab::new(2, 1, |_| {});
+    start_with_wire(&mut lab.servers[1], Capability::LargeElements.wire_version() - 1);
+    lab.servers[0].start();
+    lab.servers.iter().for_each(Server::wait_until_responsive);
+    lab.found();
+    lab.wait_for_leaders();
+    let (_slave, mut application) = redis(&lab);
+    let (job, key) = (job(""), "{a}queue");
+    let bulk = format!("${}\r\n{job}\r\n", job.len());
+    application.check(&format!("*3\r\n$5\r\nRPUSH\r\n$8\r\n{key}\r\n{bulk}"), ":1\r\n");
+    let script = "return redis.call('zadd', '{a}reserved', 1, redis.call('lpop', KEYS[1]))";
+    let reserve = format!("EVAL \"{script}\" 1 {key}\r\n");
+    for command in [&reserve, &format!("*3\r\n$4\r\nSADD\r\n$1\r\ns\r\n{bulk}")] {
+        let refusal = application.line(command);
+        assert!(refusal.starts_with("-TOOLARGE element is too long"), "{refusal}");
+    }
+    application.check(&format!("LLEN {key}\r\n"), ":1\r\n");
+    assert!(lab.servers.iter().all(|server| formats_of(server).state < FORMAT));
+
+    lab.servers[1].stop();
+    lab.servers[1].start();
+    lab.wait_for_leaders();
+    wait_for("the script reserves the job", || application.line(&reserve).starts_with(":1"));
+    application.check(&format!("LLEN {key}\r\nZCARD {{a}}reserved\r\n"), ":0\r\n:1\r\n");
+    wait_for("the new format", || lab.servers.iter().all(|server| formats_of(server).state == FORMAT));
+}
