@@ -413,6 +413,9 @@ async fn start(
     }
     let mut nothing = Inheritance::default();
     let inheritance = inheritance.unwrap_or(&mut nothing);
+    if !inheritance.is_empty() {
+        own.note_unknown_writes();
+    }
     let unbound = inheritance.unbound_pairs(&possible);
     let bound = slave.pairs.bind(&unbound).await?;
     let control = control::open(&directory.join(layout::CONTROL_SOCKET))?;

@@ -167,6 +167,12 @@ impl RecentWrites {
         }
     }
 
+    /// Counts every key as just written. After a restart in place, the writes of the previous program are
+    /// unknown, so reads go to the leader for `staleness_max_ms`.
+    pub fn note_unknown_writes(&self) {
+        self.drop_all(&self.written);
+    }
+
     pub fn is_needed(&self) -> bool {
         self.is_needed.load(Ordering::SeqCst)
     }
@@ -384,6 +390,19 @@ mod tests {
         let flush = Command::Write(Write::Flush { namespace: Default::default(), after_ms: 0 });
         cache.own.note(&flush);
         assert_eq!(cache.cached(&get("over")), None);
+    }
+
+    #[test]
+    fn reads_go_to_the_leader_after_a_restart_in_place() {
+        let cache = read_cache();
+        let staleness_max_ms = || {
+            let mut calls = [Call::from(get("k"))];
+            cache.prepare(&mut calls);
+            calls[0].staleness_max_ms
+        };
+        assert_eq!(staleness_max_ms(), Some(3_600_000));
+        cache.own.note_unknown_writes();
+        assert_eq!(staleness_max_ms(), None);
     }
 
     #[test]
