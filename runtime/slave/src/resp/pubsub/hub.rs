@@ -8,16 +8,19 @@
 //!
 //! *Invariant (P1):* a subscriber receives every message that is published between the confirmations of its
 //! subscribe and its unsubscribe, exactly once and in order. If the hub cannot guarantee that, it closes the
-//! subscriber's connection.
+//! subscriber's connection. A hub owes that to a guest only once it has delivered a message to it, so that
+//! the tablet of an unused database cannot disturb subscribers. Until then, it retries in the background.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::Namespace;
 use dkc_kv::channels::{Delivery, LeaderQuery, LeaderQueryKind, Listen, Message, Topic, TopicKind};
 use dkc_kv::glob::topics_of;
 use dkc_kv::{Command, Read, Value};
+use dkc_platform::retry::backoff;
 use dkc_platform::{random, worker};
 use dkc_router::{RouteError, Router};
 use futures::future::join_all;
@@ -39,6 +42,11 @@ const TOPICS_MAX_BYTES: usize = 32 * 1024 * 1024;
 const GUEST_TOPICS_MAX_BYTES: usize = TOPICS_MAX_BYTES / DATABASES as usize;
 /// How long a pair remembers which databases the slave's certificate allows.
 const ALLOWED_TTL: Duration = Duration::from_secs(1);
+/// How long a subscriber waits for the tablet of a database that has sent it no message.
+pub const GUEST_WAIT: Duration = Duration::from_millis(500);
+/// The first and the longest pause before a hub that has kept its guests polls again after a failure.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The estimated overhead of a topic, in addition to its name.
 const TOPIC_BYTES: usize = 128;
 
@@ -54,6 +62,8 @@ pub struct Change {
     pub is_ending: bool,
     /// Whether the subscriber has selected another database than the hub's.
     pub is_guest: bool,
+    /// Whether P1 holds between the subscriber and this hub. The hub sets it at a guest's first message.
+    pub relies_on_hub: Arc<AtomicBool>,
     pub done: oneshot::Sender<Result<(), RouteError>>,
 }
 
@@ -67,38 +77,30 @@ pub struct Hubs {
 }
 
 impl Hubs {
-    /// Returns the namespaces of those databases of `first` that the slave's certificate allows.
-    pub async fn allowed_databases(
-        &self,
-        router: &Router,
-        first: &Namespace,
-    ) -> Result<Vec<Namespace>, RouteError> {
+    /// Returns the namespaces of those databases of `first` that the slave's certificate allows. A database
+    /// whose tablet does not answer counts as allowed.
+    pub async fn allowed_databases(&self, router: &Router, first: &Namespace) -> Vec<Namespace> {
         // The timeout keeps callers from waiting for each other's deadlines while the cluster is down.
         let _turn = tokio::time::timeout(ALLOWED_TTL, self.query_lock.lock()).await;
         let known = self.allowed.lock().clone();
         if let Some((_, allowed)) = known.filter(|(at, _)| at.elapsed() < ALLOWED_TTL) {
-            return Ok(allowed);
+            return allowed;
         }
         let others: Vec<Namespace> =
             (1..DATABASES).filter_map(|number| first.database(number).ok()).collect();
         let (mut probes, mut allowed) = (Vec::new(), vec![first.clone()]);
         for namespace in &others {
-            probes.push(inquire(
-                router,
-                namespace,
-                LeaderQueryKind::Subscribers(TopicKind::Channel, Vec::new()),
-            ));
+            let question = LeaderQueryKind::Subscribers(TopicKind::Channel, Vec::new());
+            probes.push(tokio::time::timeout(GUEST_WAIT, inquire(router, namespace, question)));
         }
         let outcomes = join_all(probes).await;
         for (namespace, outcome) in others.iter().zip(outcomes) {
-            match outcome {
-                Ok(_) => allowed.push(namespace.clone()),
-                Err(RouteError::Refused(_)) => {}
-                Err(error) => return Err(error),
+            if !matches!(outcome, Ok(Err(RouteError::Refused(_)))) {
+                allowed.push(namespace.clone());
             }
         }
         *self.allowed.lock() = Some((Instant::now(), allowed.clone()));
-        Ok(allowed)
+        allowed
     }
 
     pub fn for_namespace(&self, namespace: &Namespace, service: &Service<impl Protocol>) -> Changes {
@@ -142,12 +144,19 @@ async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedR
         let delivery = if hub.has_changes() {
             listen(&router, &namespace, hub.next_request()).await
         } else {
-            let has_subscribers = !hub.topics.is_empty();
+            let (has_subscribers, failures) = (!hub.topics.is_empty(), hub.failures);
+            let request = hub.next_request();
+            let poll = async {
+                if failures > 0 {
+                    tokio::time::sleep(backoff(RETRY_PAUSE_MIN, failures - 1, RETRY_PAUSE_MAX)).await;
+                }
+                listen(&router, &namespace, request).await
+            };
             // A poll that carries no subscription changes can be cancelled without losing messages, because
             // the next poll starts from the same position.
             tokio::select! {
                 biased;
-                delivery = listen(&router, &namespace, hub.next_request()), if has_subscribers => delivery,
+                delivery = poll, if has_subscribers => delivery,
                 Some(change) = worker::idle(changes.recv()) => {
                     hub.take(change);
                     continue;
@@ -160,14 +169,14 @@ async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedR
             Ok(Delivery::Messages { now, .. })
                 if hub.known == 0 && hub.reached.is_some_and(|reached| now < reached) =>
             {
-                hub.disconnect_all(&namespace, RouteError::Refused("the cluster was replaced".into()))
+                hub.fail(&namespace, RouteError::Refused("the cluster was replaced".into()))
             }
             Ok(Delivery::Messages { now, reached, messages }) => hub.deliver(now, reached, messages),
             Ok(Delivery::UnknownBase) => hub.known = 0,
             Ok(Delivery::Gap) => {
-                hub.disconnect_all(&namespace, RouteError::Refused("messages are no longer kept".into()))
+                hub.fail(&namespace, RouteError::Refused("messages are no longer kept".into()))
             }
-            Err(error) => hub.disconnect_all(&namespace, error),
+            Err(error) => hub.fail(&namespace, error),
         }
     }
 }
@@ -178,6 +187,9 @@ struct Member {
     /// The subscriber receives the messages after this position in the leader's message sequence. It is
     /// `u64::MAX` until the leader has confirmed the subscription.
     since: u64,
+    relies_on_hub: Arc<AtomicBool>,
+    /// Whether the subscriber has asked to unsubscribe. A guest may subscribe again before that is applied.
+    is_leaving: bool,
 }
 
 #[derive(Default)]
@@ -190,6 +202,8 @@ struct Hub {
     guest_bytes: usize,
     /// Whether the log already says that a guest did not fit.
     has_reported_full: bool,
+    /// The number of polls that have failed in a row.
+    failures: u32,
     generation: u64,
     /// The version (`generation`) of the hub's topic list that the leader has confirmed. If it is 0, the
     /// leader has no list, and the next poll sends all topics instead of only the changes.
@@ -231,7 +245,14 @@ impl Hub {
     }
 
     fn take(&mut self, change: Change) {
-        if !change.is_ending {
+        if change.is_ending {
+            for topic in &change.topics {
+                let members = self.topics.get_mut(topic);
+                if let Some(member) = members.and_then(|members| members.get_mut(&inbox_id(&change.inbox))) {
+                    member.is_leaving = true;
+                }
+            }
+        } else {
             let bytes: usize = change.topics.iter().map(size_bytes).sum();
             let is_full = self.topics_bytes + bytes > TOPICS_MAX_BYTES;
             if change.is_guest && (is_full || self.guest_bytes + bytes > GUEST_TOPICS_MAX_BYTES) {
@@ -246,7 +267,12 @@ impl Hub {
                 ))));
             }
             for topic in &change.topics {
-                let member = Member { inbox: change.inbox.clone(), since: u64::MAX };
+                let member = Member {
+                    inbox: change.inbox.clone(),
+                    since: u64::MAX,
+                    relies_on_hub: change.relies_on_hub.clone(),
+                    is_leaving: false,
+                };
                 if self
                     .topics
                     .entry(topic.clone())
@@ -283,6 +309,7 @@ impl Hub {
 
     fn deliver(&mut self, now: u64, reached: u64, messages: Vec<(u64, Message)>) {
         self.known = self.generation;
+        self.failures = 0;
         self.changed.clear();
         self.ended.drain(..).for_each(|change| change.answer(Ok(())));
         for change in self.pending.drain(..) {
@@ -313,6 +340,7 @@ impl Hub {
             let counted_bytes = size_of::<PushItem>() + message.size_bytes() / members.len();
             for member in members.values().filter(|member| member.since < position) {
                 let pattern = (topic.kind == TopicKind::Pattern).then(|| topic.name.clone());
+                member.relies_on_hub.store(true, Ordering::Relaxed);
                 member.inbox.put(PushItem::Message { pattern, message: message.clone(), counted_bytes });
             }
         }
@@ -321,7 +349,9 @@ impl Hub {
     fn end(&mut self, change: Change) {
         for topic in &change.topics {
             let Some(members) = self.topics.get_mut(topic) else { continue };
-            if members.remove(&inbox_id(&change.inbox)).is_some() {
+            let id = inbox_id(&change.inbox);
+            if members.get(&id).is_some_and(|member| member.is_leaving) {
+                members.remove(&id);
                 self.topics_bytes -= size_bytes(topic);
                 self.guest_bytes -= if change.is_guest { size_bytes(topic) } else { 0 };
             }
@@ -333,17 +363,93 @@ impl Hub {
         self.ended.push(change);
     }
 
-    /// Disconnects all subscribers of the hub, so that the clients learn that messages may have been lost.
-    /// Pending requests fail with `error`.
-    fn disconnect_all(&mut self, namespace: &Namespace, error: RouteError) {
-        worker::failed!(warn, %error, "subscribers closed", %namespace);
-        let lost = std::mem::replace(
-            self,
-            Hub { listener: self.listener, generation: self.generation, ..Hub::default() },
-        );
-        lost.topics.values().flat_map(HashMap::values).for_each(|member| member.inbox.close());
+    /// Disconnects the subscribers that rely on the hub, so that the clients learn that messages may have
+    /// been lost. Their pending requests fail with `error`. The other guests stay for the next poll.
+    fn fail(&mut self, namespace: &Namespace, error: RouteError) {
+        let (listener, generation, failures) =
+            (self.listener, self.generation, self.failures.saturating_add(1));
+        let lost = std::mem::replace(self, Hub { listener, generation, failures, ..Hub::default() });
+        let mut has_closed = false;
+        for (topic, members) in lost.topics {
+            for (id, member) in members {
+                if member.relies_on_hub.load(Ordering::Relaxed) {
+                    member.inbox.close();
+                    has_closed = true;
+                } else if !member.is_leaving {
+                    self.topics_bytes += size_bytes(&topic);
+                    self.guest_bytes += size_bytes(&topic);
+                    // The next poll starts at the leader's current position, so all later messages count.
+                    self.topics.entry(topic.clone()).or_default().insert(id, Member { since: 0, ..member });
+                }
+            }
+        }
+        if has_closed {
+            worker::failed!(warn, %error, "subscribers closed", %namespace);
+        } else if failures == 1 {
+            tracing::info!(%error, %namespace, "subscribers of other databases may miss messages");
+        }
         let waiting =
             lost.draining.into_iter().map(|(_, change)| change).chain(lost.pending).chain(lost.ended);
-        waiting.for_each(|change| change.answer(Err(error.clone())));
+        for change in waiting {
+            let is_failed = change.relies_on_hub.load(Ordering::Relaxed);
+            change.answer(if is_failed { Err(error.clone()) } else { Ok(()) });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory::Memory;
+
+    /// Returns a hub with one guest of the channel `c`, and the guest's inbox.
+    fn hub_with_guest() -> (Hub, Arc<Inbox>) {
+        let inbox = Arc::new(Inbox::new(Memory::new(16 << 20).connection().unwrap()));
+        let mut hub = Hub::default();
+        hub.take(change(&inbox, false));
+        (hub, inbox)
+    }
+
+    fn change(inbox: &Arc<Inbox>, is_ending: bool) -> Change {
+        Change {
+            inbox: inbox.clone(),
+            topics: vec![Topic { kind: TopicKind::Channel, name: "c".into() }],
+            is_ending,
+            is_guest: true,
+            relies_on_hub: Arc::default(),
+            done: oneshot::channel().0,
+        }
+    }
+
+    fn publish(hub: &mut Hub, position: u64) {
+        let message = Message { channel: "c".into(), payload: "m".into(), is_sharded: false };
+        hub.deliver(position, position, vec![(position, message)]);
+    }
+
+    fn waiting(inbox: &Inbox) -> Option<usize> {
+        inbox.take().map(|letters| letters.len())
+    }
+
+    #[test]
+    fn a_failure_closes_a_guest_only_after_its_first_message() {
+        let (mut hub, inbox) = hub_with_guest();
+        let fail = |hub: &mut Hub| hub.fail(&Namespace::default(), RouteError::Refused("down".into()));
+        fail(&mut hub);
+        assert_eq!(waiting(&inbox), Some(0));
+        assert_eq!(hub.next_request().changes.len(), 1);
+        publish(&mut hub, 1);
+        assert_eq!(waiting(&inbox), Some(1));
+        fail(&mut hub);
+        assert_eq!((waiting(&inbox), hub.topics_bytes), (None, 0));
+    }
+
+    #[test]
+    fn a_late_unsubscribe_does_not_end_the_next_subscription() {
+        let (mut hub, inbox) = hub_with_guest();
+        hub.take(change(&inbox, true));
+        hub.take(change(&inbox, false));
+        hub.deliver(0, 0, Vec::new());
+        publish(&mut hub, 1);
+        assert_eq!(waiting(&inbox), Some(1));
     }
 }

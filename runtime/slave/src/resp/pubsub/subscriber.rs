@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
@@ -10,8 +11,9 @@ use dkc_kv::channels::{Message, Topic, TopicKind};
 use dkc_resp::{Request, Subscription, Version, write_error, write_push};
 use dkc_router::RouteError;
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
-use super::hub::{Change, Changes};
+use super::hub::{Change, Changes, GUEST_WAIT};
 use crate::output::Output;
 use crate::protocol::Flow;
 use crate::resp::inbox::{Inbox, PushItem};
@@ -22,8 +24,11 @@ use crate::resp::{NO_ROOM, Resp};
 const SWITCH_MASTER: &str = "+switch-master";
 
 pub(crate) struct Subscriber {
-    /// The hub of the selected database, followed by those in which the subscriber is a guest.
-    hubs: Vec<Changes>,
+    /// The hub of the selected database, followed by those in which the subscriber is a guest. Each has
+    /// its [`Change::relies_on_hub`].
+    hubs: Vec<(Changes, Arc<AtomicBool>)>,
+    /// Whether a hub has been late with a change, and so may deliver messages of a topic that has ended.
+    has_late_hub: bool,
     inbox: Arc<Inbox>,
     pub topics: BTreeSet<Topic>,
     /// The number of sharded channels among `topics`. Redis counts them separately.
@@ -40,15 +45,52 @@ impl Subscriber {
         is_ending: bool,
     ) -> Vec<oneshot::Receiver<Result<(), RouteError>>> {
         let mut outcomes = Vec::new();
-        for (place, hub) in self.hubs.iter().enumerate() {
+        for (place, (hub, relies_on_hub)) in self.hubs.iter().enumerate() {
             let (done, outcome) = oneshot::channel();
             let (inbox, topics) = (self.inbox.clone(), topics.to_vec());
             // The send can fail only while the slave stops, because the hub's task runs as long as a sender
             // exists.
-            let _ = hub.send(Change { inbox, topics, is_ending, is_guest: place > 0, done });
+            let _ = hub.send(Change {
+                inbox,
+                topics,
+                is_ending,
+                is_guest: place > 0,
+                relies_on_hub: relies_on_hub.clone(),
+                done,
+            });
             outcomes.push(outcome);
         }
         outcomes
+    }
+
+    /// Sends a change to every hub and waits for the outcomes. The hubs on which the subscriber does not rely
+    /// get [`GUEST_WAIT`] together, and apply the change later if they need longer.
+    async fn change(&mut self, topics: &[Topic], is_ending: bool) -> Result<(), RouteError> {
+        let (outcomes, mut deadline) = (self.request_change(topics, is_ending), None);
+        for (place, outcome) in outcomes.into_iter().enumerate() {
+            let outcome = if self.hubs[place].1.load(Ordering::Relaxed) {
+                Ok(outcome.await)
+            } else {
+                let until = *deadline.get_or_insert_with(|| Instant::now() + GUEST_WAIT);
+                tokio::time::timeout_at(until, outcome).await
+            };
+            self.has_late_hub |= outcome.is_err();
+            if let Ok(Ok(Err(error))) = outcome {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false for a message of a topic that has ended.
+    fn wants(&self, letter: &PushItem) -> bool {
+        let PushItem::Message { pattern, message, .. } = letter else { return true };
+        let (kind, name) = match pattern {
+            Some(pattern) => (TopicKind::Pattern, pattern),
+            None if message.is_sharded => (TopicKind::Shard, &message.channel),
+            None => (TopicKind::Channel, &message.channel),
+        };
+        self.topics.contains(&Topic { kind, name: name.clone() })
     }
 
     /// Adds or removes a topic. Returns whether the set has changed.
@@ -117,14 +159,14 @@ impl Resp {
     }
 
     /// Returns the other databases that share their channels with the selected one.
-    async fn sharing_databases(&self) -> Result<Vec<Namespace>, RouteError> {
+    async fn sharing_databases(&self) -> Vec<Namespace> {
         let service = &self.service;
         if !service.credentials.shares_channels(&self.namespace) {
-            return Ok(Vec::new());
+            return Vec::new();
         }
-        let mut all = service.common.hubs.allowed_databases(&service.router, &service.namespace).await?;
+        let mut all = service.common.hubs.allowed_databases(&service.router, &service.namespace).await;
         all.retain(|other| *other != self.namespace && service.credentials.shares_channels(other));
-        Ok(all)
+        all
     }
 
     fn new_subscriber(&self, others: &[Namespace]) -> Option<Subscriber> {
@@ -132,8 +174,12 @@ impl Resp {
         let all = std::iter::once(&self.namespace).chain(others);
         Some(Subscriber {
             hubs: all
-                .map(|namespace| self.service.common.hubs.for_namespace(namespace, &self.service))
+                .map(|namespace| {
+                    let hub = self.service.common.hubs.for_namespace(namespace, &self.service);
+                    (hub, Arc::new(AtomicBool::new(*namespace == self.namespace)))
+                })
                 .collect(),
+            has_late_hub: false,
             inbox,
             topics: BTreeSet::new(),
             shards: 0,
@@ -147,14 +193,7 @@ impl Resp {
         output: &mut Output,
     ) {
         let is_first = self.subscriber.is_none() && !is_ending;
-        let others = if is_first { Box::pin(self.sharing_databases()).await } else { Ok(Vec::new()) };
-        let others = match others {
-            Ok(others) => others,
-            Err(error) => {
-                self.is_closing = true;
-                return self.fail(&error, output);
-            }
-        };
+        let others = if is_first { Box::pin(self.sharing_databases()).await } else { Vec::new() };
         let Some(mut subscriber) = self.subscriber.take().or_else(|| self.new_subscriber(&others)) else {
             return write_error(output.buffer(), NO_ROOM);
         };
@@ -180,13 +219,11 @@ impl Resp {
         if confirmations.is_empty() {
             confirmations.push([text(verb), Value::Nil, subscriber.count(kind)]);
         }
-        let outcomes =
-            if topics.is_empty() { Vec::new() } else { subscriber.request_change(&topics, is_ending) };
-        for outcome in outcomes {
-            if let Ok(Err(error)) = outcome.await {
-                self.is_closing = true;
-                return self.fail(&error, output);
-            }
+        if !topics.is_empty()
+            && let Err(error) = Box::pin(subscriber.change(&topics, is_ending)).await
+        {
+            self.is_closing = true;
+            return self.fail(&error, output);
         }
         if is_ending {
             loop {
@@ -216,7 +253,10 @@ impl Resp {
             return Flow::Stop;
         }
         for inbox in inboxes.into_iter().flatten() {
-            let Some(letters) = inbox.take() else { return Flow::Stop };
+            let Some(mut letters) = inbox.take() else { return Flow::Stop };
+            if let Some(subscriber) = self.subscriber.as_ref().filter(|subscriber| subscriber.has_late_hub) {
+                letters.retain(|letter| subscriber.wants(letter));
+            }
             self.write_pushes(letters, output);
         }
         Flow::Continue
