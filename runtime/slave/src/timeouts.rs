@@ -10,7 +10,7 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dkc_cluster::config::Parameters;
@@ -107,6 +107,12 @@ impl WaitState {
         self.is_ending.load(Ordering::Relaxed)
     }
 
+    /// Like [`Self::is_ending`], and makes sure that the connection's task is woken when the pair stops.
+    pub fn watch_ending(&self, context: &Context<'_>) -> bool {
+        self.waker.register(context.waker());
+        self.is_ending()
+    }
+
     fn get(&self) -> (u8, u32) {
         let wait_state = self.waiting.load(Ordering::Relaxed);
         ((wait_state >> 32) as u8, wait_state as u32)
@@ -189,10 +195,10 @@ impl Timeouts {
             let (waiting, since) = wait_state.get();
             let is_slow = WaitReason::ON_CLIENT.iter().any(|reason| *reason as u8 == waiting)
                 && now.saturating_sub(since) > 1;
-            if wait_state.is_idle() {
-                wait_state.waker.wake();
-            } else if closes_slow_clients && is_slow {
+            if closes_slow_clients && is_slow && !wait_state.is_idle() {
                 task.abort();
+            } else {
+                wait_state.waker.wake();
             }
         }
     }

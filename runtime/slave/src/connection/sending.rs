@@ -7,6 +7,9 @@
 //!
 //! When the backlog is full and the client still does not read, the rest of the pipeline is skipped. The
 //! client gets the replies to all executed requests, then errors, and the connection is closed.
+//!
+//! In a restart, a plain connection does not wait for its client. Its replies move to the backlog, and the
+//! next program sends them.
 
 use std::future::poll_fn;
 use std::io;
@@ -38,6 +41,8 @@ enum Event {
     Sent(usize),
     Received(usize),
     TimedOut,
+    /// The pair has stopped, and nothing can be sent now.
+    Ending,
 }
 
 impl<P: Protocol> Connection<'_, P> {
@@ -45,22 +50,23 @@ impl<P: Protocol> Connection<'_, P> {
     /// backlog instead. It does so only if the backlog also holds requests, so that the connection never
     /// waits for new input while it has unsent replies.
     pub(super) async fn write(&mut self) {
-        self.send(true).await;
+        self.send(true, true).await;
     }
 
-    /// Like [`Self::write`], but waits until all replies are sent, including those in the backlog.
+    /// Like [`Self::write`], but waits until all replies are sent, including those in the backlog, or are
+    /// kept for the next program.
     pub(super) async fn flush(&mut self) {
-        self.send(false).await;
+        self.send(false, true).await;
     }
 
     /// Sends the remaining replies and errors, and ends the stream.
     pub(super) async fn close(&mut self) -> io::Result<()> {
-        self.flush().await;
+        self.send(false, false).await;
         while let Some(unanswered @ 1..) = self.skipped.filter(|_| !self.socket.is_broken()) {
             let count = unanswered.min(ERRORS_PER_WRITE);
             (0..count).for_each(|_| self.protocol.write_skipped(&mut self.output));
             self.skipped = Some(unanswered - count);
-            self.flush().await;
+            self.send(false, false).await;
         }
         self.socket.shutdown().await?;
         if self.skipped.is_some() {
@@ -73,14 +79,14 @@ impl<P: Protocol> Connection<'_, P> {
         Ok(())
     }
 
-    async fn send(&mut self, may_queue: bool) {
+    async fn send(&mut self, may_queue: bool, mut may_hand_over: bool) {
         let mut progress_bytes = 0;
         while self.socket.has_unsent(&self.output) {
             self.note(WaitReason::Taking);
             if may_queue && self.queue_output() {
                 break;
             }
-            match self.next_event().await {
+            match self.next_event(may_hand_over).await {
                 Event::Sent(count) => {
                     add(&self.service.traffic.counters.bytes_written, count as u64);
                     add(&self.protocol.meter().totals.bytes_written, count as u64);
@@ -96,6 +102,12 @@ impl<P: Protocol> Connection<'_, P> {
                     self.skip_requests().await;
                 }
                 Event::TimedOut => self.socket.is_stalled = true,
+                Event::Ending => {
+                    if self.keep_output_for_restart() {
+                        break;
+                    }
+                    may_hand_over = false;
+                }
             }
             if progress_bytes >= PROGRESS_BYTES {
                 progress_bytes = 0;
@@ -126,10 +138,24 @@ impl<P: Protocol> Connection<'_, P> {
         should_queue
     }
 
+    /// Moves the output to the backlog if the next program can send it. Returns whether it did.
+    fn keep_output_for_restart(&mut self) -> bool {
+        let is_kept = self.service.handover.is_under_way()
+            && self.skipped.is_none()
+            && self.socket.is_plain()
+            && self.socket.backlog.reserve(&self.service.memory, self.output.len());
+        if is_kept {
+            let backlog = &mut self.socket.backlog;
+            self.output.drain(|bytes| backlog.replies.push(bytes));
+            self.note(WaitReason::NotWaiting);
+        }
+        is_kept
+    }
+
     /// Waits until bytes are sent or, if the client is not reading, received. It times out after
     /// `STALL_DELAY` if the client has counted as reading so far, and after `FULL_TIMEOUT` if the backlog is
-    /// full.
-    async fn next_event(&mut self) -> Event {
+    /// full. With `may_hand_over`, it also ends when the pair stops.
+    async fn next_event(&mut self, may_hand_over: bool) -> Event {
         let (socket, is_skipping) = (&mut self.socket, self.skipped.is_some());
         let may_receive = !socket.has_ended() && self.protocol.admission().is_admitted();
         // The first read is small, so that a client without further requests needs no reservation.
@@ -153,6 +179,8 @@ impl<P: Protocol> Connection<'_, P> {
             }
             if is_skipping {
                 socket.poll_send(context, &mut self.output).map(Event::Sent)
+            } else if may_hand_over && self.wait_state.watch_ending(context) {
+                Poll::Ready(Event::Ending)
             } else {
                 Poll::Pending
             }

@@ -73,6 +73,11 @@ impl Socket {
         self.failure.is_some()
     }
 
+    /// Returns whether another program can continue on the stream.
+    pub fn is_plain(&self) -> bool {
+        self.stream.plain_socket().is_some()
+    }
+
     /// Returns a descriptor that keeps a plain connection open after this value is dropped.
     pub fn duplicate(&self) -> Option<OwnedFd> {
         self.stream.plain_socket()?.try_clone_to_owned().ok()
