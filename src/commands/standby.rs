@@ -195,6 +195,7 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         let (inventory, observed) = operation::observe(session, hosts).await?;
         (inventory, observed, None)
     } else {
+        let has_own_parameters = !shape.config.is_empty();
         let (config, parameters) = match before.clusters.get(&primary) {
             Some(source) if shape.config.is_empty() => (source.config.clone(), source.parameters.clone()),
             _ => parse_config(&shape.config)?,
@@ -206,7 +207,9 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         let mut edited = edit::register_cluster(&before, &cluster, &mut Uuid::new_v4)?;
         // The clusters can swap roles, so a standby does not accept larger values than its primary.
         let of_primary = before.clusters.get(&primary).and_then(|source| before.parameters_of(source).ok());
-        if of_primary.is_some_and(|all| all.value_max_bytes == dkc_kv::VALUE_MAX_BYTES_LIMIT as u64) {
+        if has_own_parameters
+            && of_primary.is_some_and(|all| all.value_max_bytes == dkc_kv::VALUE_MAX_BYTES_LIMIT as u64)
+        {
             edited = edit::with_initial_limits(edited);
         }
         let hosts = operation::hosts_of_clusters("standby", &edited.inventory, &[&primary, &standby])?;

@@ -8,7 +8,9 @@ use dkc_cluster::ring::{REPLICAS_MAX, SERVERS_MAX, tablets_wanted};
 
 use super::parameters::{apply_hint, change, check_cluster, check_new};
 use super::unknown::{unknown_cluster, unknown_config};
-use super::value_limits::{VALUE_MAX, add_initial_limits, remove_initial_limits};
+use super::value_limits::{
+    VALUE_MAX, add_initial_limits, extend_limit_to_memcached, keep_memcached_limit, remove_initial_limits,
+};
 use super::{Change, EditError, EditOutcome, UuidSource, counted, known_cluster};
 use crate::model::{Cluster, Host, Inventory, Overrides, Server};
 
@@ -298,14 +300,20 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
     // Until the first start, the operator's choices replace the limits of a new cluster.
     let keeps_limit = request.set.get(VALUE_MAX) == cluster.parameters.get(VALUE_MAX);
     let is_new = !cluster.founded && !keeps_limit && remove_initial_limits(&mut cluster.parameters);
+    let unsets_limit = request.unset.iter().any(|name| name == VALUE_MAX);
+    let chooses_limit = is_new || (!cluster.founded && !unsets_limit && request.set.contains_key(VALUE_MAX));
     change(&mut cluster.parameters, &request.set, &request.unset)?;
     if let Change::Set(config) = &request.config {
         check_config_known(inventory, Some(config))?;
     }
     let mut lines = Vec::new();
-    if is_new && !request.unset.iter().any(|name| name == VALUE_MAX) {
+    if chooses_limit {
+        extend_limit_to_memcached(&mut after, &request.name);
+    }
+    if is_new && !unsets_limit {
         lines.extend(add_initial_limits(&mut after, &request.name));
     }
+    keep_memcached_limit(inventory, &mut after, &request.name);
     check_cluster(inventory, &after, &request.name)?;
     lines.extend(apply_hint(&after, &request.name).filter(|_| *inventory != after));
     Ok(EditOutcome::from(inventory, after, lines))

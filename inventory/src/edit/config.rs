@@ -8,6 +8,7 @@ use dkc_base::ids::ConfigName;
 
 use super::parameters::{apply_hint, change, check_cluster, check_new, check_parameters};
 use super::unknown::unknown_config;
+use super::value_limits::keep_memcached_limit;
 use super::{EditError, EditOutcome};
 use crate::model::{Inventory, Overrides};
 
@@ -69,6 +70,7 @@ pub fn modify_config(inventory: &Inventory, request: &ModifyConfig) -> Result<Ed
     check_parameters(config)?;
     let attached = inventory.attached_to(&request.name);
     for cluster in &attached {
+        keep_memcached_limit(inventory, &mut after, cluster);
         check_cluster(inventory, &after, cluster)?;
     }
     let mut lines = Vec::new();

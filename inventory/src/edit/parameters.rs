@@ -4,7 +4,6 @@ use dkc_base::ids::ClusterName;
 use dkc_cluster::config::{Parameter, Parameters};
 
 use super::EditError;
-use super::value_limits::{VALUE_MAX, keep_memcached_limit};
 use crate::model::{Cluster, Inventory, Overrides};
 
 /// Validates the parameters' names, their values and their combination.
@@ -24,7 +23,6 @@ fn parameter_error(rule: String) -> EditError {
 
 /// Applies `unset` and then `set` to `overrides`. Unknown names in `unset` are refused.
 pub(super) fn change(overrides: &mut Overrides, set: &Overrides, unset: &[String]) -> Result<(), EditError> {
-    let limit_before = overrides.get(VALUE_MAX).cloned();
     for name in unset {
         if Parameter::named(name).is_none() {
             let known: Vec<&str> = Parameter::all().map(|parameter| parameter.name).collect();
@@ -35,7 +33,6 @@ pub(super) fn change(overrides: &mut Overrides, set: &Overrides, unset: &[String
     }
     check_new(set)?;
     overrides.extend(set.clone());
-    keep_memcached_limit(overrides, limit_before);
     Ok(())
 }
 

@@ -1,7 +1,8 @@
 //! Gives new clusters the largest values, and keeps memcached's limit when the cluster's limit rises.
 //!
-//! *Invariant:* a new cluster gets its limits as ordinary overrides of parameters that every release has.
-//! Earlier shells and nodes therefore apply the same limit, and existing clusters keep theirs.
+//! *Invariant:* a new cluster gets its limits as ordinary overrides of parameters that every release has,
+//! unless the operator chooses 64 MiB. Earlier shells and nodes therefore apply the same limit, and existing
+//! clusters keep theirs.
 
 use dkc_base::ids::ClusterName;
 use dkc_cluster::config::{AddedParameters, Parameters, Setting};
@@ -17,6 +18,10 @@ pub fn with_initial_limits(edited: EditOutcome) -> EditOutcome {
     let (mut after, mut lines) = (edited.inventory.clone(), Vec::new());
     for (name, cluster) in &edited.inventory.clusters {
         if !cluster.founded && edited.before.clusters.get(name).is_none_or(|was| was.id != cluster.id) {
+            // A cluster that is recovered has its parameters from the one that it replaces.
+            if !edited.before.clusters.contains_key(name) {
+                extend_limit_to_memcached(&mut after, name);
+            }
             lines.extend(add_initial_limits(&mut after, name));
         }
     }
@@ -48,14 +53,31 @@ pub(crate) fn remove_initial_limits(overrides: &mut Overrides) -> bool {
     has_all
 }
 
-/// Keeps the limit of memcached pairs if `value_max_bytes` has risen from `before` to the highest value,
-/// where those pairs would return to their default.
-pub(super) fn keep_memcached_limit(overrides: &mut Overrides, before: Option<Setting>) {
-    let [default, highest] =
-        [VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT].map(|bytes| Setting::Number(bytes as u64));
-    if overrides.get(VALUE_MAX) == Some(&highest)
-        && let Some(before) = before.filter(|before| *before != default && *before != highest)
+/// Applies a `value_max_bytes` that the operator has chosen for a new cluster to memcached pairs too, even if
+/// it equals the limit of a new cluster.
+pub(super) fn extend_limit_to_memcached(inventory: &mut Inventory, name: &ClusterName) {
+    keep_memcached_at(inventory, name, VALUE_MAX_BYTES_LIMIT as u64);
+}
+
+/// Keeps the limit of a cluster's memcached pairs if its `value_max_bytes` has risen to the highest value,
+/// where those pairs would return to their default. Both values may come from a group.
+pub(super) fn keep_memcached_limit(before: &Inventory, after: &mut Inventory, name: &ClusterName) {
+    let was = before.clusters.get(name).and_then(|cluster| before.parameters_of(cluster).ok());
+    if let Some(value_max_bytes) = was.map(|was| was.value_max_bytes)
+        && ![VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT].contains(&(value_max_bytes as usize))
     {
-        overrides.entry(AddedParameters::MEMCACHED_VALUE_MAX.to_owned()).or_insert(before);
+        keep_memcached_at(after, name, value_max_bytes);
+    }
+}
+
+/// Sets the limit of memcached pairs if the cluster has the highest `value_max_bytes` and no such limit.
+fn keep_memcached_at(inventory: &mut Inventory, name: &ClusterName, bytes: u64) {
+    let Some(cluster) = inventory.clusters.get(name) else { return };
+    let is_needed = !inventory.overrides_of(cluster).contains_key(AddedParameters::MEMCACHED_VALUE_MAX)
+        && inventory
+            .parameters_of(cluster)
+            .is_ok_and(|all| all.value_max_bytes == VALUE_MAX_BYTES_LIMIT as u64);
+    if is_needed && let Some(cluster) = inventory.clusters.get_mut(name) {
+        cluster.parameters.insert(AddedParameters::MEMCACHED_VALUE_MAX.to_owned(), Setting::Number(bytes));
     }
 }

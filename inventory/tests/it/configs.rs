@@ -208,6 +208,29 @@ fn an_existing_cluster_keeps_its_limit_and_a_raise_keeps_that_of_memcached() {
 }
 
 #[test]
+fn a_raise_keeps_the_limit_that_memcached_has_from_a_group() {
+    let highest = "value_max_bytes=67108864 log_segment_bytes=68157440";
+    let existing = edit::record_founded(&three_servers(), &"c0".parse().unwrap()).inventory;
+    let groups = register(&existing, "small", "value_max_bytes=8388608").unwrap();
+    let groups = register(&groups, "large", highest).unwrap();
+    let small = cluster(&groups, Change::Set("small"), "").unwrap();
+    assert_eq!(limits_mib(&cluster(&small, Change::Keep, highest).unwrap()), (64, 8));
+    assert_eq!(limits_mib(&cluster(&small, Change::Set("large"), "").unwrap()), (64, 8));
+    assert_eq!(limits_mib(&modify(&small, "small", highest, &[]).unwrap()), (64, 8));
+}
+
+#[test]
+fn a_choice_of_64_mib_for_a_new_cluster_applies_to_memcached() {
+    let highest = "value_max_bytes=67108864 log_segment_bytes=68157440";
+    assert_eq!(limits_mib(&cluster(&new_cluster(), Change::Keep, highest).unwrap()), (64, 64));
+    let mut inventory = three_servers();
+    inventory.clusters.values_mut().for_each(|cluster| cluster.parameters = overrides(highest));
+    let before = Inventory { clusters: Default::default(), ..inventory.clone() };
+    let registered = edit::EditOutcome { before, inventory, is_changed: true, lines: Vec::new() };
+    assert_eq!(limits_mib(&edit::with_initial_limits(registered).inventory), (64, 64));
+}
+
+#[test]
 fn check_advises_larger_values_for_redis_pairs_unless_the_limit_was_chosen() {
     let mut existing = three_servers();
     for pair in existing.slaves.values_mut().flat_map(|slave| &mut slave.pairs) {
