@@ -13,8 +13,8 @@ use crate::model::{Inventory, NodeName, Overrides};
 use crate::observed::ObservedState;
 
 /// Like [`upgrade`], and also returns the edit to save before the first step. With `holds_formats`, each
-/// server starts the new program with `hold_formats` set. A rollback removes that parameter, which the
-/// previous shell may not know.
+/// server starts the new program with `hold_formats` set. A rollback removes that parameter, and
+/// any other that the previous shell does not know.
 pub fn upgrade_with_parameters(
     inventory: &Inventory,
     observed: &ObservedState,
@@ -46,6 +46,13 @@ pub fn upgrade_with_parameters(
     }
     if request.to == UpgradeTarget::Before && present.is_some() {
         change.unset.push(FormatHold::PARAMETER.to_owned());
+    }
+    let own = inventory.clusters.get(name).map(|cluster| &cluster.parameters);
+    if request.to == UpgradeTarget::Before
+        && own.is_some_and(|own| own.contains_key(AddedParameters::MEMCACHED_VALUE_MAX))
+        && previous_program_lacks_added_parameters(inventory, observed, request)
+    {
+        change.unset.push(AddedParameters::MEMCACHED_VALUE_MAX.to_owned());
     }
     if target.is_some() && memcached_would_lose_its_limit(inventory, observed, request) {
         let limit = Setting::Number(VALUE_MAX_BYTES_LIMIT as u64);
@@ -108,6 +115,25 @@ fn installed_versions<'a>(
     let view = facts.nodes.get(node)?;
     let linked = view.program.as_ref().and_then(|digest| facts.program_versions.get(digest));
     linked.or(view.running_program().map(|program| &program.versions))
+}
+
+/// Returns whether a rollback returns a node to 0.3.0 or earlier.
+fn previous_program_lacks_added_parameters(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &UpgradeRequest,
+) -> bool {
+    let change_of = |node: &NodeName| {
+        let facts = observed.facts(&inventory.host_of(node)?)?;
+        let view = facts.nodes.get(node)?;
+        let (before, now) = (view.program_before.clone()?, view.program.clone()?);
+        let versions = facts.program_versions.get(&before);
+        let is_earlier = versions.is_none_or(|versions| versions.vocabulary <= Vocabulary::EIGHTH);
+        (before != now).then_some((before, now, is_earlier))
+    };
+    let changes: Vec<_> = inventory.nodes_of(&request.cluster).iter().filter_map(change_of).collect();
+    // A node that an interrupted upgrade did not reach keeps its program.
+    changes.iter().any(|(_, now, is_earlier)| *is_earlier && changes.iter().all(|(before, ..)| before != now))
 }
 
 /// Returns whether a memcached pair of 0.3.0 or earlier accepts values of 64 MiB. Later releases give such a

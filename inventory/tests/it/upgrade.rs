@@ -548,3 +548,25 @@ fn status_says_whether_the_previous_program_can_read_the_data() {
     let words = words(&observed).unwrap();
     assert!(words.contains("no longer possible (c0-1: the state on disk has format 99"), "{words}");
 }
+
+#[test]
+fn only_a_rollback_to_0_3_0_removes_the_limit_of_memcached() {
+    const LIMIT: &str = "memcached_value_max_bytes";
+    let (mut inventory, observed) = running();
+    let plan = planned(&inventory, &observed, new_program()).unwrap();
+    let mut observed = after(&inventory, &observed, &plan, plan.steps.len());
+    for cluster in inventory.clusters.values_mut() {
+        cluster.parameters.insert(LIMIT.to_owned(), dkc_cluster::config::Setting::Number(2048));
+    }
+    let keeps_limit = |observed: &ObservedState| {
+        let rollback = request(UpgradeTarget::Before);
+        let (_, edited) = plan::upgrade_with_parameters(&inventory, observed, &rollback, false).unwrap();
+        edited.inventory.clusters.values().any(|cluster| cluster.parameters.contains_key(LIMIT))
+    };
+    assert!(keeps_limit(&observed));
+    for host in observed.hosts.values_mut() {
+        let dkc_inventory::observed::HostView::Facts(facts) = host else { panic!("silent") };
+        facts.program_versions.insert(PROGRAM.to_owned(), versions_of_0_3_0());
+    }
+    assert!(!keeps_limit(&observed));
+}
