@@ -10,13 +10,15 @@ use std::sync::{Arc, Weak};
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::{Pair, PasswordHash};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::databases::Databases;
 
 /// The passwords of one pair, and the connections that have presented any of them.
 pub(crate) struct Credentials {
     has_password: bool,
+    /// Changes when a reload ends the sharing of a database's channels.
+    channel_sharing: watch::Sender<()>,
     old_logins: AtomicU64,
     state: Mutex<State>,
 }
@@ -91,6 +93,7 @@ impl Credentials {
         let state = State { passwords: pair.passwords().collect(), databases, logins: Vec::new() };
         Arc::new(Credentials {
             has_password: pair.password_sha256.is_some(),
+            channel_sharing: watch::Sender::new(()),
             old_logins: AtomicU64::new(0),
             state: Mutex::new(state),
         })
@@ -150,6 +153,11 @@ impl Credentials {
             && !(self.has_password && state.databases.has_pair_for(namespace))
     }
 
+    /// Returns a receiver that changes when an earlier result of [`Self::shares_channels`] is outdated.
+    pub(super) fn watch_channel_sharing(&self) -> watch::Receiver<()> {
+        self.channel_sharing.subscribe()
+    }
+
     /// Records those passwords from [`Login::passwords`] that are still valid after a restart. Returns
     /// whether `own` is one of them.
     pub(super) fn restore(
@@ -180,6 +188,10 @@ impl Credentials {
             &mut *state,
             State { passwords: pair.passwords().collect(), databases, logins },
         );
+        // A database has got a pair of its own. Every other change of the sharing reopens this pair.
+        if self.has_password && !state.databases.are_all_in(&before.databases) {
+            self.channel_sharing.send_replace(());
+        }
         for login in state.logins.iter().filter_map(Weak::upgrade) {
             let presented = login.presented.lock();
             let is_lost = |namespace| {

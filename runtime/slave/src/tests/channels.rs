@@ -84,3 +84,18 @@ async fn subscriptions_beyond_the_limit_of_guests_stay_in_their_database() {
     let found = subscribed_in([None, None], &[&["subscribe", &names[0], &names[1], &names[2]]]).await;
     assert_eq!(found, "default");
 }
+
+#[test]
+fn subscribers_learn_when_a_database_stops_sharing_its_channels() {
+    use crate::credentials::Credentials;
+    use crate::databases::Databases;
+
+    let open = |namespace: &str| Pair::new("127.0.0.1:6379", Protocol::Redis, namespace.parse().unwrap());
+    let own = Pair { password_sha256: Some(PasswordHash::of(b"a")), ..open("a") };
+    let credentials = Credentials::new(&own, Databases::default());
+    let sharing = credentials.watch_channel_sharing();
+    credentials.replace(&own, Databases::for_pair(&own, &[open("b")]));
+    assert!(!sharing.has_changed().unwrap());
+    credentials.replace(&own, Databases::for_pair(&own, &[open("a-1")]));
+    assert!(sharing.has_changed().unwrap());
+}

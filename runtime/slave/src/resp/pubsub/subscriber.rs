@@ -29,6 +29,8 @@ pub(crate) struct Subscriber {
     hubs: Vec<(Changes, Arc<AtomicBool>)>,
     /// Whether a hub has been late with a change, and so may deliver messages of a topic that has ended.
     has_late_hub: bool,
+    /// Changes when a reload has made `hubs` outdated. The connection then ends.
+    sharing: watch::Receiver<()>,
     inbox: Arc<Inbox>,
     pub topics: BTreeSet<Topic>,
     /// The number of sharded channels among `topics`. Redis counts them separately.
@@ -128,6 +130,11 @@ async fn until_ready(inbox: &Option<Arc<Inbox>>) {
     }
 }
 
+async fn until_changed(sharing: Option<watch::Receiver<()>>) -> Option<()> {
+    let mut sharing = sharing?;
+    sharing.changed().await.ok()
+}
+
 /// Waits for a `+switch-master` message, and queues it. Returns `None` at once if the client wants none.
 async fn queue_switch(subscriber: Option<&mut Subscriber>) -> Option<()> {
     let subscriber = subscriber?;
@@ -169,7 +176,7 @@ impl Resp {
         all
     }
 
-    fn new_subscriber(&self, others: &[Namespace]) -> Option<Subscriber> {
+    fn new_subscriber(&self, others: &[Namespace], sharing: watch::Receiver<()>) -> Option<Subscriber> {
         let inbox = Arc::new(Inbox::new(self.service.memory.connection()?));
         let all = std::iter::once(&self.namespace).chain(others);
         Some(Subscriber {
@@ -180,6 +187,7 @@ impl Resp {
                 })
                 .collect(),
             has_late_hub: false,
+            sharing,
             inbox,
             topics: BTreeSet::new(),
             shards: 0,
@@ -192,9 +200,11 @@ impl Resp {
         Subscription { verb, kind, names, is_ending }: Subscription,
         output: &mut Output,
     ) {
+        let sharing = self.service.credentials.watch_channel_sharing();
         let is_first = self.subscriber.is_none() && !is_ending;
         let others = if is_first { Box::pin(self.sharing_databases()).await } else { Vec::new() };
-        let Some(mut subscriber) = self.subscriber.take().or_else(|| self.new_subscriber(&others)) else {
+        let Some(mut subscriber) = self.subscriber.take().or_else(|| self.new_subscriber(&others, sharing))
+        else {
             return write_error(output.buffer(), NO_ROOM);
         };
         // Copy the names, because a slice would keep the whole input buffer alive.
@@ -243,11 +253,14 @@ impl Resp {
             self.subscriber.as_ref().map(|subscriber| subscriber.inbox.clone()),
             self.client.inbox.get().cloned(),
         ];
+        let sharing = self.subscriber.as_ref().map(|subscriber| subscriber.sharing.clone());
         tokio::select! {
-            () = until_ready(&inboxes[0]) => {}
-            () = until_ready(&inboxes[1]) => {}
+            biased;
+            Some(()) = until_changed(sharing) => return Flow::Stop,
             Some(()) = queue_switch(self.subscriber.as_mut()) => {}
             () = self.client.has_inbox.notified() => return Flow::Continue,
+            () = until_ready(&inboxes[0]) => {}
+            () = until_ready(&inboxes[1]) => {}
         }
         if !self.renew_user().await {
             return Flow::Stop;
