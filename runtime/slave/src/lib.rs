@@ -377,10 +377,7 @@ impl RunningSlave {
             history.close().await;
             handover.begin();
             slave.pairs.close().await;
-            // The next program would not know of a signal that has arrived meanwhile.
-            if !*stop.borrow() {
-                saved.hand_over(&slave);
-            }
+            saved.hand_over(&slave, &stop);
         })
     }
 

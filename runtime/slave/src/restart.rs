@@ -23,6 +23,7 @@ use dkc_cluster::config::{Pair, layout};
 use dkc_cluster::control::RestartProgress;
 use dkc_platform::{exec, notify};
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use crate::Slave;
 use crate::handover::{Handover, SavedPair};
@@ -66,12 +67,16 @@ impl SavedSlave {
 
     fn pass_to(&mut self, program: &Path, directory: &Path) -> io::Result<Infallible> {
         let state = serde_json::to_vec(&*self)?;
+        self.execute(program, directory, &state)
+    }
+
+    fn execute(&mut self, program: &Path, directory: &Path, state: &[u8]) -> io::Result<Infallible> {
         let sockets: Vec<BorrowedFd<'_>> =
             self.sockets().filter_map(|socket| Option::as_ref(socket).map(OwnedFd::as_fd)).collect();
         let mut command = Command::new(program);
         // The name of the link selects the daemon in an executable that is also the shell.
         command.arg0(directory.join(layout::PROGRAM_LINK)).args(["run", "--dir"]).arg(directory);
-        exec::replace_program(command, &state, &sockets)
+        exec::replace_program(command, state, &sockets)
     }
 
     /// Executes the old program again. Returns only if that fails.
@@ -84,13 +89,18 @@ impl SavedSlave {
     }
 
     /// Executes the new program, with the pairs that have closed. If neither it nor the old program can be
-    /// executed, the process exits, and its service manager starts it again.
-    pub fn hand_over(mut self, slave: &Slave) -> ! {
+    /// executed, the process exits, and its service manager starts it again. Returns only if `stop` is true.
+    pub fn hand_over(mut self, slave: &Slave, stop: &watch::Receiver<bool>) {
         self.pairs = std::mem::take(&mut *slave.shared.handover.pairs.lock());
         let connections: usize = self.pairs.iter().map(|pair| pair.connections.len()).sum();
         tracing::info!(connections, "handing over to the new program");
         let program = slave.directory.join(layout::PROGRAM_LINK);
-        let Err(error) = self.pass_to(&program, &slave.directory);
+        let state = serde_json::to_vec(&self).map_err(io::Error::from);
+        // The next program would not know of a signal that has arrived meanwhile.
+        if *stop.borrow() {
+            return;
+        }
+        let Err(error) = state.and_then(|state| self.execute(&program, &slave.directory, &state));
         self.give_back(&slave.directory, format!("{}: {error}", program.display()));
         std::process::exit(1)
     }
@@ -104,9 +114,8 @@ pub(super) async fn prepare(slave: &Slave) -> Result<SavedSlave, RestartProgress
     if !program.is_symlink() && !program.exists() {
         return Err(declined("the node's directory has no program"));
     }
-    if notify::is_under_systemd()
-        && !slave.in_use.config().pairs().iter().all(|pair| slave.pairs.is_open(pair))
-    {
+    let needs_no_bind = |pair: &Pair| slave.pairs.is_open(pair) && is_reachable(&pair.listen);
+    if notify::is_under_systemd() && !slave.in_use.config().pairs().iter().all(needs_no_bind) {
         return Err(declined("systemd grants access to the directory of a socket only when the unit starts"));
     }
     let failed = |error: io::Error| RestartProgress::Failed(format!("{}: {error}", program.display()));
@@ -186,8 +195,7 @@ impl Inheritance {
     /// way, as when a port moves from one address to all.
     pub(super) fn unbound_pairs(&mut self, wanted: &[Pair]) -> Vec<Pair> {
         let Some(SavedSlave { listeners, .. }) = &mut self.0 else { return wanted.to_vec() };
-        // No client can reach a Unix socket whose file is gone.
-        listeners.retain(|saved| !saved.listen.starts_with('/') || Path::new(&saved.listen).exists());
+        listeners.retain(|saved| is_reachable(&saved.listen));
         let is_unbound = |pair: &&Pair| listeners.iter().all(|saved| saved.listen != pair.listen);
         let unbound: Vec<Pair> = wanted.iter().filter(is_unbound).cloned().collect();
         listeners.retain(|saved| {
@@ -211,6 +219,11 @@ impl Inheritance {
         };
         listeners.into_iter().filter_map(adopt).collect()
     }
+}
+
+/// Returns false for a Unix socket whose file is gone. No client can reach it, so it must be bound again.
+fn is_reachable(listen: &str) -> bool {
+    !listen.starts_with('/') || Path::new(listen).exists()
 }
 
 /// Returns the port of a TCP address, or the whole path of a Unix socket.
