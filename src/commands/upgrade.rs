@@ -27,7 +27,7 @@ use crate::world::program::{Program, SHORT_DIGEST};
 #[command(after_help = "Stopped servers are upgraded first, then running servers, then running slaves. Two \
                   releases can run side by side if they share a wire version. A rollback is possible as long \
                   as the previous program can read the data on disk. Both are checked first.\n\n\
-                  EXAMPLES\n  upgrade -n c0 --dry-run\n  upgrade -n c0\n  upgrade -n c0 --hold-formats\n  upgrade -n c0 --to ./dkc-0.3.0\n  upgrade -n c0 --rollback")]
+                  EXAMPLES\n  upgrade -n c0 --dry-run\n  upgrade -n c0\n  upgrade -n c0 --to ./dkc-0.4.0\n  upgrade -n c0 --hold-formats\n  upgrade -n c0 --rollback")]
 pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,
