@@ -83,11 +83,14 @@ fn create(loopback: &Loopback, released: Option<&str>) -> u16 {
 }
 
 /// Upgrades a cluster of a release as the manual says. The release refuses large jobs, and its slave closes
-/// all connections in an upgrade. So only the servers are upgraded under load, and the jobs are small.
+/// all connections in an upgrade. So only the servers are upgraded and rolled back under load, and the jobs
+/// are small.
 fn upgrade_from_release(loopback: &Loopback, port: u16) {
     let mut applications = Applications::start(port, "small");
-    loopback.ok("upgrade -n c0 --without-slaves --yes");
-    applications.ask("step");
+    for options in ["--hold-formats", "--rollback", ""] {
+        loopback.ok(&format!("upgrade -n c0 --without-slaves {options} --yes"));
+        applications.ask("step");
+    }
     applications.ask("end");
     drop(applications);
     loopback.ok("upgrade -n c0 --yes");

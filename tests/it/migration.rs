@@ -95,6 +95,9 @@ fn a_redis_under_writes_is_migrated_despite_a_kill_and_exported_again() {
     loopback.ok("modify config -n c0 value_max_bytes=1MiB");
     let [port] = slaves(&loopback, [("c0", "default")]);
     let (writer, line) = (write(&redis, 2), migrate(&redis, "--idle 5s"));
+    let long_member = "local m = ('m'):rep(200000) redis.call('zadd', 'long', 1, m .. 2, 1, m .. 1) \
+                       return redis.call('hset', 'longer', m, m)";
+    assert_eq!(run_command(&redis, &format!("eval \"{long_member}\" 0")), "1");
     assert!(loopback.ok(&format!("{line} --dry-run")).contains("of database 1 into namespace default-1"));
     loopback.exits(&migrate(&redis, "--keep-existing"), 4);
     ask(&port, "set mine 1");

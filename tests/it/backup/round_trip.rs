@@ -120,6 +120,12 @@ fn extreme_commands(random: &mut Random) -> Vec<Args> {
         words!["XTRIM", "trimmed", "MAXLEN", "1"],
     ];
     all.extend(b"hlezx".map(|first| words!["PEXPIREAT", longest(first), time]));
+    // These members are longer than a key, and differ only in their last byte.
+    let [one, other] = [b'1', b'2'].map(|last| [vec![b'm'; 2 * KEY_MAX_BYTES], vec![last]].concat());
+    all.push(words!["SADD", "long members", one, other]);
+    all.push(words!["ZADD", "long scored members", "1", other, "1", one]);
+    all.push(words!["HSET", "long fields", one, "1", other, "2"]);
+    all.push(words!["HPEXPIREAT", "long fields", time, "FIELDS", "1", other]);
     // The list ends exactly with a part, and the other collections need a second one.
     let numbers = |count: usize| (0..count).map(|number| number.to_string().into_bytes());
     let twice = |count| numbers(count).flat_map(|number| [number.clone(), number]).collect();
