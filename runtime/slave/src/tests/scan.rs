@@ -97,6 +97,17 @@ async fn a_scan_of_a_large_hash_ends_and_returns_each_field() {
     assert_eq!(found, KEYS);
 }
 
+#[tokio::test]
+async fn a_small_sorted_set_is_scanned_in_the_order_of_its_scores() {
+    let (_slaves, mut all) = two().await;
+    let client = &mut all[0];
+    ask(client, &["ZADD", "z", "2", "a", "-1", "d", "2", "b", "0.5", "c"]).await;
+    for args in [&["ZSCAN", "z", "0"][..], &["EVAL", "return redis.call('zscan', KEYS[1], 0)", "1", "z"]] {
+        let names: Vec<_> = step(client, args).await.1.into_iter().step_by(2).collect();
+        assert_eq!(names, ["d", "c", "a", "b"]);
+    }
+}
+
 /// Scripts and transactions that write do not use the tablet's cache of cursors, so they search the element.
 #[tokio::test]
 async fn collection_cursors_fit_a_double_in_commands_scripts_and_transactions() {

@@ -17,6 +17,10 @@ use crate::head::marks::BY_SCORE;
 use crate::head::{CollectionKind, encode_score};
 use crate::view::View;
 
+/// `ZSCAN` returns a sorted set of at most this many members in its order, as Redis does. Redisson's
+/// iterators rely on that.
+const ORDERED_SCAN_MAX: u64 = 128;
+
 /// Builds the name of a member's entry in the index by score.
 pub fn by_score(score: f64, member: &[u8]) -> Vec<u8> {
     [&encode_score(score), member].concat()
@@ -82,7 +86,13 @@ impl<R: Rows> View<'_, R> {
                 }
             }
             SortedSetAct::Scan { after, count } => {
-                let (found, next) = self.scan_elements(open.as_ref(), *after, *count)?;
+                let (mut found, next) = self.scan_elements(open.as_ref(), *after, *count)?;
+                // Release 0.3.0 may apply the same log entry, and orders by member (R1).
+                let may_sort =
+                    self.cursors.is_some() || self.meter.is_evaluation || self.tablet.has_large_elements();
+                if may_sort && open.is_some_and(|open| open.head.elements <= ORDERED_SCAN_MAX) {
+                    found.sort_by_key(|(_, score)| encode_score(score_of(score)));
+                }
                 let text = |score: &[u8]| Value::Text(dkc_kv::decimal::score_text(score_of(score)).into());
                 let pairs =
                     found.iter().flat_map(|(member, score)| [Value::Text(member.clone()), text(score)]);
