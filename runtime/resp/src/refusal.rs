@@ -40,6 +40,7 @@ const LIMITS: &[(&str, Reason)] = &[
     ("the key has ", Reason::Name),
     ("a key has at most ", Reason::Name),
     ("element is too long", Reason::Name),
+    ("the write is too long", Reason::Request),
     ("a script has at most ", Reason::Request),
     ("a client tracks at most ", Reason::Request),
     ("the subscriptions of a pair have at most ", Reason::Request),

@@ -8,16 +8,35 @@ use bytes::Bytes;
 use dkc_kv::operation::stream::GroupAct;
 use dkc_kv::operation::transaction::{Decision, TransactionStep};
 use dkc_kv::operation::{
-    Act, CompoundAct, Content, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct,
+    Act, CompoundAct, Content, KeyAct, ListAct, OPERATIONS_MAX, SetAct, SortedSetAct, StreamAct, StringAct,
 };
-use dkc_kv::{Capability, Operation, Operations, Value, Write};
+use dkc_kv::{Capability, KEY_MAX_BYTES, Operation, Operations, Value, Write};
 
 use crate::sessions::KEPT_VALUE_MAX_BYTES;
 use crate::{Batch, Item, Tablet};
 
-/// The error for a long field or member while the leader cannot start [`Capability::LargeElements`].
-pub const LONG_NAME_REFUSAL: &str = "element is too long: a field or member can have more than 65024 bytes only \
-    when all servers run dkc 0.4.0 or later, and hold_formats is off";
+const UNTIL_UPGRADED: &str = "only when all servers run dkc 0.4.0 or later, and hold_formats is off";
+
+/// Returns the error for an action while the leader cannot meet [`Need::REQUIRED`], if the action has that
+/// need. `before` is the number of operations that precede it in its write.
+pub fn refusal_of_act(act: &Act, before: usize) -> Option<String> {
+    if before >= OPERATIONS_MAX {
+        Some(format!(
+            "the write is too long: it can have more than {OPERATIONS_MAX} commands {UNTIL_UPGRADED}"
+        ))
+    } else if act.adds_long_name() {
+        let limit = format!("a field or member can have more than {KEY_MAX_BYTES} bytes");
+        Some(format!("element is too long: {limit} {UNTIL_UPGRADED}"))
+    } else {
+        None
+    }
+}
+
+/// Returns the error for a write while the leader cannot meet [`Need::REQUIRED`], if the write has that need.
+pub fn refusal_before_large_elements(write: &Write) -> Option<String> {
+    let Write::Operations(all) = write else { return None };
+    all.commands().iter().enumerate().find_map(|(before, operation)| refusal_of_act(&operation.act, before))
+}
 
 /// A reason to start a capability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,8 +48,8 @@ pub struct Need {
 }
 
 impl Need {
-    /// A field or member is longer than a key.
-    pub const LONG_NAME: Need = Need { capability: Capability::LargeElements, is_required: true };
+    /// A field or member is longer than a key, or a write has more than `OPERATIONS_MAX` operations.
+    pub const REQUIRED: Need = Need { capability: Capability::LargeElements, is_required: true };
     /// A reply may be large, or a command of a transaction may exceed a limit.
     pub const LARGE_DATA: Need = Need { capability: Capability::LargeElements, is_required: false };
     /// A stream has consumers, whose times should follow Redis 7.4.
@@ -125,7 +144,7 @@ impl Tablet {
             add(Need::LARGE_DATA, &|| all.all.len() > 1 && all.has(extends_string));
             add(Need::LARGE_DATA, &|| all.all.iter().any(adds_large_elements));
             add(Need::LARGE_DATA, &|| all.has(pops_several) || has_large_reply(all));
-            add(Need::LONG_NAME, &|| all.has(Act::adds_long_name));
+            add(Need::REQUIRED, &|| refusal_before_large_elements(&item.write).is_some());
         }
         needs.sort_unstable();
         needs

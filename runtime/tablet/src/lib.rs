@@ -100,7 +100,7 @@ use apply::ApplyContext;
 pub use batch::{EntryTerms, Layout};
 pub use budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, WORK_MAX_BYTES, answer_max_bytes};
 use bytes::Bytes;
-pub use capabilities::{LONG_NAME_REFUSAL, Need};
+pub use capabilities::{Need, refusal_before_large_elements};
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;

@@ -70,7 +70,16 @@ pub static LIMITS: &[Limit] = &[
         dkc_kv::rdb::RESTORE_ITEMS_MAX as u64,
         "items",
     ),
-    count_limit("Commands of one Redis transaction", dkc_kv::operation::OPERATIONS_MAX as u64, "commands"),
+    count_limit(
+        "Commands of one Redis transaction in a one-slot namespace",
+        dkc_kv::operation::BULK_OPERATIONS_MAX as u64,
+        "commands",
+    ),
+    count_limit(
+        "Commands of one Redis transaction in a spread namespace",
+        dkc_kv::operation::OPERATIONS_MAX as u64,
+        "commands",
+    ),
     byte_limit("One Redis transaction", dkc_kv::OPERATIONS_MAX_BYTES - dkc_kv::OPERATIONS_ROOM_BYTES),
     count_limit(
         "Elements that one Redis command reads or changes",

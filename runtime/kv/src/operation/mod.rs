@@ -50,8 +50,11 @@ use crate::channels::Message;
 use crate::reader::{BadBytes, Reader, pack};
 use crate::{Feature, KEY_MAX_BYTES, Key, OverLimit};
 
-/// The maximum number of operations in one command or transaction.
+/// The maximum number of operations in one command or transaction that every release accepts.
 pub const OPERATIONS_MAX: usize = 65_536;
+/// The maximum number of operations in one slot with [`crate::Capability::LargeElements`]. Job queues use
+/// several for each job of a bulk call.
+pub const BULK_OPERATIONS_MAX: usize = 4 * OPERATIONS_MAX;
 
 /// The operations of one command or transaction. They run atomically and in isolation, in one log entry or
 /// one read.
@@ -62,7 +65,7 @@ pub struct Operations {
     /// The watched keys with their expected versions (0 for an absent key). `Some` marks a transaction, which
     /// runs only if all versions match and replies with an array.
     pub watched: Option<Vec<(Bytes, u64)>>,
-    /// The operations in execution order, at most [`OPERATIONS_MAX`].
+    /// The operations in execution order, at most [`BULK_OPERATIONS_MAX`].
     pub all: Vec<Operation>,
 }
 
@@ -316,13 +319,13 @@ impl Operations {
         out.put_slice(&bytes);
     }
 
-    /// Reads encoded operations. It refuses more than [`OPERATIONS_MAX`] of them, and variants from a later
-    /// release.
+    /// Reads encoded operations. It refuses more than [`BULK_OPERATIONS_MAX`] of them, and variants from a
+    /// later release.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Operations, BadBytes> {
         let bytes = reader.bytes()?;
         let operations: Operations =
             postcard::from_bytes(&bytes).map_err(|_| reader.bad("operations are unknown here"))?;
-        if operations.commands().len() > OPERATIONS_MAX {
+        if operations.commands().len() > BULK_OPERATIONS_MAX {
             return Err(reader.bad("too many operations"));
         }
         Ok(operations)

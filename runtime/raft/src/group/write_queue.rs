@@ -10,12 +10,11 @@ use std::sync::Arc;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, first_version_with};
-use dkc_kv::operation::Act;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::Mode;
-use dkc_kv::{Feature, KEY_MAX_BYTES, NOT_EVERYWHERE, Write};
+use dkc_kv::{Feature, KEY_MAX_BYTES, NOT_EVERYWHERE};
 use dkc_tablet::Item;
-use dkc_tablet::{LONG_NAME_REFUSAL, Need};
+use dkc_tablet::{Need, refusal_before_large_elements};
 use tokio::sync::{Notify, mpsc};
 
 use super::Group;
@@ -140,11 +139,11 @@ impl Group {
         let bytes = size_bytes(write);
         // Refusing the whole write here keeps a transaction from applying its other commands.
         if bytes > KEY_MAX_BYTES
-            && matches!(write, Write::Operations(all) if all.has(Act::adds_long_name))
-            && !can_start(&self.machine, &self.transport, Need::LONG_NAME)
+            && let Some(refusal) = refusal_before_large_elements(write)
+            && !can_start(&self.machine, &self.transport, Need::REQUIRED)
             && !self.machine.has_large_elements()
         {
-            return Err(Answer::Refused(LONG_NAME_REFUSAL.into()));
+            return Err(Answer::Refused(refusal));
         }
         let queued = self.proposer.writes.max_capacity() - self.proposer.writes.capacity() + before;
         self.tuning.write_budget.take(bytes).filter(|_| self.tuning.has_room(queued)).ok_or(Answer::Busy)

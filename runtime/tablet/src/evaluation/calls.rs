@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::channels::{self, LeaderQueryKind, Message};
-use dkc_kv::operation::{Act, KeyAct, NamespaceAct, OPERATIONS_MAX, Script};
+use dkc_kv::operation::{Act, BULK_OPERATIONS_MAX, KeyAct, NamespaceAct, Script};
 use dkc_kv::quota::{is_use, may_grow};
 use dkc_kv::{
     Feature, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, OPERATIONS_MAX_BYTES, Operation, Operations,
@@ -16,9 +16,10 @@ use dkc_resp::acl::{MissingPermission, User};
 use super::unlogged::{EvaluationFacts, sees_expiry};
 use super::{Host, Leader, ScriptAbort, Shortage};
 use crate::apply::ApplyContext;
+use crate::capabilities::refusal_of_act;
 use crate::operations::compound_writes::{self, SimpleActs};
 use crate::operations::{Step, abort_text};
-use crate::{LONG_NAME_REFUSAL, Need, Rows};
+use crate::{Need, Rows};
 
 /// Consecutive deletions are recorded as one `DEL` of at most this many keys.
 const DELETED_TOGETHER_MAX: usize = 1024;
@@ -133,12 +134,15 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     }
 
     fn step(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
-        if !self.context.tablet.has_large_elements() && operation.act.adds_long_name() {
-            self.usage.is_postponed = self.leader.postpone_for(Need::LONG_NAME);
+        if !self.context.tablet.has_large_elements()
+            && let Some(refusal) = refusal_of_act(&operation.act, self.written.len())
+            && operation.act.is_write()
+        {
+            self.usage.is_postponed = self.leader.postpone_for(Need::REQUIRED);
             return Err(if self.usage.is_postponed {
                 ScriptAbort::because("must wait for a new storage format")
             } else {
-                ScriptAbort(abort_text(self.command, &Value::error(format!("ERR {LONG_NAME_REFUSAL}"))))
+                ScriptAbort(abort_text(self.command, &Value::error(format!("ERR {refusal}"))))
             });
         }
         let before = self.context.change_count();
@@ -194,9 +198,9 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         let tablet = &*self.context.tablet;
         let bytes_max = OPERATIONS_MAX_BYTES;
         self.written_bytes += postcard::experimental::serialized_size(operation).unwrap_or(0);
-        if (self.may_expand && self.written_bytes > bytes_max) || self.written.len() >= OPERATIONS_MAX {
+        if (self.may_expand && self.written_bytes > bytes_max) || self.written.len() >= BULK_OPERATIONS_MAX {
             return Err(ScriptAbort::because(format_args!(
-                "writes more than {bytes_max} bytes or {OPERATIONS_MAX} times"
+                "writes more than {bytes_max} bytes or {BULK_OPERATIONS_MAX} times"
             )));
         }
         if self.may_expand && tablet.size_bytes() > self.bytes_before + GROWTH_MAX_BYTES {

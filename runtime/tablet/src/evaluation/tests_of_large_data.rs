@@ -262,3 +262,17 @@ fn a_script_or_transaction_that_meets_a_limit_keeps_its_job() {
         assert_eq!(replica.command("llen n"), Value::Integer(1));
     }
 }
+
+#[test]
+fn a_bulk_call_with_more_commands_than_0_3_0_allows_waits_for_the_format() {
+    let lines = vec!["incr n"; dkc_kv::operation::OPERATIONS_MAX + 1];
+    let mut replica = Replica { has_old_peer: true, ..Replica::default() };
+    let bulk = script(1, &lines.join("; "), false);
+    assert!(replica.answer(bulk.clone()).error_text().is_some_and(|text| text.contains("more than 65536")));
+    replica.has_old_peer = false;
+    assert_eq!(replica.answer(Item { sequence: 2, ..bulk }), Value::Integer(lines.len() as i64));
+
+    let [fits, too_long] = [&lines[1..], &lines].map(|lines| transaction(lines).write);
+    assert_eq!(crate::refusal_before_large_elements(&fits), None);
+    assert!(crate::refusal_before_large_elements(&too_long).is_some());
+}

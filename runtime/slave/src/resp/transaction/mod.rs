@@ -21,7 +21,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_kv::channels::Message;
-use dkc_kv::operation::{Act, OPERATIONS_MAX, ReplyAggregation, gathered};
+use dkc_kv::operation::{Act, BULK_OPERATIONS_MAX, OPERATIONS_MAX, ReplyAggregation, gathered};
 use dkc_kv::{
     Command, Fault, Key, OPERATIONS_MAX_BYTES, OPERATIONS_ROOM_BYTES, Operation, Operations, Value, Write,
     channels,
@@ -318,8 +318,10 @@ impl Resp {
 
     /// Queues a command whose arguments have this many bytes. An operation counts with its encoded size.
     fn queue(&mut self, mut queued: QueuedCommand, mut bytes: usize) -> ParseOutcome<Resp> {
-        if self.transaction.queue.len() >= OPERATIONS_MAX {
-            return self.refuse(format!("TOOLARGE a transaction queues at most {OPERATIONS_MAX} commands"));
+        // A transaction across slots locks its keys, so it has the lower limit.
+        let count_max = if self.namespace.tag().is_some() { BULK_OPERATIONS_MAX } else { OPERATIONS_MAX };
+        if self.transaction.queue.len() >= count_max {
+            return self.refuse(format!("TOOLARGE a transaction queues at most {count_max} commands"));
         }
         match &mut queued {
             QueuedCommand::Message(message) => bytes = message.size_bytes(),
@@ -343,9 +345,9 @@ impl Resp {
             }
             let all = queued.operations().to_vec();
             self.transaction.operation_count += all.len();
-            if self.transaction.operation_count > OPERATIONS_MAX {
+            if self.transaction.operation_count > count_max {
                 return self.refuse(format!(
-                    "TOOLARGE a transaction queues at most {OPERATIONS_MAX} commands, \
+                    "TOOLARGE a transaction queues at most {count_max} commands, \
                      and a command across slots counts once for each key"
                 ));
             }
