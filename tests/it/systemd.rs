@@ -162,6 +162,26 @@ fn user_of(lab: &Lab, node: &str) -> String {
     lab.on("h1", &["stat", "-c", "%U", &format!("/var/lib/dkc/{node}")]).ok().stdout.trim().to_owned()
 }
 
+/// The unit's sandbox must allow the new program, and systemd must notice no exit.
+fn a_slave_restarts_in_place_and_keeps_a_connection(lab: &Lab) {
+    let show = ["systemctl", "show", "--property", "MainPID,ActiveState", "dkcd@c1-slave0.service"];
+    let before = lab.on("h1", &show).ok().says("ActiveState=active").stdout;
+    let client = "exec 3<>/dev/tcp/127.0.0.1/11211; ask() { printf 'mn\\r\\n' >&3; head -n 1 <&3; }; \
+                  ask; for _ in $(seq 1200); do [ -e /run/restarted ] || sleep 0.1; done; ask";
+    let quoted = shlex::try_quote(client).expect("no null byte");
+    lab.sh("h1", &format!("setsid -f bash -c {quoted} </dev/null >/run/replies 2>&1")).ok();
+    let wait_for_replies = |count: usize| {
+        let replies = || lab.sh("h1", "cat /run/replies").stdout.matches("MN").count();
+        wait_for("the slave's reply", Duration::from_secs(60), || (replies() == count).then_some(()));
+    };
+    wait_for_replies(1);
+    lab.dkc("restart slave --id 0 --yes").ok();
+    lab.sh("h1", "touch /run/restarted").ok();
+    wait_for_replies(2);
+    assert_eq!(lab.on("h1", &show).stdout, before);
+    lab.dkc("logs --id 0").ok().says("handing over to the new program");
+}
+
 #[test]
 fn clusters_of_one_host_run_as_users_who_cannot_read_each_others_keys() {
     let lab = Lab::up(1, &[1]);
@@ -212,6 +232,7 @@ fn clusters_of_one_host_run_as_users_who_cannot_read_each_others_keys() {
     lab.dkc("deploy --yes").ok().says("nothing to do");
     assert_eq!(sudo_attempts(&lab), Vec::<String>::new(), "who keeps the nodes is known");
     lab.dkc("logs -n c0").ok().says("journalctl -u dkcd@c0-0.service").says("serving");
+    a_slave_restarts_in_place_and_keeps_a_connection(&lab);
     lab.dkc("tls rotate -n c1 --yes").ok();
     lab.dkc("modify cluster -n c1 --config log_level=debug").ok();
     lab.dkc("deploy --yes").ok();
