@@ -106,6 +106,16 @@ def large_answers() -> None:
     plain.delete(*KEYS, *counters)
 
 
+def value_limit() -> None:
+    """A command past a limit aborts the transaction, even if it is alone in its tablet."""
+    plain.rpush("jobs", "job")
+    for key in KEYS:
+        commands = [("RPOP", "jobs"), ("SETRANGE", key, 64 << 20, "x")]
+        for ordered in commands, commands[::-1]:
+            assert "Transaction discarded" in (error := error_of(plain, ordered)), error
+    assert plain.lpop("jobs") == b"job"
+
+
 def eviction() -> None:
     def write(batch: int) -> None:
         keys = [f"{batch}:{number}" for number in range(5)]
@@ -134,5 +144,6 @@ blocked_clients()
 key_events()
 command_limit()
 large_answers()
+value_limit()
 eviction()
 refusal()

@@ -187,10 +187,13 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     fn rolls_back_for(&mut self, operations: &Operations, answer: &Value) -> bool {
-        let is_partial = self.is_over_limit(answer)
-            && operations.commands().len() > 1
-            && operations.has(Act::changes_data);
-        self.tablet.missed.large_data |= is_partial;
+        if !self.is_over_limit(answer) {
+            return false;
+        }
+        // A part of a transaction does not know the commands of the other tablets.
+        let (is_part, writes) = (operations.step().is_some(), operations.has(Act::changes_data));
+        let is_partial = is_part || (writes && operations.commands().len() > 1);
+        self.tablet.missed.large_data |= is_partial && writes;
         is_partial && self.tablet.has_large_elements()
     }
 
