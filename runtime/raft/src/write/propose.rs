@@ -350,7 +350,9 @@ impl Proposer {
 
     /// Starts the capability that the batch needs, if any, with an entry of its own.
     async fn start_capability(&self, batch: &mut Batch) -> Result<(), ProposeError> {
-        if let Some(need) = layout_upgrade::need_to_meet(&self.machine, &self.transport, batch) {
+        // A need can become impossible while a write is queued. The senders retry, and that write is refused.
+        let need = layout_upgrade::need_to_meet(&self.machine, &self.transport, batch);
+        if let Some(need) = need.map_err(|_| ProposeError::NotLeader(None))? {
             batch.now_ms = self.clock.now_ms();
             let until = Instant::now() + TICK_TIMEOUT;
             Box::pin(propose(&self.raft, Proposal(need.entry(batch)), until)).await?;
