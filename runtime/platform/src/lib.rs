@@ -19,7 +19,7 @@
 //! | long work     blocking, worker, retry, accept                                       |
 //! | failures      fatal, crash, contain                                                 |
 //! | Linux         durable_file, unix_socket, names, notify, confine, background,        |
-//! |               socket_table, resident, remote_file, secrets, exec                    |
+//! |               socket_table, resident, remote_file, secrets, exec, send_queue        |
 //! | measurement   activity, histogram, recent                                           |
 //! +-------------------+--------------------------------------------+--------------------+
 //!                     | normal build                               | feature `simulation`
@@ -76,6 +76,7 @@ pub mod resident;
 pub mod retry;
 #[doc(hidden)]
 pub mod secrets;
+pub mod send_queue;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 #[cfg(any(test, feature = "testing"))]

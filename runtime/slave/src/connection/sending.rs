@@ -75,6 +75,9 @@ impl<P: Protocol> Connection<'_, P> {
             while self.socket.read(&mut self.input).await? > 0 {
                 self.input.clear();
             }
+        } else if self.wait_state.is_ending() {
+            self.note(WaitReason::Taking);
+            self.socket.until_delivered().await?;
         }
         Ok(())
     }

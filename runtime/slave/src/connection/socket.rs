@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dkc_net::redis_client::Stream;
+use dkc_platform::send_queue;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::server::TlsStream;
@@ -21,6 +22,8 @@ use crate::output::Output;
 /// How long [`Socket::until_closed`] waits before it reads the rest of a long pipeline into the backlog. A
 /// blocking command that succeeds within this time thus needs no backlog.
 const BLOCKED_AFTER: Duration = Duration::from_millis(200);
+/// How often [`Socket::until_delivered`] asks the kernel.
+const DELIVERY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A TCP, TLS or Unix stream. The box hides its type, so that the code of a connection is compiled only once.
 pub type ClientStream = Box<dyn Transport>;
@@ -31,9 +34,18 @@ pub trait Transport: Stream {
     fn plain_socket(&self) -> Option<BorrowedFd<'_>> {
         None
     }
+
+    /// Returns whether replies would be lost if the connection were reset now.
+    fn has_undelivered(&self) -> bool {
+        false
+    }
 }
 
 impl Transport for TcpStream {
+    fn has_undelivered(&self) -> bool {
+        send_queue::has_undelivered(self.as_fd())
+    }
+
     fn plain_socket(&self) -> Option<BorrowedFd<'_>> {
         Some(self.as_fd())
     }
@@ -45,7 +57,11 @@ impl Transport for UnixStream {
     }
 }
 
-impl Transport for TlsStream<TcpStream> {}
+impl Transport for TlsStream<TcpStream> {
+    fn has_undelivered(&self) -> bool {
+        self.get_ref().0.has_undelivered()
+    }
+}
 
 impl Transport for DuplexStream {}
 
@@ -173,6 +189,19 @@ impl Socket {
         };
         self.needs_flush = true;
         Poll::Ready(if count == 0 { Err(io::ErrorKind::WriteZero.into()) } else { Ok(count) })
+    }
+
+    /// Discards input until the client's host has received all replies, or the client has closed its side.
+    /// Unread input would make the kernel reset the closed connection and drop the rest of a reply.
+    pub async fn until_delivered(&mut self) -> io::Result<()> {
+        while !self.has_ended && self.stream.has_undelivered() {
+            let mut discarded = BytesMut::with_capacity(CHUNK_BYTES);
+            let reading = tokio::time::timeout(DELIVERY_INTERVAL, self.stream.read_buf(&mut discarded));
+            if let Ok(count) = reading.await {
+                self.has_ended = count? == 0;
+            }
+        }
+        Ok(())
     }
 
     /// Ends the output. Returns the error of an earlier write, if there was one.

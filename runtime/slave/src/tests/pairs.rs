@@ -206,3 +206,22 @@ async fn a_stopping_slave_answers_a_blocking_pop_that_is_under_way() {
     assert_eq!(reply, "*2\r\n$5\r\nqueue\r\n$3\r\njob\r\n");
     slave.stop().await;
 }
+
+#[tokio::test]
+async fn a_stopping_slave_delivers_a_large_job_to_a_client_that_keeps_sending() {
+    let (slave, job) = (TestSlave::with_store().await, format!("$1000000\r\n{}\r\n", "j".repeat(1_000_000)));
+    let mut idle = TcpStream::connect(&slave.redis).await.unwrap();
+    let mut worker = TcpStream::connect(&slave.redis).await.unwrap();
+    let push = format!("*3\r\n$5\r\nLPUSH\r\n$5\r\nqueue\r\n{job}LINDEX queue 0\r\n");
+    worker.write_all(push.as_bytes()).await.unwrap();
+    let mut start = [0; 5];
+    worker.read_exact(&mut start).await.unwrap();
+    assert_eq!(&start, b":1\r\n$");
+    slave.stop.send_replace(true);
+    assert_eq!(idle.read_to_end(&mut Vec::new()).await.unwrap(), 0);
+    worker.write_all(b"PING\r\n").await.unwrap();
+    let mut reply = vec![0; job.len() - 1];
+    worker.read_exact(&mut reply).await.unwrap();
+    assert!(reply == job.as_bytes()[1..]);
+    slave.stop().await;
+}
