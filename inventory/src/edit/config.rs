@@ -8,7 +8,7 @@ use dkc_base::ids::ConfigName;
 
 use super::parameters::{apply_hint, change, check_cluster, check_new, check_parameters};
 use super::unknown::unknown_config;
-use super::value_limits::keep_memcached_limit;
+use super::value_limits::{follow_group, keep_initial_limits, keep_memcached_limit};
 use super::{EditError, EditOutcome};
 use crate::model::{Inventory, Overrides};
 
@@ -69,11 +69,13 @@ pub fn modify_config(inventory: &Inventory, request: &ModifyConfig) -> Result<Ed
     change(config, &request.set, &request.unset)?;
     check_parameters(config)?;
     let attached = inventory.attached_to(&request.name);
+    let mut lines = Vec::new();
     for cluster in &attached {
+        lines.extend(follow_group(&mut after, cluster, &request.set));
+        lines.extend(keep_initial_limits(inventory, &mut after, cluster, &request.set));
         keep_memcached_limit(inventory, &mut after, cluster);
         check_cluster(inventory, &after, cluster)?;
     }
-    let mut lines = Vec::new();
     if *inventory != after {
         lines.extend(attached.into_iter().filter_map(|cluster| apply_hint(&after, cluster)));
     }

@@ -12,6 +12,7 @@ use super::EditOutcome;
 use crate::model::{Inventory, Overrides};
 
 pub(super) const VALUE_MAX: &str = "value_max_bytes";
+const SEGMENT: &str = "log_segment_bytes";
 
 /// Adds the limits of a new cluster to each cluster that the edit has created.
 pub fn with_initial_limits(edited: EditOutcome) -> EditOutcome {
@@ -51,6 +52,54 @@ pub(crate) fn remove_initial_limits(overrides: &mut Overrides) -> bool {
         overrides.retain(|name, _| !limits.contains_key(name));
     }
     has_all
+}
+
+/// Lets the `set` parameters of a group replace the limits of a cluster that has not started yet.
+pub(super) fn follow_group(inventory: &mut Inventory, name: &ClusterName, set: &Overrides) -> Option<String> {
+    let cluster = inventory.clusters.get_mut(name).filter(|cluster| !cluster.founded)?;
+    let sets_limit = set.contains_key(VALUE_MAX) || set.contains_key(SEGMENT);
+    if !(sets_limit && remove_initial_limits(&mut cluster.parameters)) {
+        return None;
+    }
+    extend_limit_to_memcached(inventory, name);
+    add_initial_limits(inventory, name)
+}
+
+/// Keeps the limits with which a new cluster has started if `set` has lower ones, and returns a note.
+/// Scripts for releases whose clusters started with 1 MiB set such values to raise the limit, so memcached
+/// pairs get that limit.
+pub(super) fn keep_initial_limits(
+    before: &Inventory,
+    after: &mut Inventory,
+    name: &ClusterName,
+    set: &Overrides,
+) -> Option<String> {
+    let mut were = before.clusters.get(name).filter(|cluster| cluster.founded)?.parameters.clone();
+    let number = |overrides: &Overrides, name: &str| match overrides.get(name) {
+        Some(Setting::Number(number)) => Some(*number),
+        _ => None,
+    };
+    let limits = Parameters::initial_limits(&Overrides::new());
+    let is_lower = |name: &str| number(set, name).is_some_and(|wanted| Some(wanted) < number(&limits, name));
+    let wanted = number(set, VALUE_MAX).filter(|_| is_lower(VALUE_MAX));
+    if !(is_lower(VALUE_MAX) || is_lower(SEGMENT))
+        || wanted.is_some_and(|bytes| bytes < VALUE_MAX_BYTES_DEFAULT as u64)
+        || !remove_initial_limits(&mut were)
+    {
+        return None;
+    }
+    let parameters = &mut after.clusters.get_mut(name)?.parameters;
+    let kept = limits.iter().filter(|(name, _)| is_lower(name) || !set.contains_key(*name));
+    parameters.extend(kept.map(|(name, value)| (name.clone(), value.clone())));
+    let mut note = format!(
+        "cluster {name}: value_max_bytes stays 64MiB and log_segment_bytes at least 65MiB, because values of \
+         that size may already be stored"
+    );
+    if let Some(bytes) = wanted.filter(|_| !set.contains_key(AddedParameters::MEMCACHED_VALUE_MAX)) {
+        parameters.insert(AddedParameters::MEMCACHED_VALUE_MAX.to_owned(), Setting::Number(bytes));
+        note.push_str("; your limit applies to memcached pairs");
+    }
+    Some(note)
 }
 
 /// Applies a `value_max_bytes` that the operator has chosen for a new cluster to memcached pairs too, even if

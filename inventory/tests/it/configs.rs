@@ -197,6 +197,20 @@ fn a_new_cluster_gets_64_mib_until_the_operator_chooses_otherwise() {
 }
 
 #[test]
+fn a_script_that_raises_the_limit_of_1_mib_works_with_a_new_cluster() {
+    let raise = "value_max_bytes=8388608";
+    let with_group = register(&new_cluster(), "prod", "log_level=debug").unwrap();
+    let with_group = cluster(&with_group, Change::Set("prod"), "").unwrap();
+    assert_eq!(limits_mib(&modify(&with_group, "prod", raise, &[]).unwrap()), (8, 8));
+
+    let started = edit::record_founded(&with_group, &"c0".parse().unwrap()).inventory;
+    assert_eq!(limits_mib(&modify(&started, "prod", raise, &[]).unwrap()), (64, 8));
+    assert_eq!(limits_mib(&cluster(&started, Change::Keep, raise).unwrap()), (64, 8));
+    assert_eq!(limits_mib(&cluster(&started, Change::Keep, "log_segment_bytes=8388608").unwrap()), (64, 1));
+    assert_refused(cluster(&started, Change::Keep, "value_max_bytes=524288"), "can no longer be lowered");
+}
+
+#[test]
 fn an_existing_cluster_keeps_its_limit_and_a_raise_keeps_that_of_memcached() {
     let existing = edit::record_founded(&three_servers(), &"c0".parse().unwrap());
     let existing = edit::with_initial_limits(existing).inventory;
