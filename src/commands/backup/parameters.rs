@@ -24,7 +24,9 @@ pub fn differences(recorded: Option<&Overrides>, target: &Parameters, cluster: &
             continue;
         };
         match value {
-            _ if present == *value => {}
+            _ if present == *value || name == "hold_formats" => {}
+            // `modify config` would refuse the whole command for segments that cannot hold a value.
+            Setting::Number(bytes) if name == "log_segment_bytes" && !holds_values(target, *bytes) => {}
             _ if name == IMMUTABLE_PARAMETER => lines.push(format!(
                 "the backed-up cluster had {name}={value}, and {cluster} has {present}; it is fixed once a \
                  cluster has started, so give a new cluster --config {name}={value}"
@@ -45,6 +47,10 @@ pub fn differences(recorded: Option<&Overrides>, target: &Parameters, cluster: &
     lines
 }
 
+fn holds_values(target: &Parameters, log_segment_bytes: u64) -> bool {
+    Parameters { log_segment_bytes, ..target.clone() }.check().is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -58,6 +64,7 @@ mod tests {
         let target = Parameters::with_overrides(&overrides(&[("log_level", "debug")])).unwrap();
         let lines = |args| differences(Some(&overrides(args)), &target, &cluster).join("\n");
         assert_eq!(lines(&[("log_level", "debug"), ("of_a_later_release", "1")]), "");
+        assert_eq!(lines(&[("hold_formats", "0.3.0"), ("log_segment_bytes", "1048576")]), "");
         let output =
             lines(&[("quotas", "{a}:1GB:lru"), ("script_timeout_ms", "0"), (IMMUTABLE_PARAMETER, "2048")]);
         assert!(output.contains("-c c1 quotas='{a}:1GB:lru' script_timeout_ms=0, then"), "{output}");
