@@ -33,7 +33,11 @@ fn with_implied_serve(program: &clap::Command, mut arguments: Vec<OsString>) -> 
         matches!(long, "" | "help" | "version")
             || program.get_arguments().any(|option| option.get_long() == Some(long))
     };
-    let has_verb = arguments.iter().skip(1).any(|word| program.find_subcommand(word).is_some());
+    let gives_commands = |word: &str| {
+        ["-c", "-f", "--command", "--file"].iter().any(|option| word.starts_with(option))
+            || program.find_subcommand(word).is_some()
+    };
+    let has_verb = arguments.iter().skip(1).any(|word| gives_commands(&word.to_string_lossy()));
     let is_for_serve = match name.strip_prefix("--") {
         Some(long) => !is_for_shell(long) || (OPTIONS_SHARED_WITH_REDIS.contains(&name) && !has_verb),
         None => first.ends_with(".conf"),
@@ -114,6 +118,7 @@ mod tests {
             ("valkey-server --port 1", "serve --port 1"),
             ("sidecar --check", "sidecar --check"),
             ("--timeout 5s status", "--timeout 5s status"),
+            ("--timeout 5s -f steps.dkc", "--timeout 5s -f steps.dkc"),
             ("--version", "--version"),
             ("--inventory=a.conf status", "--inventory=a.conf status"),
         ] {
