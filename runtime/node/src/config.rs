@@ -75,13 +75,18 @@ pub enum ReloadError {
 
 impl ActiveConfig {
     /// Starts with `config`, and with the added parameters of the file in `directory`.
-    pub fn new(directory: &Path, mut config: NodeConfig) -> ActiveConfig {
+    pub fn new(directory: &Path, config: NodeConfig) -> ActiveConfig {
+        ActiveConfig::of_file(directory, NodeFile { config, added: read_added(directory) })
+    }
+
+    /// Starts with this content, whatever the file in `directory` has.
+    pub fn of_file(directory: &Path, NodeFile { mut config, added }: NodeFile) -> ActiveConfig {
         // This retired parameter has no effect. Ignore it, so that changing it does not require a restart.
         config.parameters.retired_cache_bytes = None;
         ActiveConfig(Arc::new(Inner {
             directory: directory.to_owned(),
             config: watch::Sender::new(Arc::new(config)),
-            added: watch::Sender::new(read_added(directory)),
+            added: watch::Sender::new(added),
             reloading: Mutex::default(),
         }))
     }
@@ -95,7 +100,8 @@ impl ActiveConfig {
         self.0.added.borrow().clone()
     }
 
-    fn file(&self) -> NodeFile {
+    /// Returns the content in use.
+    pub fn file(&self) -> NodeFile {
         NodeFile { config: NodeConfig::clone(&self.config()), added: self.added() }
     }
 

@@ -155,7 +155,7 @@ use std::time::{Duration, Instant};
 
 pub use disabled_commands::disable_commands;
 use dkc_base::ids::{Namespace, SlaveId};
-use dkc_cluster::config::{NodeConfig, Role, layout};
+use dkc_cluster::config::{NodeConfig, NodeFile, Role, layout};
 use dkc_cluster::control::{RestartProgress, ServerLink};
 use dkc_cluster::feed::PartnerLink;
 use dkc_cluster::metrics;
@@ -208,7 +208,7 @@ impl Slave {
     /// Loads the certificates, starts the router and creates the shared state. No pair is open yet.
     fn new(
         directory: &Path,
-        config: NodeConfig,
+        NodeFile { config, added }: NodeFile,
         id: SlaveId,
         own: Arc<RecentWrites>,
     ) -> Result<Slave, SlaveError> {
@@ -226,8 +226,7 @@ impl Slave {
             memory,
             timeouts,
             value_max_bytes: config.parameters.value_max_bytes as usize,
-            memcached_value_max_bytes: dkc_node::config::read_added(directory)
-                .memcached_value_max_bytes(&config.parameters),
+            memcached_value_max_bytes: added.memcached_value_max_bytes(&config.parameters),
             connections_max: Arc::new(AtomicU32::new(config.parameters.connections_max)),
             sources: Arc::default(),
             own,
@@ -238,7 +237,7 @@ impl Slave {
         let directory = directory.to_owned();
         let certificates = Certificates::new(tls, directory.clone());
         Ok(Slave {
-            in_use: ActiveConfig::new(&directory, config.clone()),
+            in_use: ActiveConfig::of_file(&directory, NodeFile { config: config.clone(), added }),
             directory,
             config,
             id,
@@ -403,7 +402,10 @@ async fn start(
 ) -> Result<RunningSlave, SlaveError> {
     let Role::Slave(role) = config.role.clone() else { return Err(SlaveError::NotASlave) };
     let own = Arc::new(RecentWrites::new());
-    let slave = Arc::new(Slave::new(directory, config, role.id, own.clone())?);
+    let returned = inheritance.as_deref().and_then(Inheritance::returned_config);
+    let returned = returned.and_then(|text| NodeFile::parse(text, layout::CONFIG).ok());
+    let added = returned.map_or_else(|| dkc_node::config::read_added(directory), |file| file.added);
+    let slave = Arc::new(Slave::new(directory, NodeFile { config, added }, role.id, own.clone())?);
     let possible = pairs::openable_pairs(&role.pairs);
     if inheritance.is_some() {
         slave.shared.handover.set_progress(RestartProgress::Serving);
