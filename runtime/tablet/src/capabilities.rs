@@ -112,7 +112,7 @@ fn extends_string(act: &Act) -> bool {
         && act.is_write()
 }
 
-fn uses_consumer(act: &Act) -> bool {
+pub fn uses_consumer(act: &Act) -> bool {
     use GroupAct::{AutoClaim, Claim, CreateConsumer};
     matches!(
         act,
@@ -136,7 +136,6 @@ impl Tablet {
                 needs.push(need);
             }
         };
-        add(Need::CONSUMERS, &|| self.missed.consumers);
         add(Need::LARGE_DATA, &|| self.missed.large_data);
         for item in &batch.items {
             let Write::Operations(all) = &item.write else { continue };
@@ -165,6 +164,5 @@ impl Tablet {
 /// replicas may differ in them.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MissedNeeds {
-    pub consumers: bool,
     pub large_data: bool,
 }

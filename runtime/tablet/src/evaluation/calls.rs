@@ -16,7 +16,7 @@ use dkc_resp::acl::{MissingPermission, User};
 use super::unlogged::{EvaluationFacts, sees_expiry};
 use super::{Host, Leader, ScriptAbort, Shortage};
 use crate::apply::ApplyContext;
-use crate::capabilities::refusal_of_act;
+use crate::capabilities::{refusal_of_act, uses_consumer};
 use crate::operations::compound_writes::{self, SimpleActs};
 use crate::operations::{Step, abort_text};
 use crate::{Need, Rows};
@@ -133,17 +133,26 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         Ok(Value::Integer(count))
     }
 
+    /// Aborts the script if the leader will meet the need and then run it again.
+    fn postpone_for(&mut self, need: Need) -> Result<(), ScriptAbort> {
+        self.usage.is_postponed = self.leader.postpone_for(need);
+        if self.usage.is_postponed {
+            Err(ScriptAbort::because("must wait for a new storage format"))
+        } else {
+            Ok(())
+        }
+    }
+
     fn step(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
         if !self.context.tablet.has_large_elements()
             && let Some(refusal) = refusal_of_act(&operation.act, self.written.len())
             && operation.act.is_write()
         {
-            self.usage.is_postponed = self.leader.postpone_for(Need::REQUIRED);
-            return Err(if self.usage.is_postponed {
-                ScriptAbort::because("must wait for a new storage format")
-            } else {
-                ScriptAbort(abort_text(self.command, &Value::error(format!("ERR {refusal}"))))
-            });
+            self.postpone_for(Need::REQUIRED)?;
+            return Err(ScriptAbort(abort_text(self.command, &Value::error(format!("ERR {refusal}")))));
+        }
+        if !self.context.tablet.tracks_consumers() && uses_consumer(&operation.act) {
+            self.postpone_for(Need::CONSUMERS)?;
         }
         let before = self.context.change_count();
         if self.written.is_empty() && !self.usage.saw_expiry {

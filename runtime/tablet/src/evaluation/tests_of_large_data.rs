@@ -218,6 +218,16 @@ fn a_read_starts_no_capability() {
 }
 
 #[test]
+fn a_script_that_uses_a_consumer_starts_the_tracking_first() {
+    let mut replica = Replica::default();
+    replica.command("xadd n 1 f v");
+    replica.command("xgroup create n g 0");
+    let read = script(1, "xreadgroup group g a streams n >; xlen n", false);
+    assert_eq!(replica.answer(read), Value::Integer(1));
+    assert_eq!(replica.tablet().capability(), Capability::Transactions);
+}
+
+#[test]
 fn writes_wait_while_their_senders_replies_fill_the_room() {
     let (mut replica, value) = (Replica::default(), "v".repeat(VALUE_MAX_BYTES_DEFAULT));
     replica.command(&format!("hset h f {value}"));

@@ -18,7 +18,7 @@ use crate::{Rows, Tablet};
 const EMPTY_READ_INTERVAL_MS: u64 = 1000;
 
 impl Tablet {
-    pub(super) fn tracks_consumers(&self) -> bool {
+    pub(crate) fn tracks_consumers(&self) -> bool {
         self.capability >= Capability::Transactions
     }
 }
@@ -54,7 +54,6 @@ impl<R: Rows> ApplyContext<'_, R> {
         name: &[u8],
         at_ms: u64,
     ) -> ActResult<(), R> {
-        self.tablet.missed.consumers = true;
         self.change_consumer(stream, group, name, &|consumer| {
             (consumer.seen_ms, consumer.activity) = (at_ms, Activity::WhenSeen);
         })
