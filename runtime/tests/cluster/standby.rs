@@ -143,7 +143,8 @@ fn follow_a_large_rename(standby: &mut Lab) -> Client {
     assert_eq!(formats_of(&standby.servers[0]).state, 9, "a copy allows a rollback to 0.2.0");
     writer.run("rename {t}old {t}new");
     wait_for("the rename", || reader.run("llen {t}new") == b":3\r\n");
-    assert_eq!([&primary, &*standby].map(|lab| formats_of(&lab.servers[0]).state), [9, 10]);
+    // The large elements have started format 12 on the primary.
+    assert_eq!([&primary, &*standby].map(|lab| formats_of(&lab.servers[0]).state), [12, 10]);
     standby.kill_all();
     reader
 }
