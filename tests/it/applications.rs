@@ -175,7 +175,15 @@ fn streams_and_collections_larger_than_a_write_or_an_answer_come_back_from_a_bac
     for line in
         ["lindex big-list -1", "xinfo stream stream-long full count 0", "xinfo stream stream-empty full"]
     {
-        assert!(ask(&to, line) == ask(&from, line), "{line}");
+        // A backup keeps only the `seen-time` of a consumer, which becomes its `active-time` too.
+        let source = ask(&from, line);
+        let mut want: Vec<&str> = source.lines().collect();
+        for at in 0..want.len() {
+            if want[at] == "active-time" {
+                want[at + 1] = want[at - 1];
+            }
+        }
+        assert!(ask(&to, line).lines().eq(want), "{line}");
     }
     assert_eq!(ask(&to, "hexpiretime hash fields 2 z a"), "-1\n9000000000");
     wait_for("the library", LIMIT, || (ask(&to, "fcall seven 0") == "7").then_some(()));

@@ -40,6 +40,15 @@ impl Answer {
         let Answer::Array(all) = self else { panic!("not an array: {self:?}") };
         all
     }
+
+    /// Sets each consumer's `active-time` to its `seen-time`, which is the only one that copies keep.
+    fn keep_copied_times(&mut self) {
+        let Answer::Array(all) = self else { return };
+        if all.get(4) == Some(&Answer::Text(b"active-time".to_vec())) {
+            all[5] = all[3].clone();
+        }
+        all.iter_mut().for_each(Answer::keep_copied_times);
+    }
 }
 
 pub struct Client(BufReader<TcpStream>);
@@ -128,7 +137,7 @@ impl Client {
 
     fn key(&mut self, key: &[u8]) -> Vec<Answer> {
         let kind = self.ok(words!["TYPE", key]);
-        let content = self.ok(match kind.text() {
+        let mut content = self.ok(match kind.text() {
             b"string" => words!["GET", key],
             b"list" => words!["LRANGE", key, "0", "-1"],
             b"hash" => words!["HGETALL", key],
@@ -136,6 +145,9 @@ impl Client {
             b"zset" => words!["ZRANGE", key, "0", "-1", "WITHSCORES"],
             _ => words!["XINFO", "STREAM", key, "FULL", "COUNT", "0"],
         });
+        if kind.text() == b"stream" {
+            content.keep_copied_times();
+        }
         let mut field_times = Answer::Nil;
         if kind.text() == b"hash" {
             let fields: Args = content.array().iter().step_by(2).map(|field| field.text().to_vec()).collect();
