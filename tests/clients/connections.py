@@ -185,7 +185,8 @@ def messages_without_a_tag() -> None:
     assert plain.pipeline().set("k", 1).publish("news", "one").execute() == [True, 1]
     assert plain.eval("redis.call('publish', 'news', 'two') return redis.call('incr', '{k}n')", 1, "k") == 1
     assert [listener.get_message(timeout=TIMEOUT_S)["data"] for _ in range(2)] == [b"one", b"two"]
-    assert plain.eval("return redis.pcall('incr', 'elsewhere').err", 1, "k").startswith(b"CROSSSLOT")
+    script = "redis.call('incr', '{k}n') return redis.pcall('incr', 'elsewhere').err"
+    assert "CROSSSLOT" in refusal(lambda: plain.eval(script, 1, "k")) and plain.get("{k}n") == b"1"
 
 
 def a_read_from_the_end() -> None:
