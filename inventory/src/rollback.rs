@@ -19,6 +19,9 @@ pub struct RollbackReport {
     reason: Option<String>,
     /// The release whose formats all answering servers hold.
     held_formats: Option<&'static str>,
+    /// Whether a server had started newer formats before the hold began.
+    #[serde(skip)]
+    is_hold_late: bool,
 }
 
 /// Whether one server can return to its previous program. The variants are ordered from best to worst.
@@ -33,6 +36,7 @@ impl RollbackReport {
     /// Returns `None` if the cluster has no previous program and holds no formats.
     pub fn of(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Option<RollbackReport> {
         let (mut holds, mut verdicts, mut silent) = (Vec::new(), Vec::new(), None);
+        let mut disks = Vec::new();
         for node in inventory.servers_of(name) {
             let facts = inventory.host_of(&node).and_then(|host| observed.facts(&host));
             let Some((facts, view)) = facts.and_then(|facts| Some((facts, facts.nodes.get(&node)?))) else {
@@ -40,20 +44,25 @@ impl RollbackReport {
                 continue;
             };
             holds.extend(file_in_use(view).map(|file| file.added.format_hold()));
+            disks.extend(view.running_program().and_then(|program| program.disk));
             verdicts.extend(verdict(&node, facts, view));
         }
         let hold =
             holds.first().copied().flatten().filter(|first| holds.iter().all(|it| *it == Some(*first)));
         let held_formats = hold.map(FormatHold::release);
+        let is_hold_late = hold.is_some_and(|hold| {
+            disks.iter().any(|disk| !hold.allows_state(disk.state) || !hold.allows_meta(disk.meta))
+        });
+        let report = RollbackReport { to: None, is_possible: None, reason: None, held_formats, is_hold_late };
         let Some((worst, to)) = verdicts.into_iter().max() else {
-            return hold.map(|_| RollbackReport { to: None, is_possible: None, reason: None, held_formats });
+            return hold.map(|_| report);
         };
         let (is_possible, reason) = match worst.max(silent.unwrap_or(Verdict::Possible)) {
             Verdict::Possible => (Some(true), None),
             Verdict::Unknown(reason) => (None, Some(reason)),
             Verdict::Impossible(reason) => (Some(false), Some(reason)),
         };
-        Some(RollbackReport { to: Some(to), is_possible, reason, held_formats })
+        Some(RollbackReport { to: Some(to), is_possible, reason, ..report })
     }
 
     /// Describes the report in one line.
@@ -65,6 +74,9 @@ impl RollbackReport {
             None => format!("a rollback to {to} may be impossible ({reason})"),
         });
         let hold = match self.held_formats {
+            Some(release) if self.is_hold_late => {
+                Some(format!("hold_formats is {release}, but the data already has newer formats"))
+            }
             Some(release) => Some(format!("the disk formats of {release} are held")),
             None => (self.is_possible != Some(false)).then(|| "disk formats are not held".to_owned()),
         };

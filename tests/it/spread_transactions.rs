@@ -62,4 +62,8 @@ fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
     assert_eq!(loopback.pid(0), pid, "a reload ends the hold");
     let committed = run();
     assert!(committed.contains("*2\r\n+OK\r\n+OK"), "{committed}");
+
+    loopback.ok("modify config -n c0 hold_formats=0.2.0");
+    loopback.ok("apply config -c c0 --yes");
+    assert!(loopback.ok("status").contains("hold_formats is 0.2.0, but the data already has newer formats"));
 }
