@@ -1,6 +1,7 @@
 //! Reports the commands that slaves have recently refused although Redis would accept them. Some clients hide
 //! these errors, so the operator may see them nowhere else.
 
+use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::metrics::{Metric, SLAVE_LAST_REFUSAL, SLAVE_REFUSALS};
 use dkc_inventory::model::{Inventory, NodeName};
@@ -16,6 +17,24 @@ use crate::world::World;
 /// A refusal is reported for this long.
 const REPORTED_S: u64 = 24 * 3_600;
 
+/// The settings of a cluster on which the advice depends.
+#[derive(Clone, Copy, Default)]
+struct Limits {
+    has_largest_values: bool,
+    holds_formats: bool,
+}
+
+impl Limits {
+    fn of(inventory: &Inventory, name: &ClusterName) -> Limits {
+        let Some(cluster) = inventory.clusters.get(name) else { return Limits::default() };
+        let value_max_bytes = inventory.parameters_of(cluster).unwrap_or_default().value_max_bytes;
+        Limits {
+            has_largest_values: value_max_bytes == dkc_kv::VALUE_MAX_BYTES_LIMIT as u64,
+            holds_formats: inventory.added_parameters_of(cluster).format_hold().is_some(),
+        }
+    }
+}
+
 /// Adds a notice to each slave's report for each reason of its recent refusals. The states stay unchanged.
 pub async fn add_notices(
     world: &World,
@@ -27,19 +46,19 @@ pub async fn add_notices(
     let replies = operation::ask_running(world, inventory, observed, nodes, &ControlRequest::Metrics).await;
     let now_s = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     for answer in replies {
-        let (NodeName::Slave(_, id), ControlReply::Text(metrics)) = answer else { continue };
+        let (NodeName::Slave(cluster, id), ControlReply::Text(metrics)) = answer else { continue };
         let Some(slave) = slaves.iter_mut().find(|slave| slave.id == id) else { continue };
         // The slave's row already names the pairs with such errors, unless only scripts have caused them.
         let status = slave.long.as_ref().and_then(|status| status.slave());
         let names_pairs = status.is_some_and(|status| !status.cross_slot.is_empty());
         let reasons = Reason::ALL.into_iter().filter(|reason| *reason != Reason::CrossSlot || !names_pairs);
-        let subject = format!("slave {id}");
-        slave.troubles.extend(reasons.filter_map(|reason| notice(&subject, &metrics, reason, now_s)));
+        let (subject, limits) = (format!("slave {id}"), Limits::of(inventory, &cluster));
+        slave.troubles.extend(reasons.filter_map(|reason| notice(&subject, &metrics, reason, limits, now_s)));
     }
 }
 
 /// Returns the notice for one reason. A slave of an earlier release lacks the metrics, and so gets none.
-fn notice(subject: &str, metrics: &str, reason: Reason, now_s: u64) -> Option<HealthProblem> {
+fn notice(subject: &str, metrics: &str, reason: Reason, limits: Limits, now_s: u64) -> Option<HealthProblem> {
     let sample = |metric: &Metric| -> Option<u64> {
         let start = format!("{}{{reason=\"{}\"}} ", metric.name, reason.label());
         metrics.lines().find_map(|line| line.strip_prefix(start.as_str()))?.parse().ok()
@@ -49,6 +68,13 @@ fn notice(subject: &str, metrics: &str, reason: Reason, now_s: u64) -> Option<He
         return None;
     }
     let (cause, advice) = match reason {
+        Reason::Value if limits.has_largest_values => {
+            ("for too large a value", "make the application keep its values within 64 MiB")
+        }
+        Reason::Name if limits.holds_formats => (
+            "for too long a key or name",
+            "set hold_formats=off to allow long members, or use shorter keys and names",
+        ),
         Reason::Value => ("for too large a value", "raise the parameter value_max_bytes, up to 64 MiB"),
         Reason::Name => ("for too long a key or name", "make the application use shorter keys and names"),
         Reason::Request => ("for too large a request", "make the application split its bulk calls"),
@@ -77,12 +103,17 @@ mod tests {
             dkc_slave_refusals_total{reason=\"name\"} 0\n\
             dkc_slave_refusal_timestamp_seconds{reason=\"value\"} 1000000\n\
             dkc_slave_refusal_timestamp_seconds{reason=\"name\"} 0\n";
-        let what =
-            |reason, age_s: u64| notice("slave 0", metrics, reason, 1_000_000 + age_s).map(|it| it.what);
+        let what = |reason, age_s: u64| {
+            notice("slave 0", metrics, reason, Limits::default(), 1_000_000 + age_s).map(|it| it.what)
+        };
         let want = "refused 3 commands for too large a value, the latest 2 min ago";
         assert_eq!(what(Reason::Value, 120).as_deref(), Some(want));
         assert_eq!(what(Reason::Value, REPORTED_S), None);
         assert_eq!(what(Reason::Name, 120), None);
         assert_eq!(what(Reason::Work, 120), None);
+
+        let limits = Limits { has_largest_values: true, holds_formats: true };
+        let advice = |reason| notice("slave 0", metrics, reason, limits, 0).unwrap().advice.unwrap();
+        assert!(!advice(Reason::Value).contains("raise") && advice(Reason::Name).contains("hold_formats"));
     }
 }
