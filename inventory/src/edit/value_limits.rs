@@ -97,7 +97,7 @@ pub(super) fn keep_initial_limits(
     );
     if let Some(bytes) = wanted.filter(|_| !set.contains_key(AddedParameters::MEMCACHED_VALUE_MAX)) {
         parameters.insert(AddedParameters::MEMCACHED_VALUE_MAX.to_owned(), Setting::Number(bytes));
-        note.push_str("; your limit applies to memcached pairs");
+        note.push_str("; your limit is set as memcached_value_max_bytes");
     }
     Some(note)
 }
