@@ -116,7 +116,7 @@ fn connections_keep_their_state_when_a_slave_restarts_or_fails_to() {
         (plain.ask("CLIENT LIST\r\n", "\n\r\n").matches("flags=b").count() == 2).then_some(())
     });
 
-    loopback.ok("restart slave --id 0 --yes");
+    assert!(loopback.ok("restart slave --id 0 --yes").contains("restart in place"));
     assert_eq!(subscriber.0.read(&mut [0]).unwrap(), 0, "it may have missed messages");
     caching.check("", ">2\r\n$10\r\ninvalidate\r\n_\r\n");
     restarts_that_fail_leave_the_old_program_serving(&loopback, memcached);
