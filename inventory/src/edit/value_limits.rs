@@ -19,7 +19,8 @@ pub fn with_initial_limits(edited: EditOutcome) -> EditOutcome {
     let (mut after, mut lines) = (edited.inventory.clone(), Vec::new());
     for (name, cluster) in &edited.inventory.clusters {
         if !cluster.founded && edited.before.clusters.get(name).is_none_or(|was| was.id != cluster.id) {
-            // A cluster that is recovered has its parameters from the one that it replaces.
+            // `recover` copies the parameters of the old cluster with the same name. A limit of 64 MiB among
+            // them is not a new choice of the operator, so it must not raise the limit of memcached pairs.
             if !edited.before.clusters.contains_key(name) {
                 extend_limit_to_memcached(&mut after, name);
             }

@@ -1,4 +1,5 @@
-//! Recognises the refusals that Redis would not give, and gives those of a limit the error code `TOOLARGE`.
+//! Recognises the errors with which dkc refuses a command that Redis would accept. If the command exceeded
+//! one of dkc's limits, the client gets the error code `TOOLARGE` instead of `ERR`.
 //!
 //! Some clients hide errors with the code `ERR`. phpredis, for example, returns `false` for them, and throws
 //! an exception for an unknown code.

@@ -59,8 +59,10 @@ struct Queue {
     /// The recorded entries of all replicas, oldest first, each with its index and size.
     entries: VecDeque<(Weak<ReplicaFeed>, u64, u64)>,
     bytes: u64,
-    /// The number of large entries, and the bytes of the newest one that do not count.
+    /// The number of entries that are larger than [`LARGE_ENTRY_BYTES`].
     large_count: usize,
+    /// The bytes by which the queue may exceed the buffer's limit. This is the size of the newest large
+    /// entry, at most `UNCOUNTED_MAX_BYTES`, or 0 if the queue has no large entry.
     uncounted_bytes: u64,
     /// The time until which each consumer wants the recording. Consumers without a name share one entry.
     wanted_until: BTreeMap<String, Instant>,

@@ -156,8 +156,8 @@ async fn output_of(mut command: Command) -> io::Result<Output> {
     tokio::time::timeout(TRIAL_TIMEOUT, command.output()).await?
 }
 
-/// What a slave has received from the previous program of its process. It is empty after an ordinary start,
-/// and once the slave has started.
+/// The sockets and the saved state that the old program passes to the new one in a restart in place. An
+/// ordinary start has none. The slave takes them out of this value when it starts.
 #[derive(Default)]
 pub struct Inheritance(Option<SavedSlave>);
 

@@ -41,7 +41,8 @@ impl Answer {
         all
     }
 
-    /// Sets each consumer's `active-time` to its `seen-time`, which is the only one that copies keep.
+    /// Replaces each consumer's `active-time` with its `seen-time` in a reply to `XINFO STREAM FULL`. A
+    /// restore or a standby does the same, because backups and the feed contain only `seen-time`.
     fn keep_copied_times(&mut self) {
         let Answer::Array(all) = self else { return };
         if all.get(4) == Some(&Answer::Text(b"active-time".to_vec())) {

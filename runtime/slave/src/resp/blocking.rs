@@ -42,7 +42,8 @@ const _: () = {
     }
 };
 
-/// What a blocked command must keep when the slave's next program parses it again.
+/// The deadline and the stream positions of a blocked command. After a restart in place, the new program
+/// parses the command again and continues the wait from these values.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct WaitProgress {
     /// The time of day at which the wait ends.
