@@ -225,8 +225,8 @@ mod tests {
             assert!(range.contains(1) && range.contains(published), "{own:?}");
         }
         assert!(own.vocabulary.0 >= 8, "{own:?}");
-        for feature in Feature::ALL.iter().filter(|feature| **feature > Feature::Transactions) {
-            assert!(feature.wire_version() > 19, "{feature:?}");
+        for capability in Capability::ALL.iter().filter(|it| **it > Capability::Transactions) {
+            assert!(capability.wire_version() > 19, "{capability:?}");
         }
     }
 
