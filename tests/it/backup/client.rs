@@ -43,7 +43,7 @@ impl Answer {
 
     /// Replaces each consumer's `active-time` with its `seen-time` in a reply to `XINFO STREAM FULL`. A
     /// restore or a standby does the same, because backups and the feed contain only `seen-time`.
-    fn keep_copied_times(&mut self) {
+    pub fn keep_copied_times(&mut self) {
         let Answer::Array(all) = self else { return };
         if all.get(4) == Some(&Answer::Text(b"active-time".to_vec())) {
             all[5] = all[3].clone();
@@ -138,7 +138,7 @@ impl Client {
 
     fn key(&mut self, key: &[u8]) -> Vec<Answer> {
         let kind = self.ok(words!["TYPE", key]);
-        let mut content = self.ok(match kind.text() {
+        let content = self.ok(match kind.text() {
             b"string" => words!["GET", key],
             b"list" => words!["LRANGE", key, "0", "-1"],
             b"hash" => words!["HGETALL", key],
@@ -146,9 +146,6 @@ impl Client {
             b"zset" => words!["ZRANGE", key, "0", "-1", "WITHSCORES"],
             _ => words!["XINFO", "STREAM", key, "FULL", "COUNT", "0"],
         });
-        if kind.text() == b"stream" {
-            content.keep_copied_times();
-        }
         let mut field_times = Answer::Nil;
         if kind.text() == b"hash" {
             let fields: Args = content.array().iter().step_by(2).map(|field| field.text().to_vec()).collect();

@@ -153,11 +153,14 @@ impl Seen {
         Seen { keys: redis.dump(), flags: (0..MEMCACHED_KEYS).map(flags).collect() }
     }
 
+    /// Checks that this is a complete copy of `wanted`.
     #[track_caller]
     pub fn assert_equals(&self, wanted: &Seen) {
         let short = |text: String| text.chars().take(2000).collect::<String>();
         for key in self.keys.keys().chain(wanted.keys.keys()) {
-            let (got, want) = (self.keys.get(key), wanted.keys.get(key));
+            let mut copied = wanted.keys.get(key).cloned();
+            copied.iter_mut().flatten().for_each(Answer::keep_copied_times);
+            let (got, want) = (self.keys.get(key), copied.as_ref());
             let shown = |answers| short(format!("{answers:?}"));
             assert!(
                 got == want,
