@@ -131,10 +131,11 @@ impl WaitState {
     /// Completes when the pair has stopped and the connection is idle. The connection's task must poll this
     /// after its other work, because the start of an idle wait wakes nobody.
     pub async fn until_idle_at_end(&self) {
-        poll_fn(|context| {
-            self.waker.register(context.waker());
-            if self.is_ending() && self.is_idle() { Poll::Ready(()) } else { Poll::Pending }
-        })
+        poll_fn(
+            |context| {
+                if self.watch_ending(context) && self.is_idle() { Poll::Ready(()) } else { Poll::Pending }
+            },
+        )
         .await;
     }
 }

@@ -4,7 +4,7 @@
 //! records arrive would evict or refuse some of them, and ports or zones may not suit the new cluster.
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::config::{Parameter, Parameters, Setting};
+use dkc_cluster::config::{FormatHold, Parameter, Parameters, Setting};
 use dkc_inventory::model::Overrides;
 
 /// This parameter cannot change once a cluster has started.
@@ -24,7 +24,7 @@ pub fn differences(recorded: Option<&Overrides>, target: &Parameters, cluster: &
             continue;
         };
         match value {
-            _ if present == *value || name == "hold_formats" => {}
+            _ if present == *value || name == FormatHold::PARAMETER => {}
             // `modify config` would refuse the whole command for segments that cannot hold a value.
             Setting::Number(bytes) if name == "log_segment_bytes" && !holds_values(target, *bytes) => {}
             _ if name == IMMUTABLE_PARAMETER => lines.push(format!(

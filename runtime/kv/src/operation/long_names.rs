@@ -10,12 +10,7 @@ fn is_long(name: &Bytes) -> bool {
 }
 
 fn has_long_name(content: &Content) -> bool {
-    match content {
-        Content::Hash(pairs) => pairs.iter().any(|(field, _)| is_long(field)),
-        Content::Set(members) => members.iter().any(is_long),
-        Content::SortedSet(elements) => elements.iter().any(|(_, member)| is_long(member)),
-        Content::String(_) | Content::List(_) | Content::Stream(_) => false,
-    }
+    content.names_and_values().any(|(name, _)| name.len() > KEY_MAX_BYTES)
 }
 
 impl Act {

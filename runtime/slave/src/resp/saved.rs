@@ -77,13 +77,7 @@ impl SavedSharedState {
 }
 
 fn encode_command(words: &[Bytes]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        bytes.extend_from_slice(word);
-        bytes.extend_from_slice(b"\r\n");
-    }
-    bytes
+    dkc_resp::command(&Vec::from_iter(words.iter().map(Bytes::as_ref))).into()
 }
 
 impl Resp {
