@@ -164,7 +164,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         if item.session != 0 {
             self.keep_outcome(item, &outcome);
             if !self.tablet.has_large_elements() && is_large(&outcome) {
-                self.tablet.missed.large_data |=
+                self.tablet.has_missed_large_data |=
                     self.changes.writes() > writes_before && changes_data(&item.write);
             }
         }

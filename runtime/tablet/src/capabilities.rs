@@ -136,7 +136,7 @@ impl Tablet {
                 needs.push(need);
             }
         };
-        add(Need::LARGE_DATA, &|| self.missed.large_data);
+        add(Need::LARGE_DATA, &|| self.has_missed_large_data);
         for item in &batch.items {
             let Write::Operations(all) = &item.write else { continue };
             add(Need::CONSUMERS, &|| all.has(uses_consumer));
@@ -158,11 +158,4 @@ impl Tablet {
     pub fn has_large_elements(&self) -> bool {
         self.capability >= Capability::LargeElements
     }
-}
-
-/// Hints for the leader that an applied write would have used a capability. No row depends on them, so
-/// replicas may differ in them.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct MissedNeeds {
-    pub large_data: bool,
 }

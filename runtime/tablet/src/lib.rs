@@ -227,7 +227,9 @@ pub struct Tablet {
     starts: Option<Layout>,
     /// See [`Tablet::start_with_next_batch`].
     starts_capability: Option<Capability>,
-    missed: capabilities::MissedNeeds,
+    /// A hint for the leader that an applied write would have used `Capability::LargeElements`. No row
+    /// depends on it, so replicas may differ in it.
+    has_missed_large_data: bool,
     /// The data row at which the conversion of collections to trees continues.
     convert_from: Option<Vec<u8>>,
     /// A hint for the leader that some collection still has a row for each entry, so that the tablet should
@@ -288,7 +290,7 @@ impl Tablet {
             has_budget: true,
             starts: None,
             starts_capability: None,
-            missed: Default::default(),
+            has_missed_large_data: false,
             convert_from: None,
             has_entry_rows: false,
             has_edited_large_string: false,

@@ -24,12 +24,15 @@ pub fn layout_to_start(machine: &Machine, transport: &Transport, batch: &Batch) 
 /// required need that cannot be met. The batch must then stay out of the log, where it could stop a replica
 /// with an older release.
 pub fn need_to_meet(machine: &Machine, transport: &Transport, batch: &Batch) -> Result<Option<Need>, Need> {
-    let needs = machine.needs_before(batch);
-    let is_decisive = |need: &Need| need.is_required || can_start(machine, transport, *need);
-    match needs.into_iter().rfind(is_decisive) {
-        Some(need) if need.is_required && !can_start(machine, transport, need) => Err(need),
-        need => Ok(need),
+    for need in machine.needs_before(batch).into_iter().rev() {
+        if can_start(machine, transport, need) {
+            return Ok(Some(need));
+        }
+        if need.is_required {
+            return Err(need);
+        }
     }
+    Ok(None)
 }
 
 /// Returns whether the leader may start the capability now.

@@ -205,11 +205,12 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     /// it exceeds one.
     fn count(&mut self, operation: &Operation) -> Result<(), ScriptAbort> {
         let tablet = &*self.context.tablet;
-        let bytes_max = OPERATIONS_MAX_BYTES;
         self.written_bytes += postcard::experimental::serialized_size(operation).unwrap_or(0);
-        if (self.may_expand && self.written_bytes > bytes_max) || self.written.len() >= BULK_OPERATIONS_MAX {
+        if (self.may_expand && self.written_bytes > OPERATIONS_MAX_BYTES)
+            || self.written.len() >= BULK_OPERATIONS_MAX
+        {
             return Err(ScriptAbort::because(format_args!(
-                "writes more than {bytes_max} bytes or {BULK_OPERATIONS_MAX} times"
+                "writes more than {OPERATIONS_MAX_BYTES} bytes or {BULK_OPERATIONS_MAX} times"
             )));
         }
         if self.may_expand && tablet.size_bytes() > self.bytes_before + GROWTH_MAX_BYTES {

@@ -56,7 +56,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let (is_final, outcome) = (reply != RESTART, Outcome::Reply(reply));
         if is_final {
             self.keep_outcome(item, if is_partial { &Outcome::Unknown } else { &outcome });
-            self.tablet.missed.large_data |=
+            self.tablet.has_missed_large_data |=
                 (is_partial || is_large(&outcome)) && part.has(Act::changes_data);
         }
         Ok(outcome)

@@ -193,7 +193,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         // A part of a transaction does not know the commands of the other tablets.
         let (is_part, writes) = (operations.step().is_some(), operations.has(Act::changes_data));
         let is_partial = is_part || (writes && operations.commands().len() > 1);
-        self.tablet.missed.large_data |= is_partial && writes;
+        self.tablet.has_missed_large_data |= is_partial && writes;
         is_partial && self.tablet.has_large_elements()
     }
 

@@ -177,7 +177,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 return fault(Fault::ElementTooLong);
             }
             // A standby accepts the elements of its primary with any capability.
-            self.tablet.missed.large_data = true;
+            self.tablet.has_missed_large_data = true;
         }
         let old = self.swap_entry(open, &entry_key(ELEMENT, name), value)?;
         open.head.count(name.len(), old.as_deref(), value);
