@@ -8,7 +8,7 @@ use dkc_cluster::config::{AddedParameters, NodeConfig, NodeFile, Role, Vocabular
 
 use super::deploy::{config_step, host_steps, install_refusals, runs_as, service_step};
 use super::forecast::Draft;
-use super::start::{is_kept, port_refusals, start_action};
+use super::start::{has_started, is_kept, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, DeployRequest, HostAction, Operation, Plan, PlanRefusals, Program};
 use crate::generation::Generation;
@@ -124,6 +124,8 @@ fn node_steps(
     actions.into_iter().for_each(|action| steps.node(Phase::InstallNodes, place, action));
     if !is_kept(place) {
         steps.node(Phase::Start, place, start_action(place));
+    }
+    if !has_started(place) {
         steps.node(Phase::Ready, place, HostAction::WaitReady { dir });
     }
 }

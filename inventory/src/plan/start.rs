@@ -1,8 +1,8 @@
 //! Plans `start`, which starts all stopped nodes at once. The first start of a cluster also bootstraps its
 //! ring, which requires all initial members.
 //!
-//! Running nodes are not touched. The plan waits for nodes that are still delayed by their `before_start_*`
-//! parameters.
+//! Running nodes are not touched. The plan waits for those that do not answer yet, for example because of
+//! their `before_start_*` parameters, or because their service manager has just restarted them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -164,9 +164,9 @@ pub(super) fn is_kept(place: &ObservedNode<'_>) -> bool {
     place.view().is_kept()
 }
 
-/// Returns whether the node runs under its service manager and has finished its `before_start_*` waits.
+/// Returns whether the node runs under its service manager and answers on its control socket.
 pub(super) fn has_started(place: &ObservedNode<'_>) -> bool {
-    is_kept(place) && place.view().waits_for.is_none()
+    is_kept(place) && place.view().status.is_some()
 }
 
 pub(super) fn is_running(place: &ObservedNode<'_>) -> bool {

@@ -262,6 +262,21 @@ pub fn slave_status(inventory: &Inventory, node: &NodeName) -> NodeStatus {
     NodeStatus { role, node_uuid, ..server_status(inventory, &server, &[], 1) }
 }
 
+/// Returns the state in which every running node answers with its status.
+pub fn answering(inventory: &Inventory, observed: &ObservedState) -> ObservedState {
+    let mut observed = observed.clone();
+    for host in observed.hosts.values_mut() {
+        let HostView::Facts(facts) = host else { continue };
+        for (node, view) in facts.nodes.iter_mut().filter(|(_, view)| view.is_running()) {
+            view.status = Some(Box::new(match node {
+                NodeName::Server(..) => server_status(inventory, node, &Vec::from_iter(0..16), 1),
+                NodeName::Slave(..) => slave_status(inventory, node),
+            }));
+        }
+    }
+    observed
+}
+
 /// Marks a node as running, with its status when it is a server.
 pub fn run(inventory: &Inventory, observed: &mut ObservedState, node: &NodeName) {
     let host = inventory.host_of(node).unwrap();

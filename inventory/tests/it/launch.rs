@@ -147,7 +147,7 @@ fn one_plan_leads_from_bare_hosts_to_a_cluster_that_serves_after_any_interruptio
         let end = apply(&partial, &rest);
         let recorded = record(&record(&inventory, &plan), &rest);
         assert!(recorded.clusters[&"c1".parse().unwrap()].founded);
-        let left = planned(&recorded, &end).unwrap();
+        let left = planned(&recorded, &crate::lab::answering(&recorded, &end)).unwrap();
         assert!(left.is_empty(), "after {count} steps:\n{}", left.text());
     }
 }
@@ -236,8 +236,9 @@ fn a_backup_is_restored_before_any_slave_starts_and_only_once() {
 
     let (after, partial) = (record(&inventory, &plan), apply(&bare, &plan));
     let past = |done: usize| vec![PastPlan { plan: plan.clone(), done: (1..=done as u32).collect() }];
-    assert!(launch(&after, &partial, "d", past(plan.steps.len())).unwrap().is_empty());
-    let rest = launch(&after, &partial, "d", past(restore)).unwrap();
+    let serving = crate::lab::answering(&after, &partial);
+    assert!(launch(&after, &serving, "d", past(plan.steps.len())).unwrap().is_empty());
+    let rest = launch(&after, &serving, "d", past(restore)).unwrap();
     let left: Vec<String> = rest.steps.iter().map(|step| step.action.words()).collect();
     assert_eq!(left[..2], text[restore - 1..=restore]);
     assert_eq!(left.len(), 4, "and a look at the whole: {left:?}");

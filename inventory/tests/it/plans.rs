@@ -420,7 +420,7 @@ fn a_start_after_an_interrupted_bootstrap_restores_the_missing_revocations() {
 }
 
 #[test]
-fn a_start_waits_for_servers_in_their_before_start_hook_and_then_bootstraps() {
+fn a_start_waits_for_servers_that_do_not_answer_yet_and_then_bootstraps() {
     let (inventory, observed) = deployed();
     let start = |observed: &ObservedState| {
         plan::start(&inventory, observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap()
@@ -431,6 +431,13 @@ fn a_start_waits_for_servers_in_their_before_start_hook_and_then_bootstraps() {
     let first = NodeName::Server("c0".parse().unwrap(), MemberNo(0));
     lab::facts_mut(&mut interrupted, "10.77.0.11").nodes.get_mut(&first).unwrap().waits_for =
         Some("the pause before its start (60 s)".into());
+    assert!(steps(&start(&interrupted)).contains(&"wait until c0-1 is ready".to_owned()));
+    let second = NodeName::Server("c0".parse().unwrap(), MemberNo(1));
+    let mut status = lab::server_status(&inventory, &second, &[], 1);
+    let dkc_cluster::control::RoleStatus::Server(server) = &mut status.role else { unreachable!() };
+    server.is_founded = false;
+    lab::facts_mut(&mut interrupted, "10.77.0.12").nodes.get_mut(&second).unwrap().status =
+        Some(status.into());
     let want = [
         "start c0-2 (dkcd's own supervisor)",
         "wait until c0-0 is ready",

@@ -249,7 +249,7 @@ proptest! {
         let half = apply_some(&observed, &start, start.steps.len() * cut / 100);
         let rest = plan::start(&inventory, &half, &request).unwrap();
         let (observed, inventory) = (apply(&half, &rest), record(&inventory, &start));
-        prop_assert!(plan::start(&inventory, &observed, &request).unwrap().is_empty());
+        prop_assert!(plan::start(&inventory, &lab::answering(&inventory, &observed), &request).unwrap().is_empty());
 
         let request = StartRequest { operation: lab::operation("start"), target: Target::Slaves { ids: Vec::new() } };
         let observed = apply(&observed, &plan::start(&inventory, &observed, &request).unwrap());

@@ -277,6 +277,9 @@ fn a_machine_that_has_joined_has_nothing_left_to_do() {
     if let Some(unit) = unit {
         view.files.insert("unit".into(), render::digest(&unit));
     }
+    let registered = lab::three_servers();
+    let any_slave = NodeName::Slave(node.cluster().clone(), *registered.slaves.keys().next().unwrap());
+    view.status = Some(Box::new(lab::slave_status(&registered, &any_slave)));
     facts.nodes.insert(node, view);
     let plan = plan::join(&observed, &join_request()).unwrap();
     assert!(plan.is_empty(), "{:?}", steps(&plan));
