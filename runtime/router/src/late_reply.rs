@@ -1,6 +1,5 @@
-//! Keeps the reply to an attempt that has timed out. Before state format 12, a tablet does not remember
-//! large replies, so the reply to the first attempt may be the only copy of a value that the write has
-//! removed.
+//! Keeps the reply to an attempt that has timed out. Before state format 12, a tablet may forget large
+//! replies, so the reply to the first attempt may be the only copy of a value that the write has removed.
 
 use std::sync::Arc;
 

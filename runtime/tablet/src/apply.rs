@@ -122,6 +122,10 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             (Verdict::Apply, mode) if mode != Mode::Primary && item.write.needs_primary() => {
                 Verdict::Answer(Outcome::NotPrimary(mode))
             }
+            // Other replicas may lack this reply, so it must not count towards `answer_bytes` (R1).
+            (Verdict::Answer(Outcome::Unknown), _) => Verdict::Answer(
+                self.tablet.sessions.unstored_reply(item).map_or(Outcome::Unknown, Outcome::Reply),
+            ),
             (verdict, _) => verdict,
         })
     }
@@ -140,8 +144,11 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         // copy.
         let is_read =
             || matches!(&item.write, Write::Operations(all) if !all.is_write() && all.step().is_none());
-        let may_add_row = self.tablet.has_large_elements() && is_large(outcome) && !is_read();
-        self.tablet.sessions.keep(item, outcome, may_add_row);
+        let (needs_row, has_rows) = (is_large(outcome) && !is_read(), self.tablet.has_large_elements());
+        self.tablet.sessions.keep(item, outcome, needs_row && has_rows);
+        if needs_row && !has_rows {
+            self.tablet.sessions.keep_unstored(item, outcome);
+        }
     }
 
     /// Applies one item if it is admitted, and stores the outcome in its session. The first write that needs

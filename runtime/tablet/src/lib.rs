@@ -89,6 +89,7 @@ mod stop;
 pub mod testing;
 pub mod transactions;
 mod tree;
+mod unstored_replies;
 mod view;
 mod watches;
 

@@ -13,7 +13,7 @@
 //!
 //! From state format 12 on, a large reply has a row of its own, which only a retry reads. The row is in the
 //! slot of its write, so it follows the key through a split. No collection has the incarnation 0. Earlier
-//! formats keep `Unknown` in place of a large reply.
+//! formats store `Unknown` in place of a large reply, and keep the reply only in memory.
 //!
 //! Idle sessions expire by a separate clock, which each batch moves by at most `CLOCK_STEP_MAX_MS`. With the
 //! replicated clock, one jump in time could make a tablet forget all sessions while retries are in flight. A
@@ -33,6 +33,7 @@ use dkc_kv::{Record, Reply};
 use crate::batch::{decode_outcome, decode_outcome_after, encode_outcome};
 use crate::head::element_prefix;
 use crate::rows::{FORMAT, KIND_ELEMENT, KIND_SESSION, check_format};
+use crate::unstored_replies::UnstoredReplies;
 use crate::{Changes, Item, Outcome, Rows, is_own};
 
 /// The maximum number of sessions in a tablet. Each slave process has one, of about 1 KiB when busy. Further
@@ -80,14 +81,15 @@ pub struct Sessions {
     changed: Vec<u64>,
     /// The rows of large replies that this batch must write or delete.
     replies: Changes,
+    unstored: UnstoredReplies,
     /// No session reaches `IDLE_MAX_MS` before this time.
     none_idle_before_ms: u64,
 }
 
 impl Default for Sessions {
     fn default() -> Self {
-        let (by_id, changed, replies) = Default::default();
-        Sessions { by_id, changed, replies, none_idle_before_ms: u64::MAX }
+        let (by_id, changed, replies, unstored) = Default::default();
+        Sessions { by_id, changed, replies, unstored, none_idle_before_ms: u64::MAX }
     }
 }
 
@@ -138,7 +140,8 @@ impl Sessions {
         if self.by_id.len() + ids.len() - by_id.len() > SESSIONS_MAX {
             by_id = self.by_id.clone();
         }
-        Sessions { by_id, none_idle_before_ms: self.none_idle_before_ms, ..Sessions::default() }
+        let unstored = self.unstored.copy_for(items);
+        Sessions { by_id, unstored, none_idle_before_ms: self.none_idle_before_ms, ..Sessions::default() }
     }
 
     pub fn contains(&self, id: u64) -> bool {
@@ -151,7 +154,7 @@ impl Sessions {
         if now_ms < self.none_idle_before_ms {
             return;
         }
-        let Sessions { changed, replies, .. } = self;
+        let Sessions { changed, replies, unstored, .. } = self;
         let mut oldest_ms = u64::MAX - IDLE_MAX_MS;
         self.by_id.retain(|&id, session| {
             let is_kept = now_ms < session.last_used_ms.saturating_add(IDLE_MAX_MS);
@@ -159,6 +162,7 @@ impl Sessions {
                 oldest_ms = oldest_ms.min(session.last_used_ms);
             } else {
                 session.forget_below(id, u64::MAX, replies);
+                unstored.forget_below(id, u64::MAX);
                 changed.push(id);
             }
             is_kept
@@ -185,6 +189,7 @@ impl Sessions {
         }
         session.last_used_ms = now_ms;
         session.forget_below(item.session, item.answered_below, &mut self.replies);
+        self.unstored.forget_below(item.session, session.answered_below);
         if item.sequence < session.answered_below {
             return Ok(Verdict::Answer(Outcome::Unknown));
         }
@@ -237,6 +242,18 @@ impl Sessions {
         }
     }
 
+    /// Keeps a large reply that gets no row in this replica's memory.
+    pub fn keep_unstored(&mut self, item: &Item, outcome: &Outcome) {
+        if let (Outcome::Reply(reply), true) = (outcome, self.contains(item.session)) {
+            self.unstored.keep(item, detached(reply));
+        }
+    }
+
+    /// Returns the reply for an item whose verdict is `Unknown`, if this replica still has it in memory.
+    pub fn unstored_reply(&self, item: &Item) -> Option<Reply> {
+        self.unstored.get(item).cloned()
+    }
+
     /// Adds the rows of the sessions that changed, and of their replies in these slots. After a split, a
     /// session also lists the replies of the sibling, which deletes them itself.
     pub fn write(&mut self, changes: &mut Changes, slots: &RangeInclusive<SlotId>) {
@@ -274,6 +291,7 @@ impl Sessions {
             Some((last_used_ms, id)) if last_used_ms.saturating_add(KEEP_MIN_MS) <= now_ms => {
                 if let Some(mut session) = self.by_id.remove(&id) {
                     session.forget_below(id, u64::MAX, &mut self.replies);
+                    self.unstored.forget_below(id, u64::MAX);
                 }
                 self.changed.push(id);
                 true
@@ -326,19 +344,25 @@ impl Session {
     }
 }
 
-/// Returns the outcome for the row of a session. A large reply becomes `Unknown`. A small one is copied, so
-/// that it does not keep a larger buffer alive.
+/// Returns the outcome for the row of a session. A large reply becomes `Unknown`.
 fn outcome_to_store(outcome: &Outcome) -> Outcome {
     match outcome {
         Outcome::Reply(Reply::Record(record)) if record.value.len() > KEPT_VALUE_MAX_BYTES => {
             Outcome::Unknown
         }
-        Outcome::Reply(Reply::Record(record)) => {
-            let value = Bytes::copy_from_slice(&record.value);
-            Outcome::Reply(Reply::Record(Record { value, ..record.clone() }))
-        }
         Outcome::Reply(Reply::Value(value)) if value.size_bytes() > KEPT_VALUE_MAX_BYTES => Outcome::Unknown,
-        Outcome::Reply(Reply::Value(value)) => Outcome::Reply(Reply::Value(value.detached())),
+        Outcome::Reply(reply) => Outcome::Reply(detached(reply)),
+        other => other.clone(),
+    }
+}
+
+/// Copies a reply, so that it does not keep a larger buffer alive.
+fn detached(reply: &Reply) -> Reply {
+    match reply {
+        Reply::Record(record) => {
+            Reply::Record(Record { value: Bytes::copy_from_slice(&record.value), ..record.clone() })
+        }
+        Reply::Value(value) => Reply::Value(value.detached()),
         other => other.clone(),
     }
 }

@@ -119,6 +119,24 @@ fn a_retried_pop_gets_its_large_job_from_the_next_leader_and_after_a_power_cut()
 }
 
 #[test]
+fn a_retried_pop_gets_its_large_job_from_the_next_leader_before_the_new_format() {
+    let mut lab = Lab::new(3, 1, |_| {});
+    for server in &mut lab.servers {
+        start_with_wire(server, Capability::LargeElements.wire_version() - 1);
+    }
+    lab.servers.iter().for_each(Server::wait_until_responsive);
+    lab.found();
+    lab.wait_for_leaders();
+    assert_eq!(run(&lab.servers[0], &["rpush", "queue", &job("1"), &job("2")]), answer(Value::Integer(2)));
+    let (leader, reply) = pop(&lab, false);
+    assert!(is_job(&reply, "1"));
+    lab.servers[leader].kill();
+    let (leader, reply) = pop(&lab, true);
+    assert!(is_job(&reply, "1"));
+    assert!(formats_of(&lab.servers[leader]).state < FORMAT);
+}
+
+#[test]
 fn long_members_change_nothing_until_the_last_server_is_upgraded() {
     // With two servers, every leader has connected to the other one and knows its version.
     let mut lab = Lab::new(2, 1, |_| {});

@@ -305,9 +305,7 @@ impl Evaluation {
                 Ok((written, answer)) if answer.size_bytes() > KEPT_VALUE_MAX_BYTES => {
                     context.answer_bytes += answer.size_bytes();
                     let mut logged = effects(written, Some(answer));
-                    let is_logged = context.tablet.has_large_elements()
-                        && usage.may_write
-                        && logged.write.payload_bytes() <= LOGGED_MAX_BYTES;
+                    let is_logged = usage.may_write && logged.write.payload_bytes() <= LOGGED_MAX_BYTES;
                     let Write::Effects(effects) = &mut logged.write else { unreachable!("it has effects") };
                     large_answers[place] = effects.answer.take_if(|_| !is_logged);
                     outcomes[place] =

@@ -119,7 +119,7 @@ fn an_aborted_script_changes_nothing_and_ends_its_entry() {
 }
 
 #[test]
-fn a_large_answer_stays_out_of_the_log_before_state_format_12() {
+fn a_script_returns_a_large_answer_before_state_format_12() {
     let value = "v".repeat(2 * KEPT_VALUE_MAX_BYTES);
     let items = vec![script(1, &format!("set n {value}; get n"), false)];
     assert_eq!(answers(&mut BTreeMap::new(), items), [Value::Text(value.into())]);

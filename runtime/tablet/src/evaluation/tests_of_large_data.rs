@@ -286,3 +286,29 @@ fn a_bulk_call_with_more_commands_than_0_3_0_allows_waits_for_the_format() {
     assert_eq!(crate::refusal_before_large_elements(&fits), None);
     assert!(crate::refusal_before_large_elements(&too_long).is_some());
 }
+
+#[test]
+fn before_the_new_format_a_follower_keeps_a_popped_job_in_memory_but_not_in_its_rows() {
+    let job = "j".repeat(KEPT_VALUE_MAX_BYTES + 1);
+    for pop in [plain(1, "lpop n"), script(1, "lpop n", false)] {
+        let mut leader = Replica { has_old_peer: true, ..Replica::default() };
+        leader.command(&format!("rpush n {job} next"));
+        let (mut follower, mut rows) = (leader.tablet(), leader.rows.clone());
+        // The leader restarts after every entry, and the follower keeps running.
+        let mut outcome_at_follower = |item: Item| {
+            let batch = Batch { now_ms: 0, epoch: 1, items: vec![item] };
+            let batch =
+                Evaluation::new(&leader.tablet(), &batch, 0).run(&rows, &batch, &leader).unwrap().batch;
+            leader.apply_entry(&batch.encode());
+            let (mut outcomes, changes) = follower.apply(&rows, &batch).unwrap();
+            write_changes(&mut rows, changes);
+            assert!(rows == leader.rows && leader.reply_rows() == 0);
+            outcomes.remove(0)
+        };
+        let first = outcome_at_follower(pop.clone());
+        assert!(format!("{first:?}").contains(&job));
+        assert_eq!(outcome_at_follower(retry(pop.clone())), first);
+        outcome_at_follower(Item { answered_below: 2, ..plain(2, "incr count") });
+        assert_eq!(outcome_at_follower(retry(pop)), Outcome::Unknown);
+    }
+}

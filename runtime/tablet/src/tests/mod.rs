@@ -406,7 +406,7 @@ fn a_retry_in_an_unknown_session_has_an_unknown_outcome() {
 }
 
 #[test]
-fn a_large_record_is_not_kept_for_retries() {
+fn before_format_12_a_large_record_is_kept_for_retries_only_until_a_restart() {
     let large = Record {
         value: Bytes::from(vec![b'x'; KEPT_VALUE_MAX_BYTES + 1]),
         flags: 0,
@@ -420,10 +420,14 @@ fn a_large_record_is_not_kept_for_retries() {
     let value = large.value.clone();
     let set = Write::Store { key: k("k"), mode: StoreMode::Set, flags: 0, expiry: Expiry::Never, value };
     let gat = Write::GetAndTouch { key: k("k"), expiry: Expiry::Never };
-    let items = vec![item(1, 1, 1, false, set), item(1, 2, 1, false, gat.clone()), item(1, 2, 1, true, gat)];
+    let items =
+        vec![item(1, 1, 1, false, set), item(1, 2, 1, false, gat.clone()), item(1, 2, 1, true, gat.clone())];
     let (outcomes, changes) = tablet.apply(&rows, &Batch { now_ms: 0, epoch: 1, items }).unwrap();
     write_changes(&mut rows, changes);
-    assert_eq!(outcomes[1..], [Outcome::Reply(Reply::Record(large)), Outcome::Unknown]);
+    assert_eq!(outcomes[1..], vec![Outcome::Reply(Reply::Record(large)); 2]);
+    let mut tablet = Tablet::open(&rows, 1024 * 1024, ALL_SLOTS).unwrap();
+    let retry = Batch { now_ms: 0, epoch: 1, items: vec![item(1, 2, 1, true, gat)] };
+    assert_eq!(tablet.apply(&rows, &retry).unwrap().0, [Outcome::Unknown]);
 }
 
 #[test]
