@@ -19,7 +19,8 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{
-    BadFrame, FRAME_MAX_BYTES, FRAME_MAX_BYTES_BEFORE_HELLO, Frame, FrameDecoder, Kind, encode_with,
+    APPEND_FRAME_MAX_BYTES, BadFrame, FRAME_MAX_BYTES, FRAME_MAX_BYTES_BEFORE_HELLO, Frame, FrameDecoder,
+    Kind, encode_with,
 };
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
@@ -264,9 +265,10 @@ fn append_frame(
     let start = out.len();
     encode_with(wire, kind, id, group, out, body);
     let bytes = out.len() - start;
-    if bytes > FRAME_MAX_BYTES {
+    let max = if kind == Kind::RaftAppend { APPEND_FRAME_MAX_BYTES } else { FRAME_MAX_BYTES };
+    if bytes > max {
         out.truncate(start);
-        return Err(NetError::not_sent(BadFrame::TooLong { length: bytes, max: FRAME_MAX_BYTES }));
+        return Err(NetError::not_sent(BadFrame::TooLong { length: bytes, max }));
     }
     Ok(())
 }
@@ -326,6 +328,11 @@ impl FrameReader {
     /// Raises the frame size limit to its full value. Call it only once the peer is trusted.
     pub(crate) fn allow_large_frames(&mut self) {
         self.decoder.set_max(FRAME_MAX_BYTES);
+    }
+
+    /// Raises the limit further, for the Raft appends of another server.
+    pub(crate) fn allow_large_appends(&mut self) {
+        self.decoder.set_max(APPEND_FRAME_MAX_BYTES);
     }
 
     fn decode(&mut self) -> Result<Vec<Frame>, BadFrame> {

@@ -206,7 +206,11 @@ impl Handshake {
             self.members.learn(address.ip());
         }
         let place = self.hello(&mut frames, &sender, (&peer, alpn, address), admit).await?;
-        frames.allow_large_frames();
+        if alpn == Alpn::Peer {
+            frames.allow_large_appends()
+        } else {
+            frames.allow_large_frames()
+        }
         dkc_platform::task::spawn(trust.close_when_distrusted(sender.clone(), Duration::ZERO));
         Ok(HandshakeOutcome::Node(Connection { peer, alpn, address, frames, sender }, place))
     }

@@ -97,6 +97,9 @@ pub const HEADER_BYTES: usize = 4 + 1 + 1 + 8 + 2;
 /// The largest frame after the `Hello` was accepted. It fits the largest value with its headers. Raft
 /// snapshots and batches of log entries are split to stay below it.
 pub const FRAME_MAX_BYTES: usize = 80 * 1024 * 1024;
+/// The largest Raft append. From state format 12 on, an entry can have the largest reply beside the largest
+/// write. Releases before that format accept only [`FRAME_MAX_BYTES`].
+pub const APPEND_FRAME_MAX_BYTES: usize = FRAME_MAX_BYTES + dkc_kv::VALUE_MAX_BYTES_LIMIT;
 /// The largest value in a reply if [`Request::reply_is_bounded`] is set. For a larger value, only its size is
 /// returned.
 pub const REPLY_BOUNDED_MAX_BYTES: usize = 64 * 1024;

@@ -384,7 +384,7 @@ impl Machine {
     }
 
     /// See [`Tablet::has_large_elements`].
-    pub(crate) fn has_large_elements(&self) -> bool {
+    pub fn has_large_elements(&self) -> bool {
         self.lock_for_reading().tablet().is_some_and(Tablet::has_large_elements)
     }
 

@@ -227,7 +227,8 @@ impl Transaction {
         let (other_bytes, others) = (answers.bytes, answers.in_order());
         // The session can keep the reply only if the entry has the answers of the other tablets.
         let logs_others = other_bytes <= KEPT_VALUE_MAX_BYTES
-            || other_bytes + own.operations.payload_bytes() <= LOGGED_MAX_BYTES;
+            || other_bytes + own.operations.payload_bytes() <= LOGGED_MAX_BYTES
+            || self.group.machine.has_large_elements();
         let decision = Decision {
             id,
             holds_locks: !locked.is_empty(),

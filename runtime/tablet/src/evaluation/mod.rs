@@ -47,7 +47,8 @@ use crate::sessions::{KEPT_VALUE_MAX_BYTES, Verdict};
 use crate::watches::is_token;
 use crate::{Batch, Item, Need, Outcome, Rows, Tablet};
 
-/// The largest size of a write's effects and answer together. A larger answer stays out of the log entry.
+/// The largest size of a write's effects and answer together before state format 12. A larger answer then
+/// stays out of the log entry, which would not fit into the frames of earlier releases.
 pub const LOGGED_MAX_BYTES: usize = dkc_kv::VALUE_MAX_BYTES_LIMIT;
 
 /// The error that the client of an aborted script receives. The script cannot catch it.
@@ -305,7 +306,9 @@ impl Evaluation {
                 Ok((written, answer)) if answer.size_bytes() > KEPT_VALUE_MAX_BYTES => {
                     context.answer_bytes += answer.size_bytes();
                     let mut logged = effects(written, Some(answer));
-                    let is_logged = usage.may_write && logged.write.payload_bytes() <= LOGGED_MAX_BYTES;
+                    let is_logged = usage.may_write
+                        && (context.tablet.has_large_elements()
+                            || logged.write.payload_bytes() <= LOGGED_MAX_BYTES);
                     let Write::Effects(effects) = &mut logged.write else { unreachable!("it has effects") };
                     large_answers[place] = effects.answer.take_if(|_| !is_logged);
                     outcomes[place] =

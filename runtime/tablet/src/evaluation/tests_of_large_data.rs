@@ -312,3 +312,14 @@ fn before_the_new_format_a_follower_keeps_a_popped_job_in_memory_but_not_in_its_
         assert_eq!(outcome_at_follower(retry(pop)), Outcome::Unknown);
     }
 }
+
+#[test]
+fn a_reply_is_kept_although_it_exceeds_a_value_together_with_the_writes_of_its_script() {
+    let (mut replica, value) = (Replica::default(), "v".repeat(VALUE_MAX_BYTES_DEFAULT));
+    replica.command(&format!("hset h f {value}"));
+    let (writes, reads) = (LOGGED_MAX_BYTES / value.len() - 30, 31);
+    let lines = format!("{}hmget h{}", format!("set s {value}; ").repeat(writes), " f".repeat(reads));
+    let (item, want) = (script(1, &lines, false), Value::Array(vec![text(&value); reads]));
+    assert!(replica.answer(item.clone()) == want);
+    assert!(replica.answer(retry(item)) == want);
+}
