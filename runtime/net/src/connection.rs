@@ -57,7 +57,7 @@ const READ_MIN_BYTES: usize = 8 * 1024;
 /// The interval of keep-alives while a large frame arrives. It is well below the 1.75 s of silence after
 /// which a client closes its connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
-/// The capacity in bytes above which a write buffer is freed instead of reused.
+/// The capacity in bytes above which a read or write buffer is freed instead of reused.
 const SPARE_MAX_BYTES: usize = 1024 * 1024;
 
 /// A connection whose peer is authenticated and has sent its Hello.
@@ -345,6 +345,10 @@ impl FrameReader {
                 _ => frames.push(frame),
             }
         }
+        // The rest of the buffer shares the memory of a large frame, and would keep it allocated.
+        if frames.iter().any(|frame| frame.body.len() > SPARE_MAX_BYTES) {
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
         Ok(frames)
     }
 
@@ -423,6 +427,9 @@ async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
             shared.close(&explain(&error));
             return;
         }
+        if taken.capacity() > SPARE_MAX_BYTES {
+            taken = BytesMut::new();
+        }
         shared.queue.lock().writing_bytes = 0;
         shared.space_freed.notify_waiters();
         if is_closed {
@@ -461,9 +468,6 @@ fn yield_to_ready_tasks() -> impl Future<Output = ()> {
 
 /// Moves all queued bytes into `taken`. Returns true if the connection is closed, so no more can follow.
 fn take_queued(shared: &Shared, taken: &mut BytesMut) -> bool {
-    if taken.capacity() > SPARE_MAX_BYTES {
-        *taken = BytesMut::new();
-    }
     taken.clear();
     let mut queue = shared.queue.lock();
     std::mem::swap(&mut queue.buffer, taken);

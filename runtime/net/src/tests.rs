@@ -85,6 +85,15 @@ async fn small_frames_reuse_the_first_buffer_page_without_overwriting_frames_in_
 }
 
 #[tokio::test]
+async fn a_connection_does_not_keep_the_memory_of_a_large_frame() {
+    let authority = Authority::new();
+    let address = echo(authority.tls(NodeRole::Server), 100).await;
+    let client = open(&authority.tls(NodeRole::Slave), Alpn::Slave, address).await.unwrap();
+    assert!(request(&client, &vec![7; 3 << 20]).await.unwrap().is_unique());
+    assert_eq!(request(&client, b"next").await.unwrap(), "next");
+}
+
+#[tokio::test]
 async fn only_the_right_certificate_opens_a_connection() {
     let ours = Authority::new();
     let foreign_ca = Authority::of(ours.cluster);
