@@ -124,6 +124,19 @@ pub fn decode_header(page: &[u8]) -> Result<SegmentHeader, BadHeader> {
 /// Appends the record to `buffer`. `offset` is the record's position in the segment.
 pub fn encode(buffer: &mut Vec<u8>, segment: &SegmentHeader, offset: u32, record: &LogRecord<'_>) {
     let start = buffer.len();
+    encode_record_header(buffer, segment, offset, record);
+    buffer.extend_from_slice(record.payload);
+    buffer.resize(start + record_bytes(record.payload.len()), 0);
+}
+
+/// Like [`encode`], but leaves out the payload and the padding.
+pub fn encode_record_header(
+    buffer: &mut Vec<u8>,
+    segment: &SegmentHeader,
+    offset: u32,
+    record: &LogRecord<'_>,
+) {
+    let start = buffer.len();
     buffer.extend_from_slice(&[0; 4]);
     buffer.extend_from_slice(&(record.payload.len() as u32).to_le_bytes());
     buffer.extend_from_slice(&(segment.generation as u32).to_le_bytes());
@@ -132,10 +145,8 @@ pub fn encode(buffer: &mut Vec<u8>, segment: &SegmentHeader, offset: u32, record
     buffer.extend_from_slice(&record.group.to_le_bytes());
     buffer.push(record.kind as u8);
     buffer.extend_from_slice(&[0; 5]);
-    buffer.extend_from_slice(record.payload);
-    let checksum = checksum(segment, offset, &buffer[start + 4..]);
+    let checksum = checksum(segment, offset, &[&buffer[start + 4..], record.payload]);
     buffer[start..start + 4].copy_from_slice(&checksum.to_le_bytes());
-    buffer.resize(start + record_bytes(record.payload.len()), 0);
 }
 
 /// Decodes the record at the start of `bytes`, which is at `offset` in the segment. Returns `None` if there
@@ -147,7 +158,7 @@ pub fn decode<'a>(bytes: &'a [u8], segment: &SegmentHeader, offset: u32) -> Opti
     }
     let intact = bytes.get(..RECORD_HEADER_BYTES.checked_add(u32_at(header, 4) as usize)?)?;
     let kind = RecordKind::from_byte(header[26])?;
-    if checksum(segment, offset, &intact[4..]) != u32_at(header, 0) {
+    if checksum(segment, offset, &[&intact[4..]]) != u32_at(header, 0) {
         return None;
     }
     Some(LogRecord {
@@ -207,13 +218,13 @@ fn classify_end(bytes: &[u8], segment: &SegmentHeader, at: usize) -> SegmentEnd 
     SegmentEnd::Open { at: at as u32, has_leftovers }
 }
 
-fn checksum(segment: &SegmentHeader, offset: u32, body: &[u8]) -> u32 {
+fn checksum(segment: &SegmentHeader, offset: u32, parts: &[&[u8]]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     let mut place = [0; 12];
     place[0..8].copy_from_slice(&segment.salt.to_le_bytes());
     place[8..12].copy_from_slice(&offset.to_le_bytes());
     hasher.update(&place);
-    hasher.update(body);
+    parts.iter().for_each(|part| hasher.update(part));
     hasher.finalize()
 }
 

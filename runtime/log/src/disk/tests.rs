@@ -664,3 +664,15 @@ fn backpressure_waits_until_queued_writes_reach_the_disk() {
     }
     assert_eq!(group.state().last_index, Some(49));
 }
+
+#[test]
+fn entries_that_bypass_the_write_buffer_survive_reopening_beside_small_ones() {
+    let (directory, options) = (fast_directory(), LogOptions { segment_bytes: 10 << 20, ..SMALL });
+    let lengths = [3, writer::BUFFER_BYTES + 1, 5, writer::BUFFER_BYTES + 8, writer::BUFFER_BYTES + 3];
+    let entries: Vec<_> = (1..).zip(lengths).map(|(index, length)| (index, payload(index, length))).collect();
+    let log = SharedLog::open(directory.path(), options.clone()).unwrap();
+    durably(|done| log.group(GroupId(3)).append(entries.clone(), done)).unwrap();
+    log.close();
+    let log = SharedLog::open(directory.path(), options).unwrap();
+    assert!(log.group(GroupId(3)).read(0..9).unwrap() == entries);
+}

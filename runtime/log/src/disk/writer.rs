@@ -18,7 +18,9 @@ use bytes::Bytes;
 use dkc_base::ids::GroupId;
 use dkc_platform::durable_file::is_disk_full;
 
-use super::format::{HEADER_BYTES, LogRecord, RecordKind, SEAL_BYTES, SegmentHeader, record_bytes};
+use super::format::{
+    HEADER_BYTES, LogRecord, RECORD_HEADER_BYTES, RecordKind, SEAL_BYTES, SegmentHeader, record_bytes,
+};
 use super::group::RecordPosition;
 use super::segment::SegmentFile;
 use super::{LiveSegment, Request, Shared, Submission, closed_error, format, pack_position};
@@ -28,7 +30,7 @@ use crate::Done;
 type CommitPositions = Vec<(GroupId, Bytes)>;
 
 /// The size above which the buffer is written to the file. Larger writes are not faster.
-const BUFFER_BYTES: usize = 4 << 20;
+pub(super) const BUFFER_BYTES: usize = 4 << 20;
 /// Live entries are copied out of the oldest segment only if the log has more segments than this. Until then,
 /// purges usually free the old segments.
 const SEGMENTS_BEFORE_REWRITE: usize = 3;
@@ -232,7 +234,7 @@ impl Writer {
         if u64::from(self.at) + (bytes + SEAL_BYTES) as u64 > self.file.header.segment_bytes {
             self.begin_next_segment(bytes)?;
         }
-        let position = self.put_in_segment(kind, group, index, payload);
+        let position = self.put_in_segment(kind, group, index, payload)?;
         if self.buffer.len() > BUFFER_BYTES {
             self.write_buffer()?;
         }
@@ -245,7 +247,7 @@ impl Writer {
         group: GroupId,
         index: u64,
         payload: &[u8],
-    ) -> RecordPosition {
+    ) -> Result<RecordPosition, LogClosedError> {
         let header = &self.file.header;
         let position = RecordPosition {
             generation: header.generation,
@@ -253,13 +255,23 @@ impl Writer {
             payload_length: payload.len() as u32,
         };
         let record = LogRecord { kind, group: group.0, index, round: self.round, payload };
-        format::encode(&mut self.buffer, header, self.at, &record);
-        self.at += record_bytes(payload.len()) as u32;
-        position
+        let bytes = record_bytes(payload.len());
+        if payload.len() <= BUFFER_BYTES {
+            format::encode(&mut self.buffer, header, self.at, &record);
+        } else {
+            // A large payload bypasses the buffer, which never shrinks. Only its padding goes there.
+            format::encode_record_header(&mut self.buffer, header, self.at, &record);
+            self.at += RECORD_HEADER_BYTES as u32;
+            self.write_buffer()?;
+            self.retry_while_full("write", || self.file.write_at(payload, self.at))?;
+            self.buffer.resize(bytes - RECORD_HEADER_BYTES - payload.len(), 0);
+        }
+        self.at = position.offset + bytes as u32;
+        Ok(position)
     }
 
     fn begin_next_segment(&mut self, bytes_wanted: usize) -> Result<(), LogClosedError> {
-        self.put_in_segment(RecordKind::Seal, GroupId::META, 0, &[]);
+        self.put_in_segment(RecordKind::Seal, GroupId::META, 0, &[])?;
         self.write_buffer()?;
         self.sync();
         let least = HEADER_BYTES + self.state_of_groups_bytes() + bytes_wanted + SEAL_BYTES;
@@ -354,7 +366,7 @@ impl Writer {
     fn write_durability_mark(&mut self) -> Result<(), LogClosedError> {
         self.is_marked = true;
         if u64::from(self.at) + 2 * SEAL_BYTES as u64 <= self.file.header.segment_bytes {
-            self.put_in_segment(RecordKind::Mark, GroupId::META, 0, &[]);
+            self.put_in_segment(RecordKind::Mark, GroupId::META, 0, &[])?;
             self.write_buffer()?;
         }
         Ok(())
