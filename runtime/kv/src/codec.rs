@@ -23,7 +23,7 @@ use crate::events::KeyEvents;
 pub use crate::reader::{BadBytes, Reader, pack, unpack};
 use crate::tag;
 pub use crate::writer::PutFields;
-use crate::writer::{put_bytes, put_namespace, put_option_u64};
+use crate::writer::{put_bytes, put_namespace, put_option_u64, put_packed};
 use crate::{
     Adjustment, Command, Delta, Effects, Expiry, Initial, Key, Operations, Read, Recache, Record, Reply,
     StoreMode, Value, Write,
@@ -113,7 +113,7 @@ fn encode_read(read: &Read, out: &mut BytesMut) {
         Read::Standby => out.put_u8(tag::STANDBY_STATE),
         Read::Channels(inquiry) => {
             out.put_u8(tag::CHANNELS);
-            put_bytes(&pack(inquiry), out);
+            put_packed(inquiry, out);
         }
         Read::Operations(operations) => {
             out.put_u8(tag::READ_OPERATIONS);
@@ -191,7 +191,7 @@ pub fn encode_write(write: &Write, out: &mut BytesMut) {
         }
         Write::Standby(write) => {
             out.put_u8(tag::STANDBY);
-            put_bytes(&pack(write), out);
+            put_packed(write, out);
         }
         Write::Win { key, version } => {
             out.put_u8(tag::WIN);

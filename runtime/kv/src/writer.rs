@@ -54,6 +54,37 @@ pub(crate) fn put_bytes(bytes: &[u8], out: &mut BytesMut) {
     out.put_slice(bytes);
 }
 
+/// Appends the same bytes as `put_bytes(&pack(value), out)`, without a temporary copy.
+pub(crate) fn put_packed(value: &impl serde::Serialize, out: &mut BytesMut) {
+    out.put_u32(0);
+    let start = out.len();
+    // This cannot fail, because it writes to memory and postcard supports all types that callers use.
+    let _ = postcard::serialize_with_flavor(value, PostcardOutput(out));
+    let length = ((out.len() - start) as u32).to_be_bytes();
+    out[start - length.len()..start].copy_from_slice(&length);
+}
+
+struct PostcardOutput<'a>(&'a mut BytesMut);
+
+impl postcard::ser_flavors::Flavor for PostcardOutput<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.try_extend(&[byte])
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.put_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
+}
+
 #[inline]
 pub(crate) fn put_namespace(namespace: &Namespace, out: &mut BytesMut) {
     let name = namespace.as_str().as_bytes();

@@ -28,7 +28,7 @@ mod string;
 pub mod transaction;
 mod usage;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 pub use compound::{CompoundAct, StreamStart};
 use dkc_base::ids::Namespace;
 pub use geo::GeoAct;
@@ -47,7 +47,8 @@ pub use string::{BitField, BitFieldAct, BitOperator, HyperLogLogAct, Overflow, S
 use usage::Usage;
 
 use crate::channels::Message;
-use crate::reader::{BadBytes, Reader, pack};
+use crate::reader::{BadBytes, Reader};
+use crate::writer::put_packed;
 use crate::{Feature, KEY_MAX_BYTES, Key, OverLimit};
 
 /// The maximum number of operations in one command or transaction that every release accepts.
@@ -314,9 +315,7 @@ impl Operations {
 
     /// Appends a u32 length, followed by the operations in postcard format.
     pub fn encode(&self, out: &mut BytesMut) {
-        let bytes = pack(self);
-        out.put_u32(bytes.len() as u32);
-        out.put_slice(&bytes);
+        put_packed(self, out);
     }
 
     /// Reads encoded operations. It refuses more than [`BULK_OPERATIONS_MAX`] of them, and variants from a
