@@ -270,6 +270,21 @@ impl Client {
         receiver: Box<R>,
         body: impl FnOnce(&R, &mut BytesMut),
     ) {
+        self.submit_with_tail(kind, group, deadline, receiver, |receiver, out| {
+            body(receiver, out);
+            None
+        });
+    }
+
+    /// Like [`Client::submit_held`], but `body` may return the end of the body, which is then not copied.
+    pub fn submit_with_tail<R: Receive + 'static>(
+        &self,
+        kind: Kind,
+        group: GroupId,
+        deadline: Instant,
+        receiver: Box<R>,
+        body: impl FnOnce(&R, &mut BytesMut) -> Option<Bytes>,
+    ) {
         let mut pending = self.shared.pending.lock();
         if pending.is_over || pending.len() >= PENDING_MAX {
             let reason =
@@ -279,7 +294,7 @@ impl Client {
         }
         // Hold the lock until the receiver is in its slot, so that the reply cannot be dispatched earlier.
         let id = pending.reserve();
-        match self.shared.sender.send_with(kind, id, group, |out| body(&receiver, out)) {
+        match self.shared.sender.send_with_tail(kind, id, group, |out| body(&receiver, out)) {
             Ok(()) => pending.fill(
                 id,
                 OutstandingRequest { receiver, group, since: Instant::now(), deadline, is_queried: false },

@@ -16,11 +16,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{
     APPEND_FRAME_MAX_BYTES, BadFrame, FRAME_MAX_BYTES, FRAME_MAX_BYTES_BEFORE_HELLO, Frame, FrameDecoder,
-    Kind, encode_with,
+    HEADER_BYTES, Kind, encode_with, header,
 };
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
@@ -71,10 +71,12 @@ pub struct Connection {
 
 struct Queue {
     buffer: BytesMut,
+    /// The tails of frames, each with the offset in `buffer` at which it belongs.
+    tails: Vec<(usize, Bytes)>,
     /// Whether `buffer` holds more than one frame.
     has_several_frames: bool,
-    /// The number of bytes that the writer task has taken from `buffer` but not yet written.
-    writing_bytes: usize,
+    /// The size of `tails`, and of the data that the writer task has taken but not yet written.
+    unbuffered_bytes: usize,
     /// The reason why the connection was closed. Only the first reason is kept.
     closed: Option<Arc<str>>,
 }
@@ -106,8 +108,9 @@ impl Shared {
             number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
             queue: Mutex::new(Queue {
                 buffer: BytesMut::new(),
+                tails: Vec::new(),
                 has_several_frames: false,
-                writing_bytes: 0,
+                unbuffered_bytes: 0,
                 closed: None,
             }),
             work: Notify::new(),
@@ -150,15 +153,30 @@ impl Sender {
         group: GroupId,
         body: impl FnOnce(&mut BytesMut),
     ) -> Result<(), NetError> {
+        self.send_with_tail(kind, id, group, |out| {
+            body(out);
+            None
+        })
+    }
+
+    /// Like [`Sender::send_with`], but `body` may return the end of the body instead of writing it. Such a
+    /// *tail* is not copied, so the connections to all followers can share one large log entry.
+    pub(crate) fn send_with_tail(
+        &self,
+        kind: Kind,
+        id: u64,
+        group: GroupId,
+        body: impl FnOnce(&mut BytesMut) -> Option<Bytes>,
+    ) -> Result<(), NetError> {
         let mut queue = self.shared.queue.lock();
         if let Some(reason) = &queue.closed {
             return Err(NetError::NotSent(reason.clone()));
         }
-        if queue.buffer.len() + queue.writing_bytes > QUEUE_MAX_BYTES {
+        if queue.buffer.len() + queue.unbuffered_bytes > QUEUE_MAX_BYTES {
             return Err(NetError::not_sent("send queue is full: the peer does not read"));
         }
         let was_empty = queue.buffer.is_empty();
-        append_frame(self.shared.wire, &mut queue.buffer, kind, id, group, body)?;
+        append_frame(self.shared.wire, &mut queue, kind, id, group, body)?;
         queue.has_several_frames = !was_empty;
         drop(queue);
         if was_empty {
@@ -180,7 +198,8 @@ impl Sender {
             let space_freed = self.shared.space_freed.notified();
             {
                 let queue = self.shared.queue.lock();
-                if queue.closed.is_some() || queue.buffer.len() + queue.writing_bytes <= QUEUE_SOFT_MAX_BYTES
+                if queue.closed.is_some()
+                    || queue.buffer.len() + queue.unbuffered_bytes <= QUEUE_SOFT_MAX_BYTES
                 {
                     return;
                 }
@@ -201,7 +220,7 @@ impl Sender {
     /// frames.
     pub fn has_room_for_large(&self) -> bool {
         let queue = self.shared.queue.lock();
-        queue.buffer.len() + queue.writing_bytes <= QUEUE_LARGE_MAX_BYTES
+        queue.buffer.len() + queue.unbuffered_bytes <= QUEUE_LARGE_MAX_BYTES
     }
 
     /// Returns a number that is unique among the connections of this process.
@@ -253,22 +272,33 @@ pub struct BulkPermit {
     _guard: tokio::sync::OwnedMutexGuard<()>,
 }
 
-/// Appends one frame to `out`. If the frame exceeds the size limit, returns an error and appends nothing.
+/// Queues one frame. If the frame exceeds the size limit, returns an error and queues nothing.
 fn append_frame(
     wire: u8,
-    out: &mut BytesMut,
+    queue: &mut Queue,
     kind: Kind,
     id: u64,
     group: GroupId,
-    body: impl FnOnce(&mut BytesMut),
+    body: impl FnOnce(&mut BytesMut) -> Option<Bytes>,
 ) -> Result<(), NetError> {
-    let start = out.len();
-    encode_with(wire, kind, id, group, out, body);
-    let bytes = out.len() - start;
+    let (start, out, mut tail) = (queue.buffer.len(), &mut queue.buffer, None);
+    encode_with(wire, kind, id, group, out, |out| tail = body(out));
+    let bytes = out.len() - start + tail.as_ref().map_or(0, Bytes::len);
     let max = if kind == Kind::RaftAppend { APPEND_FRAME_MAX_BYTES } else { FRAME_MAX_BYTES };
     if bytes > max {
         out.truncate(start);
         return Err(NetError::not_sent(BadFrame::TooLong { length: bytes, max }));
+    }
+    if let Some(tail) = tail {
+        out[start..start + HEADER_BYTES].copy_from_slice(&header(
+            wire,
+            kind,
+            id,
+            group,
+            bytes - HEADER_BYTES,
+        ));
+        queue.unbuffered_bytes += tail.len();
+        queue.tails.push((out.len(), tail));
     }
     Ok(())
 }
@@ -422,15 +452,16 @@ async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
             collect_frames(&shared).await;
         }
         lone_frames = if shared.queue.lock().has_several_frames { 0 } else { lone_frames.saturating_add(1) };
-        let is_closed = take_queued(&shared, &mut taken);
-        if let Err(error) = write_taken(&mut write, &taken).await {
+        let (tails, is_closed) = take_queued(&shared, &mut taken);
+        let bytes = taken.len() + tails.iter().map(|(_, tail)| tail.len()).sum::<usize>();
+        if let Err(error) = write_taken(&mut write, &taken, tails).await {
             shared.close(&explain(&error));
             return;
         }
         if taken.capacity() > SPARE_MAX_BYTES {
             taken = BytesMut::new();
         }
-        shared.queue.lock().writing_bytes = 0;
+        shared.queue.lock().unbuffered_bytes -= bytes;
         shared.space_freed.notify_waiters();
         if is_closed {
             // The peer may be gone already.
@@ -466,20 +497,32 @@ fn yield_to_ready_tasks() -> impl Future<Output = ()> {
     })
 }
 
-/// Moves all queued bytes into `taken`. Returns true if the connection is closed, so no more can follow.
-fn take_queued(shared: &Shared, taken: &mut BytesMut) -> bool {
+/// Moves the queued buffer into `taken`. Returns its tails, and whether the connection is closed, so that no
+/// more can follow.
+fn take_queued(shared: &Shared, taken: &mut BytesMut) -> (Vec<(usize, Bytes)>, bool) {
     taken.clear();
     let mut queue = shared.queue.lock();
     std::mem::swap(&mut queue.buffer, taken);
-    queue.writing_bytes = taken.len();
-    queue.closed.is_some()
+    queue.unbuffered_bytes += taken.len();
+    (std::mem::take(&mut queue.tails), queue.closed.is_some())
 }
 
-async fn write_taken(write: &mut WriteHalf<Stream>, taken: &BytesMut) -> std::io::Result<()> {
+async fn write_taken(
+    write: &mut WriteHalf<Stream>,
+    taken: &BytesMut,
+    tails: Vec<(usize, Bytes)>,
+) -> std::io::Result<()> {
     if taken.is_empty() {
         return Ok(());
     }
-    write.write_all(taken).await?;
+    let mut written = 0;
+    for (offset, tail) in tails {
+        write.write_all(&taken[written..offset]).await?;
+        write.write_all(&tail).await?;
+        dkc_platform::activity::transferred(tail.len());
+        written = offset;
+    }
+    write.write_all(&taken[written..]).await?;
     dkc_platform::activity::transferred(taken.len());
     write.flush().await
 }

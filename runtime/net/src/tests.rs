@@ -94,6 +94,32 @@ async fn a_connection_does_not_keep_the_memory_of_a_large_frame() {
 }
 
 #[tokio::test]
+async fn frames_with_and_without_a_tail_arrive_whole_and_free_the_queue() {
+    let authority = Authority::new();
+    let address = echo(authority.tls(NodeRole::Server), 100).await;
+    let client = open(&authority.tls(NodeRole::Slave), Alpn::Slave, address).await.unwrap();
+    let large = Bytes::from(vec![7; connection::QUEUE_SOFT_MAX_BYTES + 1]);
+    let pending = [None, Some(large), Some("tail".into()), None].map(|tail| {
+        let (answer, answered) = oneshot::channel();
+        client.submit_with_tail(
+            Kind::Request,
+            GroupId(3),
+            Instant::now() + LIMIT,
+            Box::new(answer),
+            |_, out| {
+                out.extend_from_slice(b"head");
+                tail.clone()
+            },
+        );
+        (answered, [b"head", &tail.unwrap_or_default()[..]].concat())
+    });
+    for (answered, want) in pending {
+        assert!(answered.await.unwrap().unwrap().body == want);
+    }
+    tokio::time::timeout(LIMIT, client.ready()).await.unwrap();
+}
+
+#[tokio::test]
 async fn only_the_right_certificate_opens_a_connection() {
     let ours = Authority::new();
     let foreign_ca = Authority::of(ours.cluster);

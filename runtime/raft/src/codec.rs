@@ -29,6 +29,8 @@ const ENTRY_MIN_BYTES: usize = 8 + 4 + 1 + 1 + 8;
 /// The decoder rejects a membership with more voter sets than this. Joint consensus needs two, and the rest
 /// is a reserve.
 const CONFIGURATIONS_MAX: usize = 8;
+/// Copying a proposal up to this size costs less than a separate write to the socket.
+const COPIED_MAX_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
@@ -205,10 +207,13 @@ pub fn decode_stored_membership(bytes: Bytes) -> DecodeResult<StoredMembership> 
 /// stores beside them.
 pub fn encode_entry(entry: &Entry) -> Bytes {
     let mut out = versioned_buffer(9 + payload_bytes(entry));
-    put_entry(&mut out, entry);
+    if let Some(proposal) = put_entry_head(&mut out, entry) {
+        out.put_slice(proposal);
+    }
     out.freeze()
 }
-fn put_entry(out: &mut BytesMut, entry: &Entry) {
+/// Writes an entry up to its proposal, and returns the proposal if it has one.
+fn put_entry_head<'a>(out: &mut BytesMut, entry: &'a Entry) -> Option<&'a Bytes> {
     let kind = match &entry.payload {
         Payload::Blank => 0,
         Payload::Normal(_) => 1,
@@ -218,9 +223,10 @@ fn put_entry(out: &mut BytesMut, entry: &Entry) {
     out.put_u64(entry.log_id.leader_id.term);
     match &entry.payload {
         Payload::Blank => {}
-        Payload::Normal(Proposal(body)) => out.put_slice(body),
+        Payload::Normal(Proposal(body)) => return Some(body),
         Payload::Membership(membership) => put_membership(out, membership),
     }
+    None
 }
 pub fn decode_entry(index: u64, bytes: Bytes) -> DecodeResult<Entry> {
     let mut reader = Reader::with_version("log entry", bytes)?;
@@ -249,20 +255,39 @@ pub fn encode_append(request: &AppendEntriesRequest<Types>) -> Bytes {
 }
 
 pub fn put_append(out: &mut BytesMut, request: &AppendEntriesRequest<Types>) {
+    if let Some(tail) = put_append_without_tail(out, request) {
+        out.put_slice(&tail);
+    }
+}
+
+/// Like [`put_append`], but if the request ends with a large proposal, returns that instead of copying it. A
+/// very large entry is always the last one (`READ_BYTES_MAX`).
+pub(crate) fn put_append_without_tail(
+    out: &mut BytesMut,
+    request: &AppendEntriesRequest<Types>,
+) -> Option<Bytes> {
     out.put_u8(VERSION);
     put_vote(out, &request.vote);
     put_log_id(out, request.prev_log_id.as_ref());
     put_log_id(out, request.leader_commit.as_ref());
     out.put_u32(request.entries.len() as u32);
-    for entry in &request.entries {
+    for (place, entry) in request.entries.iter().enumerate() {
         out.put_u64(entry.log_id.index);
         let length_at = out.len();
         out.put_u32(0);
         out.put_u8(VERSION);
-        put_entry(out, entry);
-        let length = (out.len() - length_at - 4) as u32;
+        let proposal = put_entry_head(out, entry);
+        let length = (out.len() - length_at - 4 + proposal.map_or(0, Bytes::len)) as u32;
         out[length_at..length_at + 4].copy_from_slice(&length.to_be_bytes());
+        match proposal {
+            Some(tail) if tail.len() > COPIED_MAX_BYTES && place + 1 == request.entries.len() => {
+                return Some(tail.clone());
+            }
+            Some(proposal) => out.put_slice(proposal),
+            None => {}
+        }
     }
+    None
 }
 pub fn decode_append(bytes: Bytes) -> DecodeResult<AppendEntriesRequest<Types>> {
     let mut reader = Reader::with_version("append request", bytes)?;

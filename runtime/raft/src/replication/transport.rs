@@ -401,8 +401,8 @@ impl Follower for ConnectedFollower {
         let (answer, answered) = oneshot::channel();
         let deadline =
             Instant::now() + append_timeout(request.entries.iter().map(codec::payload_bytes).sum());
-        self.client.submit(Kind::RaftAppend, self.group, deadline, Box::new(answer), |out| {
-            codec::put_append(out, request)
+        self.client.submit_with_tail(Kind::RaftAppend, self.group, deadline, Box::new(answer), |_, out| {
+            codec::put_append_without_tail(out, request)
         });
         Box::pin(async move {
             let frame =
