@@ -31,6 +31,7 @@ use tokio::time::Instant;
 
 use crate::NetError;
 use crate::identity::Peer;
+use crate::large_frames::{LARGE_FRAME_BYTES, LargeFrames};
 use crate::script_sources::ScriptSources;
 use crate::stream::{Stream, peer_chain};
 use crate::tls::{Alpn, explain};
@@ -57,6 +58,8 @@ const READ_MIN_BYTES: usize = 8 * 1024;
 /// The interval of keep-alives while a large frame arrives. It is well below the 1.75 s of silence after
 /// which a client closes its connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval at which a connection asks for its turn to receive a large frame.
+const TURN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The capacity in bytes above which a read or write buffer is freed instead of reused.
 const SPARE_MAX_BYTES: usize = 1024 * 1024;
 
@@ -311,6 +314,9 @@ pub struct FrameReader {
     sender: Sender,
     /// When the last keep-alive was sent for a large frame.
     keep_alive_at: Instant,
+    turns: Option<Arc<LargeFrames>>,
+    /// Whether the last batch had a large frame, whose turn lasts until the caller has handled it.
+    must_leave_turn: bool,
 }
 
 impl Drop for FrameReader {
@@ -323,14 +329,38 @@ impl FrameReader {
     /// Waits for at least one frame and returns all complete frames. An error means that the connection has
     /// ended, and contains the reason. The future is cancel safe.
     pub async fn next_batch(&mut self) -> Result<Vec<Frame>, NetError> {
+        if std::mem::take(&mut self.must_leave_turn) {
+            self.turns.iter().for_each(|turns| turns.leave(self.sender.number()));
+        }
         loop {
             let frames = self.decode().map_err(|error| self.end(error.to_string()))?;
             if !frames.is_empty() {
                 return Ok(frames);
             }
             self.send_keep_alive();
-            self.read_more().await?;
+            if self.may_read() {
+                self.read_more().await?;
+            } else {
+                tokio::time::sleep(TURN_POLL_INTERVAL).await;
+            }
         }
+    }
+
+    /// Makes this connection wait for a turn before it receives a large frame.
+    pub fn take_turns(&mut self, turns: Arc<LargeFrames>) {
+        self.turns = Some(turns);
+    }
+
+    fn may_read(&self) -> bool {
+        self.arriving_large_bytes().zip(self.turns.as_ref()).is_none_or(|(bytes, turns)| {
+            self.sender.closed().is_some() || turns.may_read(self.sender.number(), bytes)
+        })
+    }
+
+    /// Returns the length of the frame that is arriving, if it is large.
+    fn arriving_large_bytes(&self) -> Option<usize> {
+        Some(u32::from_be_bytes(*self.buffer.first_chunk()?) as usize)
+            .filter(|bytes| *bytes > LARGE_FRAME_BYTES)
     }
 
     /// Sends a keep-alive (an unrequested Pong) if a frame has been arriving for a while. The peer's own
@@ -378,6 +408,7 @@ impl FrameReader {
         // The rest of the buffer shares the memory of a large frame, and would keep it allocated.
         if frames.iter().any(|frame| frame.body.len() > SPARE_MAX_BYTES) {
             self.buffer = BytesMut::from(&self.buffer[..]);
+            self.must_leave_turn = true;
         }
         Ok(frames)
     }
@@ -436,8 +467,16 @@ pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
     dkc_platform::task::spawn(write_all_queued(write, shared.clone()));
     let sender = Sender { shared };
     let decoder = FrameDecoder::new(wire, FRAME_MAX_BYTES_BEFORE_HELLO);
-    let keep_alive_at = Instant::now();
-    (FrameReader { read, buffer: BytesMut::new(), decoder, sender: sender.clone(), keep_alive_at }, sender)
+    let reader = FrameReader {
+        read,
+        buffer: BytesMut::new(),
+        decoder,
+        sender: sender.clone(),
+        keep_alive_at: Instant::now(),
+        turns: None,
+        must_leave_turn: false,
+    };
+    (reader, sender)
 }
 
 async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {

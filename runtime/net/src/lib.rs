@@ -60,6 +60,7 @@ pub mod enrol;
 mod handshakes;
 pub mod http;
 pub mod identity;
+mod large_frames;
 pub mod listener;
 mod newcomer;
 #[cfg(not(feature = "simulation"))]
@@ -94,6 +95,7 @@ use dkc_cluster::wire::Refusal;
 pub use download::Download;
 pub use handshakes::{Eviction, HandshakeSlot, Handshakes, MemberSources};
 pub use identity::{Identity, IdentityError, NodeRole, Peer};
+pub use large_frames::{LARGE_FRAME_BYTES, LargeFrames};
 pub use listener::{Admit, Listener};
 pub use peers::{ALL_CONNECTED_MAX, Link, LinkState, Peers, is_large};
 pub use progress::ExtensionLimits;

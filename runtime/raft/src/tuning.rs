@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dkc_cluster::config::{Parameters, ReadPolicy};
+use dkc_net::LargeFrames;
 use dkc_platform::clock::awake::AwakeClock;
 use dkc_services::feed_buffer::FeedBuffer;
 use dkc_services::feed_gate::FeedGate;
@@ -35,6 +36,8 @@ pub struct Tuning {
     pub(super) write_budget: Arc<WriteBudget>,
     /// The turns of the large reads of all tablets (see `read/large.rs`).
     pub(super) large_reads: Semaphore,
+    /// The turns of the slaves' large requests, before they count towards `write_budget`.
+    pub large_frames: Arc<LargeFrames>,
     pub quotas: Quotas,
     /// The zone in which leaders should be, if one is configured.
     pub leader_zone: Mutex<Option<String>>,
@@ -52,12 +55,16 @@ pub struct Tuning {
 impl Tuning {
     pub fn of(parameters: &Parameters, queue_bytes_max: u64) -> Arc<Tuning> {
         let large_reads = (parameters.memory_bytes / MEMORY_PER_LARGE_READ_BYTES).max(LARGE_READS_MIN);
+        let write_budget = WriteBudget::new(queue_bytes_max);
         let tuning = Tuning {
             uses_read_index: AtomicBool::default(),
             queue_max: AtomicUsize::default(),
             script_timeout_ms: AtomicU64::default(),
-            write_budget: WriteBudget::new(queue_bytes_max),
+            write_budget: write_budget.clone(),
             large_reads: Semaphore::new(large_reads as usize),
+            large_frames: Arc::new(LargeFrames::new(queue_bytes_max as usize, move |bytes| {
+                write_budget.has_room(bytes)
+            })),
             quotas: Quotas::default(),
             leader_zone: Mutex::default(),
             outbox: Arc::default(),

@@ -26,11 +26,18 @@ impl WriteBudget {
     /// Reserves `bytes`, or returns `None` if they exceed the remaining budget. If at most a quarter is
     /// reserved, any size is granted, so that a steady flow of small writes does not starve a large one.
     pub fn take(self: &Arc<Self>, bytes: usize) -> Option<WriteReservation> {
-        let fits = |taken: usize| {
-            (taken <= self.bytes_max / 4 || taken + bytes <= self.bytes_max).then_some(taken + bytes)
-        };
+        let fits = |taken: usize| self.fits(taken, bytes).then_some(taken + bytes);
         self.taken_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
         Some(WriteReservation { budget: self.clone(), bytes })
+    }
+
+    /// Returns whether [`Self::take`] would succeed now.
+    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+        self.fits(self.taken_bytes.load(Ordering::Relaxed), bytes)
+    }
+
+    fn fits(&self, taken: usize, bytes: usize) -> bool {
+        taken <= self.bytes_max / 4 || taken + bytes <= self.bytes_max
     }
 
     /// Reserves `bytes` even beyond the budget, for a write on which the others may be waiting.

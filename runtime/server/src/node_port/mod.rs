@@ -27,10 +27,10 @@ use dkc_base::mutant::Mutant;
 use dkc_cluster::feed::FeedReply;
 use dkc_cluster::wire;
 use dkc_cluster::wire::{CertifyOutcome, Frame, Kind};
-use dkc_kv::Read;
 use dkc_kv::codec::{pack, unpack};
+use dkc_kv::{Capability, Read};
 use dkc_net::certificates::{Certificates, chain_until_s};
-use dkc_net::{Alpn, ConnectedSlaves, Connection, Peer, Sender, refusal_words};
+use dkc_net::{Alpn, ConnectedSlaves, Connection, LargeFrames, Peer, Sender, refusal_words};
 use dkc_platform::retry::Retry;
 use dkc_raft::Group;
 use dkc_raft::inbound::{messages, snapshots};
@@ -77,6 +77,7 @@ pub struct NodePort {
     pub admission: Arc<Admission>,
     pub certificates: Arc<Certificates>,
     pub slaves: ConnectedSlaves,
+    pub large_frames: Arc<LargeFrames>,
     /// Returns the reply to a `PeerControl` message from another server.
     pub peer_control: Box<dyn Fn(NodeUuid, Bytes) -> BoxFuture<'static, Bytes> + Send + Sync>,
     pub liveness: Arc<Liveness>,
@@ -116,6 +117,13 @@ async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
         && let Some(node) = port.ring.member(connection.peer.identity.node)
     {
         dkc_platform::task::spawn(on_reconnect(port.clone(), node));
+    }
+    // Raft appends never wait, because two leaders could wait for each other. Nor do slaves before 0.4.0,
+    // whose requests would time out meanwhile.
+    if connection.alpn != Alpn::Peer
+        && connection.sender.wire_version() >= Capability::LargeElements.wire_version()
+    {
+        connection.frames.take_turns(port.large_frames.clone());
     }
     let mut work: FuturesUnordered<Work> = FuturesUnordered::new();
     let mut ring = port.ring.subscribe();

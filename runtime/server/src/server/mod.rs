@@ -278,6 +278,7 @@ impl Server {
             admission: admission.clone(),
             certificates: self.certificates.clone(),
             slaves: listener.connected_slaves(),
+            large_frames: self.local.tuning().large_frames.clone(),
             peer_control: Box::new(move |from, body| {
                 let server = server.clone();
                 Box::pin(async move { server.answer_peer(from, &body).await })
