@@ -494,6 +494,9 @@ async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: str
                 let counts = ticks.is_multiple_of(TICKS_PER_PACKET_SAMPLE).then(|| packets.read()).flatten();
                 sampler.take(&shared.quality, shared.sender.received_count(), counts);
                 ticks = ticks.wrapping_add(1);
+                if frames.is_congested() && !silence.is_silent() {
+                    shared.pending.lock().confirmations.note_congestion(Instant::now());
+                }
                 expire_overdue(&shared);
             }
         }

@@ -84,6 +84,12 @@ struct Queue {
     closed: Option<Arc<str>>,
 }
 
+impl Queue {
+    fn bytes(&self) -> usize {
+        self.buffer.len() + self.unbuffered_bytes
+    }
+}
+
 struct Shared {
     number: u64,
     queue: Mutex<Queue>,
@@ -175,7 +181,7 @@ impl Sender {
         if let Some(reason) = &queue.closed {
             return Err(NetError::NotSent(reason.clone()));
         }
-        if queue.buffer.len() + queue.unbuffered_bytes > QUEUE_MAX_BYTES {
+        if queue.bytes() > QUEUE_MAX_BYTES {
             return Err(NetError::not_sent("send queue is full: the peer does not read"));
         }
         let was_empty = queue.buffer.is_empty();
@@ -201,9 +207,7 @@ impl Sender {
             let space_freed = self.shared.space_freed.notified();
             {
                 let queue = self.shared.queue.lock();
-                if queue.closed.is_some()
-                    || queue.buffer.len() + queue.unbuffered_bytes <= QUEUE_SOFT_MAX_BYTES
-                {
+                if queue.closed.is_some() || queue.bytes() <= QUEUE_SOFT_MAX_BYTES {
                     return;
                 }
             }
@@ -223,7 +227,7 @@ impl Sender {
     /// frames.
     pub fn has_room_for_large(&self) -> bool {
         let queue = self.shared.queue.lock();
-        queue.buffer.len() + queue.unbuffered_bytes <= QUEUE_LARGE_MAX_BYTES
+        queue.bytes() <= QUEUE_LARGE_MAX_BYTES
     }
 
     /// Returns a number that is unique among the connections of this process.
@@ -355,6 +359,11 @@ impl FrameReader {
         self.arriving_large_bytes().zip(self.turns.as_ref()).is_none_or(|(bytes, turns)| {
             self.sender.closed().is_some() || turns.may_read(self.sender.number(), bytes)
         })
+    }
+
+    /// Returns whether a small request or its reply would now have to wait behind much data.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.arriving_large_bytes().is_some() || self.sender.shared.queue.lock().bytes() > LARGE_FRAME_BYTES
     }
 
     /// Returns the length of the frame that is arriving, if it is large.

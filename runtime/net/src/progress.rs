@@ -4,8 +4,11 @@
 //! group (`Kind::ProgressQuery`). As long as the server confirms this, the request's timeout is extended, up
 //! to its [`ExtensionLimits`].
 //!
-//! *Invariant:* only a confirmation extends a timeout. A server that is dead, frozen or partitioned sends
-//! none, so a request to it times out as usual.
+//! A large frame holds up these queries or their replies. Timeouts are therefore also extended while one is
+//! under way, because a retry would only queue more data behind it.
+//!
+//! *Invariant:* only a server that is heard extends a timeout. A request to a server that is dead, frozen or
+//! partitioned times out as usual.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,11 +38,15 @@ struct ConfirmationTimes {
 
 /// The Raft groups that the server on one connection has recently confirmed that it leads.
 #[derive(Default)]
-pub(super) struct Confirmations(BTreeMap<GroupId, ConfirmationTimes>);
+pub(super) struct Confirmations {
+    by_group: BTreeMap<GroupId, ConfirmationTimes>,
+    /// When a large frame last kept confirmations from arriving.
+    congested_at: Option<Instant>,
+}
 
 impl Confirmations {
     pub fn note(&mut self, group: GroupId, progress: Progress, now: Instant) {
-        let earlier = self.0.remove(&group).and_then(|confirmed| confirmed.executing);
+        let earlier = self.by_group.remove(&group).and_then(|confirmed| confirmed.executing);
         let executing = match progress {
             Progress::NotLeading => return,
             // Keep the time of the last `Executing` report, because a command that has finished executing
@@ -47,30 +54,46 @@ impl Confirmations {
             Progress::Replicating => earlier,
             Progress::Executing => Some(now),
         };
-        self.0.insert(group, ConfirmationTimes { leading: now, executing });
+        self.by_group.insert(group, ConfirmationTimes { leading: now, executing });
+    }
+
+    pub fn note_congestion(&mut self, now: Instant) {
+        self.congested_at = Some(now);
     }
 
     pub fn remove_expired(&mut self, now: Instant) {
-        self.0.retain(|_, confirmed| now < confirmed.leading + CONFIRMATION_VALID);
+        self.by_group.retain(|_, confirmed| now < confirmed.leading + CONFIRMATION_VALID);
     }
 
     pub fn is_leading(&self, group: GroupId) -> bool {
-        self.0.contains_key(&group)
+        self.by_group.contains_key(&group)
     }
 
     /// Returns true if a request to this group may keep waiting although its own timeout has passed.
     pub fn extends(&self, group: GroupId, limits: ExtensionLimits, now: Instant) -> bool {
         let is_valid = |at: Instant, limit: Instant| now < limit.min(at + CONFIRMATION_VALID);
-        self.0.get(&group).is_some_and(|confirmed| {
-            is_valid(confirmed.leading, limits.leading)
-                || confirmed.executing.is_some_and(|at| is_valid(at, limits.executing))
-        })
+        self.congested_at.is_some_and(|at| is_valid(at, limits.leading))
+            || self.by_group.get(&group).is_some_and(|confirmed| {
+                is_valid(confirmed.leading, limits.leading)
+                    || confirmed.executing.is_some_and(|at| is_valid(at, limits.executing))
+            })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_frame_extends_every_timeout_while_it_is_under_way() {
+        let (start, mut confirmations) = (Instant::now(), Confirmations::default());
+        let at = |ms| start + Duration::from_millis(ms);
+        let limits = ExtensionLimits { leading: at(5_000), executing: at(9_000) };
+        for (congested_ms, now_ms, want) in [(500, 1_499, true), (500, 1_500, false), (4_900, 5_000, false)] {
+            confirmations.note_congestion(at(congested_ms));
+            assert_eq!(confirmations.extends(GroupId(1), limits, at(now_ms)), want, "{now_ms}");
+        }
+    }
 
     #[test]
     fn a_progress_report_extends_a_timeout_until_the_report_expires_or_is_withdrawn() {
