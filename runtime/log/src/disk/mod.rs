@@ -372,6 +372,7 @@ impl Shared {
                 )
             })?
         };
+        dkc_platform::blocking::leave_runtime_if_large(position.payload_length as usize);
         writer::read_entry(&file, group, index, position)
     }
 }

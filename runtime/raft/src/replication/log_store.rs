@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use dkc_base::mutant::{self, Mutant};
 use dkc_log::GroupLog;
+use dkc_platform::blocking::leave_runtime_if_large;
 use futures::{Stream, stream};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -155,8 +156,11 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let entries: Vec<_> =
-            entries.into_iter().map(|entry| (entry.log_id.index, codec::encode_entry(&entry))).collect();
+        let encode = |entry: Entry| {
+            leave_runtime_if_large(codec::payload_bytes(&entry));
+            (entry.log_id.index, codec::encode_entry(&entry))
+        };
+        let entries: Vec<_> = entries.into_iter().map(encode).collect();
         self.0.room().await;
         let end = entries.last().map(|(index, _)| index + 1);
         self.0.append(entries, Box::new(move |result| callback.io_completed(result)));

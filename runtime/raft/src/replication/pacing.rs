@@ -15,6 +15,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dkc_net::LARGE_FRAME_BYTES;
 use futures::stream::{self, Stream, StreamExt};
 use openraft::LogIdOptionExt;
 use openraft::errors::RPCError;
@@ -54,6 +55,12 @@ pub trait Follower: Send + Sync {
 
     fn send(&self, request: &Append) -> Self::Answer;
 
+    /// Returns a future that sends a large request when it is first polled. The request may take another
+    /// connection, so no other one may be in flight beside it.
+    fn send_large(&self, request: Append) -> Self::Answer {
+        self.send(&request)
+    }
+
     /// Returns the minimum time between two requests. Only the meta group's learners in a large ring have
     /// such a pause, which is harmless because no commit waits for a learner.
     fn pause(&self) -> Option<Duration> {
@@ -71,7 +78,8 @@ struct Replication<S, F: Follower> {
     /// Whether requests may be deferred. False until the second request is sent. The streams of heartbeats
     /// and probes end after their first request, and openraft waits for that end, so it must not be delayed.
     is_paced: bool,
-    is_bulky: bool,
+    /// The size of the entries in the last request.
+    sent_bytes: usize,
     late_answers: u32,
     not_before: Option<Instant>,
     due: Pin<Box<Sleep>>,
@@ -91,29 +99,33 @@ pub fn replicate(
         in_flight: VecDeque::new(),
         sent_end: 0,
         is_paced: false,
-        is_bulky: false,
+        sent_bytes: 0,
         late_answers: 0,
         not_before: None,
         due: Box::pin(tokio::time::sleep(DEFER_MAX)),
     };
-    replication.send(&first);
+    replication.send(first);
     stream::unfold(replication, |mut item| async { Some((item.next_answer().await?, item)) })
 }
 
 impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
-    fn send(&mut self, request: &Append) {
+    fn send(&mut self, request: Append) {
         let first = request.entries.first().map(|entry| entry.log_id.index);
-        self.in_flight.push_back((first, self.follower.send(request)));
         self.sent_end = request.prev_log_id.next_index() + request.entries.len() as u64;
         self.not_before = self.follower.pause().map(|pause| Instant::now() + pause);
-        self.is_bulky = request.entries.iter().map(payload_bytes).sum::<usize>() > DEFER_BYTES_MAX;
+        self.sent_bytes = request.entries.iter().map(payload_bytes).sum();
+        // Only the oldest reply is polled, so a large request leaves after all earlier ones are answered.
+        let is_large = self.sent_bytes > LARGE_FRAME_BYTES;
+        let answer = if is_large { self.follower.send_large(request) } else { self.follower.send(&request) };
+        self.in_flight.push_back((first, answer));
     }
 
     async fn next_answer(&mut self) -> Option<AppendResult> {
         loop {
             let is_idle = self.in_flight.is_empty();
-            let may_send = !self.requests.is_done() && self.in_flight.len() < IN_FLIGHT_MAX;
-            let is_spare = self.late_answers >= LATE_ANSWERS && !self.is_bulky;
+            let in_flight_max = if self.sent_bytes > LARGE_FRAME_BYTES { 1 } else { IN_FLIGHT_MAX };
+            let may_send = !self.requests.is_done() && self.in_flight.len() < in_flight_max;
+            let is_spare = self.late_answers >= LATE_ANSWERS && self.sent_bytes <= DEFER_BYTES_MAX;
             let request = async {
                 if self.is_paced {
                     if let Some(at) = self.not_before {
@@ -140,7 +152,7 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
                     return Some(answer);
                 }
                 request = request, if may_send => if let Some(request) = request {
-                    self.send(&request);
+                    self.send(request);
                     self.is_paced = true;
                     self.due.as_mut().reset(Instant::now() + DEFER_MAX);
                 },
@@ -167,7 +179,7 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
-    use crate::types::{Entry, Payload, Vote, log_id};
+    use crate::types::{Entry, Payload, Proposal, Vote, log_id};
 
     type Unanswered = Arc<Mutex<VecDeque<oneshot::Sender<()>>>>;
 
@@ -180,6 +192,11 @@ mod tests {
             let (answer, answered) = oneshot::channel();
             self.lock().push_back(answer);
             answered.map(|_| Ok(Ok(None))).boxed()
+        }
+
+        fn send_large(&self, request: Append) -> Self::Answer {
+            let follower = self.clone();
+            async move { follower.send(&request).await }.boxed()
         }
     }
 
@@ -231,6 +248,20 @@ mod tests {
             assert!(tokio::time::timeout(DEFER_MAX * 2, self.answers.next()).await.is_err());
             self.unanswered.lock().len()
         }
+    }
+
+    #[tokio::test]
+    async fn a_large_append_is_alone_in_flight() {
+        let (mut leader, mut large) = (Leader::new(), append(2..3));
+        large.entries[0].payload = Payload::Normal(Proposal(vec![0; LARGE_FRAME_BYTES + 1].into()));
+        leader.ends.set_appended(3);
+        leader.requests.unbounded_send(large).unwrap();
+        assert_eq!(leader.offer(1), 1);
+        for _ in 0..2 {
+            assert!(leader.answer());
+            assert_eq!(leader.wait().await, 1);
+        }
+        assert_eq!(leader.offer(1), 2);
     }
 
     #[tokio::test]

@@ -1,5 +1,5 @@
 //! Carries Raft messages to other servers. All groups share one multiplexed connection to each server.
-//! Snapshots use a separate connection, so that bulk data never delays a heartbeat.
+//! Snapshots and large entries use separate connections, so that bulk data never delays a heartbeat.
 //!
 //! The code works around two properties of openraft:
 //!
@@ -62,8 +62,8 @@ const LEARNER_PAUSE_PER_SERVER: Duration = Duration::from_micros(100);
 pub struct Transport {
     messages: Peers,
     snapshots: Peers,
-    /// Separate connections for the requests of slaves that this server relays to a leader, and for the rows
-    /// that a rebuild copies. This traffic thus never delays Raft messages.
+    /// Separate connections for the requests of slaves that this server relays to a leader, for the rows that
+    /// a rebuild copies, and for large entries. This traffic thus never delays heartbeats and votes.
     relays: Peers,
     targets: RwLock<BTreeMap<NodeId, Target>>,
     peer_set: watch::Sender<Arc<PeerSet>>,
@@ -227,21 +227,17 @@ impl Transport {
         self.oldest_wire_reported.store(version, Ordering::Relaxed);
     }
 
-    /// Returns the link for relayed requests of slaves and for rebuilds. It connects on first use.
+    /// Returns the link for relayed requests of slaves, rebuilds and large entries. It connects on first use.
     pub fn relay_link(&self, node: NodeId) -> Option<Arc<Link>> {
         Some(self.relays.link(&self.target(node)?)).inspect(|link| link.note_use())
     }
 
     async fn client(&self, node: NodeId) -> Result<Client, NetError> {
-        let unknown = || NetError::NotSent(format!("node {node} is not in the ring map").into());
-        self.link(node).inspect(|link| link.note_use()).ok_or_else(unknown)?.client().await
+        connect(self.link(node), node).await
     }
 
     async fn snapshot_client(&self, node: NodeId) -> Result<Client, NetError> {
-        let unknown = || NetError::NotSent(format!("node {node} is not in the ring map").into());
-        let link = self.snapshots.link(&self.target(node).ok_or_else(unknown)?);
-        link.note_use();
-        link.client().await
+        connect(self.target(node).map(|target| self.snapshots.link(&target)), node).await
     }
 
     /// Sends one message and returns the reply's body.
@@ -284,6 +280,12 @@ impl Transport {
         });
         futures::future::join_all(sends).await;
     }
+}
+
+async fn connect(link: Option<Arc<Link>>, node: NodeId) -> Result<Client, NetError> {
+    let link = link.ok_or_else(|| NetError::NotSent(format!("node {node} is not in the ring map").into()))?;
+    link.note_use();
+    link.client().await
 }
 
 /// The factory from which openraft gets one group's connections.
@@ -397,20 +399,33 @@ impl Follower for ConnectedFollower {
     }
 
     fn send(&self, request: &Append) -> Self::Answer {
-        let range = AppendedRange::of(request);
-        let (answer, answered) = oneshot::channel();
-        let deadline =
-            Instant::now() + append_timeout(request.entries.iter().map(codec::payload_bytes).sum());
-        self.client.submit_with_tail(Kind::RaftAppend, self.group, deadline, Box::new(answer), |_, out| {
-            codec::put_append_without_tail(out, request)
-        });
+        send_append(&self.client, self.group, request)
+    }
+
+    fn send_large(&self, request: Append) -> Self::Answer {
+        let (link, node, group) = (self.transport.relay_link(self.node), self.node, self.group);
         Box::pin(async move {
-            let frame =
-                answered.await.unwrap_or_else(|_| Err(NetError::Lost("the connection has ended".into())));
-            let body = frame.map_err(rpc_error)?.body;
-            codec::decode_append_result(body, range).map_err(bad_answer)
+            let client = connect(link, node).await.map_err(rpc_error)?;
+            client.ready().await;
+            let answer = send_append(&client, group, &request);
+            drop(request);
+            answer.await
         })
     }
+}
+
+fn send_append(client: &Client, group: GroupId, request: &Append) -> BoxFuture<'static, AppendResult> {
+    let range = AppendedRange::of(request);
+    let (answer, answered) = oneshot::channel();
+    let deadline = Instant::now() + append_timeout(request.entries.iter().map(codec::payload_bytes).sum());
+    client.submit_with_tail(Kind::RaftAppend, group, deadline, Box::new(answer), |_, out| {
+        codec::put_append_without_tail(out, request)
+    });
+    Box::pin(async move {
+        let frame = answered.await.unwrap_or_else(|_| Err(NetError::Lost("the connection has ended".into())));
+        let body = frame.map_err(rpc_error)?.body;
+        codec::decode_append_result(body, range).map_err(bad_answer)
+    })
 }
 
 impl RaftNetworkV2<Types> for Network {
