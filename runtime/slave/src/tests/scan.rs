@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::redis::{Answers, RespReply, encode};
+use super::redis::{Answers, RespReply, both, encode};
 use super::*;
 
 /// Starts two slaves for the same data, and returns them with a connection to each.
@@ -108,6 +108,60 @@ async fn a_small_sorted_set_is_scanned_in_the_order_of_its_scores() {
     }
 }
 
+/// Replaces the key `c` with a collection whose names are a prefix and a number.
+async fn fill(client: &mut Answers, add: &str, prefix: &str, count: usize) {
+    ask(client, &["DEL", "c"]).await;
+    let width = if add == "SADD" { 1 } else { 2 };
+    let elements = (0..count).flat_map(|n| vec![format!("{prefix}{n}"); width]);
+    let args: Vec<String> = [add, "c"].map(str::to_owned).into_iter().chain(elements).collect();
+    assert_eq!(ask(client, &args).await, RespReply::Line(format!(":{count}")));
+}
+
+#[tokio::test]
+async fn a_small_count_divides_the_same_collections_as_in_redis() {
+    let (_slave, _redis, mut ours, mut theirs) = both().await;
+    for (add, scan, prefix, count, is_whole) in [
+        ("HSET", "HSCAN", "f", 512, true),
+        ("HSET", "HSCAN", "f", 513, false),
+        ("SADD", "SSCAN", "", 512, true),
+        ("SADD", "SSCAN", "", 513, false),
+        ("SADD", "SSCAN", "m", 129, false),
+        ("ZADD", "ZSCAN", "", 128, true),
+        ("ZADD", "ZSCAN", "", 129, false),
+    ] {
+        for side in [&mut ours, &mut theirs] {
+            fill(side, add, prefix, count).await;
+            let (cursor, _) = step(side, &[scan, "c", "0", "COUNT", "5"]).await;
+            assert_eq!(cursor == "0", is_whole, "{scan} of {count}");
+        }
+    }
+}
+
+/// Redisson's distributed iterator divides a set among its workers in this way.
+#[tokio::test]
+async fn clients_that_share_a_cursor_in_a_script_each_get_count_members() {
+    const NEXT: &str = "local page = redis.call('sscan', 'c', redis.call('incrby', 'at', 0), 'count', 10) \
+        redis.call('set', 'at', page[1]) return page";
+    let (_slaves, mut all) = two().await;
+    fill(&mut all[0], "SADD", "m", 250).await;
+    let mut found = BTreeSet::new();
+    for round in 1..=25 {
+        let (cursor, members) = step(&mut all[round % 2], &["EVAL", NEXT, "0"]).await;
+        found.extend(members);
+        assert_eq!((found.len(), cursor == "0"), (10 * round, round == 25));
+    }
+}
+
+#[tokio::test]
+async fn a_script_that_deletes_during_its_scan_sees_each_member_once() {
+    const SWEEP: &str = "local cursor, seen = '0', 0 repeat local page = redis.call('sscan', 'c', cursor) \
+        cursor, seen = page[1], seen + #page[2] redis.call('srem', 'c', page[2][#page[2]]) \
+        until cursor == '0' return seen";
+    let (_slaves, mut all) = two().await;
+    fill(&mut all[0], "SADD", "m", 250).await;
+    assert_eq!(ask(&mut all[0], &["EVAL", SWEEP, "0"]).await, RespReply::Line(":250".into()));
+}
+
 /// Scripts and transactions that write do not use the tablet's cache of cursors, so they search the element.
 #[tokio::test]
 async fn collection_cursors_fit_a_double_in_commands_scripts_and_transactions() {
@@ -120,7 +174,7 @@ async fn collection_cursors_fit_a_double_in_commands_scripts_and_transactions() 
         assert_eq!(ask(client, &args).await, RespReply::Line(format!(":{ELEMENTS}")));
         let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
         for round in 0..5 {
-            let args = [scan, add, cursor.as_str()];
+            let args = [scan, add, cursor.as_str(), "COUNT", "1000"];
             let (next, names) = match round % 3 {
                 0 => step(client, &args).await,
                 1 => {

@@ -18,6 +18,11 @@ use crate::head::{CollectionKind, Contents, Head, LIST_MIDDLE, element_prefix, s
 use crate::view::{KeyRow, View};
 use layout::{OpenCollection, entry_key};
 
+/// The maximum number of fields in Redis's `listpack` encoding of a hash.
+pub(crate) const HASH_LISTPACK_MAX_ELEMENTS: u64 = 512;
+/// The maximum number of members in Redis's `intset` encoding.
+pub(crate) const INTSET_MAX_ELEMENTS: u64 = 512;
+
 impl<R: Rows> View<'_, R> {
     /// Opens the key's collection. Returns `None` if the key is absent, and `WRONGTYPE` if it holds another
     /// type.

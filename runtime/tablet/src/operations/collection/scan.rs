@@ -9,17 +9,25 @@
 //! is therefore even, and names only one of 64 parts.
 
 use bytes::Bytes;
+use dkc_kv::number::parse_exact;
 
 use super::layout::OpenCollection;
+use super::{HASH_LISTPACK_MAX_ELEMENTS, INTSET_MAX_ELEMENTS};
 use crate::Rows;
 use crate::budget::PART_MAX_BYTES;
+use crate::cursors::Cursors;
+use crate::head::CollectionKind;
 use crate::head::marks::ELEMENT;
 use crate::operations::ActResult;
 use crate::view::View;
 
-/// The minimum number of elements that one call returns if that many are left, whatever its `COUNT`. A call
-/// may first have to search for its start, so small steps would be slow. `SCAN_BYTES` may end it earlier.
-const SCAN_MIN: usize = 1000;
+/// The number of elements in a step that ignores a smaller `COUNT`. `SCAN_BYTES` may end it earlier.
+const LONG_STEP: usize = 1000;
+/// Steps that must search for their start divide a collection into about this many parts at most. A search
+/// may read 1/64 of the collection, so shorter steps would make a whole scan quadratic.
+const SEARCHING_STEPS_MAX: u64 = 1000;
+/// Redis 7.4 keeps a set or sorted set of at most this many members in a listpack.
+const LISTPACK_MAX_MEMBERS: u64 = 128;
 const SCAN_MAX: usize = 10_000;
 /// A step ends with the element that reaches this size.
 const SCAN_BYTES: usize = 8 * 1024 * 1024;
@@ -57,8 +65,12 @@ impl<R: Rows> View<'_, R> {
         count: u32,
     ) -> ActResult<ScanStep, R> {
         let Some(open) = open else { return Ok((Vec::new(), Bytes::from_static(b"0"))) };
-        let count = (count as usize).clamp(SCAN_MIN, SCAN_MAX);
-        let from = self.element_of(open, after)?.map_or_else(Vec::new, |name| [&name[..], &[0]].concat());
+        let cached =
+            self.cursor_cache().filter(|_| after != 0).and_then(|cache| cache.element(identity(after)));
+        let must_search = after != 0 && cached.is_none();
+        let count = (count as usize).clamp(self.shortest_step(open, must_search)?, SCAN_MAX);
+        let last = if must_search { self.element_of(open, after)? } else { cached };
+        let from = last.map_or_else(Vec::new, |name| [&name[..], &[0]].concat());
         // A scan in a log entry must get the same answer in every release (R1).
         let is_read = self.cursors.is_some();
         let (mut found, mut bytes, mut is_more) = (Vec::new(), 0, false);
@@ -78,26 +90,55 @@ impl<R: Rows> View<'_, R> {
         Ok((found, next.to_string().into()))
     }
 
+    /// Returns the cache of cursors, unless other replicas must compute the same answer (R1).
+    fn cursor_cache(&self) -> Option<&Cursors> {
+        self.cursors.or(self.meter.is_evaluation.then_some(&self.tablet.cursors))
+    }
+
+    /// Returns the number of elements to which a smaller `COUNT` is raised.
+    fn shortest_step(&self, open: &OpenCollection, must_search: bool) -> ActResult<usize, R> {
+        if self.cursor_cache().is_none() || open.complete_tree().is_none() || self.is_scanned_whole(open)? {
+            return Ok(LONG_STEP);
+        }
+        let share = if must_search { open.head.elements / SEARCHING_STEPS_MAX } else { 0 };
+        Ok((share as usize).clamp(1, LONG_STEP))
+    }
+
+    /// Whether Redis may keep the collection in a compact encoding, which it returns in one step.
+    fn is_scanned_whole(&self, open: &OpenCollection) -> ActResult<bool, R> {
+        Ok(match (open.head.kind, open.head.elements) {
+            (_, ..=LISTPACK_MAX_MEMBERS) | (CollectionKind::Hash, ..=HASH_LISTPACK_MAX_ELEMENTS) => true,
+            (CollectionKind::Set, ..=INTSET_MAX_ELEMENTS) => {
+                let mut are_integers = true;
+                self.each(open, &[ELEMENT], &[], &mut |name, _| {
+                    are_integers = parse_exact(name).is_some();
+                    are_integers
+                })?;
+                are_integers
+            }
+            _ => false,
+        })
+    }
+
     fn cursor_after(&self, open: &OpenCollection, name: &Bytes) -> ActResult<u64, R> {
         let mut cursor = hash(name);
         if open.complete_tree().is_some() {
             let part = self.count_between(open, &[ELEMENT], &[], name)? * PARTS / open.head.elements;
             cursor = (cursor - cursor % (2 * PARTS) + 2 * part).max(2);
         }
-        if let Some(cursors) = self.cursors {
+        if let Some(cursors) = self.cursor_cache() {
             cursors.note(identity(cursor), name.clone());
         }
         Ok(cursor)
     }
 
-    /// Returns the element that a cursor refers to, or `None` if the scan starts from the beginning.
+    /// Searches for the element that a cursor refers to. Returns `None` if it has been deleted.
     fn element_of(&self, open: &OpenCollection, cursor: u64) -> ActResult<Option<Bytes>, R> {
-        let mut found =
-            self.cursors.filter(|_| cursor != 0).and_then(|cursors| cursors.element(identity(cursor)));
+        let mut found = None;
         let part = if cursor % 2 == 1 { 0 } else { cursor / 2 % PARTS };
         let approximate = (part * open.head.elements / PARTS).saturating_sub(SEARCH_MARGIN);
         for (first, mut left) in [(approximate, open.head.elements - approximate), (0, approximate)] {
-            if found.is_some() || cursor == 0 || left == 0 {
+            if found.is_some() || left == 0 {
                 break;
             }
             self.each_after(open, &[ELEMENT], &[], first, &mut |name, _| {

@@ -9,18 +9,15 @@ use dkc_kv::number::parse_exact;
 use crate::Rows;
 use crate::head::{CollectionKind, Head};
 use crate::operations::ActResult;
+use crate::operations::collection::{HASH_LISTPACK_MAX_ELEMENTS, INTSET_MAX_ELEMENTS};
 use crate::view::{KeyRow, View};
 
 /// Up to this length a string is `embstr`.
 const EMBEDDED_MAX_BYTES: usize = 44;
-/// The maximum number of fields in a `listpack` hash.
-const HASH_LISTPACK_MAX_ELEMENTS: u64 = 512;
 /// The maximum number of members in a `listpack` sorted set.
 const SORTED_SET_LISTPACK_MAX_ELEMENTS: u64 = 128;
 /// The maximum length of an element in a `listpack`.
 const LISTPACK_MAX_BYTES: usize = 64;
-/// The maximum number of members in an `intset`.
-const INTSET_MAX_ELEMENTS: u64 = 512;
 
 impl<R: Rows> View<'_, R> {
     pub(crate) fn encoding(&self, key_row: &KeyRow) -> ActResult<Value, R> {

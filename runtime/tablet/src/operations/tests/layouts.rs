@@ -235,7 +235,7 @@ fn a_scan_with_an_uncached_cursor_reads_one_step_and_misses_nothing() {
             replica.execute(1, &format!("srem s {}", members[..5000].join(" ")));
         }
         replica.reopen();
-        let step = Operation { key: "s".into(), act: Act::Set(SetAct::Scan { after, count: 10 }) };
+        let step = Operation { key: "s".into(), act: Act::Set(SetAct::Scan { after, count: 1000 }) };
         let read = Read::Operations(Box::new(Operations::one(Namespace::default(), step)));
         let rows = Counted(&replica.rows, 0.into());
         let Ok(Some(Reply::Value(Value::Array(answer)))) = replica.tablet.read(&rows, &read, 1) else {
@@ -248,4 +248,15 @@ fn a_scan_with_an_uncached_cursor_reads_one_step_and_misses_nothing() {
     }
     assert_eq!(Value::Array(seen), Value::texts(members.into_iter().map(Bytes::from)));
     assert!(reads[..10].iter().all(|count| *count <= 2 * reads[0]), "{reads:?}");
+}
+
+#[test]
+fn a_scan_in_a_log_entry_takes_the_long_step_of_earlier_releases() {
+    let mut replica = Replica::with_trees();
+    let members: Vec<String> = (0..300).map(|number| format!("m{number:03}")).collect();
+    replica.execute(1, &format!("sadd s {}", members.join(" ")));
+    let step = Operation { key: "s".into(), act: Act::Set(SetAct::Scan { after: 0, count: 10 }) };
+    let write = Write::Operations(Box::new(Operations::one(Namespace::default(), step)));
+    let whole = vec![Value::Text("0".into()), Value::texts(members.into_iter().map(Bytes::from))];
+    assert_eq!(replica.apply(1, &[write]), [Outcome::Reply(Reply::Value(Value::Array(whole)))]);
 }
