@@ -6,6 +6,7 @@ use dkc_kv::geo::Point;
 use dkc_kv::operation::geo::{Centre, GeoAct, Search, SearchOptions, Shape};
 use dkc_kv::{Key, Score, Value};
 
+use super::geo_order::{extent_m, in_redis_order};
 use super::range::decode_score;
 use super::score_of;
 use crate::Rows;
@@ -86,7 +87,7 @@ impl<R: Rows> View<'_, R> {
     fn search(
         &self,
         key: &Key,
-        Search { centre, shape, unit_m, options, .. }: &Search,
+        Search { centre, shape, unit_m, options, into, .. }: &Search,
     ) -> ActResult<Vec<GeoMatch>, R> {
         let Some(open) = self.open(key, CollectionKind::SortedSet)? else { return Ok(Vec::new()) };
         let centre = match centre {
@@ -98,41 +99,50 @@ impl<R: Rows> View<'_, R> {
         let Some(centre) = centre.filter(|centre| centre.is_on_map()) else {
             return refuse("ERR could not decode requested zset member");
         };
-        let (east_m, north_m) = match shape {
-            Shape::Circle(radius) => (radius.0, radius.0),
-            Shape::Box(width, height) => (width.0 / 2.0, height.0 / 2.0),
-        };
+        let (east_m, north_m) = extent_m(*shape);
         let count = options.count.map_or(usize::MAX, |count| count as usize);
         let (mut all, mut seen) = (Vec::new(), 0);
-        let cells = centre.surroundings(east_m.abs(), north_m.abs());
-        let mut cells = cells.iter().map(|scores| scores.start as f64..scores.end as f64).peekable();
-        let mut seek_to = cells.peek().map(|scores| scores.start);
-        while let Some(start) = seek_to.take() {
-            let mut skipped = 0;
-            self.each(&open, &[BY_SCORE], &encode_score(start), &mut |name, _| {
-                let Some((score, member)) = name.split_first_chunk() else { return true };
-                let score = decode_score(*score);
-                while cells.next_if(|scores| score >= scores.end).is_some() {}
-                let is_enough = options.takes_any && all.len() == count;
-                let Some(scores) = cells.peek().filter(|_| !is_enough) else { return false };
-                if score < scores.start {
-                    skipped += 1;
-                    seek_to = (skipped > SKIPPED_MAX).then_some(scores.start);
-                    return seek_to.is_none();
-                }
-                skipped = 0;
-                let place = Point::of_score(score);
-                if is_inside(*shape, centre, place) {
-                    all.push(GeoMatch {
-                        member: self.meter.load(member),
-                        score,
-                        distance: centre.distance_m(place) / unit_m.0,
-                    });
-                }
-                seen += 1;
-                seen <= ELEMENTS_MAX
-            })?;
-            check_count(seen as u64)?;
+        let mut cells = centre.surroundings(east_m.abs(), north_m.abs());
+        // Release 0.3.0 may apply the same log entry, and reads the cells in ascending order (R1). A search
+        // that stores its result reaches the log even from a script.
+        let is_unlogged = into.is_none() && (self.cursors.is_some() || self.meter.is_evaluation);
+        let is_unsorted_reply = into.is_none() && options.is_descending.is_none() && options.count.is_none();
+        if (is_unsorted_reply || options.takes_any) && (is_unlogged || self.tablet.has_large_elements()) {
+            cells = in_redis_order(&cells, centre, *shape);
+        }
+        for ascending in cells.chunk_by(|one, next| one.end <= next.start) {
+            let mut cells = ascending.iter().map(|scores| scores.start as f64..scores.end as f64).peekable();
+            let mut seek_to = cells.peek().map(|scores| scores.start);
+            while let Some(start) = seek_to.take() {
+                let mut skipped = 0;
+                self.each(&open, &[BY_SCORE], &encode_score(start), &mut |name, _| {
+                    let Some((score, member)) = name.split_first_chunk() else { return true };
+                    let score = decode_score(*score);
+                    while cells.next_if(|scores| score >= scores.end).is_some() {}
+                    let is_enough = options.takes_any && all.len() == count;
+                    let Some(scores) = cells.peek().filter(|_| !is_enough) else { return false };
+                    if score < scores.start {
+                        skipped += 1;
+                        seek_to = (skipped > SKIPPED_MAX).then_some(scores.start);
+                        return seek_to.is_none();
+                    }
+                    skipped = 0;
+                    let place = Point::of_score(score);
+                    if is_inside(*shape, centre, place) {
+                        all.push(GeoMatch {
+                            member: self.meter.load(member),
+                            score,
+                            distance: centre.distance_m(place) / unit_m.0,
+                        });
+                    }
+                    seen += 1;
+                    seen <= ELEMENTS_MAX
+                })?;
+                check_count(seen as u64)?;
+            }
+            if options.takes_any && all.len() == count {
+                break;
+            }
         }
         if options.is_descending == Some(true) {
             all.sort_by(|one, other| other.distance.total_cmp(&one.distance));

@@ -2,6 +2,7 @@
 //! and member serves ranges and ranks.
 
 mod geo;
+mod geo_order;
 mod merge;
 mod range;
 

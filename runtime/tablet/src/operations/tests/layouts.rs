@@ -260,3 +260,14 @@ fn a_scan_in_a_log_entry_takes_the_long_step_of_earlier_releases() {
     let whole = vec![Value::Text("0".into()), Value::texts(members.into_iter().map(Bytes::from))];
     assert_eq!(replica.apply(1, &[write]), [Outcome::Reply(Reply::Value(Value::Array(whole)))]);
 }
+
+#[test]
+fn a_geo_search_in_a_log_entry_changes_its_order_only_with_a_new_format() {
+    let mut replica = Replica::with_trees();
+    replica.execute(1, "geoadd g -0.1 1 west 0.1 1 east");
+    let order = |names: [&'static str; 2]| Value::texts(names.map(Bytes::from));
+    assert_eq!(replica.execute(1, "georadius g 0.1 1 50 km"), order(["west", "east"]));
+    replica.tablet.start_with_next_batch(dkc_kv::Capability::LargeElements);
+    replica.apply(1, &[]);
+    assert_eq!(replica.execute(1, "georadius g 0.1 1 50 km"), order(["east", "west"]));
+}
