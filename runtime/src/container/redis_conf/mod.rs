@@ -81,15 +81,19 @@ impl RedisConf {
     fn from_directives(directives: &[Directive]) -> Result<RedisConf, String> {
         let mut conf = RedisConf::default();
         let last: BTreeMap<&str, usize> = directives.iter().map(|item| item.name.as_str()).zip(0..).collect();
-        let errors: Vec<String> = (0..)
+        let errors: Vec<String> = (0_usize..)
             .zip(directives)
             .filter(|(at, item)| last[item.name.as_str()] == *at || CUMULATIVE.contains(&item.name.as_str()))
-            .filter_map(|(_, item)| conf.apply(item).err().map(|error| format!("{}: {error}", item.place)))
+            .filter_map(|(at, item)| {
+                let error = conf.apply(item, directives[..at].last()).err()?;
+                Some(format!("{}: {error}", item.place))
+            })
             .collect();
         if errors.is_empty() { Ok(conf) } else { Err(errors.join("\n")) }
     }
 
-    fn apply(&mut self, Directive { name, values, .. }: &Directive) -> Result<(), String> {
+    fn apply(&mut self, directive: &Directive, previous: Option<&Directive>) -> Result<(), String> {
+        let Directive { name, values, .. } = directive;
         let value = String::from_utf8_lossy(&values.join(&b' ')).to_ascii_lowercase();
         let single = match values.as_slice() {
             [only] => Ok(only.as_slice()),
@@ -154,7 +158,7 @@ impl RedisConf {
                 self.differences.insert("save and appendonly change nothing: dkc keeps every write on disk");
             }
             _ => {
-                unsupported::check(name, &value)?;
+                unsupported::check(name, &value, directive.has_printable_name(previous))?;
                 self.without_effect.insert(name.clone());
             }
         }

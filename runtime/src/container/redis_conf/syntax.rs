@@ -3,6 +3,8 @@
 use dkc_resp::inline;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+/// Parts of the names of the directives whose values may be secret.
+const SECRET_MARKS: [&str; 7] = ["auth", "command", "module", "pass", "secret", "sentinel", "user"];
 
 /// One line of a file, or one option.
 pub struct Directive {
@@ -11,6 +13,18 @@ pub struct Directive {
     /// The name, in lower case.
     pub name: String,
     pub values: Vec<Vec<u8>>,
+}
+
+impl Directive {
+    /// Whether a message may repeat the name although it is unknown. The first word of a line can be a
+    /// password if it stands alone, has lost the space before it, or continues the previous line.
+    pub fn has_printable_name(&self, previous: Option<&Directive>) -> bool {
+        let may_be_secret = |item: &Directive| SECRET_MARKS.iter().any(|mark| item.name.contains(mark));
+        self.name.bytes().all(|byte| byte.is_ascii_lowercase() || b"-_".contains(&byte))
+            && self.values.first().is_some_and(|value| !value.starts_with(b"#"))
+            && !may_be_secret(self)
+            && !previous.is_some_and(may_be_secret)
+    }
 }
 
 /// Parses the text of a file. As in Redis, `#` begins a comment only at the start of a line.

@@ -113,6 +113,21 @@ fn a_refusal_names_the_line_and_the_equivalent_but_no_value() {
     }
 }
 
+#[test]
+fn an_unknown_setting_is_named_unless_it_may_be_a_password() {
+    let error = file(b"port 1\nmaxmemroy-policy hunter").unwrap_err();
+    assert!(
+        error.starts_with("f:2: unknown setting maxmemroy-policy;") && !error.contains("hunter"),
+        "{error}"
+    );
+    for text in
+        ["hunter", "hunter # old", "hunter2 x", ">hunter ~*", "requirepasshunter x", "masterauth\nhunter x"]
+    {
+        let error = file(text.as_bytes()).unwrap_err();
+        assert!(error.contains("unknown setting;") && !error.contains("hunter"), "{error}");
+    }
+}
+
 fn pick<T: Copy>(random: &mut Rng, choices: &[T]) -> T {
     choices[random.usize(..choices.len())]
 }

@@ -38,8 +38,8 @@ const REFUSED: [(&str, &str, &str); 12] = [
     ("loadmodule", "", "dkc has no modules, but it runs Lua scripts and functions"),
 ];
 
-/// Fails unless the directive can be left out safely.
-pub fn check(name: &str, value: &str) -> Result<(), String> {
+/// Fails unless the directive can be left out safely. The error shows an unknown name only if `is_printable`.
+pub fn check(name: &str, value: &str, is_printable: bool) -> Result<(), String> {
     let is_among = |patterns: &str| {
         patterns.split_whitespace().any(|pattern| match pattern.split_once('*') {
             Some((start, end)) => name.starts_with(start) && name.ends_with(end),
@@ -50,6 +50,9 @@ pub fn check(name: &str, value: &str) -> Result<(), String> {
         Some((_, off, _)) if value == off => Ok(()),
         Some((.., equivalent)) => Err(format!("serve does not support {name}; {equivalent}")),
         None if is_among(HARMLESS) => Ok(()),
-        None => Err("unknown setting; correct or remove it (see dkc help serve)".into()),
+        None => {
+            let shown = if is_printable { format!(" {name}") } else { String::new() };
+            Err(format!("unknown setting{shown}; correct or remove it (see dkc help serve)"))
+        }
     }
 }
