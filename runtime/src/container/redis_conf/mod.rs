@@ -126,7 +126,7 @@ impl RedisConf {
                     Some(count.ok_or_else(|| format!("expected {}", parameter.allowed()))?);
             }
             // `CONFIG REWRITE` adds this line to every file without a password.
-            "user" if value.replace(" sanitize-payload", "") == "default on nopass ~* &* +@all" => {}
+            "user" if is_unrestricted_default_user(&value) => {}
             "rename-command" if values.len() == 2 && values[1].is_empty() => {
                 let command = value.trim_end();
                 let is_word = command.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
@@ -208,6 +208,11 @@ impl RedisConf {
         }
         notes
     }
+}
+
+fn is_unrestricted_default_user(rules: &str) -> bool {
+    let rules = rules.split(' ').filter(|rule| !matches!(*rule, "sanitize-payload" | "alldbs"));
+    rules.eq(["default", "on", "nopass", "~*", "&*", "+@all"])
 }
 
 fn is_bundled_module(path: &[u8]) -> bool {

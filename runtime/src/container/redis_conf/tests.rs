@@ -41,6 +41,13 @@ fn the_stock_settings_of_newer_releases_are_accepted() {
 }
 
 #[test]
+fn the_defaults_of_valkey_9_are_accepted() {
+    let conf = file(include_bytes!("valkey.conf")).unwrap();
+    assert_eq!((conf.password, conf.is_protected, conf.quota()), (None, true, None));
+    assert!(file(b"user default on nopass ~* &* db=0 +@all").is_err());
+}
+
+#[test]
 fn an_included_file_takes_effect_at_the_place_of_its_include() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path().display().to_string();
