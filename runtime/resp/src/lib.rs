@@ -104,6 +104,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 pub mod topology;
+pub mod units;
 
 pub use command::{
     Access, BlockingCommand, COMMANDS, CommandInfo, Complexity, ConnectionCommand, KeyTransfer,

@@ -165,6 +165,11 @@ impl Timeouts {
         *self.limits.lock() = limits;
     }
 
+    /// Returns `client_idle_timeout_ms`.
+    pub fn idle(&self) -> Duration {
+        self.limits.lock().idle
+    }
+
     /// Returns `client_stall_timeout_ms`: how long a client may take to finish sending a request or to read
     /// its replies.
     pub fn stall(&self) -> Duration {

@@ -99,3 +99,15 @@ async fn only_one_of_two_sentinels_with_the_same_port_gets_the_second_address() 
     let listed = replies_at(&other, "sentinel sentinels other").await;
     assert!(listed.contains(&other) && !listed.contains(&second), "{listed}");
 }
+
+#[tokio::test]
+async fn config_reports_the_real_settings_and_refuses_others() {
+    let slave = sentinel().await;
+    let port = slave.redis.rsplit(':').next().unwrap();
+    assert_eq!(replies(&slave, "config get port").await, format!("port {port} +OK"));
+    assert_eq!(replies(&slave, "config get timeout").await, "timeout 86400 +OK");
+    for setting in ["timeout 0", "port 1", "maxmemory 1mb", "maxmemory mb", "replica-read-only no"] {
+        let reply = replies(&slave, &format!("config set {setting}")).await;
+        assert!(reply.contains("parameters are set with dkc"), "{setting}: {reply}");
+    }
+}

@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 
 use dkc_cluster::config::{DATABASES, Parameter, PasswordHash, Setting};
 use dkc_resp::acl::User;
+use dkc_resp::units::size_bytes;
 use syntax::Directive;
 
 const FILE_MAX_BYTES: u64 = 4 << 20;
@@ -296,20 +297,4 @@ fn bind_address(word: &str) -> Option<BindAddress> {
         address => address.parse().ok()?,
     };
     Some(BindAddress { ip, is_optional: word.starts_with('-') })
-}
-
-/// Parses a size in lower case. Redis's units differ from dkc's: its `mb` is a power of 1024.
-fn size_bytes(value: &str) -> Option<u64> {
-    let digits = value.trim_end_matches(char::is_alphabetic);
-    let factor = match &value[digits.len()..] {
-        "" | "b" => 1,
-        "k" => 1_000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return None,
-    };
-    digits.parse::<u64>().ok()?.checked_mul(factor)
 }

@@ -14,6 +14,7 @@ use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, NamespaceAct};
 use dkc_kv::quota::Policy;
 use dkc_kv::{Command, Operation, Operations, Reply, Value, Write};
+use dkc_resp::units::size_bytes;
 use dkc_router::RouteError;
 
 use crate::activity::SLOW_LOG_MAX;
@@ -31,6 +32,15 @@ fn number_in(word: &[u8], range: RangeInclusive<i64>) -> Result<i64, String> {
     let number = parse_exact(word).ok_or("argument couldn't be parsed into an integer")?;
     let out_of_range = || format!("argument must be between {} and {} inclusive", range.start(), range.end());
     if range.contains(&number) { Ok(number) } else { Err(out_of_range()) }
+}
+
+/// Whether `wanted` is a spelling of the setting's current value.
+fn is_in_effect(name: &str, value: &str, wanted: &[u8]) -> bool {
+    let wanted = String::from_utf8_lossy(wanted).to_ascii_lowercase();
+    match name {
+        "maxmemory" | "proto-max-bulk-len" => size_bytes(&wanted) == size_bytes(value),
+        _ => wanted == value,
+    }
 }
 
 impl Resp {
@@ -51,6 +61,7 @@ impl Resp {
         let all = [
             ("appendonly", "yes".to_owned()),
             ("appendfsync", "always".to_owned()),
+            ("cluster-enabled", if self.service.emulation.is_cluster() { "yes" } else { "no" }.to_owned()),
             ("databases", DATABASES.to_string()),
             (SPIKE_THRESHOLD, spike_ms.to_string()),
             ("maxclients", self.service.connections_max.load(Ordering::Relaxed).to_string()),
@@ -60,10 +71,15 @@ impl Resp {
                 quota.map_or(Policy::Refuse, |(quota, _)| quota.policy).in_redis().to_owned(),
             ),
             (EVENTS, if is_requested(EVENTS) { self.events().await? } else { String::new() }),
+            ("port", self.tcp_port().to_string()),
             ("proto-max-bulk-len", self.service.value_max_bytes.to_string()),
+            // Only a standby reports itself as a replica, and it refuses writes.
+            ("replica-read-only", "yes".to_owned()),
             ("save", String::new()),
+            ("slave-read-only", "yes".to_owned()),
             (SLOW_THRESHOLD, slow_us.to_string()),
             (SLOW_LENGTH, slow_length.to_string()),
+            ("timeout", self.service.timeouts.idle().as_secs().to_string()),
         ];
         Ok(all.into_iter().filter(|(name, _)| is_requested(name)).collect())
     }
@@ -117,8 +133,10 @@ impl Resp {
                     };
                     numbers.push((known, number_in(wanted, range).map_err(|reason| failed(&reason))?));
                 }
-                Some(("databases", _)) => return Err(failed("can't set immutable config")),
-                Some((_, value)) if value == *wanted => {}
+                Some(("cluster-enabled" | "databases", _)) => {
+                    return Err(failed("can't set immutable config"));
+                }
+                Some((known, value)) if is_in_effect(known, &value, wanted) => {}
                 Some(_) => return Err(failed("parameters are set with dkc")),
             }
         }

@@ -129,10 +129,15 @@ impl Resp {
         }
     }
 
+    /// Returns the pair's port, or 0 for a Unix socket.
+    pub(super) fn tcp_port(&self) -> u16 {
+        self.service.listen.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(0)
+    }
+
     fn server_fields(&self, now_ms: u64) -> String {
         let service = &self.service;
         let up_s = service.started.elapsed().as_secs();
-        let port = service.listen.rsplit(':').next().and_then(|port| port.parse::<u16>().ok()).unwrap_or(0);
+        let port = self.tcp_port();
         format!(
             "redis_version:{REDIS_VERSION} dkcd_version:{} redis_git_sha1:00000000 redis_git_dirty:0 \
              redis_mode:{} os:Linux arch_bits:64 multiplexing_api:epoll process_id:{} \
