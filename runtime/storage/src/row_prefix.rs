@@ -164,7 +164,8 @@ impl RowLocation {
         let mut verifier = OwnRowsVerifier { slots: self.slots.part(), has_read };
         for range in self.key_ranges() {
             let (from, to) = (range.key(&[range.from]), range.key(&[range.to]));
-            engine.verify(&from, &to, &mut verifier).map_err(|error| self.read_failed(error))?;
+            read_repeatedly(READ_PAUSE, || engine.verify(&from, &to, &mut verifier))
+                .map_err(|error| self.read_failed(error))?;
         }
         Ok(())
     }
@@ -185,17 +186,22 @@ impl RowLocation {
             let (first, end) = ([range.from], [range.to]);
             let (from, to) = (from.max(&first), to.min(&end));
             if continues && from < to {
-                let (from, to) = (range.key(from), range.key(to));
+                let (mut from, to) = (range.key(from), range.key(to));
                 let visit: VisitEntry<'_> = &mut |key, value| {
                     continues = visit(&key[PREFIX_BYTES..], value);
                     continues
                 };
-                let scanned = if self.has_accepted_loss() {
-                    scan_readable(engine, from, &to, visit)
-                } else {
-                    engine.scan_entries(&from, &to, visit)
-                };
-                scanned.map_err(|error| self.read_failed(error))?;
+                let scan = |from: &[u8], visit: VisitEntry<'_>| engine.scan_entries(from, &to, visit);
+                while let Err(error) = scan_repeatedly(&mut from, scan, visit) {
+                    // After an accepted loss, the scan steps over a lost value.
+                    let lost = if error.is_lost_data() && self.has_accepted_loss() {
+                        engine.first_key(&from, &to).and_then(|key| key.ok_or(error))
+                    } else {
+                        Err(error)
+                    };
+                    from = lost.map_err(|error| self.read_failed(error))?;
+                    from.push(0);
+                }
             }
         }
         Ok(())
@@ -218,29 +224,30 @@ impl Verifier for OwnRowsVerifier<'_> {
     }
 }
 
-/// Like [`View::scan_entries`], but steps over the values that cannot be read.
-fn scan_readable(
-    engine: &dyn View,
-    mut from: Vec<u8>,
-    to: &[u8],
+/// Runs `scan` from the key `from`. If the disk fails, it tries again after the last visited key. After an
+/// error, `from` is the start of the part that was not visited.
+pub(crate) fn scan_repeatedly(
+    from: &mut Vec<u8>,
+    scan: impl Fn(&[u8], VisitEntry<'_>) -> Result<(), StorageError>,
     visit: VisitEntry<'_>,
 ) -> Result<(), StorageError> {
-    let after = |key: &[u8]| [key, &[0]].concat();
     loop {
-        let start = from.clone();
+        let mut last = Vec::new();
+        // Only the attempts that fail at the same row count towards a lasting failure.
         let scanned = read_repeatedly(READ_PAUSE, || {
-            engine.scan_entries(&from.clone(), to, &mut |key, value| {
-                from = after(key);
+            let scanned = scan(from, &mut |key, value| {
+                key.clone_into(&mut last);
                 visit(key, value)
-            })
-        });
+            });
+            if last.is_empty() { scanned.map(Ok) } else { Ok(scanned) }
+        })?;
         let Err(error) = scanned else { return Ok(()) };
-        if error.is_device_failure() && from != start {
-            // The attempts may have failed at different rows.
-            continue;
+        // Appending a zero byte gives the next larger key.
+        last.push(0);
+        *from = last;
+        if !error.is_device_failure() {
+            return Err(error);
         }
-        let lost = if error.is_lost_data() { engine.first_key(&from, to)? } else { None };
-        from = after(&lost.ok_or(error)?);
     }
 }
 
@@ -257,11 +264,64 @@ impl KindRange {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
     use super::*;
+    use crate::engine::Visit;
     use crate::incarnation::Incarnations;
 
     fn disk_error() -> StorageError {
         StorageError::engine("read a row")(fjall::Error::Io(rustix::io::Errno::IO.into()))
+    }
+
+    /// Has the rows `[0]` to `[5]` of incarnation 1. Only every `period`th read succeeds.
+    struct FailingDisk {
+        period: u32,
+        reads: AtomicU32,
+    }
+
+    impl FailingDisk {
+        fn read(&self) -> Result<(), StorageError> {
+            let reads = self.reads.fetch_add(1, Ordering::Relaxed) + 1;
+            if reads.is_multiple_of(self.period) { Ok(()) } else { Err(disk_error()) }
+        }
+    }
+
+    impl View for FailingDisk {
+        fn get(&self, _: &[u8]) -> Result<Option<Bytes>, StorageError> {
+            Ok(None)
+        }
+
+        fn scan(&self, from: &[u8], _: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
+            let keys = (0..6).map(|row| [&incarnation::prefix(1)[..], &[row]].concat());
+            for key in keys.filter(|key| key[..] >= *from) {
+                self.read()?;
+                visit(&key, b"value");
+            }
+            Ok(())
+        }
+
+        fn verify(&self, _: &[u8], _: &[u8], _: &mut dyn Verifier) -> Result<(), StorageError> {
+            self.read()
+        }
+    }
+
+    #[test]
+    fn a_scan_visits_each_row_once_despite_passing_errors() {
+        let location = RowLocation::unshared(Arc::new(Incarnations::default()).keep(1));
+        let disk = |period| FailingDisk { period, reads: AtomicU32::new(0) };
+        let mut rows = Vec::new();
+        let scanned = location.scan(&disk(3), &[0], &[6], &mut |row, _| {
+            rows.push(row[0]);
+            true
+        });
+        scanned.unwrap();
+        assert_eq!(rows, [0, 1, 2, 3, 4, 5]);
+        location.verify(&disk(3), &mut |_| true).unwrap();
+        assert!(location.loss().is_none());
+
+        assert!(location.scan(&disk(u32::MAX), &[0], &[6], &mut |_, _| true).is_err());
+        assert!(location.loss().is_some_and(|loss| !loss.is_permanent));
     }
 
     #[test]

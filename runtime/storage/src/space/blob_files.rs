@@ -10,10 +10,11 @@ use bytes::Bytes;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 
-use crate::engine::{IngestedRow, Ingestion};
+use crate::engine::{IngestedRow, Ingestion, VisitEntry};
 use crate::incarnation::Loss;
 use crate::incarnation::PREFIX_BYTES;
 use crate::ingest::IngestionGuard;
+use crate::row_prefix::scan_repeatedly;
 use crate::{Shared, Storage, StorageError};
 
 /// Values of at least this size go into blob files, which a compaction of the keys does not copy. A store
@@ -74,8 +75,12 @@ impl Shared {
         let (mut writer, mut bytes, mut visited, mut last) = (Writer::default(), 0, 0, Vec::new());
         let mut written = Ok(());
         let mut is_full = false;
+        let scan = |from: &[u8], visit: VisitEntry<'_>| {
+            self.engine.scan(from, &END, &mut |key, value| visit(key, Some(value)))
+        };
         while !is_full {
-            let scanned = self.engine.scan(&from, &END, &mut |key, value| {
+            let scanned = scan_repeatedly(&mut from, scan, &mut |key, value| {
+                let Some(value) = value else { return true };
                 is_full = bytes >= STEP_BYTES || visited >= STEP_ROWS;
                 if is_full {
                     return false;
@@ -91,7 +96,7 @@ impl Shared {
                 written.is_ok()
             });
             let Err(error) = scanned else { break };
-            last = self.step_over_lost_value(&from.max(after(&last)), error)?;
+            last = self.step_over_lost_value(&from, error)?;
             (from, visited) = (after(&last), visited + 1);
             is_full = visited >= STEP_ROWS;
         }
