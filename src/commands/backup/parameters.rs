@@ -4,25 +4,30 @@
 //! records arrive would evict or refuse some of them, and ports or zones may not suit the new cluster.
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::config::{FormatHold, Parameter, Parameters, Setting};
+use dkc_cluster::config::{AddedParameters, FormatHold, Parameter, Parameters, Setting};
 use dkc_inventory::model::Overrides;
 
 /// This parameter cannot change once a cluster has started.
 const IMMUTABLE_PARAMETER: &str = "value_max_bytes";
 
 /// Lists the recorded parameters that have another value in the target cluster, and says how to set them.
-pub fn differences(recorded: Option<&Overrides>, target: &Parameters, cluster: &ClusterName) -> Vec<String> {
+pub fn differences(
+    recorded: Option<&Overrides>,
+    target: &Parameters,
+    added: &AddedParameters,
+    cluster: &ClusterName,
+) -> Vec<String> {
     let Some(recorded) = recorded else {
         return vec![format!(
             "this backup does not record parameters: check that {cluster} has the quotas and limits that you need"
         )];
     };
     let (mut lines, mut args) = (Vec::new(), Vec::new());
+    let mut added: Overrides = added.overrides().collect();
     for (name, value) in recorded {
         // A parameter of another release cannot be set here.
-        let Some(present) = Parameter::named(name).map(|parameter| parameter.value_in(target)) else {
-            continue;
-        };
+        let Some(parameter) = Parameter::named(name) else { continue };
+        let present = added.remove(name).unwrap_or_else(|| parameter.value_in(target));
         match value {
             _ if present == *value || name == FormatHold::PARAMETER => {}
             // `modify config` would refuse the whole command for segments that cannot hold a value.
@@ -62,13 +67,16 @@ mod tests {
         };
         let cluster = "c1".parse().unwrap();
         let target = Parameters::with_overrides(&overrides(&[("log_level", "debug")])).unwrap();
-        let lines = |args| differences(Some(&overrides(args)), &target, &cluster).join("\n");
+        let added = AddedParameters::in_overrides(&overrides(&[("memcached_value_max_bytes", "2048")]));
+        let lines = |args| differences(Some(&overrides(args)), &target, &added, &cluster).join("\n");
+        assert_eq!(lines(&[("memcached_value_max_bytes", "2048")]), "");
+        assert!(lines(&[("memcached_value_max_bytes", "0")]).contains("memcached_value_max_bytes=0"));
         assert_eq!(lines(&[("log_level", "debug"), ("of_a_later_release", "1")]), "");
         assert_eq!(lines(&[("hold_formats", "0.3.0"), ("log_segment_bytes", "1048576")]), "");
         let output =
             lines(&[("quotas", "{a}:1GB:lru"), ("script_timeout_ms", "0"), (IMMUTABLE_PARAMETER, "2048")]);
         assert!(output.contains("-c c1 quotas='{a}:1GB:lru' script_timeout_ms=0, then"), "{output}");
         assert!(output.contains("--config value_max_bytes=2048"), "{output}");
-        assert!(differences(None, &target, &cluster)[0].contains("does not record parameters"));
+        assert!(differences(None, &target, &added, &cluster)[0].contains("does not record parameters"));
     }
 }

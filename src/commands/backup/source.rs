@@ -136,7 +136,8 @@ impl OpenedBackup<'_> {
             session.ui.warn(&format!("all selected keys of {name} have expired by now, so none is restored"));
         }
         let largest = counted.largest_value_bytes;
-        let target = inventory.clusters.get(into).and_then(|cluster| inventory.parameters_of(cluster).ok());
+        let cluster = inventory.clusters.get(into);
+        let target = cluster.and_then(|cluster| inventory.parameters_of(cluster).ok());
         if let Some(most) =
             target.as_ref().map(|all| all.value_max_bytes as usize).filter(|most| *most < largest)
         {
@@ -155,7 +156,9 @@ impl OpenedBackup<'_> {
         let manifest = &self.backup.manifest;
         let chunks = manifest.chunks.iter().filter(|chunk| selection.is_in(chunk));
         growth.compressed_bytes = Some(chunks.map(|chunk| chunk.bytes).sum());
-        let notes = target.map(|target| parameters::differences(manifest.parameters.as_ref(), &target, into));
+        let added = cluster.map(|cluster| inventory.added_parameters_of(cluster)).unwrap_or_default();
+        let notes =
+            target.map(|target| parameters::differences(manifest.parameters.as_ref(), &target, &added, into));
         Ok(CheckedBackup { records, notes: notes.unwrap_or_default(), growth })
     }
 }
