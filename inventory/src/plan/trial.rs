@@ -44,12 +44,12 @@ pub fn upgrade_with_parameters(
         })?;
         change.set.insert(FormatHold::PARAMETER.to_owned(), Setting::Text(hold.release().to_owned()));
     }
-    if request.to == UpgradeTarget::Before && present.is_some() {
+    let set = inventory.clusters.get(name).map(|it| inventory.overrides_of(it)).unwrap_or_default();
+    if request.to == UpgradeTarget::Before && set.contains_key(FormatHold::PARAMETER) {
         change.unset.push(FormatHold::PARAMETER.to_owned());
     }
-    let own = inventory.clusters.get(name).map(|cluster| &cluster.parameters);
     if request.to == UpgradeTarget::Before
-        && own.is_some_and(|own| own.contains_key(AddedParameters::MEMCACHED_VALUE_MAX))
+        && set.contains_key(AddedParameters::MEMCACHED_VALUE_MAX)
         && previous_program_lacks_added_parameters(inventory, observed, request)
     {
         change.unset.push(AddedParameters::MEMCACHED_VALUE_MAX.to_owned());
@@ -58,10 +58,12 @@ pub fn upgrade_with_parameters(
         let limit = Setting::Number(VALUE_MAX_BYTES_LIMIT as u64);
         change.set.insert(AddedParameters::MEMCACHED_VALUE_MAX.to_owned(), limit);
     }
+    let (ungrouped, group_notes) = move_out_of_group(inventory, &change);
     let edited = if change.set.is_empty() && change.unset.is_empty() {
         EditOutcome::nothing(inventory)
     } else {
-        modify_cluster(inventory, &change)
+        modify_cluster(&ungrouped, &change)
+            .map(|edited| EditOutcome::nothing(inventory).and(edited))
             .map_err(|error| Refusal::new(error_ids::PARAMETERS, error.to_string()))?
     };
 
@@ -78,6 +80,7 @@ pub fn upgrade_with_parameters(
     );
     plan.impact
         .extend(change.unset.iter().map(|parameter| format!("{name} loses the parameter {parameter}")));
+    plan.impact.extend(group_notes);
     let Some(target) = target.filter(|_| !plan.is_empty()) else { return Ok((plan, edited)) };
     if let Some(hold) = present.or(possible.filter(|_| starts_hold)) {
         plan.impact.push(format!(
@@ -93,6 +96,27 @@ pub fn upgrade_with_parameters(
             .push("an application's write can prevent the rollback, unless you add --hold-formats".into());
     }
     Ok((plan, edited))
+}
+
+/// Moves the parameters that `change` removes from the cluster's configuration group to each of the group's
+/// clusters, so that the others keep their values. Also returns the notes for the plan.
+fn move_out_of_group(inventory: &Inventory, change: &ModifyCluster) -> (Inventory, Vec<String>) {
+    let (mut after, mut notes) = (inventory.clone(), Vec::new());
+    let Some(group) = inventory.clusters.get(&change.name).and_then(|it| it.config.as_ref()) else {
+        return (after, notes);
+    };
+    for parameter in &change.unset {
+        let Some(value) = after.configs.get_mut(group).and_then(|set| set.remove(parameter)) else {
+            continue;
+        };
+        for cluster in after.clusters.values_mut().filter(|it| it.config.as_ref() == Some(group)) {
+            cluster.parameters.entry(parameter.clone()).or_insert_with(|| value.clone());
+        }
+        notes.push(format!(
+            "the group {group} loses the parameter {parameter}; its other clusters keep their values"
+        ));
+    }
+    (after, notes)
 }
 
 /// Returns the versions of the program that an upgrade installs. Returns `None` for a rollback.

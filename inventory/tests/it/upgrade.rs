@@ -550,6 +550,32 @@ fn status_says_whether_the_previous_program_can_read_the_data() {
 }
 
 #[test]
+fn a_rollback_ends_the_hold_of_a_group_only_for_its_own_cluster() {
+    let (mut inventory, observed) = running();
+    let plan = planned(&inventory, &observed, new_program()).unwrap();
+    let observed = after(&inventory, &observed, &plan, plan.steps.len());
+    let cluster = inventory.clusters.values_mut().next().unwrap();
+    cluster.config = Some("trial".parse().unwrap());
+    let mut other = cluster.clone();
+    other.servers.clear();
+    inventory.clusters.insert("c1".parse().unwrap(), other);
+    // An earlier shell cannot read the value `off` either.
+    for value in ["0.3.0", "off"] {
+        let hold = dkc_cluster::config::Setting::Text(value.to_owned());
+        inventory
+            .configs
+            .insert("trial".parse().unwrap(), [("hold_formats".to_owned(), hold.clone())].into());
+        let rollback = request(UpgradeTarget::Before);
+        let (plan, edited) = plan::upgrade_with_parameters(&inventory, &observed, &rollback, false).unwrap();
+        assert!(plan.impact.iter().any(|line| line.starts_with("the group trial loses")));
+        assert_eq!(edited.before, inventory);
+        let clusters = edited.inventory.clusters.values();
+        let holds = clusters.map(|it| edited.inventory.overrides_of(it).remove("hold_formats"));
+        assert_eq!(holds.collect::<Vec<_>>(), [None, Some(hold)]);
+    }
+}
+
+#[test]
 fn only_a_rollback_to_0_3_0_removes_the_limit_of_memcached() {
     const LIMIT: &str = "memcached_value_max_bytes";
     let (mut inventory, observed) = running();
