@@ -6,11 +6,16 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::time::Duration;
 
+use dkc_net::redis_client::{self, ClientTls};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
 use crate::loopback::Loopback;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 
 const LIMIT: Duration = Duration::from_secs(60);
+/// More than the kernel buffers for a client that does not read.
+const LARGE_BYTES: usize = 6_000_000;
 
 struct Client(TcpStream);
 
@@ -44,6 +49,36 @@ impl Client {
             reply.push(byte[0].into());
         }
         reply
+    }
+}
+
+/// Checks the reply to `GET large`, without its first byte.
+#[track_caller]
+fn check_rest_of_large_reply(rest: &[u8]) {
+    let want = format!("{LARGE_BYTES}\r\n{}x\r\n", "\0".repeat(LARGE_BYTES - 1));
+    assert!(rest == want.as_bytes(), "{} of {} bytes", rest.len(), want.len());
+}
+
+/// Asks for the large value over TLS, and stops reading. The result reads and checks the rest.
+fn stalled_tls_client(loopback: &Loopback, port: u16, password: &str) -> impl FnOnce() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let tls = ClientTls::with_trusted(&loopback.run("tls show -n c0 --ca").stdout).unwrap();
+    let mut stream = runtime.block_on(async {
+        let address = format!("127.0.0.1:{port}").parse().unwrap();
+        let (mut stream, mut start) = (redis_client::connect(&address, Some(tls)).await.unwrap(), [0; 6]);
+        stream.write_all(format!("AUTH {password}\r\nGET large\r\n").as_bytes()).await.unwrap();
+        stream.read_exact(&mut start).await.unwrap();
+        assert_eq!(&start, b"+OK\r\n$");
+        stream
+    });
+    move || {
+        let mut rest = Vec::new();
+        runtime.block_on(async {
+            // A closed socket would answer this with a reset.
+            stream.write_all(b"PING\r\n").await.unwrap();
+            tokio::time::timeout(LIMIT, stream.read_to_end(&mut rest)).await.unwrap().unwrap();
+        });
+        check_rest_of_large_reply(&rest);
     }
 }
 
@@ -93,6 +128,9 @@ fn connections_keep_their_state_when_a_slave_restarts_or_fails_to() {
     loopback.ok("register slave --cluster c0 --host 127.0.0.1");
     loopback.ok(&format!("register pair --id 0 --protocol redis --listen 127.0.0.1:{redis}"));
     loopback.ok(&format!("register pair --id 0 --protocol memcache --listen 127.0.0.1:{memcached}"));
+    let tls = free_port();
+    let password =
+        loopback.ok(&format!("register pair --id 0 --protocol redis --listen 127.0.0.1:{tls} --password"));
     loopback.deploy();
     loopback.ok("start slave --id 0 --yes");
 
@@ -112,6 +150,8 @@ fn connections_keep_their_state_when_a_slave_restarts_or_fails_to() {
     let mut subscriber = Client::new(redis, "", "");
     subscriber.ask("SUBSCRIBE news\r\n", ":1\r\n");
     let mut text = Client::new(memcached, "mn\r\nset m 0 0 4\r\nha", "MN\r\n");
+    plain.check(&format!("SETRANGE large {} x\r\n", LARGE_BYTES - 1), &format!(":{LARGE_BYTES}\r\n"));
+    let finish_tls_client = stalled_tls_client(&loopback, tls, password.lines().next().unwrap());
     wait_for("two blocked clients", LIMIT, || {
         (plain.ask("CLIENT LIST\r\n", "\n\r\n").matches("flags=b").count() == 2).then_some(())
     });
@@ -120,6 +160,7 @@ fn connections_keep_their_state_when_a_slave_restarts_or_fails_to() {
     assert_eq!(subscriber.0.read(&mut [0]).unwrap(), 0, "it may have missed messages");
     caching.check("", ">2\r\n$10\r\ninvalidate\r\n_\r\n");
     restarts_that_fail_leave_the_old_program_serving(&loopback, memcached);
+    finish_tls_client();
 
     plain.check("CLIENT GETNAME\r\nCLIENT ID\r\n", &format!("$4\r\nshop\r\n{id}"));
     plain.check(&format!("EVALSHA {digest} 0\r\n"), ":7\r\n");

@@ -55,6 +55,8 @@ pub(crate) struct SavedConnection {
     pub output: SavedBytes,
     /// The result of `Protocol::save`.
     pub protocol: serde_json::Value,
+    /// The next program only writes `output` to the socket, and closes it.
+    pub is_closing: bool,
 }
 
 /// The connections of one pair, and the state that they share.

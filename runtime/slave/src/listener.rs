@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::admission::{Admission, EvictionSignal};
-use crate::connection::{ClientStream, Served, serve};
+use crate::connection::{ClientStream, Served, finish_closing, serve};
 use crate::console::ConsoleHandler;
 use crate::handover::{SavedConnection, SavedPair};
 use crate::keepalive;
@@ -68,6 +68,13 @@ enum AcceptedStream {
 }
 
 impl AcceptedStream {
+    fn boxed(self) -> ClientStream {
+        match self {
+            AcceptedStream::Tcp(stream) => Box::new(stream),
+            AcceptedStream::Unix(stream) => Box::new(stream),
+        }
+    }
+
     fn source(&self) -> Source {
         let source = match self {
             AcceptedStream::Tcp(stream) => stream.peer_addr().map(Source::Port),
@@ -92,12 +99,18 @@ pub(super) struct Listener<P: Protocol> {
 impl<P: Protocol> Listener<P> {
     /// Accepts connections until `stop` is true. Then it drops the socket and `stop`, which tells a reload
     /// that the address is released. It closes idle connections, and gives busy ones `STOP_TIMEOUT` to
-    /// finish. In a restart, it saves the plain connections instead of closing them.
+    /// finish. In a restart, it saves the connections for the next program.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let (mut connections, is_ending) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
         for (stream, saved) in self.restore() {
             let noted = Arc::new(WaitState::new(is_ending.clone()));
-            let task = connections.spawn(self.connection(stream, noted.clone(), Some(Box::new(saved))));
+            let task = if saved.is_closing {
+                self.service.timeouts.note(&noted, WaitReason::Taking);
+                let handover = self.service.handover.clone();
+                connections.spawn(finish_closing(stream.boxed(), saved.output.0, noted.clone(), handover))
+            } else {
+                connections.spawn(self.connection(stream, noted.clone(), Some(Box::new(saved))))
+            };
             self.service.timeouts.watch(noted, task);
         }
         let mut acceptor = accept::Acceptor::new("client", accept::PAUSE);
@@ -154,7 +167,9 @@ impl<P: Protocol> Listener<P> {
                 let stream = match &*self.socket {
                     Socket::Unix(..) => UnixStream::from_std(socket.into()).map(AcceptedStream::Unix),
                     // The pair has got a password, and with it TLS.
-                    Socket::Tcp(_) if self.service.credentials.has_password() => continue,
+                    Socket::Tcp(_) if self.service.credentials.has_password() && !saved.is_closing => {
+                        continue;
+                    }
                     Socket::Tcp(_) => TcpStream::from_std(socket.into()).map(AcceptedStream::Tcp),
                 };
                 restored.extend(stream.ok().map(|stream| (stream, saved)));

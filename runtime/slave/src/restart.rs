@@ -31,7 +31,7 @@ use crate::listener::Socket;
 
 /// The version of the saved state. A program refuses a trial for any other version as invalid usage, and the
 /// shell then stops and starts the slave.
-pub const HANDOVER_FORMAT: u32 = 1;
+pub const HANDOVER_FORMAT: u32 = 2;
 /// The exit status of `dkcd` for invalid usage.
 const EXIT_USAGE: i32 = 2;
 /// How long a trial of the new program may take.

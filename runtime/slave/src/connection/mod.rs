@@ -31,6 +31,7 @@ use dkc_kv::{Command, Record, Reply};
 use dkc_router::{AdmitValue, Call};
 use large_replies::{ValueReservation, is_missing};
 use read_ahead::ReadAhead;
+pub(super) use saved::finish_closing;
 pub(super) use socket::ClientStream;
 use socket::Socket;
 use window::Window;
@@ -102,7 +103,13 @@ pub(super) async fn serve<P: Protocol>(
         if is_open && let Some(saved) = connection.save() {
             return Ok(Some(Box::new(saved)));
         }
-        connection.close().await.map(|()| None)
+        tokio::select! {
+            biased;
+            closed = connection.close() => closed.map(|()| None),
+            () = saved::until_restart(&wait_state, &service.handover) => {
+                saved::save_closing(&mut connection.socket, &mut connection.output)
+            }
+        }
     };
     tokio::select! {
         biased;

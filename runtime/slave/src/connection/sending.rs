@@ -8,8 +8,8 @@
 //! When the backlog is full and the client still does not read, the rest of the pipeline is skipped. The
 //! client gets the replies to all executed requests, then errors, and the connection is closed.
 //!
-//! In a restart, a plain connection does not wait for its client. Its replies move to the backlog, and the
-//! next program sends them.
+//! In a restart, a connection does not wait for its client. Its replies move to the backlog, and the next
+//! program sends them.
 
 use std::future::poll_fn;
 use std::io;
@@ -145,7 +145,6 @@ impl<P: Protocol> Connection<'_, P> {
     fn keep_output_for_restart(&mut self) -> bool {
         let is_kept = self.service.handover.is_under_way()
             && self.skipped.is_none()
-            && self.socket.is_plain()
             && self.socket.backlog.reserve(&self.service.memory, self.output.len());
         if is_kept {
             let backlog = &mut self.socket.backlog;

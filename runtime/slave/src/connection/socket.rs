@@ -1,7 +1,7 @@
 //! Combines the stream to a client with its backlog. Bytes in the backlog always come first, in both
 //! directions.
 
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,8 +30,13 @@ pub type ClientStream = Box<dyn Transport>;
 
 /// A stream to a client.
 pub trait Transport: Stream {
-    /// Returns the socket if the stream has no other state, so that another program can continue on it.
-    fn plain_socket(&self) -> Option<BorrowedFd<'_>> {
+    /// Returns the socket below the stream.
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
+    /// Returns the state of the encryption, which no other program can continue.
+    fn tls(&mut self) -> Option<&mut rustls::ServerConnection> {
         None
     }
 
@@ -46,13 +51,13 @@ impl Transport for TcpStream {
         send_queue::has_undelivered(self.as_fd())
     }
 
-    fn plain_socket(&self) -> Option<BorrowedFd<'_>> {
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
         Some(self.as_fd())
     }
 }
 
 impl Transport for UnixStream {
-    fn plain_socket(&self) -> Option<BorrowedFd<'_>> {
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
         Some(self.as_fd())
     }
 }
@@ -60,6 +65,14 @@ impl Transport for UnixStream {
 impl Transport for TlsStream<TcpStream> {
     fn has_undelivered(&self) -> bool {
         self.get_ref().0.has_undelivered()
+    }
+
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
+        self.get_ref().0.socket()
+    }
+
+    fn tls(&mut self) -> Option<&mut rustls::ServerConnection> {
+        Some(self.get_mut().1)
     }
 }
 
@@ -90,13 +103,28 @@ impl Socket {
     }
 
     /// Returns whether another program can continue on the stream.
-    pub fn is_plain(&self) -> bool {
-        self.stream.plain_socket().is_some()
+    pub fn is_plain(&mut self) -> bool {
+        self.stream.tls().is_none()
     }
 
-    /// Returns a descriptor that keeps a plain connection open after this value is dropped.
+    /// Ends the stream without sending anything. Returns the bytes that must still be written to its socket,
+    /// so that the client receives the `replies` and then the end.
+    pub fn last_bytes(&mut self, replies: Vec<u8>) -> io::Result<Vec<u8>> {
+        let Some(tls) = self.stream.tls() else { return Ok(replies) };
+        tls.set_buffer_limit(None);
+        tls.writer().write_all(&replies)?;
+        drop(replies);
+        tls.send_close_notify();
+        let mut records = Vec::new();
+        while tls.wants_write() {
+            tls.write_tls(&mut records)?;
+        }
+        Ok(records)
+    }
+
+    /// Returns a descriptor that keeps the connection open after this value is dropped.
     pub fn duplicate(&self) -> Option<OwnedFd> {
-        self.stream.plain_socket()?.try_clone_to_owned().ok()
+        self.stream.socket()?.try_clone_to_owned().ok()
     }
 
     pub fn has_ended(&self) -> bool {
