@@ -116,15 +116,20 @@ fn restarts_that_fail_leave_the_old_program_serving(loopback: &Loopback, memcach
     // The trial binds no port, so this start fails after the old program is gone.
     let (file, taken) = (dir.join("node.yaml"), TcpListener::bind("127.0.0.1:0").unwrap());
     let (config, address) = (std::fs::read_to_string(&file).unwrap(), taken.local_addr().unwrap());
-    std::fs::write(&file, config.replace(&format!("127.0.0.1:{memcached}"), &address.to_string())).unwrap();
+    let raised = config.replace("memcached_value_max_bytes: 2048", "memcached_value_max_bytes: 4096");
+    assert_ne!(raised, config);
+    std::fs::write(&file, raised.replace(&format!("127.0.0.1:{memcached}"), &address.to_string())).unwrap();
     let result = restart_directly(loopback, &dir);
     assert!(result.starts_with("failed: ") && result.contains(&address.to_string()), "{result}");
+    let too_large = format!("set m2 0 0 3000\r\n{}\r\n", "v".repeat(3000));
+    Client::new(memcached, &too_large, "SERVER_ERROR object too large");
     std::fs::write(&file, config).unwrap();
 }
 
 #[test]
 fn connections_keep_their_state_when_a_slave_restarts_or_fails_to() {
-    let (loopback, redis, memcached) = (Loopback::running(1), free_port(), free_port());
+    let (loopback, redis, memcached) = (Loopback::registered(1), free_port(), free_port());
+    loopback.ok("modify config -c c0 memcached_value_max_bytes=2048");
     loopback.ok("register slave --cluster c0 --host 127.0.0.1");
     loopback.ok(&format!("register pair --id 0 --protocol redis --listen 127.0.0.1:{redis}"));
     loopback.ok(&format!("register pair --id 0 --protocol memcache --listen 127.0.0.1:{memcached}"));
@@ -132,6 +137,7 @@ fn connections_keep_their_state_when_a_slave_restarts_or_fails_to() {
     let password =
         loopback.ok(&format!("register pair --id 0 --protocol redis --listen 127.0.0.1:{tls} --password"));
     loopback.deploy();
+    loopback.ok("start cluster -n c0 --yes");
     loopback.ok("start slave --id 0 --yes");
 
     let mut plain = Client::new(redis, "CLIENT SETNAME shop\r\nSET a 1\r\nSET n 0\r\n", &"+OK\r\n".repeat(3));
