@@ -309,8 +309,13 @@ fn take_over(directory: &Path, inheritance: &mut Inheritance) -> Result<(), Fail
 }
 
 fn run_role(directory: &Path, config: NodeConfig, inheritance: &mut Inheritance) -> Result<(), Failure> {
-    let role = config.role.clone();
-    Ok(run_on_threads(&role, crate::start::run_restartable(directory.to_owned(), config, inheritance))??)
+    let (role, directory) = (config.role.clone(), directory.to_owned());
+    if let Role::Server(_) = role {
+        return Ok(run_on_threads(&role, crate::start::run(directory, config))??);
+    }
+    let stopped = crate::start::stop_at_pending_signal()
+        .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
+    Ok(run_on_threads(&role, crate::start::run_restartable(directory, config, inheritance, stopped))??)
 }
 
 fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {

@@ -2,6 +2,7 @@
 //! the signal handlers, and runs the server or the slave until a stop is requested.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,6 +12,9 @@ use dkc_node::directory_lock::DirectoryLock;
 use dkc_platform::{durable_file, fatal, notify, worker};
 use dkc_server::{ServerProcess, StartError};
 use dkc_slave::Inheritance;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -81,13 +85,14 @@ pub async fn run(directory: PathBuf, config: NodeConfig) -> Result<(), StartErro
     run_until(directory, config, stop_at_signal()).await
 }
 
-/// Like [`run`], for a node that is alone in its process. A slave can then restart in place.
-pub async fn run_restartable(
+/// Like [`run_until`], for a slave that is alone in its process and so can restart in place.
+pub(crate) async fn run_restartable(
     directory: PathBuf,
     config: NodeConfig,
     inheritance: &mut Inheritance,
+    stopped: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
-    lock_and_run(directory, config, Some(inheritance), stop_at_signal()).await
+    lock_and_run(directory, config, Some(inheritance), stopped).await
 }
 
 /// Checks that this program could take over from the slave that runs in the directory.
@@ -104,6 +109,22 @@ fn stop_at_signal() -> watch::Receiver<bool> {
         stop.send_replace(true);
     });
     stopped
+}
+
+/// Blocks SIGTERM and SIGINT, and returns a flag that becomes true when one of them is pending. The signal is
+/// never consumed, so the next program also sees it, at whatever moment of a restart in place it arrives.
+/// Call this while the process has only one thread, from which the others inherit the signal mask.
+pub(crate) fn stop_at_pending_signal() -> io::Result<watch::Receiver<bool>> {
+    let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
+    signals.thread_block()?;
+    let pending = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC)?;
+    let (stop, stopped) = watch::channel(false);
+    std::thread::Builder::new().name("signals".into()).spawn(move || {
+        // Another signal, such as SIGCHLD, can interrupt the wait.
+        while poll(&mut [PollFd::new(pending.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE).is_err() {}
+        stop.send_replace(true);
+    })?;
+    Ok(stopped)
 }
 
 /// Runs the node until `stopped` is true.

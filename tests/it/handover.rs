@@ -93,25 +93,67 @@ fn restart_directly(loopback: &Loopback, dir: &Path) -> String {
     wait_for("the end of the restart", LIMIT, || Some(ask("RESTARTSTATUS")).filter(has_ended))
 }
 
+fn link_program(dir: &Path, program: &Path) {
+    std::fs::remove_file(dir.join("dkcd")).unwrap();
+    symlink(program, dir.join("dkcd")).unwrap();
+}
+
+/// Makes a script the node's program. Bash passes its signal mask on to a program that it executes.
+fn link_script(dir: &Path, text: &str) {
+    let script = dir.join("other-program");
+    std::fs::write(&script, format!("#!/bin/bash\n{text}\n")).unwrap();
+    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
+    link_program(dir, &script);
+}
+
+/// Restarts the slave, whose process receives a signal between the old program and the new one.
+fn restart_with_signal(loopback: &Loopback, signal: &str) {
+    let dir = loopback.dir("c0-slave0");
+    let link = dir.join("dkcd");
+    let program = std::fs::read_link(&link).unwrap();
+    let relink = format!("ln -sf {program:?} {link:?}");
+    link_script(
+        &dir,
+        &format!("[[ $4 = --trial ]] && exit; {relink}; kill -{signal} $$; exec {link:?} \"$@\""),
+    );
+    loopback.run(&format!("daemon ctl --dir {} RESTART", dir.display()));
+    wait_for("the end of the old program", LIMIT, || {
+        std::fs::read_link(&link).ok().filter(|it| *it == program)
+    });
+}
+
+fn a_slave_that_crashes_in_a_restart_is_started_again(loopback: &Loopback, redis: u16) {
+    let mut client = Client::new(redis, "PING\r\n", "+PONG\r\n");
+    restart_with_signal(loopback, "KILL");
+    assert_eq!(client.0.read(&mut [0]).unwrap(), 0);
+    wait_for("the next process", LIMIT, || {
+        loopback
+            .run(&format!("daemon ctl --dir {} VERSION", loopback.dir("c0-slave0").display()))
+            .status
+            .success()
+            .then_some(())
+    });
+}
+
+fn a_slave_that_is_stopped_in_a_restart_sends_its_replies(loopback: &Loopback, redis: u16) {
+    let (mut client, mut rest) = (Client::new(redis, "GET large\r\n", "$"), Vec::new());
+    restart_with_signal(loopback, "TERM");
+    client.0.read_to_end(&mut rest).unwrap();
+    check_rest_of_large_reply(&rest);
+}
+
 fn restarts_that_fail_leave_the_old_program_serving(loopback: &Loopback, memcached: u16) {
     let dir = loopback.dir("c0-slave0");
-    let (link, script) = (dir.join("dkcd"), dir.join("other-program"));
-    let program = std::fs::read_link(&link).unwrap();
-    let point_at = |target: &Path| {
-        std::fs::remove_file(&link).unwrap();
-        symlink(target, &link).unwrap();
-    };
-    point_at(&script);
+    let program = std::fs::read_link(dir.join("dkcd")).unwrap();
     for (text, want) in [
         ("echo broken >&2; exit 2", "failed: its trial ended with exit status: 2: broken"),
         // Release 0.3.0 does not know the trial.
         ("[ \"$1\" = version ] || exit 2", "declined: the new program cannot take over from this one"),
     ] {
-        std::fs::write(&script, format!("#!/bin/sh\n{text}\n")).unwrap();
-        std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
+        link_script(&dir, text);
         assert_eq!(restart_directly(loopback, &dir), want);
     }
-    point_at(&program);
+    link_program(&dir, &program);
 
     // The trial binds no port, so this start fails after the old program is gone.
     let (file, taken) = (dir.join("node.yaml"), TcpListener::bind("127.0.0.1:0").unwrap());
@@ -179,4 +221,7 @@ fn connections_keep_their_state_when_a_slave_restarts_or_fails_to() {
     changed.check("EXEC\r\n", "*-1\r\n");
     text.check("lf\r\nget m\r\n", "STORED\r\nVALUE m 0 4\r\nhalf\r\nEND\r\n");
     Client::new(memcached, "mn\r\n", "MN\r\n");
+
+    a_slave_that_crashes_in_a_restart_is_started_again(&loopback, redis);
+    a_slave_that_is_stopped_in_a_restart_sends_its_replies(&loopback, redis);
 }

@@ -376,7 +376,7 @@ impl RunningSlave {
             history.close().await;
             handover.begin();
             slave.pairs.close().await;
-            saved.hand_over(&slave, &stop);
+            saved.hand_over(&slave);
         })
     }
 

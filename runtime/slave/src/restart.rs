@@ -7,6 +7,8 @@
 //! 3. It executes the new program in the same process, which inherits the sockets and the saved state.
 //! 4. If the new program cannot start, it executes the old one with the same state and the old configuration.
 //!
+//! From step 2 on, a signal to stop is left to the next program, which first sends the saved replies.
+//!
 //! *Invariant:* the new program uses no inherited socket until nothing in its start can fail any more.
 
 use std::collections::HashMap;
@@ -23,7 +25,6 @@ use dkc_cluster::config::{Pair, layout};
 use dkc_cluster::control::RestartProgress;
 use dkc_platform::{exec, notify};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 
 use crate::Slave;
 use crate::handover::{Handover, SavedPair};
@@ -67,16 +68,12 @@ impl SavedSlave {
 
     fn pass_to(&mut self, program: &Path, directory: &Path) -> io::Result<Infallible> {
         let state = serde_json::to_vec(&*self)?;
-        self.execute(program, directory, &state)
-    }
-
-    fn execute(&mut self, program: &Path, directory: &Path, state: &[u8]) -> io::Result<Infallible> {
         let sockets: Vec<BorrowedFd<'_>> =
             self.sockets().filter_map(|socket| Option::as_ref(socket).map(OwnedFd::as_fd)).collect();
         let mut command = Command::new(program);
         // The name of the link selects the daemon in an executable that is also the shell.
         command.arg0(directory.join(layout::PROGRAM_LINK)).args(["run", "--dir"]).arg(directory);
-        exec::replace_program(command, state, &sockets)
+        exec::replace_program(command, &state, &sockets)
     }
 
     /// Executes the old program again. Returns only if that fails.
@@ -89,18 +86,13 @@ impl SavedSlave {
     }
 
     /// Executes the new program, with the pairs that have closed. If neither it nor the old program can be
-    /// executed, the process exits, and its service manager starts it again. Returns only if `stop` is true.
-    pub fn hand_over(mut self, slave: &Slave, stop: &watch::Receiver<bool>) {
+    /// executed, the process exits, and its service manager starts it again.
+    pub fn hand_over(mut self, slave: &Slave) -> ! {
         self.pairs = std::mem::take(&mut *slave.shared.handover.pairs.lock());
         let connections: usize = self.pairs.iter().map(|pair| pair.connections.len()).sum();
         tracing::info!(connections, "handing over to the new program");
         let program = slave.directory.join(layout::PROGRAM_LINK);
-        let state = serde_json::to_vec(&self).map_err(io::Error::from);
-        // The next program would not know of a signal that has arrived meanwhile.
-        if *stop.borrow() {
-            return;
-        }
-        let Err(error) = state.and_then(|state| self.execute(&program, &slave.directory, &state));
+        let Err(error) = self.pass_to(&program, &slave.directory);
         self.give_back(&slave.directory, format!("{}: {error}", program.display()));
         std::process::exit(1)
     }
