@@ -19,6 +19,8 @@ app.conf.update(
     task_default_queue=queue,
     task_publish_retry=False,
     worker_enable_remote_control=False,
+    # By default, Celery kills a worker process that takes four seconds to start.
+    worker_proc_alive_timeout=180,
     worker_redirect_stdouts=False,
     broker_connection_retry_on_startup=True,
 )

@@ -121,8 +121,10 @@ def wait_for(condition):
 
 def connections():
     """Clients reconnect silently, so only the server's list shows a lost connection. BullMQ's blocking connection
-    is left out, because BullMQ itself replaces it if a reply is one second late."""
-    return {(it["id"], it["addr"]) for it in observer.client_list() if not it["name"].startswith("bull:")}
+    is left out, because BullMQ itself replaces it if a reply is one second late. So is a connection that has had no
+    chance to set its name."""
+    clients = (it for it in observer.client_list() if it["cmd"] not in ("NULL", "hello"))
+    return {(it["id"], it["addr"]) for it in clients if not it["name"].startswith("bull:")}
 
 
 observer = redis.Redis("127.0.0.1", int(port), socket_timeout=TIMEOUT_S)
@@ -138,7 +140,7 @@ try:
     assert command == "end", command
     is_ending.set()
     wait_for(lambda: not any(it.producing.is_alive() or it.expected for it in frameworks))
-    lost = seen - connections()
+    lost = seen - {(it["id"], it["addr"]) for it in observer.client_list()}
     assert not lost, f"these connections were closed: {lost}"
     print(sum(it.ran for it in frameworks), flush=True)
 finally:
