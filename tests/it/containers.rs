@@ -86,6 +86,11 @@ fn databases_share_their_channels() {
     let mut lines = BufReader::new(&subscriber).lines();
     let mut expect = |want: &str| assert!(lines.any(|line| line.unwrap() == want), "{want}");
     expect(":2");
+    // `SUBSCRIBE` waits only half a second for the databases that are not selected.
+    for database in [0, 2] {
+        let subscribers = || ask(&store.redis, &format!("-n {database} pubsub numsub news"));
+        wait_for("the subscription", LIMIT, || (subscribers() == "news\n1").then_some(()));
+    }
     for database in 0..3 {
         assert_eq!(ask(&store.redis, &format!("-n {database} publish news in{database}")), "1");
         expect(&format!("in{database}"));
