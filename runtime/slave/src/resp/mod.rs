@@ -799,6 +799,11 @@ fn command(namespace: &Namespace, operation: Operation) -> Command {
         Act::Key(KeyAct::Delete { others }) if others.is_empty() => {
             Command::Write(Write::Delete { key: full_key(key), version: None })
         }
+        // A tablet's clock moves only with a log entry, so a read would find no idle time on a quiet tablet.
+        act @ Act::Key(KeyAct::IdleTime) => {
+            let operations = Operations::one(namespace.clone(), Operation { key, act });
+            Command::Write(Write::Operations(Box::new(operations)))
+        }
         act => {
             let operations = Operations::one(namespace.clone(), Operation { key, act });
             operations.into_command()

@@ -182,3 +182,16 @@ async fn info_counts_the_keys_that_expire() {
         assert!(Instant::now() < until, "{info}");
     }
 }
+
+#[tokio::test]
+async fn the_idle_time_of_a_key_grows_without_other_writes() {
+    let (_slave, _redis, mut ours, mut theirs) = super::redis::both().await;
+    for side in [&mut ours, &mut theirs] {
+        ask(side, "SET k v").await;
+        let until = Instant::now() + LIMIT;
+        while flatten(&ask(side, "OBJECT IDLETIME k").await)[1..].parse::<u64>().unwrap() == 0 {
+            assert!(Instant::now() < until, "the idle time stays 0");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
