@@ -323,3 +323,14 @@ fn a_reply_is_kept_although_it_exceeds_a_value_together_with_the_writes_of_its_s
     assert!(replica.answer(item.clone()) == want);
     assert!(replica.answer(retry(item)) == want);
 }
+
+#[test]
+fn a_push_does_not_write_the_large_job_beside_it_again() {
+    let (mut replica, job) = (Replica::default(), "j".repeat(100_000));
+    replica.command(&format!("rpush n {job} {job}"));
+    for line in ["lpush n small", "rpush n small"] {
+        let batch = Batch { now_ms: 0, epoch: 1, items: vec![plain(1, line)] };
+        let (_, changes) = replica.tablet().apply(&replica.rows, &batch).unwrap();
+        assert!(changes.values().flatten().map(Bytes::len).sum::<usize>() < 1000, "{line}");
+    }
+}

@@ -53,7 +53,27 @@ impl Tree {
         key: &[u8],
         value: &[u8],
     ) -> Result<TreeChanges, E> {
-        let path = self.path(read, Target::Key(key))?;
+        self.put_apart_at(read, self.path(read, Target::Key(key))?, key, value)
+    }
+
+    /// Like `insert`, but leaves a large neighbour's page unchanged, as `put_apart` does.
+    pub fn insert_apart<E: From<BadBytes>>(
+        &mut self,
+        read: ReadPage<'_, E>,
+        rank: u64,
+        value: &[u8],
+    ) -> Result<TreeChanges, E> {
+        let path = Path { is_found: false, ..self.path(read, Target::Rank(rank))? };
+        self.put_apart_at(read, path, &[], value)
+    }
+
+    fn put_apart_at<E: From<BadBytes>>(
+        &mut self,
+        read: ReadPage<'_, E>,
+        path: Path,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<TreeChanges, E> {
         if path.is_found || path.leaf.length() != 1 || path.leaf.bytes().len() <= SINGLE_ROW_MAX_BYTES {
             return self.put_at(read, path, Target::Key(key), value);
         }

@@ -134,6 +134,7 @@ proptest! {
 
     #[test]
     fn a_tree_without_keys_is_a_vector(
+        is_apart: bool,
         steps in proptest::collection::vec((any::<usize>(), 0..5_u8, size()), 1..900),
     ) {
         let (mut stored, mut model) = (Stored::default(), Entries::new());
@@ -146,7 +147,8 @@ proptest! {
                 let old = stored.edit(|tree, read| tree.put(read, target, &value));
                 prop_assert_eq!(old, Some(std::mem::replace(&mut model[index].1, value)));
             } else {
-                prop_assert_eq!(stored.edit(|tree, read| tree.insert(read, index as u64, &value)), None);
+                let insert = if is_apart { Tree::insert_apart } else { Tree::insert };
+                prop_assert_eq!(stored.edit(|tree, read| insert(tree, read, index as u64, &value)), None);
                 model.insert(index, (Vec::new(), value));
             }
             if step % 64 == 0 {

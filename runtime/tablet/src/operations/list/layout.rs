@@ -147,6 +147,9 @@ impl<R: Rows> ApplyContext<'_, R> {
             let view = self.view();
             let pages = view.pages(prefix);
             match change {
+                Change::Insert(element) if view.tablet.has_large_elements() => {
+                    tree.insert_apart(&pages, index, element)
+                }
                 Change::Insert(element) => tree.insert(&pages, index, element),
                 Change::Replace(element) => tree.put(&pages, Target::Rank(index), element),
                 Change::Remove => tree.remove(&pages, Target::Rank(index)),
