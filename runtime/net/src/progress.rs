@@ -26,7 +26,7 @@ pub struct ExtensionLimits {
     /// The latest timeout while the server leads the request's Raft group.
     pub leading: Instant,
     /// The latest timeout while the server leads and has committed its whole log, so that only the execution
-    /// of commands delays the reply.
+    /// of commands delays the reply. It also applies while large frames or entries are under way.
     pub executing: Instant,
 }
 
@@ -72,7 +72,7 @@ impl Confirmations {
     /// Returns true if a request to this group may keep waiting although its own timeout has passed.
     pub fn extends(&self, group: GroupId, limits: ExtensionLimits, now: Instant) -> bool {
         let is_valid = |at: Instant, limit: Instant| now < limit.min(at + CONFIRMATION_VALID);
-        self.congested_at.is_some_and(|at| is_valid(at, limits.leading))
+        self.congested_at.is_some_and(|at| is_valid(at, limits.executing))
             || self.by_group.get(&group).is_some_and(|confirmed| {
                 is_valid(confirmed.leading, limits.leading)
                     || confirmed.executing.is_some_and(|at| is_valid(at, limits.executing))
@@ -89,7 +89,9 @@ mod tests {
         let (start, mut confirmations) = (Instant::now(), Confirmations::default());
         let at = |ms| start + Duration::from_millis(ms);
         let limits = ExtensionLimits { leading: at(5_000), executing: at(9_000) };
-        for (congested_ms, now_ms, want) in [(500, 1_499, true), (500, 1_500, false), (4_900, 5_000, false)] {
+        for (congested_ms, now_ms, want) in
+            [(500, 1_499, true), (500, 1_500, false), (6_000, 6_500, true), (8_900, 9_000, false)]
+        {
             confirmations.note_congestion(at(congested_ms));
             assert_eq!(confirmations.extends(GroupId(1), limits, at(now_ms)), want, "{now_ms}");
         }

@@ -247,6 +247,11 @@ impl Applier {
         self.catch_up(backlog).await.map(|()| true)
     }
 
+    /// Returns whether the log waits for a majority to store a large entry.
+    pub(crate) fn awaits_large_entry(&self) -> bool {
+        self.log.1.has_uncommitted_large_entry()
+    }
+
     /// Returns whether Raft has delivered the entry with this index as committed.
     pub(crate) async fn is_committed(&self, index: u64) -> bool {
         self.lock().await.end > index

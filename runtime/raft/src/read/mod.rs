@@ -347,7 +347,9 @@ impl Group {
         let has_followers = metrics.membership_config.membership().voter_ids().nth(1).is_some();
         if has_followers && metrics.last_quorum_acked.is_none_or(|at| *at + silence_max < Types::now()) {
             Progress::NotLeading
-        } else if metrics.local_committed.map(|id| id.index) < metrics.last_log_index {
+        } else if metrics.local_committed.map(|id| id.index) < metrics.last_log_index
+            && !self.repair.applier.awaits_large_entry()
+        {
             Progress::Replicating
         } else {
             Progress::Executing

@@ -12,6 +12,8 @@ use super::read_ahead::ReadAhead;
 pub struct LogEnds {
     appended: AtomicU64,
     committed: AtomicU64,
+    /// The index after the last large entry that was appended.
+    large: AtomicU64,
     grown: Notify,
     /// Limits how much of the committed part is in memory before it is applied.
     pub(crate) read_ahead: ReadAhead,
@@ -33,6 +35,14 @@ impl LogEnds {
 
     pub fn set_committed(&self, end: u64) {
         self.committed.store(end, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_large_entry(&self, index: u64) {
+        self.large.store(index + 1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_uncommitted_large_entry(&self) -> bool {
+        self.committed() < self.large.load(Ordering::Relaxed)
     }
 
     /// Waits until the log has been appended up to `end`.

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use dkc_base::mutant::{self, Mutant};
 use dkc_log::GroupLog;
-use dkc_platform::blocking::leave_runtime_if_large;
+use dkc_net::LARGE_FRAME_BYTES;
+use dkc_platform::blocking::leave_runtime;
 use futures::{Stream, stream};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -157,7 +158,10 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: Send,
     {
         let encode = |entry: Entry| {
-            leave_runtime_if_large(codec::payload_bytes(&entry));
+            if codec::payload_bytes(&entry) > LARGE_FRAME_BYTES {
+                self.1.note_large_entry(entry.log_id.index);
+                leave_runtime();
+            }
             (entry.log_id.index, codec::encode_entry(&entry))
         };
         let entries: Vec<_> = entries.into_iter().map(encode).collect();
