@@ -6,10 +6,11 @@
 
 use bytes::BytesMut;
 use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
+use dkc_cluster::config::{Parameters, Protocol};
 use dkc_cluster::control::{ControlReply, DataRequest};
-use dkc_cluster::wire::{Answer, Request};
+use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Request};
 use dkc_kv::operation::{Act, End, ListAct};
-use dkc_kv::{Capability, Operation, Operations, Reply, Value};
+use dkc_kv::{Capability, Operation, Operations, Reply, VALUE_MAX_BYTES_LIMIT, Value};
 use uuid::Uuid;
 
 use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of, split};
@@ -17,6 +18,7 @@ use crate::lab::{Lab, Server, wait_for};
 use crate::misbehaving_slaves::{ask, request, try_connect};
 use crate::rolling_upgrade::start_with_wire;
 use crate::scripts::redis;
+use crate::slave::Application;
 
 const FORMAT: u32 = Capability::LargeElements.state_format();
 
@@ -134,6 +136,26 @@ fn a_retried_pop_gets_its_large_job_from_the_next_leader_before_the_new_format()
     let (leader, reply) = pop(&lab, true);
     assert!(is_job(&reply, "1"));
     assert!(formats_of(&lab.servers[leader]).state < FORMAT);
+}
+
+#[test]
+fn a_script_whose_writes_and_reply_exceed_an_ordinary_frame_is_replicated() {
+    let change = |all: &mut Parameters| {
+        (all.value_max_bytes, all.script_timeout_ms) = (VALUE_MAX_BYTES_LIMIT as u64, 20_000);
+        all.log_segment_bytes = all.value_max_bytes + (1 << 20);
+    };
+    // With two servers, no entry commits without the follower.
+    let lab = Lab::bootstrapped(2, 1, change);
+    lab.wait_for_leaders();
+    let (_slave, listen) = lab.slave_of(Protocol::Redis, change, None);
+    let (mut application, bytes) = (Application::connect(&listen), FRAME_MAX_BYTES / 3 + 1);
+    let bulk = format!("${bytes}\r\n{}\r\n", "j".repeat(bytes));
+    application.check(&format!("*3\r\n$5\r\nRPUSH\r\n$1\r\nq\r\n{bulk}"), ":1\r\n");
+    // Like Laravel's pop, this stores the job and returns it twice.
+    let script =
+        "local job = redis.call('lpop', 'q') redis.call('set', '{q}reserved', job) return {job, job}";
+    application.check(&format!("EVAL \"{script}\" 1 q\r\n"), &format!("*2\r\n{bulk}{bulk}"));
+    application.check("LLEN q\r\nSTRLEN {q}reserved\r\n", &format!(":0\r\n:{bytes}\r\n"));
 }
 
 #[test]
