@@ -147,6 +147,7 @@ async fn clients_that_share_a_cursor_in_a_script_each_get_count_members() {
     let mut found = BTreeSet::new();
     for round in 1..=25 {
         let (cursor, members) = step(&mut all[round % 2], &["EVAL", NEXT, "0"]).await;
+        ask(&mut all[0], &["SREM", "c", &members[9]]).await;
         found.extend(members);
         assert_eq!((found.len(), cursor == "0"), (10 * round, round == 25));
     }
@@ -162,7 +163,7 @@ async fn a_script_that_deletes_during_its_scan_sees_each_member_once() {
     assert_eq!(ask(&mut all[0], &["EVAL", SWEEP, "0"]).await, RespReply::Line(":250".into()));
 }
 
-/// Scripts and transactions that write do not use the tablet's cache of cursors, so they search the element.
+/// Transactions that write do not use the tablet's cache of cursors, so they search the element.
 #[tokio::test]
 async fn collection_cursors_fit_a_double_in_commands_scripts_and_transactions() {
     const ELEMENTS: usize = 4500;

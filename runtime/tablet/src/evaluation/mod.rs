@@ -210,7 +210,7 @@ impl Tablet {
             published: Vec::new(),
             standby: self.standby.clone(),
             transactions: self.transactions.clone(),
-            cursors: Default::default(),
+            cursors: self.cursors.clone(),
             absent_watches: self.absent_watches.copy_for(watched, self.position()),
             evaluated: Default::default(),
             ..*self

@@ -1,7 +1,7 @@
 //! Implements `HSCAN`, `SSCAN` and `ZSCAN`.
 //!
-//! Clients expect a cursor to be a number, so it holds a hash of the last returned element. Reads cache that
-//! element in `Cursors`. Scripts, transactions and a new leader have to search for it, and start over if it
+//! Clients expect a cursor to be a number, so it holds a hash of the last returned element. Reads and scripts
+//! cache that element in `Cursors`. Log entries and a new leader have to search for it, and start over if it
 //! was deleted. The cursor of a tree also holds the element's approximate position, which keeps that search
 //! short.
 //!
