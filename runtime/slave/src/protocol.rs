@@ -212,6 +212,10 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         false
     }
 
+    /// Appends the pushes that must be sent together with the replies in the output. `is_last_unanswered` is
+    /// true if the request that was parsed last has no complete reply yet.
+    fn finish_replies(&mut self, _is_last_unanswered: bool, _output: &mut Output) {}
+
     /// Waits for pushed messages and appends them. The future must be cancel-safe. [`Flow::Stop`] ends the
     /// connection.
     fn next_pushes(&mut self, _output: &mut Output) -> impl Future<Output = Flow> + Send {

@@ -69,13 +69,24 @@ impl TrackedKeys {
         });
     }
 
+    /// Invalidates a key for one client, if that client tracks it.
+    pub fn invalidate_for(&self, key: &Key, sink: &Arc<dyn InvalidationSink>) {
+        let mut copies = self.0.lock();
+        if let Some((key, _)) = copies.all.remove(&(key.fingerprint(), Arc::as_ptr(sink).addr())) {
+            copies.bytes -= ENTRY_BYTES + key.len();
+            sink.invalidate(Some(key));
+        }
+    }
+
     pub fn invalidate_keys(&self, fingerprints: &[u64]) {
         let mut copies = self.0.lock();
         fingerprints.iter().for_each(|fingerprint| copies.invalidate_key(*fingerprint));
     }
 
     pub fn invalidate_all(&self) {
-        let all = std::mem::take(&mut *self.0.lock()).all.into_iter();
+        // Keep the lock, so that a key that `invalidate_for` misses already has its invalidation queued.
+        let mut copies = self.0.lock();
+        let all = std::mem::take(&mut *copies).all.into_iter();
         let sinks: BTreeMap<_, _> = all.map(|((_, address), (_, sink))| (address, sink)).collect();
         sinks.values().filter_map(Weak::upgrade).for_each(|sink| sink.invalidate(None));
     }

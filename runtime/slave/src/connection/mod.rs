@@ -213,6 +213,8 @@ impl<P: Protocol> Connection<'_, P> {
             self.carry_out(batch).await;
             self.failed_multi_get = None;
         }
+        let is_last_unanswered = self.held.is_some() || matches!(next, Next::Alone(_));
+        self.protocol.finish_replies(is_last_unanswered, &mut self.output);
         // Send the replies even if a request runs alone next, because it may block for a long time.
         self.write().await;
         match next {
@@ -249,6 +251,7 @@ impl<P: Protocol> Connection<'_, P> {
         }
         let bytes = self.output.len().saturating_sub(bytes_before);
         self.service.activity.record_alone(self.protocol.meter(), name, started, bytes);
+        self.protocol.finish_replies(false, &mut self.output);
         self.write().await;
         true
     }

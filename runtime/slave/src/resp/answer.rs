@@ -21,6 +21,17 @@ impl Resp {
         match answer {
             Answer::Known(value) => self.write(value, output),
             Answer::Error(reason) => self.write_counted_error(reason, output),
+            // Such a transaction joins a batch only without watched keys, so it has no preamble.
+            Answer::Barrier { form, wants_reply, .. } if form.has_reply_modes() => {
+                match value_of(take_outcome(&mut part.outcomes[0])) {
+                    Ok(answer) => {
+                        form.each_script(&answer, &|answer| self.feed_monitors_script(answer));
+                        self.write_exec_reply(&form.reply(answer), form.reply_modes(), *wants_reply, output);
+                    }
+                    Err(error) if *wants_reply => self.fail(&error, output),
+                    Err(error) => self.count_failure(&error),
+                }
+            }
             Answer::Barrier { form, wants_reply: true, preamble, .. } => {
                 self.write_preamble(*preamble, output);
                 if form.is_mget() {

@@ -11,7 +11,7 @@ use dkc_kv::{
     Command, Fault, Key, OPERATIONS_MAX_BYTES, Operation, Operations, OverLimit, Reply, Value, Write,
     channels,
 };
-use dkc_resp::matching;
+use dkc_resp::{Replies, matching};
 use dkc_router::RouteError;
 
 use super::answer::value_of;
@@ -37,6 +37,8 @@ pub(crate) enum Form {
     Matching { pattern: Bytes, in_pairs: bool },
     /// The slave knows the reply to this command of a transaction, and the tablet has no answer for it.
     Known(Value),
+    /// A `CLIENT REPLY` in a transaction. The tablet has no answer for it.
+    ReplyMode(Replies),
     /// The slave publishes this pub/sub message after its transaction, because the channels are in another
     /// slot. It appends the result to the tablet's answers.
     Message(Message),
@@ -51,12 +53,22 @@ impl Form {
     }
 
     fn is_answered_by_tablet(&self) -> bool {
-        !matches!(self, Form::Known(_) | Form::Message(_))
+        !matches!(self, Form::Known(_) | Form::ReplyMode(_) | Form::Message(_))
     }
 
     /// Returns how many of a transaction's answers belong to this command.
     fn answer_count(&self) -> usize {
         if let Form::Split(_, count) = self { *count } else { usize::from(self.is_answered_by_tablet()) }
+    }
+
+    /// Returns an item for each command of a transaction, with the mode if it is a `CLIENT REPLY`.
+    pub(super) fn reply_modes(&self) -> impl Iterator<Item = Option<Replies>> {
+        let forms: &[Form] = if let Form::Transaction(forms) = self { forms } else { &[] };
+        forms.iter().map(|form| if let Form::ReplyMode(mode) = form { Some(*mode) } else { None })
+    }
+
+    pub(super) fn has_reply_modes(&self) -> bool {
+        self.reply_modes().any(|mode| mode.is_some())
     }
 
     pub(super) fn has_messages(&self) -> bool {
@@ -86,6 +98,7 @@ impl Form {
                 let mut answers = answers.into_iter();
                 let reply = |form: &Form| match form {
                     Form::Known(value) => value.clone(),
+                    Form::ReplyMode(_) => Value::OKAY,
                     Form::Message(_) => published.next().unwrap_or(Value::Nil),
                     Form::Split(gather, count) => gathered(*gather, answers.by_ref().take(*count).collect()),
                     form => form.reply(answers.next().unwrap_or(Value::Nil)),
@@ -182,6 +195,9 @@ impl Resp {
             && let Some(reason) = self.total_size_error(&command)
         {
             return self.refuse(reason);
+        }
+        if form.has_reply_modes() {
+            self.unanswered.choose_queued(form.reply_modes().flatten());
         }
         let answer = Answer::Barrier {
             leaves_messages: form.has_messages() || self.scripts_leave_messages(&command),

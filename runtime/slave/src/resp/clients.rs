@@ -99,6 +99,18 @@ impl Clients {
         }
     }
 
+    /// Tells every tracking client to drop all cached keys, even if it has read none.
+    pub fn announce_flush(&self) {
+        let all = self.all.lock().clone();
+        for client in all.values() {
+            let Some(redirect) = client.shown.lock().redirect else { continue };
+            let receiver = if redirect == 0 { Some(client) } else { all.get(&redirect) };
+            if let Some(inbox) = receiver.and_then(|receiver| receiver.inbox.get()) {
+                inbox.put(PushItem::Invalid(None));
+            }
+        }
+    }
+
     pub fn end_monitor(&self, id: u64) {
         self.monitors.lock().remove(&id);
     }

@@ -16,12 +16,14 @@ pub(super) const FLUSH_ALL: &str = "flushall";
 
 impl Resp {
     pub(super) async fn flush(&self, namespace: &Namespace) -> Result<Value, RouteError> {
-        self.service.flush(namespace, 0).await.map(|()| Value::OKAY)
+        self.service.flush(namespace, 0).await?;
+        self.service.common.clients.announce_flush();
+        Ok(Value::OKAY)
     }
 
     /// Empties the selected database first. If a standby or an upstream refuses that, nothing has changed.
     pub(super) async fn flush_all(&self) -> Result<Value, RouteError> {
-        self.flush(&self.namespace).await?;
+        self.service.flush(&self.namespace, 0).await?;
         self.flush_other_databases().await
     }
 
@@ -32,13 +34,14 @@ impl Resp {
             .filter(|namespace| *namespace != self.namespace && self.admission.may_open(namespace))
             .collect();
         let flushed = join_all(others.into_iter().map(|namespace| self.flush_if_allowed(namespace))).await;
+        self.service.common.clients.announce_flush();
         flushed.into_iter().collect::<Result<(), RouteError>>().map_err(partly_done)?;
         Ok(Value::OKAY)
     }
 
     async fn flush_if_allowed(&self, namespace: Namespace) -> Result<(), RouteError> {
         match self.service.router.execute(permission_probe(&namespace)).await {
-            Ok(_) => self.flush(&namespace).await.map(drop),
+            Ok(_) => self.service.flush(&namespace, 0).await,
             Err(RouteError::Refused(_)) => Ok(()),
             Err(error) => Err(error),
         }

@@ -387,8 +387,9 @@ impl Protocol for Resp {
         let mut discarded = Output::default();
         // `CLIENT REPLY` does not suppress subscription confirmations. It does not affect a deferred `WATCH`
         // either, because a `WATCH` is deferred only if its reply is wanted.
-        let wants_reply =
-            !self.is_reply_suppressed || matches!(request, Alone::Subscription(_) | Alone::DeferredWatch(_));
+        // `EXEC` suppresses its reply itself, because a queued command may turn replies on.
+        let wants_reply = !self.is_reply_suppressed
+            || matches!(request, Alone::Subscription(_) | Alone::DeferredWatch(_) | Alone::Exec);
         let output = if wants_reply { output } else { &mut discarded };
         self.carry_out(request, share, wait_state, output).await;
     }
@@ -471,6 +472,13 @@ impl Protocol for Resp {
         self.version == Version::Three
     }
 
+    fn finish_replies(&mut self, is_last_unanswered: bool, output: &mut Output) {
+        // A push must not interrupt the elements of an `MGET`.
+        if self.tracking.is_some() && self.elements_left == 0 {
+            self.invalidate_own_writes(is_last_unanswered || self.postponed.is_some(), output);
+        }
+    }
+
     fn until_killed(&self) -> impl Future<Output = ()> + Send + use<> {
         let client = self.client.clone();
         async move { client.killed.notified().await }
@@ -510,6 +518,9 @@ fn local_answer(answer: Answer) -> ParseOutcome<Resp> {
 impl Resp {
     fn next(&mut self, input: &mut BytesMut) -> ParseOutcome<Resp> {
         self.command = "";
+        if let Some(tracking) = &mut self.tracking {
+            tracking.start_request();
+        }
         if let Some(held) = self.held.take() {
             let (args, request) = *held;
             return self.begin(args, request);
@@ -621,6 +632,9 @@ impl Resp {
         self.command = name;
         self.meter.count_call(name);
         self.feed_monitors(name, &args);
+        if self.tracking.is_some() {
+            self.note_own_writes(&request);
+        }
         let parsed = self.route(&args, request);
         let queued = self.transaction.length().filter(|_| name != "exec");
         if matches!(parsed, ParseOutcome::Alone(Alone::Blocking(_))) {

@@ -6,7 +6,7 @@ use super::budget::Client;
 use super::*;
 
 /// Starts a slave whose database 1 has a password, and whose certificate does not allow database 2.
-async fn start(namespace: &'static str) -> TestSlave {
+pub(super) async fn start(namespace: &'static str) -> TestSlave {
     let store = Store::default();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| {
         if request.command.namespace().as_str().ends_with("-2") {

@@ -25,12 +25,14 @@ mod redis;
 mod redis_fixed;
 mod redis_newer;
 mod refusals;
+mod reply_modes;
 mod restore;
 mod runs;
 mod scan;
 mod size_limits;
 mod standby;
 mod store;
+mod tracking;
 mod transactions;
 mod upstream;
 

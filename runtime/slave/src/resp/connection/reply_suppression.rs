@@ -1,8 +1,10 @@
 //! Implements `CLIENT REPLY`, which suppresses the replies to commands.
 
-use dkc_resp::Replies;
+use dkc_kv::Value;
+use dkc_resp::{Replies, write_array_head};
 use serde::{Deserialize, Serialize};
 
+use crate::output::Output;
 use crate::resp::{Answer, ParseOutcome, Resp};
 
 /// The upcoming commands whose replies are suppressed.
@@ -23,6 +25,23 @@ impl ReplySuppression {
             Replies::On => ReplySuppression::None,
             Replies::Skip if *self != ReplySuppression::All => ReplySuppression::Some(2),
             Replies::Skip | Replies::Off => ReplySuppression::All,
+        };
+    }
+
+    /// Applies the `CLIENT REPLY` commands of a transaction. `SKIP` affects the command after `EXEC`.
+    pub fn choose_queued(&mut self, modes: impl Iterator<Item = Replies>) {
+        let (mut is_off, mut skips_next) = (*self == ReplySuppression::All, false);
+        for mode in modes {
+            match mode {
+                Replies::On => is_off = false,
+                Replies::Off => is_off = true,
+                Replies::Skip => skips_next |= !is_off,
+            }
+        }
+        *self = match (is_off, skips_next) {
+            (true, _) => ReplySuppression::All,
+            (false, true) => ReplySuppression::Some(1),
+            (false, false) => ReplySuppression::None,
         };
     }
 
@@ -55,6 +74,37 @@ impl ReplySuppression {
 }
 
 impl Resp {
+    /// Writes the reply to `EXEC`. `modes` has an item for each queued command, which is `None` unless the
+    /// command is `CLIENT REPLY`. As in Redis, the array's length includes the suppressed elements. Redisson
+    /// relies on that: it reads the reply to a later `CLIENT REPLY ON` as the last element.
+    pub(crate) fn write_exec_reply(
+        &self,
+        reply: &Value,
+        modes: impl Iterator<Item = Option<Replies>>,
+        mut wants_reply: bool,
+        output: &mut Output,
+    ) {
+        let Value::Array(answers) = reply else {
+            if wants_reply {
+                self.write(reply, output);
+            }
+            return;
+        };
+        if wants_reply {
+            write_array_head(output.buffer(), answers.len());
+        }
+        for (answer, mode) in answers.iter().zip(modes) {
+            match mode {
+                Some(Replies::Skip) => continue,
+                Some(mode) => wants_reply = mode == Replies::On,
+                None => {}
+            }
+            if wants_reply {
+                self.write(answer, output);
+            }
+        }
+    }
+
     /// Removes the reply from a parsed request if `CLIENT REPLY` suppresses it.
     pub(crate) fn apply_suppression(&mut self, mut parsed: ParseOutcome<Resp>) -> ParseOutcome<Resp> {
         if matches!(parsed, ParseOutcome::Request(_) | ParseOutcome::Alone(_)) && self.held.is_none() {

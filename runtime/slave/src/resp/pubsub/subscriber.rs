@@ -288,7 +288,7 @@ impl Resp {
         }
     }
 
-    fn write_pushes(&self, letters: Vec<PushItem>, output: &mut Output) {
+    pub(crate) fn write_pushes(&self, letters: Vec<PushItem>, output: &mut Output) {
         for letter in letters {
             match letter {
                 PushItem::Message { pattern, message, .. } => self.write_message(pattern, &message, output),

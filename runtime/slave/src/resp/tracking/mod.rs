@@ -2,6 +2,7 @@
 //! [`crate::tracked`] keeps the keys.
 
 pub(super) mod broadcast;
+mod own_writes;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -23,6 +24,7 @@ use crate::handover::SavedBytes;
 use crate::protocol::Service;
 use crate::tracked::InvalidationSink;
 use broadcast::Broadcast;
+use own_writes::OwnWrites;
 
 pub struct Tracking {
     sink: Arc<dyn InvalidationSink>,
@@ -34,6 +36,8 @@ pub struct Tracking {
     /// In `BCAST` mode, the key prefixes that the client tracks, and the polling tasks that report changed
     /// keys. The slave then does not track the keys that the client reads.
     broadcast: Option<(Vec<Bytes>, Sources)>,
+    /// `None` if another connection receives the invalidations.
+    own_writes: Option<Box<OwnWrites>>,
 }
 
 /// Keeps the `BCAST` polling task alive for each database that the client has selected while it was tracking.
@@ -137,7 +141,9 @@ impl Resp {
                 if self.tracking.as_ref().is_some_and(|before| before.broadcast.is_none() || !is_broadcast) {
                     sink.invalidate(None);
                 }
-                Some(Tracking { sink, opts_in, has_opted: false, broadcast })
+                let own_writes =
+                    redirect.as_ref().is_none_or(|other| other.id == self.client.id).then(Box::default);
+                Some(Tracking { sink, opts_in, has_opted: false, broadcast, own_writes })
             }
             _ => return Err(SYNTAX.into()),
         };

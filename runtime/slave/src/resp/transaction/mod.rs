@@ -21,11 +21,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_kv::channels::Message;
-use dkc_kv::operation::{Act, BULK_OPERATIONS_MAX, OPERATIONS_MAX, ReplyAggregation, gathered};
+use dkc_kv::operation::{Act, BULK_OPERATIONS_MAX, NamespaceAct, OPERATIONS_MAX, ReplyAggregation, gathered};
 use dkc_kv::{
     Command, Fault, Key, OPERATIONS_MAX_BYTES, OPERATIONS_ROOM_BYTES, Operation, Operations, Value, Write,
     channels,
 };
+use dkc_resp::Replies;
 use dkc_resp::refusal::Reason;
 use dkc_resp::slave::ScriptVerb;
 use dkc_tablet::ANSWER_MAX_BYTES;
@@ -84,6 +85,8 @@ pub(super) struct Transaction {
 #[derive(Debug)]
 enum QueuedCommand {
     Known(Value),
+    /// `CLIENT REPLY`.
+    ReplyMode(Replies),
     Operation(Operation),
     /// A command whose keys are in different slots, as one operation for each key.
     Split(Vec<Operation>, ReplyAggregation),
@@ -165,9 +168,14 @@ impl Transaction {
     /// Returns whether the slave can execute `EXEC` by sending exactly one command to a tablet, and possibly
     /// publishing pub/sub messages afterwards. Such an `EXEC` can join a batch.
     pub fn is_one_command(&self) -> bool {
-        let is_for_tablet = |queued: &QueuedCommand| !matches!(queued, QueuedCommand::Known(_));
+        let is_for_tablet =
+            |queued: &QueuedCommand| !matches!(queued, QueuedCommand::Known(_) | QueuedCommand::ReplyMode(_));
+        // A conflict cancels a queued `CLIENT REPLY`, so later commands must wait for the outcome.
+        let may_cancel_mode =
+            self.is_watching() && self.queue.iter().any(|queued| queued.reply_mode().is_some());
         !self.is_spoiled
             && !self.is_watch_lost
+            && !may_cancel_mode
             && self.reserved.is_none()
             && self.watched_elsewhere.is_empty()
             && self.queue.iter().any(is_for_tablet)
@@ -197,6 +205,7 @@ impl Transaction {
         for queued in queue {
             let (operation, form) = match queued {
                 QueuedCommand::Known(value) => (None, Form::Known(value)),
+                QueuedCommand::ReplyMode(mode) => (None, Form::ReplyMode(mode)),
                 QueuedCommand::Operation(operation @ Operation { act: Act::Script(_), .. }) => {
                     (Some(operation), Form::Script)
                 }
@@ -288,9 +297,9 @@ impl Resp {
             dkc_resp::Request::Operation(operation) => QueuedCommand::Operation(operation),
             dkc_resp::Request::Blocking(blocking) => QueuedCommand::Operation(blocking.operation),
             dkc_resp::Request::Known(value) => QueuedCommand::Known(value),
+            dkc_resp::Request::Replies(mode) => QueuedCommand::ReplyMode(mode),
             dkc_resp::Request::Unwatch => QueuedCommand::Known(Value::OKAY),
             dkc_resp::Request::Subscription(_)
-            | dkc_resp::Request::Replies(_)
             | dkc_resp::Request::Connection(dkc_resp::ConnectionCommand {
                 name: "monitor" | "hello" | "auth",
                 ..
@@ -384,7 +393,9 @@ impl Resp {
         Ok(())
     }
 
-    pub(super) async fn exec(&mut self, share: &Arc<MemoryShare>, output: &mut Output) {
+    pub(super) async fn exec(&mut self, share: &Arc<MemoryShare>, replies: &mut Output) {
+        let mut discarded = Output::default();
+        let output = if self.is_reply_suppressed { &mut discarded } else { &mut *replies };
         let mut transaction = std::mem::take(&mut self.transaction);
         let _reserved = transaction.reserved.take();
         if transaction.is_spoiled {
@@ -398,6 +409,7 @@ impl Resp {
             return self.write(&Value::NilArray, output);
         }
         let operations: Vec<Operation> = transaction.operations().cloned().collect();
+        let modes: Vec<_> = transaction.queue.iter().map(QueuedCommand::reply_mode).collect();
         let before = transaction
             .queue
             .iter()
@@ -426,7 +438,8 @@ impl Resp {
                 Err(error) => return self.fail(&error, output),
             };
         answers.extend(self.answers(rest, values, share).await);
-        self.write(&Value::Array(answers), output);
+        self.unanswered.choose_queued(modes.iter().copied().flatten());
+        self.write_exec_reply(&Value::Array(answers), modes.into_iter(), !self.is_reply_suppressed, replies);
     }
 
     /// Builds the replies to the queued commands in order. `values` holds the tablet's answers. This also
@@ -444,6 +457,7 @@ impl Resp {
         for queued in queue {
             answers.push(match queued {
                 QueuedCommand::Known(value) => value,
+                QueuedCommand::ReplyMode(_) => Value::OKAY,
                 QueuedCommand::Server(_) if answers_bytes > ANSWER_MAX_BYTES => {
                     Value::Fault(Fault::AnswerTooLarge)
                 }
@@ -470,6 +484,10 @@ impl Resp {
                 QueuedCommand::Operation(Operation { act: Act::Script(_), .. }) => {
                     self.end_script(received(), share).await
                 }
+                QueuedCommand::Operation(Operation { act: Act::Namespace(NamespaceAct::Flush), .. }) => {
+                    self.service.common.clients.announce_flush();
+                    received()
+                }
                 QueuedCommand::Operation(_) => received(),
                 QueuedCommand::Split(operations, gather) => {
                     gathered(gather, operations.iter().map(|_| received()).collect())
@@ -491,6 +509,10 @@ fn command_of(operations: Operations) -> Command {
 }
 
 impl QueuedCommand {
+    fn reply_mode(&self) -> Option<Replies> {
+        if let QueuedCommand::ReplyMode(mode) = self { Some(*mode) } else { None }
+    }
+
     fn operations(&self) -> &[Operation] {
         match self {
             QueuedCommand::Operation(operation) | QueuedCommand::Matching { operation, .. } => {
@@ -504,6 +526,11 @@ impl QueuedCommand {
 
     /// Returns whether the slave executes all or part of the command itself.
     fn is_for_slave(&self) -> bool {
-        matches!(self, QueuedCommand::Server(_) | QueuedCommand::FlushAll(_))
+        matches!(
+            self,
+            QueuedCommand::Server(_)
+                | QueuedCommand::FlushAll(_)
+                | QueuedCommand::Operation(Operation { act: Act::Namespace(NamespaceAct::Flush), .. })
+        )
     }
 }
