@@ -126,6 +126,20 @@ async fn a_write_with_an_unknown_outcome_is_resent_as_a_retry() {
 }
 
 #[tokio::test]
+async fn a_large_write_and_one_whose_reply_had_no_room_are_retried_after_the_deadline() {
+    let (key, value) = (key("k"), vec![0; 2 * dkc_net::LARGE_FRAME_BYTES].into());
+    let large = Write::Store { key, mode: StoreMode::Set, flags: 0, expiry: Expiry::Never, value };
+    for (command, answer) in [(Command::Write(large), Answer::Busy), (set("k"), Answer::Unknown)] {
+        let (deadline, first) = (Duration::from_secs(2), Mutex::new(Some(answer)));
+        let script =
+            move |_, _: &Request, _| first.lock().take().map_or_else(stored, |it| Act::Slow(deadline, it));
+        let cluster = Cluster::start(1, 1, script).await;
+        cluster.set_progress(NodeId(1), dkc_cluster::wire::Progress::Executing);
+        assert_eq!(cluster.router(deadline).execute(command).await.unwrap(), Reply::Stored { version: 1 });
+    }
+}
+
+#[tokio::test]
 async fn a_write_is_sent_without_a_session_if_the_session_table_is_full() {
     let after = |afterwards: fn(usize) -> Act| {
         move |_, count| if count == 0 { Act::Answer(Answer::NoSession) } else { afterwards(count) }

@@ -13,7 +13,7 @@ use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, ReadAny, Relay, Request, WIRE_VERSION_TRACKING};
 use dkc_kv::standby::FENCED;
 use dkc_kv::{Command, NOT_EVERYWHERE, Read, Reply};
-use dkc_net::{Client, ExtensionLimits, Link, NetError, Receive};
+use dkc_net::{Client, ExtensionLimits, LARGE_FRAME_BYTES, Link, NetError, Receive};
 use dkc_platform::activity::refused;
 use dkc_platform::retry::backoff;
 use dkc_tablet::transactions::spans_slots;
@@ -47,6 +47,8 @@ pub(super) const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long after its deadline a write waits for a leader that is still executing commands. Giving up would
 /// leave the outcome unknown. The largest command needs this long only on a host that is badly overloaded.
 const WRITE_EXTRA_WAIT_MAX: Duration = Duration::from_secs(120);
+/// The time that a large write gets in addition to its deadline. It may have to wait for other large writes.
+const EXTRA_TIME_PER_MIB: Duration = Duration::from_millis(500);
 /// The number of failed attempts (30 ms of backoff in total) during which a command waits for a connection to
 /// the presumed leader that is still opening. After that it tries another replica.
 const CONNECTING_FAILURES_MAX: u32 = 4;
@@ -91,6 +93,8 @@ pub(super) struct InFlightCommand {
     failures: u32,
     redirections: u32,
     unknown_answers: u32,
+    /// The value of `unknown_answers` when such an answer last extended the deadline.
+    extended_after: u32,
     /// The number of attempts that timed out.
     timeouts: u32,
     /// The time by which the server must start executing the current attempt. After that, it rejects the
@@ -175,6 +179,7 @@ impl InFlightCommand {
             failures: 0,
             redirections: 0,
             unknown_answers: 0,
+            extended_after: 0,
             timeouts: 0,
             start_by: deadline,
             has_queued_too_long: false,
@@ -545,12 +550,31 @@ impl InFlightCommand {
         let due = Instant::now() + pause;
         let is_final =
             self.is_ambiguous && self.is_sent_once() && !mutant::is_active(Mutant::RetryWithoutSession);
+        if due >= self.deadline {
+            self.extend_deadline_of_write(due);
+        }
         if due >= self.deadline || is_final {
             let reason = self.failure_reason();
             return self.give_up(reason);
         }
         let shared = self.shared.clone();
         shared.retries.put(due, self);
+    }
+
+    /// Gives a write more time for its size, or to fetch its reply. A server answers `Unknown` if its send
+    /// queue has no room for a large reply, and `UNKNOWN_ANSWERS_MAX` limits those answers.
+    fn extend_deadline_of_write(&mut self, next_attempt: Instant) {
+        let Command::Write(write) = &self.request.command else { return };
+        let bytes = write.payload_bytes();
+        if bytes > LARGE_FRAME_BYTES {
+            let allowed = self.shared.deadline() + EXTRA_TIME_PER_MIB * (bytes >> 20) as u32;
+            self.deadline = self.deadline.max(self.started + allowed);
+        }
+        if matches!(self.last_error, LastError::Unknown(_)) && self.extended_after < self.unknown_answers {
+            self.extended_after = self.unknown_answers;
+            self.deadline =
+                self.deadline.max(next_attempt + self.shared.deadline().min(FIRST_ATTEMPT_TIMEOUT));
+        }
     }
 
     fn may_have_applied(&self) -> bool {
