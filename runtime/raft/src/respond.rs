@@ -194,7 +194,9 @@ impl ReplySender {
         }
         match self.0.take() {
             Some(Destination::Connection { sender, id, group }) => {
-                let is_large = value_bytes(&answer) > REPLY_BOUNDED_MAX_BYTES;
+                let bytes = value_bytes(&answer);
+                dkc_platform::blocking::leave_runtime_if_large(bytes);
+                let is_large = bytes > REPLY_BOUNDED_MAX_BYTES;
                 let answer = if is_large && !sender.has_room_for_large() { Answer::Unknown } else { answer };
                 log_send_error(sender.send_with(Kind::Answer, id, group, |out| answer.encode(out)));
             }

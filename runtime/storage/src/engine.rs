@@ -59,7 +59,8 @@ pub trait Engine: View {
     fn forget(&self, from: &[u8], to: &[u8]) -> Result<(), StorageError>;
     /// Replaces the catalog, durably and as a whole.
     fn write_catalog(&self, text: &str) -> Result<(), StorageError>;
-    /// Returns whether a read could currently block, because the engine may be syncing its list of files.
+    /// Returns whether a read could currently block, because the engine may be syncing its list of files or
+    /// has very large values.
     fn may_block(&self) -> bool {
         false
     }

@@ -22,6 +22,7 @@ pub(super) mod repair;
 use std::fs::{self, File};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
@@ -45,6 +46,8 @@ use database::{
 const KEY_MAX_BYTES: usize = u16::MAX as usize;
 /// Values below this size are copied when they are read. Larger values share the engine's buffer.
 const COPY_BELOW_BYTES: usize = 4096;
+/// Loading a larger value can take long enough to delay heartbeats.
+const QUICK_VALUE_MAX_BYTES: usize = 8 * 1024 * 1024;
 /// An ingestion waits while level 0 of the LSM tree has this many sorted runs, because each one makes every
 /// read slower.
 const WAITING_RUNS_MAX: usize = 20;
@@ -98,7 +101,14 @@ pub fn open(
     if empties_files(&rows) {
         moments.keep_files();
     }
-    Ok(Arc::new(Fjall { rows, database, directory: directory.into(), moments, changing: Arc::default() }))
+    Ok(Arc::new(Fjall {
+        rows,
+        database,
+        directory: directory.into(),
+        moments,
+        changing: Arc::default(),
+        large_values: Arc::default(),
+    }))
 }
 
 struct Fjall {
@@ -109,11 +119,25 @@ struct Fjall {
     /// A clone of this exists while we make the engine change its manifest. The engine holds a lock that
     /// blocks all reads while it syncs the manifest. See [`Engine::may_block`].
     changing: Arc<()>,
+    large_values: Arc<LargeValues>,
+}
+
+/// Records whether a large value has been written or read since the start. A lookup learns the size of a
+/// value only by loading it, so any later one may be slow.
+#[derive(Default)]
+struct LargeValues(AtomicBool);
+
+impl LargeValues {
+    fn note(&self, value: Option<&Bytes>) {
+        if value.is_some_and(|value| value.len() > QUICK_VALUE_MAX_BYTES) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 impl View for Fjall {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        look_up(key, |key| self.rows.get(key))
+        look_up(key, |key| self.rows.get(key)).inspect(|value| self.large_values.note(value.as_ref()))
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
@@ -208,7 +232,11 @@ impl Engine for Fjall {
 
     fn begin(&self) -> Result<Box<dyn Ingestion>, StorageError> {
         self.wait_for_compaction()?;
-        Ok(Box::new(TableLoader::begin(self.rows.clone(), Arc::downgrade(&self.changing))?))
+        Ok(Box::new(TableLoader::begin(
+            self.rows.clone(),
+            Arc::downgrade(&self.changing),
+            self.large_values.clone(),
+        )?))
     }
 
     fn forget(&self, from: &[u8], to: &[u8]) -> Result<(), StorageError> {
@@ -260,7 +288,9 @@ impl Engine for Fjall {
     }
 
     fn may_block(&self) -> bool {
-        Arc::strong_count(&self.changing) > 1 || self.database.active_compactions() > 0
+        Arc::strong_count(&self.changing) > 1
+            || self.database.active_compactions() > 0
+            || self.large_values.0.load(Ordering::Relaxed)
     }
 
     fn release(&self) -> Result<(), StorageError> {
@@ -320,18 +350,23 @@ enum Piece {
 /// An ingestion in progress. fjall's ingestion borrows the keyspace, so it runs on a loader thread that owns
 /// a handle to the keyspace.
 struct TableLoader {
+    large_values: Arc<LargeValues>,
     pieces: Option<SyncSender<Piece>>,
     loader: Option<JoinHandle<Result<(), StorageError>>>,
 }
 
 impl TableLoader {
-    fn begin(rows: Keyspace, changing: Weak<()>) -> Result<TableLoader, StorageError> {
+    fn begin(
+        rows: Keyspace,
+        changing: Weak<()>,
+        large_values: Arc<LargeValues>,
+    ) -> Result<TableLoader, StorageError> {
         let (pieces, receiver) = sync_channel(LOADER_QUEUE_LENGTH);
         let loader = std::thread::Builder::new()
             .name("state-ingest".into())
             .spawn(move || load(&rows, &receiver, &changing))
             .map_err(StorageError::io("start a thread for", "the state store"))?;
-        Ok(TableLoader { pieces: Some(pieces), loader: Some(loader) })
+        Ok(TableLoader { large_values, pieces: Some(pieces), loader: Some(loader) })
     }
 
     fn send(&mut self, piece: Piece) -> Result<(), StorageError> {
@@ -379,6 +414,7 @@ fn load(rows: &Keyspace, pieces: &Receiver<Piece>, changing: &Weak<()>) -> Resul
 
 impl Ingestion for TableLoader {
     fn write(&mut self, rows: Vec<IngestedRow>) -> Result<(), StorageError> {
+        rows.iter().for_each(|(_, value)| self.large_values.note(value.as_ref()));
         self.send(Piece::Rows(rows))
     }
 
@@ -422,8 +458,14 @@ mod tests {
         let rules = CompactionRules { incarnations: incarnations.clone(), moments: moments.clone() };
         let database = open_database(directory.path(), &options, Some(rules)).unwrap();
         let rows = rows_keyspace(&database).unwrap();
-        let engine =
-            Fjall { changing: Arc::default(), rows, database, directory: directory.path().into(), moments };
+        let engine = Fjall {
+            large_values: Arc::default(),
+            changing: Arc::default(),
+            rows,
+            database,
+            directory: directory.path().into(),
+            moments,
+        };
         TestEngine { _directory: directory, incarnations, engine }
     }
 
@@ -445,6 +487,21 @@ mod tests {
             for (first, last) in self.incarnations.take_ended() {
                 self.engine.forget(&prefix(first), &prefix(last + 1)).unwrap();
             }
+        }
+    }
+
+    #[test]
+    fn lookups_may_block_once_the_engine_has_a_large_value() {
+        let test = open_new();
+        let has_large_values = || test.engine.large_values.0.swap(false, Ordering::Relaxed);
+        for (bytes, want) in [(QUICK_VALUE_MAX_BYTES, false), (QUICK_VALUE_MAX_BYTES + 1, true)] {
+            let mut ingestion = test.engine.begin().unwrap();
+            ingestion.write(vec![(b"row".to_vec(), Some(vec![0; bytes].into()))]).unwrap();
+            ingestion.finish().unwrap();
+            assert!(!want || test.engine.may_block());
+            assert_eq!(has_large_values(), want);
+            test.engine.get(b"row").unwrap();
+            assert_eq!(has_large_values(), want);
         }
     }
 
