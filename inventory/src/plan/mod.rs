@@ -49,6 +49,7 @@ mod grants;
 mod grow;
 mod header;
 mod host_rules;
+mod in_place;
 mod join;
 mod launch;
 mod maintenance;

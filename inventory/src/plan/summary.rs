@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use super::in_place::InPlaceSteps;
 use super::text::generic_description;
 use super::{Detail, Plan};
 use crate::edit::counted;
@@ -100,15 +101,16 @@ impl Plan {
 
     fn kinds(&self) -> Vec<StepGroup> {
         let mut kinds: Vec<StepGroup> = Vec::new();
+        let in_place = InPlaceSteps::of(&self.steps);
         for step in &self.steps {
-            let text = generic_description(step);
+            let text = generic_description(&in_place, step);
             let mut lines = text.lines();
             let message = lines.next().unwrap_or_default().split([' ', '/']);
             let key: String = message.filter(|word| !word.contains(|c: char| c.is_ascii_digit())).collect();
             let at = kinds.iter().position(|kind| kind.key == key).unwrap_or_else(|| {
                 kinds.push(StepGroup {
                     key,
-                    description: step.action.words(),
+                    description: in_place.describe(step),
                     count: 0,
                     changes: Vec::new(),
                 });

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use dkc_base::ids::HostAddress;
 use dkc_base::text::join;
 
+use super::in_place::InPlaceSteps;
 use super::{Action, ClusterAction, Danger, HostAction, Plan, Step};
 use crate::observed::ServiceManager;
 use crate::render;
@@ -115,15 +116,15 @@ impl Plan {
                 self.command
             );
         }
-        let mut out = self.header_text();
+        let (mut out, in_place) = (self.header_text(), InPlaceSteps::of(&self.steps));
         for phase in 1..=self.phases() {
             if self.phases() > 1 {
                 let _ = writeln!(out, "\n  phase {phase} of {}", self.phases());
             }
             let steps = self.steps.iter().filter(|step| step.phase == phase);
             match detail {
-                Detail::Full => write_phase(&mut out, steps),
-                Detail::Grouped => write_grouped(&mut out, steps),
+                Detail::Full => write_phase(&mut out, &in_place, steps),
+                Detail::Grouped => write_grouped(&mut out, &in_place, steps),
             }
         }
         out + &self.footer_text()
@@ -167,14 +168,14 @@ impl Plan {
     }
 }
 
-fn write_phase<'a>(out: &mut String, steps: impl Iterator<Item = &'a Step>) {
+fn write_phase<'a>(out: &mut String, in_place: &InPlaceSteps, steps: impl Iterator<Item = &'a Step>) {
     let mut host = None;
     for step in steps {
         if host != Some(&step.host) {
             let _ = writeln!(out, "    {}", step.host);
             host = Some(&step.host);
         }
-        let _ = writeln!(out, "    {:>4}. {}", step.number, step.action.words());
+        let _ = writeln!(out, "    {:>4}. {}", step.number, in_place.describe(step));
         write_diff(out, &step.action);
     }
 }
@@ -189,11 +190,11 @@ fn write_diff(out: &mut String, action: &Action) {
 
 /// Writes the steps of a phase, grouping hosts that have identical steps. A large group is printed once.
 /// Groups appear in the order of their first host.
-fn write_grouped<'a>(out: &mut String, steps: impl Iterator<Item = &'a Step>) {
+fn write_grouped<'a>(out: &mut String, in_place: &InPlaceSteps, steps: impl Iterator<Item = &'a Step>) {
     let mut groups: Vec<(Vec<String>, Vec<&HostAddress>)> = Vec::new();
     let steps: Vec<&Step> = steps.collect();
     for of_host in steps.chunk_by(|a, b| a.host == b.host) {
-        let done: Vec<String> = of_host.iter().map(|step| generic_description(step)).collect();
+        let done: Vec<String> = of_host.iter().map(|step| generic_description(in_place, step)).collect();
         match groups.iter_mut().find(|(same, _)| *same == done) {
             Some((_, hosts)) => hosts.push(&of_host[0].host),
             None => groups.push((done, vec![&of_host[0].host])),
@@ -203,7 +204,7 @@ fn write_grouped<'a>(out: &mut String, steps: impl Iterator<Item = &'a Step>) {
         if hosts.len() >= GROUPED_HOSTS_MIN {
             write_group(out, &done, &hosts)
         } else {
-            write_phase(out, steps.iter().filter(|step| hosts.contains(&&step.host)).copied())
+            write_phase(out, in_place, steps.iter().filter(|step| hosts.contains(&&step.host)).copied())
         }
     }
 }
@@ -218,8 +219,8 @@ fn write_group(out: &mut String, done: &[String], hosts: &[&HostAddress]) {
 }
 
 /// Returns a step's description and diff, with the node's name replaced by [`ANY_NODE`].
-pub(super) fn generic_description(step: &Step) -> String {
-    let mut text = format!("{}\n", step.action.words());
+pub(super) fn generic_description(in_place: &InPlaceSteps, step: &Step) -> String {
+    let mut text = format!("{}\n", in_place.describe(step));
     write_diff(&mut text, &step.action);
     match &step.node {
         Some(node) => text.replace(&node.to_string(), ANY_NODE),

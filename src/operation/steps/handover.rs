@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dkc_cluster::control::{ControlReply, ControlRequest, RestartProgress};
 use dkc_inventory::observed::ServiceManager;
-use dkc_inventory::plan::{HostAction, Step};
+use dkc_inventory::plan::Step;
 use dkc_platform::retry::Retry;
 
 use super::servers::ANSWER_TIMEOUT;
@@ -22,12 +22,7 @@ const STOPPED_POLLS_MAX: u32 = 20;
 /// Returns whether the step `stop` belongs to a slave that is started again, with nothing in between that
 /// could rely on its absence.
 pub(super) fn is_restart_of_slave(steps: &[Step], stop: &Step) -> bool {
-    let is_of_slave = |step: &Step| step.node.as_ref().is_some_and(|node| !node.is_server());
-    let is_start = |step: &Step| matches!(step.action.on_host(), Some(HostAction::StartNode { .. }));
-    let is_stop = |step: &Step| matches!(step.action.on_host(), Some(HostAction::StopNode { .. }));
-    let later = steps.iter().filter(|step| step.number > stop.number);
-    let mut restarts = later.take_while(|step| is_of_slave(step) && (is_stop(step) || is_start(step)));
-    is_of_slave(stop) && restarts.any(|step| step.node == stop.node && is_start(step))
+    stop.immediate_start(steps).is_some()
 }
 
 /// Asks the slave to restart in place, and waits for the result. Any result but `Serving` and `Failed` means
@@ -68,6 +63,7 @@ async fn ask(host: &Host, dir: &str, word: &str) -> Option<RestartProgress> {
 mod tests {
     use dkc_base::ids::{MemberNo, SlaveId};
     use dkc_inventory::model::NodeName;
+    use dkc_inventory::plan::HostAction;
 
     use super::*;
 
