@@ -177,6 +177,8 @@ fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
         "grants",
         "header",
         "host_rules",
+        "in_place",
+        "overview",
         "ring_rules",
         "mod",
         "nothing_to_do",

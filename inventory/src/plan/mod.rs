@@ -57,6 +57,7 @@ mod membership_abort;
 mod membership_lock;
 mod membership_resume;
 mod nothing_to_do;
+mod overview;
 mod ownership;
 mod program;
 mod recover;

@@ -1,5 +1,5 @@
-//! Shortens a plan's text to fit one screen. Similar steps become one line, and a change that many files
-//! share is shown once.
+//! Shortens a plan's text to fit one screen. A terminal gets a line for each host. On the web page, similar
+//! steps become one line. A change that many files share is shown once.
 //!
 //! *Invariant:* the impact, the undo and the confirmation word are never shortened.
 
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::in_place::InPlaceSteps;
 use super::text::generic_description;
-use super::{Detail, Plan};
+use super::{Danger, Detail, Plan};
 use crate::edit::counted;
 
 /// The rows reserved for the command above the plan and the prompt below it.
@@ -52,18 +52,37 @@ struct StepGroup {
 }
 
 impl Plan {
-    /// Returns the plan's normal text if it fits on the screen, and otherwise a summary.
+    /// Returns the plan for a terminal: a line for each host, the changes to files, the impact and the undo.
     pub fn text_on(&self, screen: Screen) -> String {
-        self.text_with_hint(screen, "     (to list them: answer d, or --long)")
+        if self.is_empty() {
+            return self.text();
+        }
+        let steps = counted(self.steps.len(), "step");
+        let class =
+            if self.danger == Danger::Disruptive && self.is_merge() { "online" } else { self.risk_class() };
+        let head = format!(
+            "plan {}: {}\n  {steps}, {class}     (details: answer d, or --long)\n",
+            self.operation, self.command
+        );
+        let foot = self.footer_text();
+        let free_rows =
+            screen.rows.saturating_sub(screen.rows_of(&head) + screen.rows_of(&foot) + RESERVED_ROWS);
+        // Tasks are never left out, because any of them may stop a node. Diffs get the rows that remain.
+        let tasks = self.task_lines().join("\n");
+        let diff_rows = free_rows.saturating_sub(screen.rows_of(&tasks)).max(STEP_ROWS_MIN);
+        let mut changes = self.changed_lines();
+        if changes.len() > diff_rows {
+            let hidden = changes.drain(diff_rows - 1..).count();
+            changes.push(format!("      ({hidden} more changed lines)"));
+        }
+        let changes: String = changes.iter().map(|line| screen.truncate(line)).collect();
+        format!("{head}{tasks}\n{changes}{foot}")
     }
 
     /// Returns the text or summary for the web page. It omits the hint about `--long`, because the page has
     /// its own way to list all steps.
     pub fn text_on_page(&self) -> String {
-        self.text_with_hint(Screen { columns: 140, rows: 28 }, "")
-    }
-
-    fn text_with_hint(&self, screen: Screen, hint: &str) -> String {
+        let screen = Screen { columns: 140, rows: 28 };
         let full_text = self.text_in(Detail::Grouped);
         if self.is_empty() || screen.fits(&full_text) {
             return full_text;
@@ -72,7 +91,7 @@ impl Plan {
         let [steps, phases, hosts] =
             [(self.steps.len(), "step"), (self.phases() as usize, "phase"), (hosts, "host")]
                 .map(|(count, noun)| counted(count, noun));
-        let head = format!("{}  {steps} in {phases} on {hosts}{hint}\n", self.header_text());
+        let head = format!("{}  {steps} in {phases} on {hosts}\n", self.header_text());
         let foot = self.footer_text();
         let free_rows =
             screen.rows.saturating_sub(screen.rows_of(&head) + screen.rows_of(&foot) + RESERVED_ROWS);

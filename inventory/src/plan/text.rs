@@ -66,7 +66,7 @@ impl Plan {
 
     /// Returns the risk class for the plan's header. Several kinds of plan share each [`Danger`], so the
     /// steps decide the wording.
-    fn risk_class(&self) -> &'static str {
+    pub(super) fn risk_class(&self) -> &'static str {
         match (self.danger, self.loss()) {
             (Danger::Disruptive, _) if self.is_merge() => "online (data moves, the cluster keeps serving)",
             (Danger::LosesData, Loss::Redundancy) => "reduces redundancy",
@@ -95,7 +95,7 @@ impl Plan {
 
     /// Returns whether the plan changes members by moving their replicas, as `grow`, `shrink` and `detach`
     /// do.
-    fn is_merge(&self) -> bool {
+    pub(super) fn is_merge(&self) -> bool {
         self.steps.iter().any(|step| step.action.on_cluster().is_some_and(ClusterAction::is_merge))
     }
 

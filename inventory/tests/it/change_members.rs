@@ -330,6 +330,35 @@ to confirm: c0@g6
 }
 
 #[test]
+fn a_terminal_gets_a_line_for_each_host_and_the_whole_impact() {
+    let tasks = |plan: &Plan| {
+        let text = plan.text_on(plan::Screen { columns: 100, rows: 200 });
+        let (head, foot) = text.split_once("\n\n").unwrap();
+        assert!(plan.text().ends_with(&format!("\n\n{foot}")), "{text}");
+        head.lines().skip(2).map(|line| line.trim().to_owned()).collect::<Vec<_>>()
+    };
+    let mut plan = Stage::three().plan("10.77.0.14", &[1]).unwrap();
+    let want = [
+        "10.77.0.14  c0-3: install, start",
+        "cluster     move data to its new replicas",
+        "cluster     remove No.1 from the ring permanently",
+        "10.77.0.12  c0-1: stop, mark as removed",
+        "10.77.0.21  c0-slave0: configure",
+    ];
+    assert_eq!(tasks(&plan), want);
+
+    // Many hosts with the same tasks share a line.
+    let stop = plan.steps.iter().find(|step| step.action.words().starts_with("stop")).unwrap().clone();
+    let on_host = |number: u32| plan::Step {
+        host: lab::host(&format!("h{number}")),
+        node: format!("c0-{number}").parse().ok(),
+        ..stop.clone()
+    };
+    plan.steps = (1..=100).map(on_host).collect();
+    assert_eq!(tasks(&plan), ["h1 and 99 more  c0-1 and 99 more: stop"]);
+}
+
+#[test]
 fn a_dead_member_on_a_dead_host_is_replaced() {
     let mut stage = Stage::three().with_server_down(2);
     lab::silence(&mut stage.observed, "10.77.0.13");

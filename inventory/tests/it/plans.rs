@@ -606,6 +606,8 @@ fn a_slave_restarts_in_place() {
     let text = plan.text();
     assert!(text.contains("1. restart c0-slave0 in place, or stop it if that is not possible\n"), "{text}");
     assert!(text.contains("2. start c0-slave0 (dkcd's own supervisor), if it was stopped\n"), "{text}");
+    let brief = plan.text_on(plan::Screen { columns: 80, rows: 24 });
+    assert!(brief.contains("\n    10.77.0.21  c0-slave0: restart\n\n"), "{brief}");
 }
 
 #[test]
