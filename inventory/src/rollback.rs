@@ -22,6 +22,9 @@ pub struct RollbackReport {
     /// Whether a server had started newer formats before the hold began.
     #[serde(skip)]
     is_hold_late: bool,
+    /// Whether a server's program has formats that its previous program cannot read.
+    #[serde(skip)]
+    has_newer_formats: bool,
 }
 
 /// Whether one server can return to its previous program. The variants are ordered from best to worst.
@@ -36,7 +39,7 @@ impl RollbackReport {
     /// Returns `None` if the cluster has no previous program and holds no formats.
     pub fn of(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Option<RollbackReport> {
         let (mut holds, mut verdicts, mut silent) = (Vec::new(), Vec::new(), None);
-        let mut disks = Vec::new();
+        let (mut disks, mut has_newer_formats) = (Vec::new(), false);
         for node in inventory.servers_of(name) {
             let facts = inventory.host_of(&node).and_then(|host| observed.facts(&host));
             let Some((facts, view)) = facts.and_then(|facts| Some((facts, facts.nodes.get(&node)?))) else {
@@ -45,6 +48,7 @@ impl RollbackReport {
             };
             holds.extend(file_in_use(view).map(|file| file.added.format_hold()));
             disks.extend(view.running_program().and_then(|program| program.disk));
+            has_newer_formats |= can_start_unreadable_format(facts, view);
             verdicts.extend(verdict(&node, facts, view));
         }
         let hold =
@@ -53,7 +57,14 @@ impl RollbackReport {
         let is_hold_late = hold.is_some_and(|hold| {
             disks.iter().any(|disk| !hold.allows_state(disk.state) || !hold.allows_meta(disk.meta))
         });
-        let report = RollbackReport { to: None, is_possible: None, reason: None, held_formats, is_hold_late };
+        let report = RollbackReport {
+            to: None,
+            is_possible: None,
+            reason: None,
+            held_formats,
+            is_hold_late,
+            has_newer_formats,
+        };
         let Some((worst, to)) = verdicts.into_iter().max() else {
             return hold.map(|_| report);
         };
@@ -78,10 +89,21 @@ impl RollbackReport {
                 Some(format!("hold_formats is {release}, but the data already has newer formats"))
             }
             Some(release) => Some(format!("the disk formats of {release} are held")),
-            None => (self.is_possible != Some(false)).then(|| "disk formats are not held".to_owned()),
+            None if self.is_possible == Some(false) => None,
+            None if self.has_newer_formats => {
+                Some("disk formats are not held, so the next write can prevent it".to_owned())
+            }
+            None => Some("disk formats are not held".to_owned()),
         };
         rollback.into_iter().chain(hold).collect::<Vec<_>>().join("; ")
     }
+}
+
+fn can_start_unreadable_format(facts: &HostFacts, view: &NodeView) -> bool {
+    let before = view.program_before.as_ref().and_then(|digest| facts.program_versions.get(digest));
+    before.zip(view.running_program()).is_some_and(|(before, now)| {
+        now.versions.state.newest > before.state.newest || now.versions.meta.newest > before.meta.newest
+    })
 }
 
 /// Returns the verdict and the name of the previous program, or `None` if the server has none.

@@ -60,6 +60,15 @@ impl Refusal {
         .advise([format!("free space below {root} on {host}, then run the command again")])
     }
 
+    /// Refuses to switch a server to a program that cannot read its disk.
+    pub(super) fn switch_of_program(host: &HostAddress, node: &NodeName, reason: &str) -> Refusal {
+        Refusal::disk_format(host, node, reason).advise([
+            "keep the current program, or use a newer one".into(),
+            "backup list   (an earlier release needs a new cluster, and a backup from before the upgrade)"
+                .into(),
+        ])
+    }
+
     pub(crate) fn disk_format(host: &HostAddress, node: &NodeName, reason: &str) -> Refusal {
         let message = format!("{host}: the program cannot open {}: {reason}", node.spoken());
         Refusal::new(error_ids::DISK_FORMAT, message).advise([

@@ -403,6 +403,10 @@ fn incompatible_protocol_or_format_versions_are_refused_before_any_change() {
         change(&mut versions);
         UpgradeTarget::Program { program, versions }
     };
+    // No server is linked to the program yet, so `status` has nothing to add.
+    let earlier = with_versions(|versions| versions.state = VersionRange::new(1, 1));
+    let advice = planned(&inventory, &observed, earlier).unwrap_err().problem("upgrade").advice.join("\n");
+    assert!(advice.contains("backup list") && !advice.contains("status"), "{advice}");
     check(
         with_versions(|versions| versions.state = VersionRange::new(3, 4)),
         &observed,
@@ -543,6 +547,9 @@ fn status_says_whether_the_previous_program_can_read_the_data() {
         words(&observed).as_deref(),
         Some("a rollback to 0.1.0 is possible; disk formats are not held")
     );
+    let status = view_mut(&inventory, &mut observed, 1).status.as_mut().unwrap();
+    status.program.as_mut().unwrap().versions.state = VersionRange::new(1, 99);
+    assert!(words(&observed).unwrap().ends_with("not held, so the next write can prevent it"));
     let status = view_mut(&inventory, &mut observed, 1).status.as_mut().unwrap();
     status.program.as_mut().unwrap().disk = Some(DiskFormats { state: 99, ..disk() });
     let words = words(&observed).unwrap();

@@ -37,7 +37,7 @@ fn refuse_unknown_versions(upgrade: &NodeUpgrade<'_>) -> Option<Refusal> {
     }
     let disk = upgrade.place.view().status.and_then(|status| status.program?.disk);
     if let Some(cause) = disk.and_then(|disk| ProgramVersions::first().cannot_read(&disk)) {
-        return Some(Refusal::disk_format(&upgrade.place.host, &upgrade.place.node, &cause));
+        return Some(Refusal::switch_of_program(&upgrade.place.host, &upgrade.place.node, &cause));
     }
     let (digest, cluster) = (&upgrade.target.digest, upgrade.place.node.cluster());
     let what = format!("the program {digest} does not report its wire and disk versions");

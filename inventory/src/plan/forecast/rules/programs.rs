@@ -12,7 +12,9 @@ pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
         // A server that is already linked to such a program survives only as long as nothing restarts it.
         let stays_up = before.unreadable.get(node) == Some(reason) && !case.timeline.started.contains(node);
         if let Some(host) = case.inventory.host_of(node).filter(|_| !stays_up) {
-            verdict.refusals.push(Refusal::disk_format(&host, node, reason));
+            let is_linked = before.unreadable.contains_key(node);
+            let refuse = if is_linked { Refusal::disk_format } else { Refusal::switch_of_program };
+            verdict.refusals.push(refuse(&host, node, reason));
         }
     }
     if let Some(reason) = after.wire_conflict.as_ref().filter(|_| before.wire_conflict.is_none()) {
