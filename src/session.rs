@@ -196,7 +196,15 @@ impl Session {
     /// Prints an error in this line's format. It says "nothing changed" only if that is true of the whole
     /// command.
     pub fn report(&self, error: &CommandError) {
-        self.ui.error(&changes::with_changes(error), self.settings.output);
+        let error = changes::with_changes(error);
+        // An operator who has answered no needs only the state, and no error id.
+        let is_plain_no = error.code == &codes::DECLINED && !error.is_silent && error.next.is_none();
+        match error.now.as_deref().and_then(|now| now.split_at_checked(1)) {
+            Some((first, rest)) if is_plain_no && self.brief_screen().is_some() => {
+                self.ui.say(&format!("{}{rest}.", first.to_uppercase()));
+            }
+            _ => self.ui.error(&error, self.settings.output),
+        }
     }
 
     /// Prints a listing in the requested output format, or in `default_format` if none was requested.

@@ -55,7 +55,7 @@ fn the_documented_session_works_at_a_terminal() {
     ask(&mut shell, failing, &[&format!("10.77.0.11: a{escape}err")]);
     let file = "$(ls /var/lib/dkc/c0-0/node.yaml /home/dkc/.local/share/dkc/c0-0/node.yaml 2>/dev/null)";
     lab.sh("h1", &format!(r"printf '# \033[2J\n' >>{file}")).ok();
-    ask(&mut shell, "deploy", &[&format!("-# {escape}"), "[y/N]", "n", "not confirmed"]);
+    ask(&mut shell, "deploy", &[&format!("-# {escape}"), "[y/N]", "n", "Nothing changed."]);
     ask(&mut shell, "deploy", &["[y/N]", "y"]);
     ask(&mut shell, "start cluster --name c0", &["[y/N]", "y"]);
     ask(&mut shell, "status cluster --short", &["c0: running"]);

@@ -26,8 +26,8 @@ fn an_authority_is_created_only_after_confirmation_and_never_again_after_bootstr
     let authority = loopback.stage.inventory().join("authority/c0");
     let mut terminal = loopback.prompt();
     let creation = "create the certificate authority of c0";
-    terminal.line("deploy").expect(creation).expect("Apply? [y/N]");
-    terminal.line("n").expect("nothing changed").prompt().line("quit");
+    terminal.line("deploy").expect("create a certificate authority for c0").expect("Apply? [y/N]");
+    terminal.line("n").expect("Nothing changed.").prompt().line("quit");
     terminal.ends();
     assert!(loopback.exits("deploy --dry-run", 0).contains(creation));
     assert!(!authority.exists(), "made although nobody said yes");

@@ -54,6 +54,7 @@ fn everything_fits(servers: usize) {
         (asked.matches("Apply?").count(), asked.matches("log_level: debug").count()),
         (2, servers + 1)
     );
+    assert!(asked.trim_end().ends_with("\nNothing changed.") && !asked.contains("error["), "{asked}");
 }
 
 #[test]
