@@ -322,9 +322,12 @@ impl Session {
     /// Returns the terminal's size if output should be shortened to fit it. That is the case in an
     /// interactive session without `--long` or `-o`.
     pub fn brief_screen(&self) -> Option<Screen> {
-        self.ui
-            .screen()
-            .filter(|_| self.is_interactive && !self.settings.long && self.settings.output.is_none())
+        self.ui.screen().filter(|_| self.is_on_screen() && !self.settings.long)
+    }
+
+    /// Returns whether the operator reads this line's output on a terminal, and has not chosen a format.
+    pub(crate) fn is_on_screen(&self) -> bool {
+        self.is_interactive && self.settings.output.is_none() && self.ui.screen().is_some()
     }
 
     /// Asks the operator to confirm a reversible or disruptive operation. `--yes` confirms without asking,

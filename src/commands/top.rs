@@ -78,10 +78,15 @@ impl WatchedCluster {
         let scope = Scope { down_limit, may_call_roll: true, ..Scope::of(hosts, session.timeout()) };
         let (inventory, observed) = operation::observe_scope(session, scope).await?;
         let at_ms = self.started.elapsed().as_millis() as u64;
-        let sample = ClusterSample::of(&inventory, &observed, &self.name, at_ms).ok_or_else(|| {
+        let mut sample = ClusterSample::of(&inventory, &observed, &self.name, at_ms).ok_or_else(|| {
             let text = format!("top: cluster {} is not registered any more", self.name);
             CommandError::new(&codes::UNKNOWN_CLUSTER, text)
         })?;
+        if session.brief_screen().is_some() && !sample.cluster.what.is_empty() {
+            for backup in sample.cluster.take_continuous_backups() {
+                sample.cluster.what += &format!("; backup: {backup}");
+            }
+        }
         Ok((sample, operation::activity(&session.world, &inventory, &observed, &self.name).await))
     }
 }

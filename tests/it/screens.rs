@@ -126,7 +126,12 @@ fn at_the_prompt_bench_removes_its_keys_and_plans_state_data_loss() {
     seen(&mut shell, "data set other v; bench --seconds 1 --keys 3000; bench --fill --keys 2 --remove");
     let [left, out, short] = ["data keys", "SERVICEOUT --no 2 --dry-run", "status cluster --short -o jsonl"]
         .map(|line| seen(&mut shell, line));
+    let [before, _, after, table] =
+        ["status", "backup create --yes", "status", "status -o table"].map(|line| seen(&mut shell, line));
     shell.line("quit").ends();
+    assert!(!before.contains("Backups") && before.contains("DISK FREE"), "{before}");
+    assert!(after.lines().any(|line| line.starts_with("  Backups: ") && line.ends_with(" ago")), "{after}");
+    assert!(table.contains("UPTIME") && !table.contains("DISK"), "{table}");
     assert!(kept.contains("bench:1") && left.contains("other") && !left.contains("bench:"), "{kept} {left}");
     assert!(out.contains("c0 then has 2 of 3 replicas and tolerates 0 failures"), "{out}");
     assert_eq!(short, r#"{"name":"c0","status":"running"}"#);

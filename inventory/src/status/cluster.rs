@@ -2,10 +2,11 @@
 
 use dkc_base::ids::{ClusterName, MemberNo};
 use dkc_cluster::control::{NodeStatus, QuotaStatus, ServerStatus};
+use dkc_cluster::feed::{ConsumerKind, ConsumerStatus};
 use dkc_cluster::ring::Node;
 use serde::Serialize;
 
-use super::{RingReport, is_zero};
+use super::{RingReport, consumer, is_zero};
 use crate::condition::{NodeCondition, State};
 use crate::divergence::{has_left, unlisted_members};
 use crate::edit::counted;
@@ -139,6 +140,20 @@ impl ClusterReport {
     pub fn only(mut self, numbers: &[MemberNo]) -> Self {
         self.server.retain(|server| numbers.is_empty() || numbers.contains(&server.number));
         self
+    }
+
+    /// Removes the continuous backups from the report and its summaries. Returns a short phrase for each,
+    /// such as `continuous, 5 s behind`.
+    #[doc(hidden)]
+    pub fn take_continuous_backups(&mut self) -> Vec<String> {
+        let Some(ring) = &mut self.ring else { return Vec::new() };
+        let backups: Vec<_> = ring.consumers.extract_if(.., |it| it.kind == ConsumerKind::Backup).collect();
+        self.what = summary(Some(ring), self.tolerates);
+        let phrase = |backup: &ConsumerStatus| {
+            let name = if backups.len() > 1 { format!(" {}", backup.name) } else { String::new() };
+            format!("continuous{name}, {}", consumer::describe_briefly(backup))
+        };
+        backups.iter().map(phrase).collect()
     }
 
     /// Returns one line that says whether the cluster is serving, how many more failures it tolerates, and

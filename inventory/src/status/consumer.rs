@@ -6,6 +6,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use dkc_cluster::feed::{BackupCheck, ConsumerKind, ConsumerStatus, LAG_WARNING_MS, RestoreWindow};
 
+use crate::duration::duration;
+use crate::edit::counted;
+
 /// The end of the year 9999, which is the last moment that RFC 3339 can express.
 const TIME_MAX_MS: u64 = 253_402_300_799_999;
 
@@ -38,10 +41,38 @@ pub(super) fn describe(consumer: &ConsumerStatus) -> String {
     parts.join(", ")
 }
 
+/// Describes a continuous backup with all the warnings of [`describe`], but without its name and any times.
+pub(super) fn describe_briefly(backup: &ConsumerStatus) -> String {
+    let lag = if backup.is_copying {
+        lag_text(None)
+    } else {
+        format!("{} behind", duration(backup.lag_ms.div_ceil(1000)))
+    };
+    let Some(BackupCheck { window, problem, lost_ms, .. }) = &backup.check else {
+        return if backup.is_copying { lag } else { format!("{lag}, files not checked") };
+    };
+    let mut parts = vec![match window {
+        Some(_) => lag,
+        None if problem.is_none() => lag_text(None),
+        None => "not known to be restorable".into(),
+    }];
+    let holes = window.as_ref().map_or(0, hole_count);
+    parts.extend((holes > 0).then(|| counted(holes, "hole")));
+    parts.extend(lost_ms.map(|_| "files were missing or damaged".into()));
+    if backup.silent_ms > LAG_WARNING_MS {
+        parts.push(format!("not checked for {}", duration(backup.silent_ms / 1000)));
+    }
+    parts.join(", ")
+}
+
+fn hole_count(window: &RestoreWindow) -> u64 {
+    window.omitted_holes.saturating_add(window.holes.len() as u64)
+}
+
 fn window_text(window: &RestoreWindow) -> String {
     let full_text = format!("restorable from {} to {}", time_text(window.from_ms), time_text(window.to_ms));
     let Some(last) = window.holes.last() else { return full_text };
-    let holes = match window.omitted_holes.saturating_add(window.holes.len() as u64) {
+    let holes = match hole_count(window) {
         1 => "a hole".into(),
         count => format!("{count} holes, the last"),
     };
@@ -61,11 +92,15 @@ mod tests {
 
     #[test]
     fn only_a_checked_backup_is_called_restorable() {
-        let text = |silent_ms, check| {
+        let status = |silent_ms, check| {
             let (name, kind) = ("b".into(), ConsumerKind::Backup);
-            let status = ConsumerStatus { name, kind, lag_ms: 4_000, is_copying: false, silent_ms, check };
-            describe(&status).replace("1970-01-01T00:00:", "").replace(".000Z", "")
+            ConsumerStatus { name, kind, lag_ms: 4_000, is_copying: false, silent_ms, check }
         };
+        let text = |silent_ms, check| {
+            describe(&status(silent_ms, check)).replace("1970-01-01T00:00:", "").replace(".000Z", "")
+        };
+        let brief = |silent_ms, check| describe_briefly(&status(silent_ms, check));
+        assert_eq!(brief(0, None), "4 s behind, files not checked");
         assert_eq!(text(0, None), "b is 4 s behind, and reports no check of its files");
 
         let hole = Hole { from_ms: 20_000, to_ms: 30_000, cause: HoleCause::MissingFiles };
@@ -85,6 +120,9 @@ mod tests {
         assert_eq!(text(0, check(40)), format!("{full_text} with 40 holes, the last {last}"));
 
         let lost = BackupCheck { problem: Some("p".into()), lost_ms: Some(50_000), ..BackupCheck::default() };
+        assert_eq!(brief(0, check(0)), "4 s behind");
+        assert_eq!(brief(61_000, check(40)), "4 s behind, 40 holes, not checked for 1 min");
+        assert_eq!(brief(0, Some(lost.clone())), "not known to be restorable, files were missing or damaged");
         assert_eq!(
             text(0, Some(lost)),
             "b has no moment that is known to be restorable, files were found missing or damaged at 50"

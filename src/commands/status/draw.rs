@@ -17,15 +17,27 @@ use crate::ui::Listing;
 use crate::ui::numbers::{self, duration};
 
 /// The columns of the table of clusters, servers and slaves.
-pub const COLUMNS: [&str; 9] =
-    ["name", "status", "address", "ring", "leads/replicas", "records", "memory", "uptime", "what"];
+pub const COLUMNS: [&str; 10] = [
+    "name",
+    "status",
+    "address",
+    "ring",
+    "leads/replicas",
+    "records",
+    DISK_COLUMN,
+    "memory",
+    "uptime",
+    "what",
+];
+/// Only a terminal gets this column, because scripts may count the others.
+pub const DISK_COLUMN: &str = "disk free";
 
 /// Minimum terminal width for all table columns. A narrower terminal omits some, so that each node fits on
 /// one line.
 const ALL_COLUMNS_MIN: u16 = 120;
 const STATUS_COLUMN: usize = 1;
 const RING_COLUMN: usize = 3;
-const DETAILS_COLUMN: usize = 8;
+const DETAILS_COLUMN: usize = 9;
 /// Words in a member's ring state that are normal, or that the `status` column already conveys.
 const NORMAL_STATES: [&str; 6] = ["SERVICE IN", "UP", "DOWN", "n/a", "Nothing", "NoSuspend"];
 
@@ -131,6 +143,7 @@ pub fn server_row(server: &ServerReport) -> Vec<String> {
         server.state.clone().unwrap_or_default(),
         load.unwrap_or_default(),
         records.map(|count| count.to_string()).unwrap_or_default(),
+        server.said().map(|status| numbers::bytes(status.disk_free_bytes)).unwrap_or_default(),
         memory_cell(server.long.as_deref()),
         uptime_cell(server.long.as_deref()),
         details_cell(
@@ -307,7 +320,9 @@ mod tests {
                 7 => ("running", "[SERVICE IN][UP]", "restarted once"),
                 _ => ("running", "[SERVICE IN][UP][n/a]", ""),
             };
-            [&number.to_string(), status, "", ring, "", "", "", "", details_text].map(str::to_owned).to_vec()
+            [&number.to_string(), status, "", ring, "", "", "", "", "", details_text]
+                .map(str::to_owned)
+                .to_vec()
         };
         let names = |count: usize| {
             let rows = collapse_rows((0..count).map(row).collect(), "servers", is_normal);

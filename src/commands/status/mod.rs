@@ -1,6 +1,7 @@
 //! `status` reports the state of clusters, slaves and hosts. It queries hosts and daemons concurrently, each
 //! with a timeout.
 
+mod backups;
 mod clients;
 mod draw;
 mod drift;
@@ -114,6 +115,8 @@ struct Reports {
     unknown: Vec<UnknownSlave>,
     /// The clusters that were upgraded or hold their formats, by name.
     rollbacks: BTreeMap<String, RollbackReport>,
+    /// The age of each cluster's last backup. Only a terminal shows it.
+    backup_ages_s: BTreeMap<String, u64>,
     /// Empty without `--long`.
     workers: NodeWorkers,
 }
@@ -195,7 +198,10 @@ pub async fn summary_line(session: &mut Session, name: &ClusterName) -> Result<S
             break (inventory, observed);
         }
     };
-    let Some(report) = ClusterReport::of(&inventory, &observed, name) else { return Ok(String::new()) };
+    let Some(mut report) = ClusterReport::of(&inventory, &observed, name) else { return Ok(String::new()) };
+    if session.brief_screen().is_some() {
+        report.take_continuous_backups();
+    }
     let servers = numbers::count(report.server.len(), "server");
     Ok(format!("{name}: {}, {servers}; {}", report.status, report.words()))
 }
@@ -250,8 +256,18 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
     let rollback =
         |name: &ClusterName| Some((name.to_string(), RollbackReport::of(&inventory, &observed, name)?));
     let rollbacks = wanted.clusters.iter().filter_map(rollback).collect();
-    let mut reports =
-        Reports { clusters, slaves, joined, unknown, rollbacks, workers: NodeWorkers::of(replies.await) };
+    let has_summary = session.is_on_screen() && !args.quiet && !args.short;
+    let summarised = if has_summary { &wanted.clusters[..] } else { &[] };
+    let backup_ages_s = backups::ages_s(&session.world, &inventory, &observed, summarised).await;
+    let mut reports = Reports {
+        clusters,
+        slaves,
+        joined,
+        unknown,
+        rollbacks,
+        backup_ages_s,
+        workers: NodeWorkers::of(replies.await),
+    };
     if !args.id.is_empty() {
         reports.unknown.clear();
         reports.joined.retain(|slave| args.id.contains(&slave.id));
@@ -372,13 +388,19 @@ fn show_short(session: &Session, reports: &Reports, observed: &ObservedState, wa
 fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory) {
     let default_format = if args.noun.is_some() { Format::Yaml } else { Format::Table };
     let is_alone = |slave: &&SlaveReport| reports.clusters.iter().all(|c| c.name != slave.cluster);
-    let of_clusters = reports.clusters.iter().map(|cluster| {
+    // The summaries and the table may be shortened, but the documents stay complete.
+    let mut shown = reports.clusters.clone();
+    let shortens_backups = session.brief_screen().is_some() && !args.long;
+    let of_clusters = shown.iter_mut().map(|cluster| {
+        let continuous = if shortens_backups { cluster.take_continuous_backups() } else { Vec::new() };
+        let backups = backups::line(reports.backup_ages_s.get(&cluster.name).copied(), continuous);
         // During an incident, the problems need the room.
         let is_healthy = cluster.troubles.is_empty() && session.ui.columns().is_some();
         let clients = if is_healthy { connections(inventory, &cluster.name) } else { Vec::new() };
         let rollback = reports.rollbacks.get(&cluster.name).map(RollbackReport::words);
         rollback
             .iter()
+            .chain(&backups)
             .chain(&clients)
             .fold(draw::answer(cluster, &reports.slaves), |text, line| format!("{text}  {line}\n"))
     });
@@ -398,8 +420,8 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         if is_brief { draw::collapse_rows(rows, noun, is_normal) } else { rows }
     };
     let mut listing = Listing::new(&draw::COLUMNS);
-    for cluster in &reports.clusters {
-        listing.rows.push(draw::cluster_row(cluster));
+    for (cluster, shown) in reports.clusters.iter().zip(&shown) {
+        listing.rows.push(draw::cluster_row(shown));
         let servers = cluster.server.iter().map(draw::server_row).collect();
         listing.rows.extend(listed(servers, "servers", draw::is_normal));
         let servers = inventory.clusters.iter().filter(|(name, _)| name.as_str() == cluster.name);
@@ -423,6 +445,9 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         let node = slave.cluster.parse().ok().map(|name| NodeName::Slave(name, slave.id));
         reports.workers.add_to(&mut document, node);
         listing.documents.push(document.into());
+    }
+    if !session.is_on_screen() {
+        listing.clear(&[draw::DISK_COLUMN]);
     }
     if let Some(columns) = columns {
         draw::trim_for_terminal(&mut listing, columns);

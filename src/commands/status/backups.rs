@@ -1,0 +1,69 @@
+//! Says in one line how current a cluster's backups are.
+
+use std::collections::BTreeMap;
+
+use dkc_base::ids::ClusterName;
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::metrics::BACKUP_TIME;
+use dkc_inventory::model::Inventory;
+use dkc_inventory::observed::ObservedState;
+
+use crate::operation::ask_running;
+use crate::ui::numbers;
+use crate::world::World;
+
+/// A backup is reported to the first few servers that run, so the others need not be asked.
+const ASKED_SERVERS_MAX: usize = 5;
+
+/// Returns the age in seconds of each cluster's last backup, if one of its servers knows of a backup.
+pub(super) async fn ages_s(
+    world: &World,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    clusters: &[ClusterName],
+) -> BTreeMap<String, u64> {
+    let asked = clusters.iter().flat_map(|name| {
+        let servers = inventory.servers_of(name).into_iter();
+        servers
+            .filter(|node| observed.node(node).is_some_and(|view| view.status.is_some()))
+            .take(ASKED_SERVERS_MAX)
+    });
+    let asked = asked.collect();
+    let mut ages = BTreeMap::new();
+    for (node, reply) in ask_running(world, inventory, observed, asked, &ControlRequest::Metrics).await {
+        if let ControlReply::Text(metrics) = reply
+            && let Some(taken_s) = backup_time_s(&metrics)
+        {
+            let age_s = (dkc_platform::clock::now_ms() / 1000).saturating_sub(taken_s);
+            let least = ages.entry(node.cluster().to_string()).or_insert(age_s);
+            *least = age_s.min(*least);
+        }
+    }
+    ages
+}
+
+fn backup_time_s(metrics: &str) -> Option<u64> {
+    let value = metrics.lines().find_map(|line| line.strip_prefix(BACKUP_TIME.name))?;
+    value.trim().parse().ok().filter(|time_s| *time_s > 0)
+}
+
+/// Returns a line such as `Backups: 2 h ago; continuous, 5 s behind`, or `None` if no backup is known.
+pub(super) fn line(age_s: Option<u64>, continuous: Vec<String>) -> Option<String> {
+    let last = age_s.map(|age_s| format!("{} ago", numbers::duration(age_s)));
+    let parts: Vec<String> = last.into_iter().chain(continuous).collect();
+    (!parts.is_empty()).then(|| format!("Backups: {}", parts.join("; ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_line_names_only_backups_that_exist() {
+        let time = |value: u64| backup_time_s(&format!("# TYPE {0} gauge\n{0} {value}\n", BACKUP_TIME.name));
+        assert_eq!([time(0), time(17), backup_time_s("")], [None, Some(17), None]);
+        assert_eq!(line(None, Vec::new()), None);
+        let both = line(Some(7_300), vec!["continuous, 5 s behind".into()]);
+        assert_eq!(both.unwrap(), "Backups: 2 h ago; continuous, 5 s behind");
+    }
+}
