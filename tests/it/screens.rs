@@ -109,6 +109,24 @@ fn a_batch_is_checked_before_it_runs_and_may_use_the_names_that_it_registers() {
 }
 
 #[test]
+fn a_new_password_comes_with_an_address_that_clients_can_use() {
+    let stage = Stage::empty();
+    let mut shell = open(&stage, &[], "");
+    shell.resize(120, ROWS);
+    seen(&mut shell, "register host h4; register cluster -n c0 h1; register slave --cluster c0 --host h4");
+    let redis =
+        seen(&mut shell, "register pair --id 0 --protocol redis --spread --listen 0.0.0.0:6380 --password");
+    let password = redis.split_once("Password:").expect(&redis).1.split_whitespace().next().unwrap();
+    assert!(redis.contains(&format!(" rediss://default:{password}@h4:6380\n")), "{redis}");
+    assert!(redis.ends_with(" redis-cli -h h4 -p 6380 --tls --cacert c0.pem --askpass"), "{redis}");
+    let memcached = seen(&mut shell, "register pair --id 0 --listen '[::]:11212' --password");
+    assert!(memcached.contains(" h4:11212, with TLS") && !memcached.contains("redis"), "{memcached}");
+    let file = stage.state().join("password");
+    seen(&mut shell, &format!("modify pair --id 0 --listen 0.0.0.0:6380 --password > {}", file.display()));
+    assert_eq!(std::fs::read_to_string(file).unwrap().len(), password.len() + 1);
+}
+
+#[test]
 fn tab_offers_members_parameters_and_their_values() {
     let stage = Stage::empty();
     let mut shell = open(&stage, &[], "");

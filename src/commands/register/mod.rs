@@ -4,6 +4,7 @@
 mod cluster;
 mod config;
 mod host;
+mod login;
 mod namespace_kind;
 pub mod pair;
 mod slave;

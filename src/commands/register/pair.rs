@@ -12,6 +12,7 @@ use dkc_inventory::edit::{self, Change, EditError, EditOutcome, RegisterPair};
 use dkc_inventory::model::Inventory;
 use serde::Serialize;
 
+use super::login;
 use super::namespace_kind::Candidates;
 use crate::arguments::parse_duration;
 use crate::commands::playground::RedisPair;
@@ -350,15 +351,23 @@ pub fn edit_pair(
     })?;
     if let Some(NewPassword(password)) = password.filter(|_| is_stored && !session.settings.dry_run) {
         print_password(session, &password);
+        if session.is_on_screen() {
+            login::instructions(&session.inventory()?, &password)
+                .iter()
+                .for_each(|line| session.ui.data_line(line));
+        }
     }
     Ok(())
 }
 
-/// Prints a new password. This is the only place where a password is output.
+/// Prints a new password. A terminal gets a label, and a pipe gets only the password.
 pub fn print_password(session: &Session, password: &str) {
     #[derive(Serialize)]
     struct PasswordOutput<'a> {
         password: &'a str,
+    }
+    if session.is_on_screen() {
+        return session.ui.data_line(&format!("Password:  {password}     (shown only once)"));
     }
     if session.settings.output.is_none() {
         return session.ui.data_line(password);

@@ -24,6 +24,7 @@ use dkc_inventory::rollback::RollbackReport;
 use dkc_inventory::status::{ClusterReport, JoinedSlave, SlaveReport, State, joined_slaves};
 
 pub use self::clients::connections;
+pub(crate) use self::clients::{client_address, is_host_only};
 use self::workers::NodeWorkers;
 use super::top;
 use crate::arguments::{ClusterNameFilter, Noun, OptionalCluster};
