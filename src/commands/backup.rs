@@ -5,6 +5,7 @@ pub mod create;
 mod follow;
 mod history;
 mod key;
+mod latest;
 mod parameters;
 mod parent;
 mod prune;
@@ -25,6 +26,7 @@ use time::format_description::well_known::Rfc3339;
 use self::create::CreateArgs;
 use self::follow::FollowArgs;
 use self::key::KeyArgs;
+pub(crate) use self::latest::{Whose, real_name};
 use self::prune::PruneArgs;
 use self::schedule::ScheduleArgs;
 pub use self::source::{CheckedBackup, Source};
@@ -89,11 +91,20 @@ pub struct Location {
 
 #[derive(Debug, clap::Args)]
 pub struct ExistingBackupArgs {
-    /// The backup's name
+    /// The backup's name, or latest for the newest one
     #[arg(value_name = "BACKUP", value_parser = archive::check_name)]
     pub backup: String,
     #[command(flatten)]
     pub at: Location,
+}
+
+impl ExistingBackupArgs {
+    /// Replaces `latest`. The real name is then also the confirmation word of `backup delete`, so a repeated
+    /// command cannot delete a second backup.
+    fn resolved(self, session: &Session) -> Result<Self, CommandError> {
+        let backup = real_name(session, &self.backup, self.at.from.as_ref(), Whose::Unnamed)?;
+        Ok(ExistingBackupArgs { backup, ..self })
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -128,9 +139,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Create(args) => create::run(session, args).await,
         Args::Follow(args) => follow::run(session, &args).await,
         Args::List { at } => list(session, &at),
-        Args::Show(existing) => show(session, &existing),
-        Args::Verify(args) => verify(session, &args),
-        Args::Delete(existing) => delete(session, &existing),
+        Args::Show(existing) => show(session, &existing.resolved(session)?),
+        Args::Verify(args) => {
+            verify(session, &VerifyArgs { existing: args.existing.resolved(session)?, ..args })
+        }
+        Args::Delete(existing) => delete(session, &existing.resolved(session)?),
         Args::Prune(args) => prune::run(session, &args),
         Args::Schedule(args) => schedule::run(session, *args),
         Args::Key(args) => key::run(session, &args),

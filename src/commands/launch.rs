@@ -13,7 +13,7 @@ use dkc_inventory::plan::{self, LaunchRequest, Operation};
 use uuid::Uuid;
 
 use self::hosts::LoginArgs;
-use super::backup::{CheckedBackup, IdentityArgs, Source};
+use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, real_name};
 use super::register::{one_slot, parse_config};
 use super::{change_members, deploy, start, status};
 use crate::archive::{self, BackupLocation, Selection};
@@ -88,7 +88,10 @@ pub struct ClusterArgs {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let Args::Cluster(args) = args;
+    let Args::Cluster(mut args) = args;
+    if let Some(backup) = &mut args.backup {
+        *backup = real_name(session, backup, args.backup_from.as_ref(), Whose::ToFill(&args.of.name))?;
+    }
     let source = args.backup.as_ref().map(|backup| {
         let selection = Selection::default();
         Source { backup, from: args.backup_from.as_ref(), key: &args.key, selection }.open(session)

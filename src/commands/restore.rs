@@ -9,7 +9,7 @@ use dkc_inventory::edit::{self, RegisterCluster};
 use dkc_inventory::plan::{self, RestoreRequest};
 use uuid::Uuid;
 
-use super::backup::{CheckedBackup, IdentityArgs, Source};
+use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, real_name};
 use super::launch;
 use super::register::parse_config;
 use crate::archive::{self, BackupLocation, Selection};
@@ -61,7 +61,7 @@ pub struct Args {
     /// cluster
     #[arg(value_name = "HOST:PORT", add = crate::complete::hosts())]
     pub servers: Vec<NodeAddress>,
-    /// The backup's name
+    /// The backup's name, or latest for the newest one
     #[arg(long, value_name = "BACKUP", value_parser = archive::check_name, required_unless_present = "at",
         default_value = NO_BACKUP, hide_default_value = true)]
     pub backup: String,
@@ -97,7 +97,11 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
         let advice = if args.live.into_live { "list cluster" } else { &advice };
         return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, what).next(advice));
     }
-    let Some(moment) = args.at else { return restore(session, args).await };
+    let Some(moment) = args.at else {
+        let whose = if args.live.into_live { Whose::Own } else { Whose::ToFill };
+        args.backup = real_name(session, &args.backup, args.from.as_ref(), whose(&args.of.name))?;
+        return restore(session, args).await;
+    };
     let computed = at::compute(session, &args, moment)?;
     (args.backup, args.from) = (computed.name.clone(), None);
     let outcome = restore(session, args).await;

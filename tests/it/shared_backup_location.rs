@@ -41,6 +41,20 @@ fn prune_spares_the_backups_of_another_cluster_with_the_same_name() {
     let output = staging.ok(&format!("restore -n c0 --into-live --backup p1 {from} --dry-run"));
     assert!(output.contains(&format!("p1 belongs to {owner}")), "{output}");
 
+    // The other cluster's backups are newer.
+    for (line, want) in [
+        (format!("backup verify latest {from}"), "p2: whole"),
+        (format!("backup create -n c0 {to} --parent latest --dry-run"), "as an increment to p2"),
+        (format!("restore -n c0 --into-live --backup latest {from} --dry-run"), "place/p2"),
+    ] {
+        production.dkc(&line).ok().says("latest is p2").says(want);
+    }
+    production.dkc(&format!("backup delete latest {from} --confirm latest")).says("--confirm p2");
+    Loopback::bare(0).dkc(&format!("backup show latest {from}")).exits(3).says("several clusters");
+    fs::rename(place.join("p1"), place.join("latest")).unwrap();
+    production.dkc(&format!("backup show latest {from}")).ok().says("name: p1").never_says("latest is");
+    fs::rename(place.join("latest"), place.join("p1")).unwrap();
+
     for only in ["-n c0", ""] {
         let output = staging.ok(&format!("backup prune {only} {from} --keep-daily 1 --confirm prune"));
         assert!(output.contains(&format!("--cluster-id {id}")), "{output}");
@@ -54,6 +68,7 @@ fn prune_spares_the_backups_of_another_cluster_with_the_same_name() {
     let files = fs::read_dir(place.join("p2")).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|file| !file.ends_with("manifest.json")).for_each(|file| fs::remove_file(file).unwrap());
     assert_eq!(production.ok(&format!("backup list {from}")).matches("files are missing").count(), 1);
+    assert!(!production.run(&format!("backup verify latest {from}")).status.success());
     let output = production.ok(&format!("backup prune {from} --keep-last 1 --confirm prune"));
     assert!(output.contains("the newer ones are empty or lack files"), "{output}");
     let output = production.ok(&format!("backup create -n c0 {to} --incremental --dry-run"));

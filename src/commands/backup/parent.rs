@@ -2,7 +2,7 @@
 
 use dkc_base::ids::ClusterName;
 
-use super::location;
+use super::{Whose, location, real_name};
 use crate::archive::owners::Owners;
 use crate::archive::{self, Backup, BackupLocation, Manifest};
 use crate::error::{CommandError, codes};
@@ -32,6 +32,7 @@ pub fn choose(
         _ => None,
     };
     if let Some(name) = named {
+        let name = &real_name(session, name, to, Whose::Own(cluster))?;
         let parent = Backup::open(&place.join(name))?;
         let has_all_files = owners.has_all_files(name, &parent.manifest)?;
         return match misfit(&parent.manifest).or((!has_all_files).then_some("some of its files are missing"))
