@@ -1,5 +1,7 @@
 //! `check` inspects hosts and clusters and reports problems. It changes nothing unless `--fix` is given.
 
+mod new_hosts;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress};
@@ -10,6 +12,7 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, RepairRequest};
 
+use self::new_hosts::NewHosts;
 use super::{deploy, repair};
 use crate::arguments::{ClusterNameFilter, Noun};
 use crate::authority;
@@ -28,6 +31,9 @@ use crate::world::names;
 /// not work, each with its remedy. For a running cluster it also shows how the members see each server: OK if
 /// they agree, otherwise NG with the differences. It warns of certificates that expire within 30 days,
 /// because those should have been renewed. This includes connected slaves that joined with a token.
+///
+/// check host also takes hosts that are not registered: HOST, USER@HOST or an alias of ~/.ssh/config. It logs
+/// in as launch would, and registers nothing.
 ///
 /// With --fix, shows a plan of safe repairs and asks for confirmation. It repairs damaged, missing or changed
 /// files of installed nodes, certificates, a missing program, a root directory that others may write to, and
@@ -76,9 +82,14 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let hosts = hosts_to_check(&session.inventory()?, &args)?;
-    if hosts.is_empty() {
+pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
+    let (inventory, mut new) = (session.inventory()?, NewHosts::none(session));
+    if args.noun == Some(Noun::Host) && !args.fix {
+        args.selectors = new.take(&inventory, &args.selectors)?;
+    }
+    let has_new = !new.addresses().is_empty();
+    let mut hosts = hosts_to_check(&inventory, &args, has_new)?;
+    if hosts.is_empty() && !has_new {
         return Err(session.nothing_to_check("check", args.noun.map_or("host", Noun::word)));
     }
     if args.fix {
@@ -88,17 +99,22 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         }
     }
     let is_data_equal = !args.data || compare_data(session, &hosts, &args).await?;
-    let scope = Scope {
+    let (timeout, is_supervised) = (session.timeout(), session.store.is_supervised());
+    let scope = |hosts: BTreeSet<HostAddress>| Scope {
+        is_supervised,
         wants_reaches: true,
         wants_manager: true,
         wants_exact_clock: true,
-        ..Scope::of(hosts.clone(), session.timeout())
+        ..Scope::of(hosts, timeout)
     };
-    let (inventory, observed) = operation::observe_scope(session, scope).await?;
+    let (mut inventory, mut observed) = operation::observe_scope(session, scope(hosts.clone())).await?;
+    observed.hosts.extend(new.observe(&mut inventory, &scope(new.addresses())).await.hosts);
+    hosts.extend(new.addresses());
     let is_selected = |name: &ClusterName| args.selects(&inventory, name.as_str());
     let mut findings =
         check::check_selected_clusters(&inventory, &observed, &hosts, &deploy::own_program()?, &is_selected);
-    for finding in unresolved_names(session, &inventory, &observed).await {
+    new.adjust(&mut findings, &observed);
+    for finding in unresolved_names(session, &new, &inventory, &observed).await {
         let last = findings.iter().rposition(|other| other.host == finding.host);
         findings.insert(last.map_or(findings.len(), |last| last + 1), finding);
     }
@@ -112,6 +128,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         .collect();
     show(session, &findings, &sides);
     warn_of_authorities(session, &inventory, &args)?;
+    new.finish(session, &observed).await?;
     let is_seen_well = sides.iter().flat_map(|(_, sides)| sides).all(|side| side.is_good);
     let is_unreachable =
         findings.iter().any(|f| f.grade == Grade::Fail && matches!(f.topic, "login" | "host key"));
@@ -127,6 +144,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 /// a server looks the names up. If no such host was checked, each host looks up its own name.
 async fn unresolved_names(
     session: &Session,
+    new: &NewHosts,
     inventory: &Inventory,
     observed: &ObservedState,
 ) -> Vec<Finding> {
@@ -136,12 +154,14 @@ async fn unresolved_names(
     for name in answered().filter(|host| host.ip().is_none() && inventory.nodes_on(host).is_empty()) {
         lookups.entry(server.unwrap_or(name)).or_default().insert(name.clone());
     }
-    let mut findings = Vec::new();
+    let (mut findings, saved) = (Vec::new(), session.inventory().unwrap_or_default());
     for (address, lookups) in lookups {
-        let Ok(host) = observe::open(&session.world, inventory, address).await else { continue };
+        let Ok(host) = observe::open(new.world_of(session, address), inventory, address).await else {
+            continue;
+        };
         for name in names::unresolvable_on(&host, &lookups).await {
             let what = format!("cannot take a server: its name is unknown on {address}");
-            let advice = Some(names::advice(inventory, &name));
+            let advice = Some(names::advice(&saved, &name));
             findings.push(Finding { host: name, grade: Grade::Warn, topic: "mesh", what, advice });
         }
     }
@@ -205,9 +225,13 @@ async fn fix(session: &mut Session, hosts: &BTreeSet<HostAddress>) -> Result<(),
     }
 }
 
-/// Returns the hosts to check. Without a selector, these are all hosts, or the hosts of all servers or all
-/// slaves if the noun says so.
-fn hosts_to_check(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAddress>, CommandError> {
+/// Returns the registered hosts to check. Without a selector or a new host, these are all hosts, or the hosts
+/// of all servers or all slaves if the noun says so.
+fn hosts_to_check(
+    inventory: &Inventory,
+    args: &Args,
+    has_new: bool,
+) -> Result<BTreeSet<HostAddress>, CommandError> {
     let mut selectors = args.selectors.clone();
     selectors.extend(args.group.iter().map(|group| format!("@{group}")));
     selectors.extend(args.of.name.iter().map(|name| name.to_string()));
@@ -221,7 +245,7 @@ fn hosts_to_check(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAdd
         Some(Noun::Slave) => !node.is_server(),
         Some(Noun::Host) | None => true,
     };
-    let named = selectors.is_empty();
+    let named = selectors.is_empty() && !has_new;
     let nodes = inventory.node_names().into_iter().filter(|node| is_selected(node));
     let of_nodes = nodes.filter(|node| named || selected.means(inventory, node));
     let mut hosts = inventory.hosts_of(of_nodes);

@@ -1,6 +1,6 @@
 //! `launch cluster` registers, deploys and starts a new cluster on free hosts, as one plan.
 
-mod hosts;
+pub(super) mod hosts;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};

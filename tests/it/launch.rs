@@ -31,11 +31,29 @@ fn a_launch_killed_after_each_step_resumes_to_a_serving_cluster() {
     assert!(taken.contains("DKC-E0409") && taken.contains("127.0.0.1 has c0-0"), "{taken}");
 }
 
+fn hosts_are_checked_before_they_are_registered(lab: &Lab) {
+    lab.dkc("check host admin@10.77.0.11")
+        .exits(7)
+        .says("register host 10.77.0.11 --user admin --accept-new");
+    let mut shell = lab.terminal_wide(160, &[]);
+    shell.prompt();
+    let checked = shell.run("check host 10.77.0.11 dkc@10.77.0.12 --long", || "y".into());
+    assert_eq!(checked.matches("as dkc, over SSH").count(), 2, "{checked}");
+    // The earlier connection must not answer for another user.
+    let refused = shell.run("check host admin@10.77.0.11 --long", || "n".into());
+    assert!(!refused.contains("over SSH") && refused.contains("--user admin"), "{refused}");
+    shell.line("quit").ends();
+    lab.dkc("list host").ok().prints("");
+}
+
 #[test]
 fn a_cluster_is_launched_on_a_group_of_hosts_with_a_slave_beside_its_applications() {
     let lab = Lab::up(5, &[]);
+    hosts_are_checked_before_they_are_registered(&lab);
     lab.dkc("register host --accept-new --group rack1 10.77.0.11 10.77.0.12 10.77.0.13 10.77.0.15").ok();
     lab.dkc("register host --accept-new --group apps 10.77.0.14").ok();
+    lab.dkc("check host 10.77.0.114").exits(3).says("check host 10.77.0.14");
+    lab.dkc("check host admin@10.77.0.14").exits(2).says("registered with the user dkc");
     lab.dkc("launch cluster -n c0 --servers 5 --from @rack1 --yes").exits(4).says("DKC-E0409");
     let launch = "launch cluster -n c0 --servers 3 --from @rack1 --slaves @apps --redis 6379 --yes";
     lab.dkc(launch).ok().says("c0: running");

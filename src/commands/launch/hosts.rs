@@ -11,7 +11,7 @@ use crate::target::{Resolver, SelectorMatches};
 use crate::world::names::SshAlias;
 
 // The login on hosts that are not registered yet.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct LoginArgs {
     /// Login user on new hosts (default: the User in ~/.ssh/config, or else dkc)
     #[arg(short = 'u', long, value_name = "USER")]
@@ -32,10 +32,8 @@ pub fn register(
 ) -> Result<BTreeSet<HostAddress>, CommandError> {
     let mut hosts = BTreeSet::new();
     for word in words.iter().flat_map(|word| word.split(',')).filter(|word| !word.is_empty()) {
-        let (user, name) = match word.split_once('@') {
-            Some((user, name)) if !user.is_empty() => (Some(user.to_owned()), name),
-            _ => (login.user.clone(), word),
-        };
+        let (user, name) = split_user(word);
+        let user = user.map(str::to_owned).or_else(|| login.user.clone());
         let inventory = &edited.inventory;
         match SelectorMatches::parse(Resolver::new(inventory, None), &[name.to_owned()], None) {
             Ok(selected) => hosts.extend(selected.all_hosts(inventory)),
@@ -46,6 +44,14 @@ pub fn register(
         }
     }
     Ok(hosts)
+}
+
+/// Splits `USER@HOST`. A word that begins with `@` is a group.
+pub fn split_user(word: &str) -> (Option<&str>, &str) {
+    match word.split_once('@') {
+        Some((user, name)) if !user.is_empty() => (Some(user), name),
+        _ => (None, word),
+    }
 }
 
 /// Registers an alias under its `HostName`, because the other hosts do not know the alias.
