@@ -123,9 +123,18 @@ fn describe(config: &NodeConfig) -> String {
 }
 
 async fn plan(session: &Session, file: &NodeFile, staged: &Path) -> Result<Plan, CommandError> {
-    let (inventory, _) = inventory_of(file).ok_or_else(|| CommandError::bug("not a slave"))?;
-    let scope =
-        Scope { wants_manager: true, ..Scope::of(BTreeSet::from([this_machine()]), session.timeout()) };
+    let (mut inventory, _) = inventory_of(file).ok_or_else(|| CommandError::bug("not a slave"))?;
+    let own = session.inventory()?;
+    let is_supervised = observe::playground::find(&own).is_some();
+    if is_supervised {
+        // The hosts lead to the playground's directory.
+        inventory.hosts = own.hosts;
+    }
+    let scope = Scope {
+        wants_manager: true,
+        is_supervised,
+        ..Scope::of(BTreeSet::from([this_machine()]), session.timeout())
+    };
     let observed = observe::observe(&session.world, &inventory, &scope).await;
     let request = JoinRequest {
         operation: operation::begin(session),

@@ -8,6 +8,7 @@ mod daemons;
 mod down_hosts;
 mod facts;
 mod node_location;
+pub(crate) mod playground;
 mod roll_call;
 
 use std::borrow::Cow;
@@ -178,7 +179,7 @@ async fn facts_of(
     mut nodes: Vec<NodeName>,
 ) -> Result<HostFacts, WorldError> {
     let host = open(world, inventory, address).await?;
-    let data_dir = inventory.host(address).and_then(|entry| entry.data_dir.clone());
+    let data_dir = playground::data_dir(inventory, address);
     let removed = inventory.clusters.keys().flat_map(|cluster| inventory.removed_of(cluster));
     nodes.extend(removed.filter(|node| inventory.host_of(node).as_ref() == Some(address)));
     let service = match (scope.is_supervised, scope.wants_manager) {

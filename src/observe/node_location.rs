@@ -28,7 +28,7 @@ pub async fn root_of(
     address: &HostAddress,
 ) -> Result<(Host, String), WorldError> {
     let host = open(world, inventory, address).await?;
-    if let Some(root) = inventory.host(address).and_then(|entry| entry.data_dir.clone()) {
+    if let Some(root) = super::playground::data_dir(inventory, address) {
         return Ok((host, root));
     }
     let text = concat!(include_str!("scripts/root.sh"), "printf '%s' \"$root\"\n");

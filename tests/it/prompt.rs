@@ -153,6 +153,18 @@ fn sigterm_exits_the_prompt_and_a_nested_playground_without_leftovers() {
     let place =
         text.split("runs in ").nth(1).and_then(|rest| rest.split_whitespace().next()).expect("its directory");
     assert!(std::path::Path::new(place).exists() && !text.contains("plan op-"), "{text}");
+    let run = |line: &str| {
+        let output =
+            stage.program().args(["--inventory", &format!("{place}/inventory"), "-c", line]).output();
+        crate::support::Ran::of(line.to_owned(), &output.unwrap()).ok()
+    };
+    for id in [7, 8] {
+        run(&format!("register slave --id {id}; register pair --id {id} --listen {place}/{id}.sock"));
+    }
+    run("modify slave --id 8 --here; deploy --dry-run --long; backup schedule --every daily --dry-run")
+        .says(&format!("{place}/data/c0-slave7"))
+        .says(&format!("{place}/on-localhost/c0-slave8"))
+        .says(&format!("{place}/units"));
     terminal.terminate();
     assert_eq!(terminal.ends(), 130);
     assert!(!std::path::Path::new(place).exists());

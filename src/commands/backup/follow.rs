@@ -50,7 +50,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let (service, inventory) = (format!("dkc-follow-{cluster}.service"), absolute_text(session.store.dir())?);
     if args.uninstall {
-        return uninstall(session, &Units::from_arg(&args.units)?, &cluster, &service).await;
+        return uninstall(session, &Units::from_arg(session, &args.units)?, &cluster, &service).await;
     }
     let cluster_id = cluster_id(session, "follow", &cluster)?;
     let (place, recipients) = (location(session, args.how.to.as_ref())?, recipients(session, &args.how)?);
@@ -59,7 +59,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
         Ok([backup_command_line(verb, &cluster)?, vec!["--yes".into()], how.words(session)?].concat())
     };
     if args.install {
-        let units = Units::from_arg(&args.units)?;
+        let units = Units::from_arg(session, &args.units)?;
         let text = units::follow_service(&cluster, &inventory, &command("follow")?, units.is_of_system);
         return install(session, &units, &service, text);
     }

@@ -94,8 +94,8 @@ fn parse_every(word: &str) -> Result<String, String> {
 
 pub fn run(session: &Session, args: ScheduleArgs) -> Result<(), CommandError> {
     match &args.command {
-        Some(Command::List { units }) => list(session, &Units::from_arg(units)?),
-        Some(Command::Remove { of, units }) => remove(session, &Units::from_arg(units)?, &of.name),
+        Some(Command::List { units }) => list(session, &Units::from_arg(session, units)?),
+        Some(Command::Remove { of, units }) => remove(session, &Units::from_arg(session, units)?, &of.name),
         None => install_schedule(session, &args),
     }
 }
@@ -112,7 +112,7 @@ fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), Comman
     cluster_id(session, "schedule", &cluster)?;
     let every = args.every.clone().unwrap_or_default();
     check_time(&every)?;
-    let units = Units::from_arg(&args.units)?;
+    let units = Units::from_arg(session, &args.units)?;
     let inventory = absolute_text(session.store.dir())?;
     if let Some(other) =
         read_unit_files(&units, &cluster)?.filter(|written| !units::uses_inventory(written, &inventory))

@@ -7,6 +7,8 @@ use std::{fs, io};
 use dkc_platform::durable_file;
 
 use crate::error::{CommandError, codes};
+use crate::observe::playground;
+use crate::session::Session;
 
 const UNIT_MODE: u32 = 0o644;
 /// Directory of system units.
@@ -26,14 +28,17 @@ pub struct UnitsArg {
 pub struct Units {
     pub directory: PathBuf,
     pub is_of_system: bool,
-    /// Whether dkc calls `systemctl`. False if the operator chose the directory with `--units`.
+    /// Whether dkc calls `systemctl`. False with `--units`, and in a playground.
     pub is_enabled: bool,
 }
 
 impl Units {
-    pub fn from_arg(arg: &UnitsArg) -> Result<Units, CommandError> {
+    pub fn from_arg(session: &Session, arg: &UnitsArg) -> Result<Units, CommandError> {
         let is_of_system = nix::unistd::geteuid().is_root();
-        let directory = match (&arg.units, is_of_system) {
+        // An enabled unit would outlive a playground, and could replace the unit of a real cluster.
+        let in_playground = || Some(playground::find(&session.inventory().ok()?)?.1.join("units"));
+        let chosen = arg.units.clone().or_else(in_playground);
+        let directory = match (&chosen, is_of_system) {
             (Some(directory), _) => directory.clone(),
             (None, true) => SYSTEM_UNITS.into(),
             (None, false) => match (std::env::var_os("XDG_CONFIG_HOME"), std::env::var_os("HOME")) {
@@ -47,7 +52,7 @@ impl Units {
                 }
             },
         };
-        Ok(Units { directory, is_of_system, is_enabled: arg.units.is_none() })
+        Ok(Units { directory, is_of_system, is_enabled: chosen.is_none() })
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

@@ -15,8 +15,10 @@ use std::process::{Command, Stdio};
 use dkc_cluster::config::layout;
 use nix::fcntl::{Flock, FlockArg};
 
-/// The file that marks a directory as a playground. The shell that uses the playground holds a lock on it.
-const MARKER: &str = ".dkc-playground";
+use super::outside::OutsideNodes;
+use crate::observe::playground::MARKER;
+use crate::store::Store;
+
 const INVENTORY_DIR: &str = "inventory";
 const DATA_DIR: &str = "data";
 const MAKE_ATTEMPTS_MAX: u32 = 10;
@@ -100,13 +102,17 @@ impl PlaygroundDir {
             || open().is_ok_and(|file| Flock::lock(file, FlockArg::LockExclusiveNonblock).is_err())
     }
 
+    pub fn outside_nodes(&self) -> OutsideNodes {
+        OutsideNodes::of(&Store::at(self.inventory_dir()).load().unwrap_or_default(), &self.dir)
+    }
+
     /// Stops its nodes, slaves first, and removes the directory.
     pub fn remove_now(&mut self) -> Result<(), PlaygroundDirError> {
         self.removes_on_drop = false;
         if !self.dir.join(MARKER).is_file() {
             return Ok(());
         }
-        for node in self.nodes() {
+        for node in self.outside_nodes().to_stop.into_iter().chain(self.nodes()) {
             stop(&node)?;
         }
         std::fs::remove_dir_all(&self.dir).map_err(file_error("remove", &self.dir))?;
@@ -118,14 +124,18 @@ impl PlaygroundDir {
     /// Returns the directories of the nodes, slaves first. Slaves' names sort after the servers' numbers, so
     /// the order is reversed.
     fn nodes(&self) -> Vec<PathBuf> {
-        let Ok(entries) = std::fs::read_dir(self.data_dir()) else { return Vec::new() };
-        let mut nodes: Vec<PathBuf> = entries
-            .flatten()
-            .map(|entry| entry.path())
+        let subdirectories = |dir: PathBuf| {
+            let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+            entries
+                .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+                .map(|entry| entry.path())
+        };
+        // Each local host has a directory of its own.
+        let mut nodes: Vec<PathBuf> = subdirectories(self.dir.clone())
+            .flat_map(subdirectories)
             .filter(|dir| dir.join(layout::NODE_MARKER).is_file())
             .collect();
-        nodes.sort();
-        nodes.reverse();
+        nodes.sort_by(|a, b| b.file_name().cmp(&a.file_name()));
         nodes
     }
 }

@@ -2,6 +2,7 @@
 //! cluster, and removed on `quit`.
 
 mod directory;
+mod outside;
 mod redis_pair;
 
 use std::net::{Ipv4Addr, TcpListener};
@@ -41,6 +42,9 @@ const HOST: &str = "127.0.0.1";
 /// opens a prompt. Redis clients connect to port 6379, or to another port if 6379 is taken. Their keys are in
 /// the one-slot namespace {default}, so transactions, scripts and job queues work. If you register your own
 /// pair on the same port, it replaces the playground's Redis pair.
+///
+/// Servers and slaves that you add on this machine end with the playground. Nodes on SSH hosts do not, so
+/// remove them before you quit.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  playground\n  playground --servers 5 --keep\n  playground list\n  playground down"
@@ -99,6 +103,7 @@ async fn run_playground(session: &mut Session, args: &Args) -> Result<(), Comman
     let exit = run_command_loop(session, &mut inner, &place, args).await;
     inner.close().await;
     if !args.keep {
+        warn_of_outside_nodes(session, &place);
         session.ui.say("playground: stopping and removing it");
         place.remove_now().map_err(playground_error)?;
     }
@@ -333,6 +338,7 @@ fn remove_unused_playgrounds(session: &Session) -> Result<(), CommandError> {
     let dirs = PlaygroundDir::all().map_err(playground_error)?;
     let (in_use, kept): (Vec<PlaygroundDir>, Vec<PlaygroundDir>) =
         dirs.into_iter().partition(PlaygroundDir::is_in_use);
+    kept.iter().for_each(|place| warn_of_outside_nodes(session, place));
     if kept.is_empty() {
         session.ui.say("playground: nothing to remove");
     } else if session.settings.dry_run {
@@ -345,6 +351,20 @@ fn remove_unused_playgrounds(session: &Session) -> Result<(), CommandError> {
         session.ui.say(&format!("playground: in use by a shell, not removed: {}", names(&in_use)));
     }
     kept.into_iter().try_for_each(|mut place| place.remove_now()).map_err(playground_error)
+}
+
+fn warn_of_outside_nodes(session: &Session, place: &PlaygroundDir) {
+    let outside = place.outside_nodes();
+    for dir in &outside.to_stop {
+        session.ui.warn(&format!(
+            "{} is outside the playground: its node stops, but its files stay",
+            dir.display()
+        ));
+    }
+    if !outside.left.is_empty() {
+        let nodes = outside.left.join(", ");
+        session.ui.warn(&format!("these nodes are outside the playground, and do not stop with it: {nodes}"));
+    }
 }
 
 fn names(dirs: &[PlaygroundDir]) -> String {

@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use crate::arguments::{CLUSTER, OptionalCluster};
 use crate::error::CommandError;
+use crate::observe::playground;
 use crate::session::Session;
 
 #[derive(Debug, clap::Args)]
@@ -23,6 +24,9 @@ pub struct Args {
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
-    let request = RegisterSlave { cluster, id: args.id, host: args.host };
+    let inventory = session.inventory()?;
+    // A playground has registered this machine under its own address.
+    let host = args.host.or_else(|| playground::find(&inventory).map(|(host, _)| host.clone()));
+    let request = RegisterSlave { cluster, id: args.id, host };
     session.edit(|inventory| edit::register_slave(inventory, &request, &mut Uuid::new_v4))
 }
