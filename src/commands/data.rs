@@ -266,6 +266,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     // `dkc data` opens a prompt too, so it gets the prompt's default.
     session.is_at_prompt |= args.command.is_none() && session.is_interactive;
     let default_namespace = session.default_namespace(&session.inventory()?, &cluster);
+    if args.namespace.is_none() && args.command.is_some() {
+        namespaces::note_script_default(session, &cluster)?;
+    }
     // The data prompt adds its namespace to every line, also if the operator did not choose one.
     let is_namespace_chosen = args
         .namespace

@@ -85,6 +85,11 @@ fn scripts_keep_their_namespace_and_need_confirmation(loopback: &Loopback, port:
         .says("\"v\"")
         .says("a\nb\n");
     assert!(exchange(port, "EXISTS k\r\nQUIT\r\n").starts_with(":0"));
+    let note = "add --namespace '{default}'";
+    let ran = loopback.dkc("-c 'get k; get k'").ok().prints("v\nv");
+    assert_eq!(ran.stderr.matches(note).count(), 1, "{}", ran.stderr);
+    loopback.dkc("data set flag raised").ok().says(note);
+    loopback.dkc("-c 'get k --namespace default; use namespace default; get k'").ok().never_says("note:");
     loopback.dkc("llen l -o json").ok().says("\"reply\": 2");
     loopback.dkc("flushdb --namespace {default} --yes").exits(5).says("--confirm c0");
     loopback.dkc("llen jobs --namespace {default}").ok().prints("1");

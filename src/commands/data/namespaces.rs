@@ -7,9 +7,10 @@ use dkc_cluster::control::DataRequest;
 use dkc_inventory::model::Inventory;
 use dkc_kv::Reply;
 use dkc_kv::quota::Quota;
+use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::server::Server;
+use super::server::{Server, word};
 use crate::commands::stored_namespaces::StoredNamespaces;
 use crate::error::CommandError;
 use crate::session::Session;
@@ -137,6 +138,30 @@ pub async fn warn_of_empty_export(session: &Session, server: &mut Server, prefix
     };
     let keys = if prefix.is_empty() { "no keys".into() } else { format!("no key that begins with {prefix}") };
     session.ui.warn(&format!("the export is empty, because the namespace {searched} has {keys}{others}"));
+}
+
+/// Tells a script that has chosen no namespace if the prompt would use another one. It does so once for each
+/// cluster, because a batch may have thousands of lines.
+pub fn note_script_default(session: &mut Session, cluster: &ClusterName) -> Result<(), CommandError> {
+    static NOTED: Mutex<BTreeSet<ClusterName>> = Mutex::new(BTreeSet::new());
+    if session.is_at_prompt || session.current_namespace.is_some() || NOTED.lock().contains(cluster) {
+        return Ok(());
+    }
+    let inventory = session.inventory()?;
+    let own = session.default_namespace(&inventory, cluster);
+    session.is_at_prompt = true;
+    let other = session.default_namespace(&inventory, cluster);
+    session.is_at_prompt = false;
+    if let Some(pair) = inventory.pairs_of(cluster).find(|pair| pair.namespace == other && other != own) {
+        NOTED.lock().insert(cluster.clone());
+        session.ui.say(&format!(
+            "note: this uses the namespace {own}, but the prompt and the pair on {} use {other}\n      \
+             add --namespace {} to reach their keys, or --namespace {own} to hide this note",
+            pair.listen,
+            word(other.as_str())
+        ));
+    }
+    Ok(())
 }
 
 /// Says which namespace a command searched in vain, and which other namespaces have pairs.
