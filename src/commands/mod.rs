@@ -26,6 +26,7 @@ pub mod exec;
 pub mod explain;
 mod feed_client;
 pub mod fetch;
+pub(crate) mod foreign_settings;
 pub mod generate;
 pub mod grow;
 pub mod help;

@@ -31,6 +31,7 @@ fn redis_commands_at_the_prompt_see_the_applications_data() {
     assert_eq!(redis("GET own\r\nHGET user:1 name"), "$1\r\n1\r\n$3\r\nAnn\r\n+OK\r\n");
     check("data hgetall user:1", "1) \"name\"\n2) \"Ann\"");
     check("lpush user:1 x", "WRONGTYPE");
+    check("CONFIG SET maxmemory 512mb", "modify config -c c0 'quotas={default}:512MiB:refuse'");
     check("multi", "OK");
     check("set a 1", "QUEUED");
     check("data incr a", "QUEUED");

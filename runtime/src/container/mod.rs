@@ -10,5 +10,6 @@ mod serve;
 mod sidecar;
 mod signals;
 
+pub use redis_conf::is_tuning_directive;
 pub use serve::{ServeArguments, serve};
 pub use sidecar::{SidecarArguments, sidecar};

@@ -18,7 +18,8 @@ use self::console::{Connection, Replies};
 use self::reply::{Parser, Reply};
 pub use self::syntax::{remaining_syntax, syntax, syntax_error};
 use super::server::Server;
-use crate::arguments::Secret;
+use crate::arguments::{ConfigTarget, Secret};
+use crate::commands::foreign_settings::Subject;
 use crate::error::changes::{self, Change};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -86,6 +87,24 @@ pub async fn run(
     namespace: Namespace,
     args: Args,
 ) -> Result<(), CommandError> {
+    match send(session, cluster, namespace.clone(), &args).await {
+        Err(error) if args.name() == "config|set" && error.code == &codes::DATA_REFUSED => {
+            let (inventory, target) = (&session.inventory()?, ConfigTarget::Cluster(cluster.clone()));
+            let namespace =
+                Some(&namespace).filter(|namespace| console::has_pair(inventory, cluster, namespace));
+            Err(Subject { inventory, target: Some(&target), namespace }
+                .explain_config_set(error, &args.words[2..]))
+        }
+        result => result,
+    }
+}
+
+async fn send(
+    session: &mut Session,
+    cluster: &ClusterName,
+    namespace: Namespace,
+    args: &Args,
+) -> Result<(), CommandError> {
     let (arguments, name) = (args.bytes(), args.name());
     let request = dkc_resp::request(&arguments, 0).map_err(|reason| syntax_error(&args.words, &reason))?;
     if name == "select" && !session.console.is_in_transaction {
@@ -97,7 +116,7 @@ pub async fn run(
         open.map_or((cluster.clone(), namespace), |item| (item.slave.cluster().clone(), item.namespace));
     let cluster = &cluster;
     if request.operation().is_none() && !console::has_pair(&session.inventory()?, cluster, &namespace) {
-        return Err(console::no_pair(session, cluster, &namespace, &args));
+        return Err(console::no_pair(session, cluster, &namespace, args));
     }
     confirm(session, cluster, &namespace, name)?;
     let replies = match request {
@@ -116,7 +135,7 @@ pub async fn run(
                 .await?
         }
         None if request.operation().is_some() => ask_server(session, cluster, namespace, arguments).await?,
-        None => return Err(console::no_pair(session, cluster, &namespace, &args)),
+        None => return Err(console::no_pair(session, cluster, &namespace, args)),
     };
     if let Reply::Error(text) = reply {
         return Err(CommandError::new(&codes::DATA_REFUSED, text)

@@ -2,7 +2,8 @@
 
 use dkc_inventory::edit::{self, ModifyCluster};
 
-use crate::arguments::{CONFIG, OptionalCluster};
+use crate::arguments::{CONFIG, ConfigTarget, OptionalCluster};
+use crate::commands::foreign_settings::Subject;
 use crate::commands::register::parse_config;
 use crate::error::CommandError;
 use crate::session::Session;
@@ -28,6 +29,10 @@ pub struct Args {
 }
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let target = session.cluster_name(args.of.name.as_ref()).ok().map(ConfigTarget::Cluster);
+    let parameters: Vec<String> = args.config.iter().filter(|word| word.contains('=')).cloned().collect();
+    Subject { inventory: &session.inventory()?, target: target.as_ref(), namespace: None }
+        .check_parameters(&parameters)?;
     let (config, set) = parse_config(&args.config)?;
     let (detach, unset): (Vec<String>, Vec<String>) = args.reset.into_iter().partition(|key| key == CONFIG);
     let request = ModifyCluster {

@@ -1,6 +1,7 @@
 //! `modify config` changes the parameters of a configuration group, or of a single cluster.
 
 use crate::arguments::ConfigOrCluster;
+use crate::commands::foreign_settings::Subject;
 use crate::commands::register::{edit_parameters, parse_parameters};
 use crate::error::CommandError;
 use crate::session::Session;
@@ -21,6 +22,9 @@ pub struct Args {
 }
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let (inventory, target) = (&session.inventory()?, session.config_target(&args.of));
+    Subject { inventory, target: target.as_ref().ok(), namespace: None }
+        .check_parameters(&args.parameters)?;
     let set = parse_parameters(&args.parameters)?;
-    edit_parameters(session, session.config_target(&args.of)?, set, args.reset)
+    edit_parameters(session, target?, set, args.reset)
 }

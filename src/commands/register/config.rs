@@ -7,8 +7,10 @@ use dkc_base::ids::ConfigName;
 use dkc_base::units::Unit;
 use dkc_cluster::config::{Parameter, Parameters, Setting};
 use dkc_inventory::edit::{self, ModifyCluster, ModifyConfig, RegisterConfig};
+use dkc_inventory::model::Inventory;
 
 use crate::arguments::{ConfigTarget, NamedConfig};
+use crate::commands::foreign_settings::Subject;
 use crate::error::CommandError;
 use crate::session::Session;
 
@@ -88,6 +90,7 @@ pub fn parse_config(
 /// Parses `KEY=VALUE` words into a map. A number, size or time becomes a plain number, and any other value
 /// stays text. A unit may follow as a word of its own: `memory_bytes=2 GiB`.
 pub fn parse_parameters(args: &[String]) -> Result<BTreeMap<String, Setting>, CommandError> {
+    Subject { inventory: &Inventory::empty(), target: None, namespace: None }.check_parameters(args)?;
     let (mut parameters, mut args) = (BTreeMap::new(), args.iter().peekable());
     while let Some(word) = args.next() {
         let (mut key, mut value) = parse_parameter(word)?;

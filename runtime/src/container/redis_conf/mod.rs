@@ -20,6 +20,7 @@ use dkc_cluster::config::{DATABASES, Parameter, PasswordHash, Setting};
 use dkc_resp::acl::User;
 use dkc_resp::units::size_bytes;
 use syntax::Directive;
+pub use unsupported::is_tuning_directive;
 
 const FILE_MAX_BYTES: u64 = 4 << 20;
 /// The smallest quota.

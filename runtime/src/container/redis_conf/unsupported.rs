@@ -38,18 +38,24 @@ const REFUSED: [(&str, &str, &str); 12] = [
     ("loadmodule", "", "dkc has no modules, but it runs Lua scripts and functions"),
 ];
 
+fn is_among(name: &str, patterns: &str) -> bool {
+    patterns.split_whitespace().any(|pattern| match pattern.split_once('*') {
+        Some((start, end)) => name.starts_with(start) && name.ends_with(end),
+        None => name == pattern,
+    })
+}
+
+/// Returns whether a name belongs to the families of Redis directives that only tune a server.
+pub fn is_tuning_directive(name: &str) -> bool {
+    is_among(name, HARMLESS)
+}
+
 /// Fails unless the directive can be left out safely. The error shows an unknown name only if `is_printable`.
 pub fn check(name: &str, value: &str, is_printable: bool) -> Result<(), String> {
-    let is_among = |patterns: &str| {
-        patterns.split_whitespace().any(|pattern| match pattern.split_once('*') {
-            Some((start, end)) => name.starts_with(start) && name.ends_with(end),
-            None => name == pattern,
-        })
-    };
-    match REFUSED.into_iter().find(|(names, ..)| is_among(names)) {
+    match REFUSED.into_iter().find(|(names, ..)| is_among(name, names)) {
         Some((_, off, _)) if value == off => Ok(()),
         Some((.., equivalent)) => Err(format!("serve does not support {name}; {equivalent}")),
-        None if is_among(HARMLESS) => Ok(()),
+        None if is_tuning_directive(name) => Ok(()),
         None => {
             let shown = if is_printable { format!(" {name}") } else { String::new() };
             Err(format!("unknown setting{shown}; correct or remove it (see dkc help serve)"))
