@@ -293,7 +293,9 @@ fn cannot(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Aut
 }
 
 fn read(path: &Path) -> Result<String, AuthorityError> {
-    std::fs::read_to_string(path).map_err(cannot("read", path))
+    // The operator may have restored the file from a password manager, through an editor.
+    let text = std::fs::read(path).map(dkc_base::saved_text::plain);
+    text.and_then(|text| String::from_utf8(text).map_err(std::io::Error::other)).map_err(cannot("read", path))
 }
 
 /// Writes a file atomically and durably. The file is created with its final mode, so other users can never

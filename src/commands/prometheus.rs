@@ -76,10 +76,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             trusted_authorities(session, &inventory, &name).await?,
             PUBLIC_MODE,
         ));
-        let saved = std::fs::read_to_string(args.to.join(token_file(&name))).unwrap_or_default();
+        let saved = std::fs::read(args.to.join(token_file(&name))).unwrap_or_default();
+        let saved = dkc_base::saved_text::plain(saved);
         match token {
             Some(NewPassword(token)) => files.push((token_file(&name), token + "\n", SECRET_MODE)),
-            None if digest.is_of(saved.trim().as_bytes()) => {}
+            None if digest.is_of(saved.trim_ascii()) => {}
             None => notes.push(format!(
                 "the token of {name} is not in {}: keep the {} that Prometheus has, or add --new-token",
                 args.to.display(),

@@ -357,6 +357,8 @@ fn a_dry_run_finds_missing_certificates_permissions_and_space() {
     let certificate = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=old -keyout key -out crt \
         -addext subjectAltName=IP:127.0.0.1";
     runs("sh", &["-ec", &format!("cd {at}; {certificate}; echo word >password")]);
+    let pem = std::fs::read_to_string(format!("{at}/crt")).unwrap();
+    std::fs::write(format!("{at}/ca"), format!("\u{feff}{}", pem.replace('\n', "\r\n"))).unwrap();
     let redis = Redis::with_config(&format!(
         "{SOURCE}\ntls-port {tls_port}\ntls-cert-file {at}/crt\ntls-key-file {at}/key\ntls-ca-cert-file {at}/crt
         user mover on >word ~k* +@read +@connection +info +psync +replconf +role"
@@ -364,7 +366,7 @@ fn a_dry_run_finds_missing_certificates_permissions_and_space() {
     fill(&redis, 10);
     let anonymous = format!(
         "data migrate -n c0 --from rediss://mover@127.0.0.1:{tls_port} --password-file {at}/password \
-         --ca-file {at}/crt --idle 1s"
+         --ca-file {at}/ca --idle 1s"
     );
     let plain = format!("data migrate -n c0 --from redis://127.0.0.1:{tls_port}");
     for (line, advice) in [

@@ -174,7 +174,8 @@ impl Link {
 
 fn client_tls(options: &Settings<'_>) -> Result<ClientTls, String> {
     let read = |path: &Path| {
-        std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", secrets::file_name(path)))
+        let text = std::fs::read(path).map(dkc_base::saved_text::plain);
+        text.map_err(|error| format!("cannot read {}: {error}", secrets::file_name(path)))
     };
     let of_system = || SYSTEM_CA_FILES.iter().map(PathBuf::from).find(|path| path.exists());
     let path = options.ca_file.clone().or_else(of_system);

@@ -29,7 +29,8 @@ pub async fn open(address: &NodeAddress, access: &UpstreamAccess) -> Result<Box<
 }
 
 async fn read(path: &str) -> Result<Vec<u8>, String> {
-    tokio::fs::read(path).await.map_err(|error| format!("cannot read {path}: {error}"))
+    let text = tokio::fs::read(path).await.map(dkc_base::saved_text::plain);
+    text.map_err(|error| format!("cannot read {path}: {error}"))
 }
 
 async fn read_secret(path: &str) -> Result<Vec<u8>, String> {
