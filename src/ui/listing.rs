@@ -2,6 +2,7 @@
 //! result, and the table is a summary for people.
 
 use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width};
+use dkc_base::text::for_terminal;
 use dkc_inventory::document::Document;
 use dkc_inventory::show::ShowOutput;
 use serde::Serialize;
@@ -101,15 +102,19 @@ impl Listing {
             table.force_no_tty().set_content_arrangement(ContentArrangement::Disabled);
         }
         table.set_header(kept.iter().map(|column| self.columns[*column].to_uppercase()));
+        // Escaping widens a cell, so it precedes the layout.
+        let shown =
+            |cell: &String| if is_terminal { for_terminal(cell).replace('\t', "\\t") } else { cell.clone() };
         for row in &self.rows {
-            table.add_row(kept.iter().map(|column| row.get(*column).cloned().unwrap_or_default()));
+            table.add_row(kept.iter().map(|column| row.get(*column).map(shown).unwrap_or_default()));
         }
         let words = |column: usize| {
             let cells =
                 self.rows.iter().filter_map(move |row| row.get(column)).chain(&self.columns[column..=column]);
             cells.flat_map(|cell| cell.split_whitespace()).map(|word| word.chars().count())
         };
-        let longest = kept.iter().map(|column| words(*column).max().unwrap_or(0) as u16 + PADDING);
+        let longest = kept.iter().map(|column| words(*column).max().unwrap_or(0) + usize::from(PADDING));
+        let longest = longest.map(|width| u16::try_from(width).unwrap_or(u16::MAX));
         keep_words_whole(&mut table, &longest.collect::<Vec<_>>());
         let lines = table.lines();
         lines
@@ -121,7 +126,7 @@ impl Listing {
 /// Makes cells wrap only between words, so that an address can be read and copied. If even the longest words
 /// do not fit, each row becomes one long line, which the terminal wraps.
 fn keep_words_whole(table: &mut Table, longest_words: &[u16]) {
-    if table.width().is_none_or(|width| longest_words.iter().sum::<u16>() > width) {
+    if table.width().is_none_or(|width| longest_words.iter().copied().fold(0, u16::saturating_add) > width) {
         table.set_content_arrangement(ContentArrangement::Disabled);
         return;
     }
@@ -181,6 +186,16 @@ mod tests {
             Format::Jsonl,
             "{\"name\":\"10.0.0.1\",\"user\":\"dkc\"}\n{\"name\":\"no\",\"user\":\"admin\"}\n",
         );
+    }
+
+    #[test]
+    fn control_characters_and_long_values_do_not_break_a_table() {
+        let mut listing = Listing::new(&["key", "value"]);
+        listing.push(vec!["a\x07\t".into(), "1".into()], ());
+        assert_eq!(listing.render(Format::Table, true), "KEY       VALUE\na\\u{7}\\t  1\n");
+        assert!(listing.render(Format::Table, false).contains("a\x07\t"));
+        listing.push(vec!["b".into(), "x".repeat(65_535)], ());
+        assert_eq!(listing.render(Format::Table, false).matches('x').count(), 65_535);
     }
 
     #[test]

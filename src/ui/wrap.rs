@@ -7,7 +7,7 @@ const INDENT: &str = "         ";
 /// A narrower terminal wraps the lines itself.
 const COLUMNS_MIN: usize = 40;
 
-/// Returns the error's text in lines of at most `columns`, except for words that are longer.
+/// Returns the error's text in lines of at most `columns`, except for longer words and advice with quotes.
 pub fn error(error: &CommandError, columns: usize) -> String {
     let text = error.to_string();
     let advice = error.next.as_ref().map_or(0, |advice| advice.trim_end().lines().count());
@@ -18,6 +18,10 @@ pub fn error(error: &CommandError, columns: usize) -> String {
         }
         if at < first_advice {
             return wrap_line(line, columns, "");
+        }
+        // A break inside quotes would change the quoted word.
+        if line.contains(" '") || line.contains(" \"") {
+            return line.to_owned();
         }
         // A remark gets a line of its own, and a command continues after a backslash.
         let (start, rest) = line.split_at(line.floor_char_boundary(INDENT.len()));
@@ -36,7 +40,7 @@ pub fn error(error: &CommandError, columns: usize) -> String {
 /// Breaks a line at spaces, and adds `mark` to each part but the last.
 fn wrap_line(mut rest: &str, columns: usize, mark: &str) -> String {
     let (mut text, mut available) = (String::new(), columns);
-    while rest.chars().count() > available {
+    while rest.chars().nth(available).is_some() {
         let limit = rest.char_indices().nth(available - mark.len()).map_or(rest.len(), |(at, _)| at);
         let first_word = rest.len() - rest.trim_start().len();
         let spaces = || rest.match_indices(' ').map(|(at, _)| at).filter(|at| *at > first_word);
@@ -62,5 +66,7 @@ mod tests {
                     try:   replace -n c0 --no 1 \\\n         --address 10.0.0.14:8020\n         (a remark)";
         assert_eq!(error(&failure, 40), want);
         assert_eq!(error(&failure, 100), failure.to_string());
+        let quoted = CommandError::usage("no").next("data attr 'a key with   several spaces in its name'");
+        assert_eq!(error(&quoted, 40), quoted.to_string());
     }
 }
