@@ -1,39 +1,51 @@
 //! Redacts a command line for the audit log, journals, the lock file and the history file. It removes the
-//! arguments that are marked as [`Secret`], tokens and private keys.
+//! arguments that are marked as [`Secret`], and whatever looks like a secret elsewhere (see `misplaced`).
 //!
-//! *Invariant:* the parser decides which word holds a value. A word is redacted if replacing it changes the
-//! parsed value, so this module never has to guess at the syntax.
+//! *Invariant:* text that dkc cannot interpret counts as a secret. That covers the arguments of a line that
+//! does not parse, unknown settings, invalid rules of a user, and invalid Redis commands.
+//!
+//! *Invariant:* a word that equals a secret value stays only if the parser shows that it has another role.
 
-use std::collections::HashSet;
-use std::path::Path;
+mod misplaced;
 
-use dkc_platform::secrets;
+use std::collections::HashMap;
+
+use dkc_cluster::config::Parameter;
+use dkc_inventory::names::nearest;
 
 use crate::arguments::Secret;
+use crate::commands::register::parse_parameters;
 use crate::grammar::join_words;
 
-/// The endings of the options that name the file of a secret that has no recognisable form.
-const SECRET_FILE_OPTIONS: [&str; 2] = ["password-file", "passphrase-file"];
 /// Replaces a redacted word.
 const REDACTED: &str = "…";
+/// How often a line is parsed again to find the role of a word. Further words in doubt are redacted.
+const PROBES_MAX: usize = 8;
 
 /// Joins the words of a line, redacting secrets and quoting where necessary. The words do not include the
 /// program's name.
 pub fn redact_words(mut words: Vec<String>, parser: &mut clap::Command) -> String {
-    for place in secret_indexes(&words, parser) {
+    let places = match parse(&words, parser) {
+        Some(Parsed { marked, subject }) => {
+            let places = secret_indexes(&words, &marked, parser);
+            // In `data user set --password WORD ann`, the invalid rule shows that WORD is not the user.
+            let subject = subject.filter(|_| places.is_empty());
+            [places, misplaced::indexes(&words, subject.as_deref())].concat()
+        }
+        None => {
+            let path = words
+                .iter()
+                .scan(&*parser, |command, word| command.find_subcommand(word).map(|below| *command = below));
+            (path.count()..words.len()).collect()
+        }
+    };
+    for place in places {
         words[place] = REDACTED.into();
     }
-    for place in misplaced_secrets(&words) {
-        words[place] = REDACTED.into();
-    }
-    // Also redact any token or private key that was typed as an argument.
-    let is_secret = |word: &&mut String| secrets::PREFIXES.iter().any(|secret| word.contains(secret));
-    words.iter_mut().filter(is_secret).for_each(|word| *word = REDACTED.into());
     join_words(&words)
 }
 
-/// Redacts one line of the prompt or of a batch. A line that does not parse is neither run nor stored, so it
-/// is shown as typed.
+/// Redacts the full form of one line of the prompt or of a batch.
 pub fn line(words: &[String]) -> String {
     crate::cli::with_line_parser(|parser| redact_words(words.to_vec(), parser))
 }
@@ -44,95 +56,124 @@ pub fn needs_redaction(words: &[String]) -> Option<bool> {
     Some(line(words) != join_words(words))
 }
 
-/// Returns the indexes of the words that should name the file of a password or passphrase, but may be that
-/// secret itself.
-fn misplaced_secrets(words: &[String]) -> Vec<usize> {
-    let misplaced = |(index, word): (usize, &String)| {
-        let (option, place, value) = match word.strip_prefix("--")?.split_once('=') {
-            Some((option, value)) => (option, index, value),
-            None => (&word[2..], index + 1, words.get(index + 1)?.as_str()),
-        };
-        // The files of an upstream are on the slave's host.
-        let is_remote_path = option.starts_with("upstream-") && value.starts_with('/');
-        let is_of_secret = SECRET_FILE_OPTIONS.iter().any(|ending| option.ends_with(ending));
-        (is_of_secret && !is_remote_path && !secrets::is_path(Path::new(value))).then_some(place)
-    };
-    words.iter().enumerate().filter_map(misplaced).collect()
+/// Returns the words of a typed text that look like secrets. Its full form `full` has them in another order,
+/// and lacks the comment and the program after `|`.
+pub fn suspects(typed: &str, full: &[String]) -> Vec<String> {
+    let words: Vec<String> =
+        typed.split_whitespace().map(|word| word.trim_matches(['\'', '"', ';']).into()).collect();
+    let subject = crate::cli::with_line_parser(|parser| parse(full, parser)?.subject);
+    misplaced::indexes(&words, subject.as_deref()).into_iter().map(|at| words[at].clone()).collect()
 }
 
-/// An argument of a parsed line that is marked as [`Secret`].
-struct MarkedArgument {
-    secret: Secret,
-    /// The name of the command or subcommand that has the argument.
-    command: String,
-    values: Vec<String>,
+#[derive(Default)]
+struct Parsed {
+    /// The arguments that may be secret, with their values.
+    marked: Vec<(Secret, Vec<String>)>,
+    /// The first positional value.
+    subject: Option<String>,
 }
 
-/// Parses a line and returns its marked arguments. A line that does not parse has none.
-fn marked_arguments(words: &[String], parser: &mut clap::Command) -> Vec<MarkedArgument> {
+fn parse(words: &[String], parser: &mut clap::Command) -> Option<Parsed> {
     let program = (!parser.is_no_binary_name_set()).then_some("dkc");
     let line = program.into_iter().chain(words.iter().map(String::as_str));
-    let Ok(matches) = parser.try_get_matches_from_mut(line) else { return Vec::new() };
-    let mut marked = Vec::new();
+    let matches = parser.try_get_matches_from_mut(line).ok()?;
+    let mut parsed = Parsed::default();
     let mut level = Some((&*parser, &matches));
     while let Some((command, matches)) = level {
-        marked.extend(command.get_arguments().filter_map(|argument| {
-            let secret = Secret::of(argument)?;
-            let values = matches.get_raw(argument.get_id().as_str())?;
-            let values = values.map(|value| value.to_string_lossy().into_owned()).collect();
-            Some(MarkedArgument { secret, command: command.get_name().to_owned(), values })
-        }));
+        let values = |argument: &clap::Arg| {
+            let raw = matches.get_raw(argument.get_id().as_str())?;
+            Some(raw.map(|value| value.to_string_lossy().into_owned()))
+        };
+        let arguments = command.get_arguments();
+        parsed.marked.extend(arguments.filter_map(|item| Some((secrecy(item)?, values(item)?.collect()))));
+        parsed.subject = command.get_positionals().find_map(|argument| values(argument)?.next());
         level = matches.subcommand().and_then(|(name, below)| Some((command.find_subcommand(name)?, below)));
     }
-    marked
+    Some(parsed)
+}
+
+/// Returns the argument's mark. An argument that takes settings needs none.
+fn secrecy(argument: &clap::Arg) -> Option<Secret> {
+    Secret::of(argument).or_else(|| match argument.get_value_names()?.first()?.as_str() {
+        "KEY=VALUE" => Some(Secret::Among(unknown_settings)),
+        "NAME|KEY=VALUE" => Some(Secret::If(|word| word.contains('=') && !are_settings(&[word.into()]))),
+        _ => None,
+    })
+}
+
+fn unknown_settings(words: &[String]) -> Vec<&str> {
+    // A unit may be a word of its own.
+    if are_settings(words) {
+        return Vec::new();
+    }
+    let is_unknown =
+        |word: &&String| Parameter::named(word).is_none() && !are_settings(std::slice::from_ref(word));
+    words.iter().filter(is_unknown).map(String::as_str).collect()
+}
+
+/// Returns whether the words set parameters of dkc, whose names may have a typing error.
+fn are_settings(words: &[String]) -> bool {
+    let is_known = |name: &String| !nearest(name, Parameter::all().map(|row| row.name.to_owned())).is_empty();
+    parse_parameters(words).is_ok_and(|settings| settings.keys().all(is_known))
 }
 
 /// Returns the indexes of the words that hold the secrets of marked arguments.
-fn secret_indexes(words: &[String], parser: &mut clap::Command) -> Vec<usize> {
+fn secret_indexes(
+    words: &[String],
+    marked: &[(Secret, Vec<String>)],
+    parser: &mut clap::Command,
+) -> Vec<usize> {
     let mut places = Vec::new();
-    for (index, argument) in marked_arguments(words, parser).iter().enumerate() {
-        let values = &argument.values;
-        let values_in =
-            |changed: &[String]| Some(marked_arguments(changed, parser).into_iter().nth(index)?.values);
-        match argument.secret {
-            Secret::Always => places.extend(indexes_of_values(words, values, |_| true, values_in)),
-            Secret::If(is_secret) => places.extend(indexes_of_values(words, values, is_secret, values_in)),
-            Secret::ProgramArguments => places.extend(words.len() + 1 - values.len()..words.len()),
-            Secret::Among(select) => {
-                let secrets: HashSet<&str> = select(values).into_iter().collect();
-                let name = words.iter().position(|word| *word == argument.command).unwrap_or(0);
-                places.extend((name + 1..words.len()).filter(|at| secrets.contains(words[*at].as_str())));
+    for (index, (secret, values)) in marked.iter().enumerate() {
+        let all = values.iter().map(String::as_str);
+        let secrets = match secret {
+            Secret::Always => all.collect(),
+            Secret::If(is_secret) => all.filter(|value| is_secret(value)).collect(),
+            Secret::Among(select) => select(values),
+            Secret::ProgramArguments => {
+                places.extend(words.len() + 1 - values.len()..words.len());
+                continue;
             }
-        }
+        };
+        let values_in = |changed: &[String]| Some(parse(changed, parser)?.marked.into_iter().nth(index)?.1);
+        places.extend(indexes_of_values(words, values, &secrets, values_in));
     }
     places
 }
 
-/// Returns the indexes of the words that hold the secret `values` of one argument. A word qualifies if it
-/// equals such a value or has the form `--option=value`, and if replacing the value changes exactly that
-/// parsed value. `values_in` returns the argument's values in a changed line.
+/// Returns the indexes of the words that hold the `secrets` among the `values` of one argument, alone or as
+/// `--option=value`. If more words look like a secret than the argument has, a word qualifies only if
+/// replacing it changes exactly one value. `values_in` returns the argument's values in a changed line.
 fn indexes_of_values(
     words: &[String],
     values: &[String],
-    is_secret: fn(&str) -> bool,
+    secrets: &[&str],
     mut values_in: impl FnMut(&[String]) -> Option<Vec<String>>,
 ) -> Vec<usize> {
-    let is_secret_value = |text: &&str| values.iter().any(|value| value == text) && is_secret(text);
-    let is_value = |place: &usize| {
-        let word = words[*place].as_str();
-        let joined =
-            word.split_once('=').filter(|(option, _)| option.starts_with("--")).map(|(_, value)| value);
-        let Some(value) = [Some(word), joined].into_iter().flatten().find(is_secret_value) else {
-            return false;
-        };
+    let mut surplus: HashMap<&str, isize> = HashMap::new();
+    secrets.iter().for_each(|secret| *surplus.entry(secret).or_default() -= 1);
+    let mut candidates = Vec::new();
+    for (place, word) in words.iter().enumerate() {
+        let joined = word.strip_prefix("--").and_then(|option| Some(option.split_once('=')?.1));
+        let mut forms = std::iter::once(word.as_str()).chain(joined);
+        if let Some(value) = forms.find(|form| surplus.contains_key(form)) {
+            *surplus.entry(value).or_default() += 1;
+            candidates.push((place, value));
+        }
+    }
+    let mut probes = 0..PROBES_MAX;
+    candidates.retain(|&(place, value)| {
+        if surplus[value] <= 0 || probes.next().is_none() {
+            return true;
+        }
         let other = if value == "x" { "y" } else { "x" };
         let mut changed = words.to_vec();
-        changed[*place] = format!("{}{other}", &word[..word.len() - value.len()]);
+        changed[place].replace_range(words[place].len() - value.len().., other);
         let Some(found) = values_in(&changed) else { return false };
         let differing: Vec<_> = found.iter().zip(values).filter(|(found, value)| found != value).collect();
         found.len() == values.len() && matches!(differing[..], [(found, _)] if found == other)
-    };
-    (0..words.len()).filter(is_value).collect()
+    });
+    candidates.into_iter().map(|(place, _)| place).collect()
 }
 
 #[cfg(test)]
@@ -175,6 +216,34 @@ mod tests {
         check("data run acl setuser ann '>S'", "data run acl setuser … …");
         check("data run hget user:1 name", "data run hget user:1 name");
         check("data migrate --from=redis://h", "data migrate --from=redis://h");
+    }
+
+    #[test]
+    fn text_that_dkc_cannot_interpret_is_redacted() {
+        check("data user sett ann S", "data user … … …");
+        check("modify config -c c0 log_level=debug other=S", "modify config -c c0 log_level=debug …");
+        check("modify cluster --config prod --config other=S", "modify cluster --config prod --config …");
+        check("data user set bob on S", "data user set bob on …");
+        check("data user set --password S bob", "data user set --password … …");
+        check("register host h1 --sudo-password s", "register host h1 --sudo-password …");
+        let public = [
+            "modify config -c c0 memory_bytes=2 GiB log_levl=debug",
+            "data user set --password shop on +@read",
+            "register host --sudo-password h1 h2",
+            "data print user:ann@example.com",
+        ];
+        public.into_iter().for_each(|line| check(line, line));
+    }
+
+    #[test]
+    fn a_long_line_is_parsed_a_bounded_number_of_times() {
+        let words = vec!["q".to_owned(); 1000];
+        let mut parses = 0;
+        let places = indexes_of_values(&words, &words[1..], &["q"; 999], |changed| {
+            parses += 1;
+            Some(changed[1..].to_vec())
+        });
+        assert_eq!((places, parses), ((1..1000).collect(), PROBES_MAX));
     }
 
     #[test]

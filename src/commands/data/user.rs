@@ -39,9 +39,10 @@ pub enum UserCommand {
     Rm { user: String },
 }
 
-/// Returns whether the rules may add or remove a password or its digest.
+/// Returns whether the rules may add or remove a password or its digest. An invalid rule may be a password
+/// that lacks its `>`.
 pub fn may_have_password(rules: &str) -> bool {
-    rules.contains(['>', '<', '#', '!'])
+    rules.contains(['>', '<', '#', '!']) || User::default().with(rules.split_whitespace()).is_err()
 }
 
 #[derive(Serialize)]
