@@ -5,8 +5,8 @@
 //! *Invariant:* a batch exits with the status of its first failed command, and prints that command's position
 //! (`FILE:LINE`).
 
+mod lost_words;
 mod pipe;
-mod redis_quoting;
 
 use std::io::Read;
 use std::ops::{ControlFlow, Range};
@@ -16,7 +16,7 @@ use dkc_base::saved_text;
 
 use crate::arguments::LINE_MAX_BYTES;
 use crate::error::{CommandError, Exit, codes};
-use crate::grammar::Context;
+use crate::grammar::{self, Context};
 use crate::session::Session;
 
 /// Maximum size of a batch, enough for several hundred thousand commands.
@@ -97,9 +97,12 @@ async fn run_piped(
 
 /// Checks and runs the commands that follow `lines` earlier lines. Breaks at a failure and at `quit`.
 async fn run_part(session: &mut Session, source: &Source, bytes: &[u8], lines: usize) -> ControlFlow<Exit> {
-    let found = statements(bytes, matches!(source, Source::Text(_)));
+    let context = Context::from_session(session);
+    let found = statements(bytes, matches!(source, Source::Text(_)), &|words| {
+        grammar::read(words, &context).ok()?.pop()
+    });
     let place = |statement: &Statement| format!("{}:{}: stopped here", source.name(), lines + statement.line);
-    if let Some((statement, error)) = first_syntax_error(&found, &Context::from_session(session)) {
+    if let Some((statement, error)) = first_syntax_error(&found, &context) {
         let output = statement.words.as_ref().ok().and_then(|words| crate::cli::asked_output(words));
         session.ui.error(&error, output.or(session.settings.output));
         let after = if lines == 0 { String::new() } else { format!(" after line {lines}") };
@@ -142,45 +145,43 @@ pub struct Statement {
     pub text: String,
 }
 
+/// Returns the full form of a line's words, or `None` if they are no valid command.
+pub type FullForm<'f> = &'f dyn Fn(&[String]) -> Option<Vec<String>>;
+
 /// Splits a text into commands. A trailing `\` or an open quote continues a command on the next line, and `#`
 /// begins a comment. With `has_semicolons`, `;` also separates commands.
-pub fn statements(bytes: &[u8], has_semicolons: bool) -> Vec<Statement> {
+pub fn statements(bytes: &[u8], has_semicolons: bool, full_form: FullForm<'_>) -> Vec<Statement> {
     let mut found = Vec::new();
-    let mut pending = String::new();
-    let mut first_line = 1;
+    let (mut pending, mut scan, mut first_line) = (String::new(), Scan::default(), 1);
     for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
-        if pending.is_empty() {
-            first_line = index + 1;
-        }
-        match line_text(line, pending.len()) {
-            Ok(text) if pending.is_empty() => pending.push_str(without_comment(text)),
-            Ok(text) => pending.push_str(text),
+        let mut text = match line_text(line, pending.len()) {
+            Ok(text) => text,
             Err(error) => {
                 found.push(Statement { line: index + 1, words: Err(error), text: String::new() });
                 return found;
             }
+        };
+        if pending.is_empty() {
+            (scan, first_line) = (Scan::default(), index + 1);
+            text = lost_words::without_remark(text, has_semicolons, full_form);
         }
-        if let Some(without) = pending.strip_suffix('\\') {
-            pending.truncate(without.len());
-            pending.push(' ');
-        } else if is_quote_open(&pending) {
-            pending.push('\n');
+        pending.push_str(text);
+        text.chars().for_each(|c| scan.step(c));
+        let separator = if scan.ends_in_backslash {
+            pending.pop();
+            scan.is_escaped = false;
+            ' '
+        } else if scan.quote.is_some() {
+            '\n'
         } else {
-            add_statements(&mut found, first_line, &std::mem::take(&mut pending), has_semicolons);
-        }
+            found.extend(statements_of(first_line, &std::mem::take(&mut pending), has_semicolons, full_form));
+            continue;
+        };
+        pending.push(separator);
+        scan.step(separator);
     }
-    if !pending.trim().is_empty() {
-        add_statements(&mut found, first_line, &pending, has_semicolons);
-    }
+    found.extend(statements_of(first_line, &pending, has_semicolons, full_form));
     found
-}
-
-/// Removes the remark of a line that was pasted from advice: several words in parentheses, after a gap of at
-/// least three spaces. The words after `--` belong to a program.
-fn without_comment(line: &str) -> &str {
-    let Some((command, comment)) = line.trim_end().split_once("   (") else { return line };
-    let is_comment = comment.ends_with(')') && comment.contains(' ');
-    if is_comment && !is_quote_open(command) && !command.contains(" -- ") { command } else { line }
 }
 
 /// Decodes a line, or fails if it is too long or not UTF-8. `before` is the length of the command's earlier
@@ -203,19 +204,18 @@ pub fn line_text(line: &[u8], before: usize) -> Result<&str, CommandError> {
     })
 }
 
-fn add_statements(found: &mut Vec<Statement>, line: usize, text: &str, has_semicolons: bool) {
+fn statements_of(line: usize, text: &str, has_semicolons: bool, full_form: FullForm<'_>) -> Vec<Statement> {
     let parts = if has_semicolons { split_at_semicolons(text) } else { vec![text.to_owned()] };
-    for part in parts {
-        match split(&part) {
-            Ok(words) if words.is_empty() => {}
-            words => found.push(Statement { line, words, text: part }),
-        }
-    }
+    let statement = |text: String| match split(&text, full_form) {
+        Ok(words) if words.is_empty() => None,
+        words => Some(Statement { line, words, text }),
+    };
+    parts.into_iter().filter_map(statement).collect()
 }
 
 /// Splits a line into words as a POSIX shell does, dropping comments. Outside quotes, Unicode spaces such as
 /// the no-break space also separate words.
-pub fn split(line: &str) -> Result<Vec<String>, CommandError> {
+pub fn split(line: &str, full_form: FullForm<'_>) -> Result<Vec<String>, CommandError> {
     let mut scan = Scan::default();
     let spaced = |c: char| {
         let is_between = scan.quote.is_none() && !scan.is_escaped && saved_text::is_like_space(c);
@@ -228,11 +228,16 @@ pub fn split(line: &str) -> Result<Vec<String>, CommandError> {
         CommandError::new(&codes::BAD_LINE, "the line ends inside a quote or after a backslash")
             .now("the line was not executed")
     })?;
-    redis_quoting::check(&line, words)
+    lost_words::check(&line, words, full_form)
 }
 
-/// Whether more lines are needed to close a quote.
-pub fn is_quote_open(text: &str) -> bool {
+/// Returns whether the last command continues on the next line.
+pub fn is_continued(text: &str) -> bool {
+    let scan = Scan::from_text(text);
+    scan.ends_in_backslash || scan.quote.is_some()
+}
+
+fn is_quote_open(text: &str) -> bool {
     Scan::from_text(text).quote.is_some()
 }
 
@@ -306,6 +311,8 @@ pub fn split_at_semicolons(text: &str) -> Vec<String> {
 struct Scan {
     quote: Option<char>,
     is_escaped: bool,
+    /// Whether the last character is a backslash that no other one escapes.
+    ends_in_backslash: bool,
     is_comment: bool,
     is_word_begin: bool,
     has_arrow: bool,
@@ -313,7 +320,14 @@ struct Scan {
 
 impl Default for Scan {
     fn default() -> Self {
-        Scan { quote: None, is_escaped: false, is_comment: false, is_word_begin: true, has_arrow: false }
+        Scan {
+            quote: None,
+            is_escaped: false,
+            ends_in_backslash: false,
+            is_comment: false,
+            is_word_begin: true,
+            has_arrow: false,
+        }
     }
 }
 
@@ -326,10 +340,14 @@ impl Scan {
 
     fn step(&mut self, c: char) {
         let was_word_begin = std::mem::replace(&mut self.is_word_begin, false);
+        self.ends_in_backslash = c == '\\' && !self.is_escaped;
         if self.is_comment {
             self.is_comment = c != '\n';
         } else if self.is_escaped {
             self.is_escaped = false;
+            // An escaped space is part of its word.
+            self.is_word_begin = c == '\n' && self.quote.is_none();
+            return;
         } else {
             match (self.quote, c) {
                 (None | Some('"'), '\\') => self.is_escaped = true,
@@ -350,8 +368,12 @@ impl Scan {
 mod tests {
     use super::*;
 
+    pub fn read(bytes: &[u8], has_semicolons: bool) -> Vec<Statement> {
+        statements(bytes, has_semicolons, &|words| grammar::read(words, &Context::default()).ok()?.pop())
+    }
+
     fn check(text: &str, has_semicolons: bool, want: &[(usize, &[&str])]) {
-        let found: Vec<(usize, Vec<String>)> = statements(text.as_bytes(), has_semicolons)
+        let found: Vec<(usize, Vec<String>)> = read(text.as_bytes(), has_semicolons)
             .into_iter()
             .map(|s| (s.line, s.words.expect("readable")))
             .collect();
@@ -385,6 +407,26 @@ mod tests {
     }
 
     #[test]
+    fn an_escaped_backslash_or_space_is_part_of_its_word() {
+        check("rpush q a\\\\\nquit", false, &[(1, &["rpush", "q", "a\\"]), (2, &["quit"])]);
+        check("get a\\ #b; quit", true, &[(1, &["get", "a #b"]), (1, &["quit"])]);
+        assert_eq!(pipe_offset("get a\\ |b"), None);
+    }
+
+    #[test]
+    fn quoted_words_are_read_back_unchanged() {
+        let pieces = ["a", " ", "   (", ")", "#", ";", "|", ">", "'", "\"", "\\", "$", "!", "\u{a0}"];
+        for seed in 0..1000 {
+            let random = &mut fastrand::Rng::with_seed(seed);
+            let mut word = || (0..random.u8(..5)).filter_map(|_| random.choice(pieces)).collect::<String>();
+            let words = ["rpush".into(), word(), word()];
+            let line = grammar::join_words(&words);
+            check(&line, true, &[(1, &words.each_ref().map(String::as_str))]);
+            assert!(pipe_offset(&line).is_none() && !has_arrow(&line), "{line}");
+        }
+    }
+
+    #[test]
     fn semicolons_separate_commands_only_with_the_c_option() {
         check("show host; list host;", true, &[(1, &["show", "host"]), (1, &["list", "host"])]);
         check("data set k 'a;b'", true, &[(1, &["data", "set", "k", "a;b"])]);
@@ -395,7 +437,7 @@ mod tests {
     #[test]
     fn a_malformed_line_is_refused_with_its_number() {
         let refused = |bytes: &[u8]| {
-            let last = statements(bytes, false).pop().expect("a statement");
+            let last = read(bytes, false).pop().expect("a statement");
             (last.line, last.words.expect_err("refused").what)
         };
         assert_eq!(refused(b"show\n\xff\xfe\n"), (2, "the line is not valid UTF-8 at byte 1".into()));

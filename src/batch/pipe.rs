@@ -11,7 +11,7 @@ use std::time::Duration;
 use dkc_base::saved_text;
 use tokio::sync::mpsc;
 
-use super::is_quote_open;
+use super::is_continued;
 
 /// The silence after which the commands so far run.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -85,8 +85,8 @@ impl Pipe {
 fn complete_bytes(bytes: &[u8]) -> usize {
     let end = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
     let text = String::from_utf8_lossy(&bytes[..end]);
-    let is_continued = text.trim_end_matches(['\r', '\n']).ends_with('\\') || is_quote_open(&text);
-    if is_continued || UTF16_BOMS.iter().any(|mark| bytes.starts_with(mark)) { 0 } else { end }
+    let is_open = is_continued(text.trim_end_matches(['\r', '\n']));
+    if is_open || UTF16_BOMS.iter().any(|mark| bytes.starts_with(mark)) { 0 } else { end }
 }
 
 #[cfg(test)]

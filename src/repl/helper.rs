@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use dkc_base::text::for_terminal;
 use rustyline::completion::{Completer, Pair};
 use rustyline::highlight::{CmdKind, Highlighter};
 use rustyline::hint::{Hint, Hinter};
@@ -10,7 +11,7 @@ use rustyline::validate::{ValidationContext, ValidationResult, Validator};
 use rustyline::{Context, Helper};
 
 use super::expand::expand;
-use crate::batch::{is_quote_open, last_word_begin, unquote, word_spans};
+use crate::batch::{is_continued, last_word_begin, unquote, word_spans};
 use crate::grammar::assist::{self, Role};
 use crate::grammar::{self, Words};
 
@@ -106,7 +107,8 @@ impl Completer for LineHelper {
         let Some((words, last, begin)) = self.typed_words(&line[..position]) else {
             return Ok((0, Vec::new()));
         };
-        let found = assist::complete(&words, &last, &self.context);
+        let mut found = assist::complete(&words, &last, &self.context);
+        found.retain(|suggestion| is_printable(&suggestion.word));
         let is_single = found.len() == 1;
         let pairs = found.into_iter().map(|suggestion| {
             // The value of `KEY=` and the rest of a path follow without a space.
@@ -118,10 +120,16 @@ impl Completer for LineHelper {
     }
 }
 
+/// Returns whether the text may become part of the line, which the editor prints without escaping.
+fn is_printable(text: &str) -> bool {
+    !text.contains(['\n', '\t']) && for_terminal(text) == text
+}
+
 fn display(suggestion: &crate::complete::Suggestion) -> String {
     let columns = usize::from(crate::ui::terminal_columns().unwrap_or(COLUMNS_ASSUMED));
     let available = columns.saturating_sub(CANDIDATE_WIDTH.max(suggestion.word.len()) + 3);
-    let text: String = suggestion.help.lines().next().unwrap_or_default().chars().take(available).collect();
+    let help = for_terminal(suggestion.help.lines().next().unwrap_or_default());
+    let text: String = help.chars().take(available).collect();
     if text.is_empty() {
         return suggestion.word.clone();
     }
@@ -163,7 +171,7 @@ impl Hinter for LineHelper {
                 history.starts_with(line, history.len().checked_sub(1)?, SearchDirection::Reverse).ok()??;
             let rest = &found.entry[line.len()..];
             // Without colour, the suggestion would look like typed text. A redacted line cannot run again.
-            let is_usable = self.has_color && !rest.is_empty() && !rest.contains(['…', '\n']);
+            let is_usable = self.has_color && !rest.is_empty() && !rest.contains('…') && is_printable(rest);
             is_usable.then(|| Continuation::Earlier(rest.to_owned()))
         };
         self.usage_after(line).map(Continuation::Usage).or_else(earlier)
@@ -192,7 +200,7 @@ impl Highlighter for LineHelper {
 
 impl Validator for LineHelper {
     fn validate(&self, context: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
-        let is_open = context.input().ends_with('\\') || is_quote_open(context.input());
+        let is_open = is_continued(context.input());
         Ok(if is_open { ValidationResult::Incomplete } else { ValidationResult::Valid(None) })
     }
 }
@@ -233,6 +241,20 @@ mod tests {
         assert_eq!(complete("reg cl"), "cluster");
         assert_eq!(complete("restart cluster --ro"), "--rolling");
         assert_eq!(complete("-o j"), "json jsonl");
+    }
+
+    #[test]
+    fn completion_quotes_keys_and_offers_none_with_control_characters() {
+        let keys = ["k\x1b]0;title\x07", "k\nflushall", "k\u{202e}", "k\u{9b}", "k; flushall"];
+        crate::complete::use_keys(move |_| keys.map(str::to_owned).to_vec());
+        let history = rustyline::history::MemHistory::new();
+        for line in ["GET k", "data print k"] {
+            let (_, pairs) =
+                LineHelper::default().complete(line, line.len(), &Context::new(&history)).unwrap();
+            let offered: Vec<&str> = pairs.iter().map(|pair| pair.replacement.as_str()).collect();
+            assert_eq!(offered, ["'k; flushall' "], "{line}");
+        }
+        assert!(is_printable(&display(&crate::complete::Suggestion::new("h1", "rack\x1b[2J"))));
     }
 
     #[test]

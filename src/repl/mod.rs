@@ -148,7 +148,9 @@ fn implicit_words(session: &Session) -> Vec<String> {
 
 /// Answers tab completion's request for keys.
 async fn answer_key_completion(session: &Session, wanted: KeyCompletionRequest) {
-    let found = data::keys_with_prefix(session, &wanted.prefix, KEYS_MAX, KEYS_TIMEOUT).await;
+    let mut found = data::keys_with_prefix(session, &wanted.prefix, KEYS_MAX, KEYS_TIMEOUT).await;
+    // A key such as `--yes` would become an option of the line.
+    found.retain(|key| !key.starts_with('-') || wanted.prefix.starts_with('-'));
     // The editor may have timed out already.
     let _ = wanted.answer.send(found);
 }
@@ -197,13 +199,18 @@ fn expand_line(
     Ok(expanded)
 }
 
+fn full_form(session: &Session, context: &Context, words: &[String]) -> Option<Vec<String>> {
+    let expanded = expand_line(session, context, words.to_vec()).ok()?;
+    grammar::read(&complete_line(session, expanded.words), context).ok()?.pop()
+}
+
 /// Runs the commands that were typed or pasted, until one fails. Returns `Break` for `quit`.
 async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()> {
     use std::ops::ControlFlow::{Break, Continue};
     session.ui.allow_questions();
-    let found = statements(text.as_bytes(), true);
-    let is_paste = found.windows(2).any(|pair| pair[0].line != pair[1].line);
     let context = Context::from_session(session);
+    let found = statements(text.as_bytes(), true, &|words| full_form(session, &context, words));
+    let is_paste = found.windows(2).any(|pair| pair[0].line != pair[1].line);
     if is_paste && !confirm_commands(session, &context, &found) {
         return Continue(());
     }
@@ -265,12 +272,13 @@ fn expand_and_check(
 /// Returns the form of a typed text to store in the history file. Returns `None` if a command cannot be read,
 /// because its secrets cannot be identified.
 fn text_for_history(session: &Session, text: &str) -> Option<String> {
-    let (context, found) = (Context::from_session(session), statements(text.as_bytes(), true));
+    let context = Context::from_session(session);
+    let found = statements(text.as_bytes(), true, &|words| full_form(session, &context, words));
     let mut commands = Vec::new();
     for (expand::ExpandedLine { words, .. }, _) in expand_and_check(session, &context, found).ok()? {
         let shown = line_for_display(session, &context, &words);
         let full = grammar::read(&complete_line(session, words), &context).ok()?;
-        commands.push((full.into_iter().next()?, shown));
+        commands.push((full, shown));
     }
     history::text_to_store(text, &commands)
 }
@@ -282,8 +290,8 @@ fn line_for_display(session: &Session, context: &Context, words: &[String]) -> S
     let full_line: Vec<String> = before.iter().cloned().chain(words).collect();
     // Only the full form shows which words are secrets.
     let mut full = grammar::read(&full_line, context).into_iter().flatten();
-    let line =
-        redact::line(&full.find(|item| redact::needs_redaction(item) == Some(true)).unwrap_or(full_line));
+    let secret = full.find(|item| redact::needs_redaction(item) == Some(true));
+    let line = secret.map_or_else(|| grammar::join_words(&full_line), |full| redact::line(&full));
     before
         .iter()
         .fold(line.as_str(), |line, word| line.strip_prefix(word).unwrap_or(line).trim_start())

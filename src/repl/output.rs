@@ -33,7 +33,8 @@ impl Output {
                 let error = CommandError::new(&codes::BAD_LINE, "no program follows the |");
                 statement.words = Err(error.next(format!("{} | less", command.trim())));
             } else if !command.trim().is_empty() {
-                statement.words = batch::split(command);
+                // No comment precedes a pipe, so the full form is not needed.
+                statement.words = batch::split(command, &|_| None);
                 return Some(Output::Program(program.to_owned()));
             }
         }
