@@ -8,6 +8,7 @@ use dkc_base::ids::{ClusterId, RingVersion};
 use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus};
 use dkc_inventory::model::node_dir;
 use dkc_inventory::observed::{HostFacts, NodeView};
+use dkc_inventory::plan::forecast::names_leave;
 use tokio::sync::Mutex;
 
 use crate::world::Host;
@@ -52,6 +53,10 @@ impl Daemons {
                 *newest = ring.version.max(*newest);
             }
             view.meta = meta;
+            // A leave to stop servers changes no members, so planners ignore it. Their steps wait for it.
+            if let Some(meta) = &mut view.meta {
+                meta.operation.take_if(|lock| names_leave(&lock.what));
+            }
         }
         // The voters of the meta group always give the full reply. A server of the first release does not
         // know this request.

@@ -13,9 +13,9 @@ use super::confirm::{confirm, show_dry_run};
 use super::journal::{self, Journal};
 use super::observe::ring_version_now;
 use super::record::InventoryChanges;
-use super::report::{journal_error, to_result};
+use super::report::{journal_error, no_longer_safe, to_result};
 use super::roles::{changes_roles, outdated_error, pair_generation};
-use super::steps::{Execution, Report, check_server_names};
+use super::steps::{Execution, Guard, Report, check_server_names};
 use crate::error::changes::{self, Change};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
@@ -53,6 +53,9 @@ pub async fn carry_out(
     let claims = claims_of(&plan, &before, &none);
     let needs_lock = record.first.is_some() || claims_a_cluster(&claims);
     let mut held = session.store.claim(claims, &session.line)?;
+    let planned = record.first.as_ref().map_or(&before, |edited| &edited.inventory);
+    let guard =
+        Guard::check_start(session, planned, &plan, &none).await.map_err(no_longer_safe(&plan.command))?;
     // Query the servers again, because the ring and the roles may have changed while the operator was
     // confirming.
     let ring_version = ring_version_now(session, &before, &plan).await;
@@ -76,7 +79,7 @@ pub async fn carry_out(
         }
         let journal = Journal::create(&dir, &plan).map_err(journal_error)?;
         journal.note_pair_generation(generation).map_err(journal_error)?;
-        let report = execute(session, &inventory, &plan, journal, none, &mut held).await;
+        let report = execute(session, &inventory, &plan, &guard, journal, none, &mut held).await;
         if !session.shows_plans && !report.is_complete(&plan) {
             session.ui.say(session.plan_text(&plan).trim_end());
         }
@@ -124,7 +127,9 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
     plan.check_resumable(inventory.generation)
         .and_then(|()| plan.check_content(&inventory))
         .map_err(super::refused(&refused))?;
-    let report = execute(session, &inventory, &plan, journal, done, &mut held).await;
+    let guard =
+        Guard::check_start(session, &inventory, &plan, &done).await.map_err(no_longer_safe(&refused))?;
+    let report = execute(session, &inventory, &plan, &guard, journal, done, &mut held).await;
     to_result(&plan, &report, is_resumable(session, &plan))?;
     record_result(session, &InventoryChanges::of_plan(&plan), &inventory, &held).await
 }
@@ -208,6 +213,7 @@ async fn execute(
     session: &Session,
     inventory: &Inventory,
     plan: &Plan,
+    guard: &Guard<'_>,
     journal: Journal,
     done: BTreeSet<u32>,
     held: &mut HeldClaims,
@@ -216,6 +222,7 @@ async fn execute(
     let authority_dir = session.store.authority_dir();
     let execution = Execution {
         plan,
+        guard,
         inventory,
         world: &session.world,
         progress: progress.as_ref(),

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::HostAddress;
-use dkc_inventory::plan::{ClusterAction, Plan};
+use dkc_inventory::plan::{ClusterAction, Plan, PlanRefusals};
 
 use super::journal::JournalError;
-use super::steps::{Report, StepError};
+use super::steps::{Failure, Report, StepError};
 use crate::error::{CommandError, Exit, codes};
 use crate::world::WorldError;
 
@@ -17,7 +17,14 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
         return Ok(());
     }
     let (done, all) = (report.done.len(), plan.steps.len());
+    let again = if is_resumable { format!("resume {}", plan.operation) } else { plan.command.clone() };
     let error = match report.failures.as_slice() {
+        [Failure { error: StepError::Unsafe(refusals), .. }] => {
+            let mut refusals = refusals.clone();
+            refusals.instead.extend((done > 0).then(|| format!("fix the cause, then: {again}")));
+            let error = no_longer_safe(&plan.command)(refusals).now(progress_summary(plan, report));
+            return Err(if done > 0 { error.exit(Exit::PartlyApplied) } else { error });
+        }
         [] => CommandError::new(&codes::INTERRUPTED, format!("{}: interrupted", plan.command)),
         [one] => {
             let (number, host) = (one.step.number, &one.step.host);
@@ -36,7 +43,6 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
         ),
     };
     let error = if done > 0 { error.exit(Exit::PartlyApplied) } else { error.exit(exit_of(report)) };
-    let again = if is_resumable { format!("resume {}", plan.operation) } else { plan.command.clone() };
     let resume = if is_promotion(plan) {
         format!("standby status; to try again: {}", plan.command)
     } else if report.failures.is_empty() {
@@ -53,6 +59,11 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
         }
     });
     Err(error.now(progress_summary(plan, report)).next(resume + &rollback.unwrap_or_default()))
+}
+
+/// Returns a function that converts the refusal of a confirmed plan into an error, prefixed with `verb`.
+pub fn no_longer_safe(verb: &str) -> impl Fn(PlanRefusals) -> CommandError + '_ {
+    move |refusals| super::refused(verb)(refusals).cause("the cluster has changed since the plan was shown")
 }
 
 /// A failed promotion may have advanced the pair's generation itself, so it is planned again.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::loopback::Loopback;
 use crate::support::cluster::{bootstrapped, exchange};
 use crate::support::lab::Lab;
 use crate::support::program::preinstall;
@@ -107,4 +108,35 @@ fn every_operator_sees_the_real_state_after_other_operators_changes() {
     lab.dkc("deploy --yes").exits(4).says("removed slave 0");
     lab.dkc("fetch -n c0").ok();
     lab.dkc("list slave").ok().prints("");
+}
+
+#[test]
+fn a_confirmed_stop_is_refused_after_a_crash_or_another_operators_stop() {
+    let (loopback, _) = Loopback::bootstrapped();
+    let (own, other) = (loopback.stage.inventory(), loopback.stage.state().join("colleague"));
+    assert!(std::process::Command::new("cp").arg("-a").arg(own).arg(&other).status().unwrap().success());
+    let ask = |inventory: &std::path::Path, number| {
+        let inventory = inventory.to_str().unwrap();
+        let mut shell =
+            loopback.terminal(&["--inventory", inventory, "stop", "cluster", "-n", "c0", "--no", number]);
+        shell.expect("keeps serving").expect("[y/N]");
+        shell
+    };
+    let runs = |number| loopback.ask(number, r#"{"do":"status"}"#)["status"].is_object();
+
+    let mut shell = ask(own, "1");
+    loopback.kill_node("c0-2");
+    assert_eq!(shell.line("y").expect("would lose its quorum").expect("nothing changed").ends(), 4);
+    assert!(runs(1));
+    loopback.ok("start cluster -n c0 --yes");
+    loopback.wait_until_running();
+
+    let mut shells = [ask(own, "1"), ask(&other, "2")];
+    shells.iter_mut().for_each(|shell| _ = shell.line("y"));
+    let outcome = (shells.map(|mut shell| shell.ends()), [runs(1), runs(2)]);
+    assert!(matches!(outcome, ([0, 4], [false, true]) | ([4, 0], [true, false])), "{outcome:?}");
+    wait_for("the leave has ended", LIMIT, || {
+        let meta = loopback.ask(0, r#"{"do":"meta"}"#)["meta"].take();
+        (meta.is_object() && meta["operation"].is_null()).then_some(())
+    });
 }

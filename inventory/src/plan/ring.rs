@@ -5,7 +5,7 @@
 //! tablet.
 
 use dkc_base::ids::{ClusterName, MemberNo, TabletId};
-use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, MetaState};
+use dkc_cluster::meta::{MemberChange, MembershipOperation, MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::{MemberAction, Node, TabletPlace};
 
 use super::change_members::is_pending;
@@ -81,6 +81,10 @@ pub fn ring(
     }
     let running = facts.view.operation.as_ref();
     let is_abort = request.word == RingSubcommand::AbortMerge;
+    let leave = if request.take_over { facts.leave() } else { facts.abandoned_leave() };
+    if let Some(leave) = leave.filter(|_| is_abort && facts.view.merge.is_none()) {
+        return end_leave(inventory, observed, request, leave);
+    }
     let continuation =
         running.and_then(|running| take_over::continuation(&facts, running, &request.lock.holder));
     let is_left = matches!(continuation, Some(Continuation::Left { .. }));
@@ -134,6 +138,24 @@ pub fn ring(
         Some(running) => command_for(&running.what, name),
         None => undo_advice(request),
     };
+    plan.check(inventory, observed)
+}
+
+/// Plans to end a leave to stop servers, which a dead shell has left behind.
+fn end_leave(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &RingRequest,
+    MembershipOperation { id, holder, what }: &MembershipOperation,
+) -> Result<Plan, PlanRefusals> {
+    let mut steps = Steps::default();
+    let endpoints = endpoints(inventory, observed, &request.cluster);
+    steps.cluster_action(Phase::Finish, endpoints, ClusterAction::EndOperation { id: *id });
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
+    plan.base = request.base;
+    plan.steps = steps.into_numbered();
+    plan.impact.push(format!("releases the lock that {holder} took for {what}"));
+    plan.undo = "not needed".into();
     plan.check(inventory, observed)
 }
 

@@ -45,8 +45,17 @@ pub(super) fn cluster(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     quorum_problem(context)
         .into_iter()
         .chain(replica_count_problem(context))
-        .chain(abandoned_operation(context))
+        .chain(abandoned_leave(context).or_else(|| abandoned_operation(context)))
         .collect()
+}
+
+/// Reports a leave to stop servers whose shell has gone. Until a command ends it, the cluster neither splits
+/// tablets nor takes a dead server out of service. During a merge, the advice would abort that merge.
+fn abandoned_leave(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let leave = context.ring.as_ref().filter(|ring| ring.view.merge.is_none())?.abandoned_leave()?;
+    let message = format!("has an unfinished operation: {}, started by {}", leave.what, leave.holder);
+    let advice = format!("ring abortmerge -n {}", context.cluster);
+    Some(HealthProblem::new(Severity::Notice, "", message).advise(advice))
 }
 
 /// Reports a membership operation whose shell has gone. It blocks all other changes of the members.

@@ -1,11 +1,15 @@
 //! Tests the safety check of plans in states that the operator simulation does not model.
 
+use std::collections::BTreeSet;
+
 use dkc_base::ids::MemberNo;
 use dkc_cluster::config::Setting;
-use dkc_cluster::control::RunningProgram;
+use dkc_cluster::control::{RoleStatus, RunningProgram};
+use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation};
 use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::model::NodeName;
 use dkc_inventory::observed::{NodeView, RunState};
+use dkc_inventory::plan::forecast::{Leave, Recheck};
 use dkc_inventory::plan::{
     self, ClusterAction, Danger, MaintenanceAction, MaintenanceRequest, RestartRequest, StartRequest,
     StopRequest,
@@ -131,4 +135,86 @@ fn a_refused_maintenance_of_two_hosts_advises_one_host_at_a_time() {
         let advice = ["maintenance enter 10.77.0.12     (one host at a time)", "status cluster -n c0"];
         assert_eq!(refused.reasons[0].advice(), advice);
     }
+}
+
+/// Checks the plan's first turn against this stage.
+fn check_first_turn(plan: &plan::Plan, stage: &Stage) -> Result<Vec<Leave>, plan::PlanRefusals> {
+    let recheck = Recheck::new(plan, &BTreeSet::new());
+    let turn = plan.steps.iter().find_map(|step| recheck.turn_of(step)).unwrap();
+    recheck.check_turn(turn, &stage.inventory, &stage.observed, &BTreeSet::new())
+}
+
+#[test]
+fn an_accepted_loss_of_the_quorum_stays_accepted_and_needs_no_leave() {
+    let (stage, later) = (Stage::three(), Stage::three().with_server_down(2));
+    let mut plan = plan::restart(&stage.inventory, &stage.observed, &restart(&[1], false)).unwrap();
+    assert_eq!(check_first_turn(&plan, &stage).unwrap().len(), 1);
+    assert!(check_first_turn(&plan, &later).is_err());
+    assert_eq!(
+        check_first_turn(&plan, &Stage::three().with_server_down(2).with_server_down(0)),
+        Ok(Vec::new())
+    );
+    plan.command += " --allow-no-quorum";
+    assert_eq!(check_first_turn(&plan, &later), Ok(Vec::new()));
+}
+
+#[test]
+fn the_stop_of_a_whole_cluster_is_recognised_without_its_impact_lines() {
+    let (mut stage, later) = (Stage::three().with_server_down(2), Stage::three());
+    stage.inventory.slaves.clear();
+    let mut plan =
+        plan::stop(&stage.inventory, &stage.observed, &stop_request(servers(&[]), "stop")).unwrap();
+    plan.impact.clear();
+    plan.check_remaining_steps(&later.inventory, &later.observed, &BTreeSet::new()).unwrap();
+}
+
+#[test]
+fn a_server_that_was_started_after_the_plan_is_not_deleted() {
+    let (stage, later) = (Stage::three().with_server_down(2), Stage::three());
+    let target = plan::DestroyTarget::Cluster { name: "c0".parse().unwrap(), with_slaves: true };
+    let request = plan::DestroyRequest { operation: operation("destroy"), target, with_roots: false };
+    let (plan, done) = (plan::destroy(&stage.inventory, &stage.observed, &request).unwrap(), BTreeSet::new());
+    let check =
+        |stage: &Stage| Recheck::new(&plan, &done).check_start(&stage.inventory, &stage.observed, &done);
+    assert_eq!(check(&stage), Ok(()));
+    assert_eq!(
+        check(&later).unwrap_err().to_string(),
+        "c0-2 has been started since the plan to delete it was made"
+    );
+}
+
+#[test]
+fn status_reports_an_abandoned_leave_and_its_advice_ends_it() {
+    let mut stage = Stage::three();
+    let plan = plan::restart(&stage.inventory, &stage.observed, &restart(&[1], false)).unwrap();
+    let Leave { id, what, cluster, .. } = check_first_turn(&plan, &stage).unwrap().remove(0);
+    for (silent_ms, is_reported) in [(HOLDER_SILENT_MS - 1, false), (HOLDER_SILENT_MS, true)] {
+        for number in 0..3 {
+            let RoleStatus::Server(server) = &mut view(&mut stage, number).status.as_mut().unwrap().role
+            else {
+                panic!("not a server")
+            };
+            server.operation = Some(MembershipOperation { id, holder: "bob".into(), what: what.clone() });
+            server.holder_silent_ms = Some(silent_ms);
+        }
+        let problems = ClusterReport::of(&stage.inventory, &stage.observed, &cluster).unwrap().troubles;
+        assert_eq!(
+            problems.iter().any(|it| it.advice.as_deref() == Some("ring abortmerge -n c0")),
+            is_reported
+        );
+    }
+    let request = plan::RingRequest {
+        operation: operation("ring"),
+        cluster,
+        base: stage.inventory.generation,
+        word: plan::RingSubcommand::AbortMerge,
+        numbers: Vec::new(),
+        lock: plan::Lock { id, holder: "ann".into() },
+        take_over: false,
+    };
+    let steps = plan::ring(&stage.inventory, &stage.observed, &request).unwrap().steps;
+    assert_eq!(
+        Vec::from_iter(steps.iter().map(|step| step.action.on_cluster())),
+        [Some(&ClusterAction::EndOperation { id })]
+    );
 }

@@ -13,6 +13,7 @@ use dkc_cluster::feed::Order;
 use dkc_cluster::meta::{MemberChange, OperationId};
 use dkc_cluster::ring::{MemberAction, ServiceState};
 use dkc_inventory::plan::ClusterAction;
+use dkc_inventory::plan::forecast::names_leave;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_platform::retry::Retry;
 
@@ -126,6 +127,12 @@ impl Servers<'_> {
         loop {
             for endpoint in self.endpoints {
                 match self.request(endpoint, request, CHANGE_ANSWER_TIMEOUT).await {
+                    // A leave to stop servers holds the ring's lock only briefly.
+                    Ok(ControlReply::Error { message, .. }) if names_leave(&message) => {
+                        self.end_abandoned_leave().await;
+                        last = message;
+                        break;
+                    }
                     Ok(ControlReply::Error { message, is_outcome_unknown: false, .. }) => {
                         return Err(StepError::Illegal(message));
                     }

@@ -11,7 +11,7 @@ use dkc_cluster::config::layout;
 use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RestartProgress, RoleStatus};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{Author, ServiceManager};
-use dkc_inventory::plan::{HostAction, Plan, Step};
+use dkc_inventory::plan::{HostAction, Plan, PlanRefusals, Step};
 use dkc_inventory::render;
 use dkc_inventory::ring_facts::leaderless;
 use dkc_platform::retry::Retry;
@@ -76,6 +76,9 @@ pub enum StepError {
     /// Another operation is changing the ring's members.
     #[error("{0}")]
     Held(String),
+    /// The step would no longer be safe, and has not run.
+    #[error(transparent)]
+    Unsafe(PlanRefusals),
     #[error("interrupted")]
     Interrupted,
 }

@@ -42,7 +42,7 @@ impl Servers<'_> {
 }
 
 impl Execution<'_> {
-    /// Sends heartbeats for the plan's locks, if it has any. The future never completes, so the caller drops
+    /// Sends heartbeats for the plan's locks and leaves. The future never completes, so the caller drops
     /// it when the plan ends.
     pub(super) async fn run_lock_heartbeats(&self) {
         // Joining servers get heartbeats too, because they may soon be the only servers.
@@ -55,8 +55,11 @@ impl Execution<'_> {
         let begins: Vec<_> = begins.collect();
         loop {
             tokio::time::sleep(Duration::from_millis(HOLDER_SPEAKS_MS)).await;
+            let leaves =
+                Vec::from_iter(self.guard.leaves().into_iter().map(|leave| (leave.endpoints, leave.id)));
             let beats = begins
                 .iter()
+                .chain(&leaves)
                 .map(|(endpoints, id)| async { self.servers(endpoints).send_lock_heartbeat(*id).await });
             futures::future::join_all(beats).await;
         }

@@ -8,15 +8,18 @@
 //! - The journal is synced to disk before the first step and after every step.
 //! - After the first failure, no host begins another step.
 //! - Every step is idempotent.
+//! - A step stops or deletes a server only if the [`Guard`] admits it.
 
 mod backup;
 mod canary;
 mod certificates;
 mod cluster;
 mod feed_wait;
+mod guard;
 mod handover;
 mod host;
 mod joined_servers;
+mod leave;
 mod live_restore;
 mod lock_heartbeat;
 mod maintenance;
@@ -38,6 +41,7 @@ use dkc_base::ids::HostAddress;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{Action, Endpoint, HostAction, Plan, Step};
 use futures::StreamExt;
+pub(super) use guard::Guard;
 pub use host::StepError;
 use parking_lot::Mutex;
 pub(super) use server_names::check_server_names;
@@ -55,6 +59,7 @@ const CONCURRENT_HOSTS_MAX: usize = 16;
 /// The context for carrying out a plan.
 pub struct Execution<'a> {
     pub plan: &'a Plan,
+    pub guard: &'a Guard<'a>,
     pub inventory: &'a Inventory,
     pub world: &'a World,
     pub progress: &'a dyn Progress,
@@ -116,6 +121,7 @@ impl Execution<'_> {
             () = carrying_out => {}
             () = self.run_lock_heartbeats() => {}
         }
+        self.end_leaves().await;
         let report = state.report.into_inner();
         self.end_hosts(&report);
         state.journal.end(report.is_complete(self.plan));
@@ -144,9 +150,17 @@ impl Execution<'_> {
             }
             let (before, _) = state.report.lock().progress_on(self.plan, &step.host);
             self.progress.advance(step.host.as_str(), before, &step.action.words());
-            let result = self.step(step, before, &state.plan_digest).await;
+            let result = self.guarded_step(step, before, state).await;
             state.record(step, result);
         }
+    }
+
+    async fn guarded_step(&self, step: &Step, before: u64, state: &State) -> Result<(), StepError> {
+        let on_progress = |text: &str| self.progress.advance(step.host.as_str(), before, text);
+        self.admit(step, || state.report.lock().done.clone(), &on_progress).await?;
+        self.step(step, before, &state.plan_digest).await?;
+        self.note_completed(step).await;
+        Ok(())
     }
 
     async fn step(&self, step: &Step, before: u64, plan_digest: &str) -> Result<(), StepError> {
@@ -241,6 +255,7 @@ mod tests {
     use dkc_inventory::generation::Generation;
     use dkc_inventory::model::{Host, NodeName};
     use dkc_inventory::observed::ServiceManager;
+    use dkc_inventory::plan::forecast::Recheck;
 
     use super::*;
     use crate::operation::journal::tests::plan_of;
@@ -302,6 +317,7 @@ mod tests {
             let recorded = RecordedProgress::default();
             let execution = Execution {
                 plan: &plan,
+                guard: &Guard::new(Recheck::new(&plan, &BTreeSet::new()), Default::default()),
                 inventory: &inventory,
                 world: &world,
                 progress: &recorded,

@@ -2,21 +2,28 @@
 //! `status` would, and compares the result with the present.
 //!
 //! Whatever gets worse becomes an impact line, a confirmation word or a refusal. `effect.rs` says what each
-//! action does, `course.rs` predicts, and each file in `rules` judges one subject.
+//! action does, `timeline.rs` predicts, and each file in `rules` judges one subject. `recheck.rs` repeats the
+//! check while the plan runs.
 //!
 //! *Invariant:* a planner starts from a `Draft`, and only the check turns a draft into a plan.
 
 mod effect;
+mod leave;
+mod recheck;
 mod rules;
 mod timeline;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::ClusterName;
 use dkc_cluster::versions::ProgramVersions;
+pub use leave::{Leave, names_leave};
+pub use recheck::Recheck;
 pub use rules::Rule;
 #[cfg(feature = "testing")]
 pub use rules::without_rule;
+pub use turns::Turn;
 
 use super::{Danger, HostAction, InventoryDigest, Operation, Plan, PlanRefusals, Refusal};
 use crate::model::{Inventory, NodeName};
@@ -154,8 +161,7 @@ impl Plan {
     }
 
     /// Checks the steps that are not in `done` against the servers that run now, and returns the plan with
-    /// the failures that the cluster tolerates now. The other rules judge what the operator has already
-    /// confirmed, and refusing that would only leave the operation half done.
+    /// the failures that the cluster tolerates now.
     #[doc(hidden)]
     pub fn check_remaining_steps(
         &self,
@@ -166,18 +172,9 @@ impl Plan {
         let mut rest = self.clone();
         rest.steps.retain(|step| !done.contains(&step.number));
         rest.impact.retain(|line| !rules::is_availability_line(line));
-        let has = |flag| self.command.split(' ').any(|word| word == flag);
-        let no_quorum = has("--allow-no-quorum").then_some(true);
-        let partial_stop =
-            has("--allow-silent") && self.impact.iter().any(|line| line.ends_with(rules::STOPPED));
-        let requires_service = rules::is_maintenance(self);
-        let is_rolling =
-            has("--rolling") || matches!(self.command.split(' ').next(), Some("apply" | "upgrade"));
-        let accepted =
-            AcceptedRisks { no_quorum, no_tolerance: None, partial_stop, requires_service, is_rolling };
+        let accepted = AcceptedRisks::of_plan(self, &turns::turns_of(self));
         let draft = Draft { plan: rest, accepted, inputs: Inputs::default() };
-        let (checked, refusals) =
-            draft.apply_rules(inventory, observed, &[Rule::Identity, Rule::Availability]);
+        let (checked, refusals) = draft.apply_rules(inventory, observed, &recheck::REPEATED_RULES);
         PlanRefusals::unless_empty(refusals).map(|()| Plan { steps: self.steps.clone(), ..checked })
     }
 }

@@ -103,7 +103,7 @@ pub(super) fn predict(
 }
 
 /// Returns the node that a host action works on, or the first endpoint of a cluster action.
-fn node_of(step: &Step) -> Option<NodeName> {
+pub(super) fn node_of(step: &Step) -> Option<NodeName> {
     let dir = match &step.action {
         Action::Host(action) => action.node_dir()?,
         Action::Cluster { endpoints, .. } => &endpoints.first()?.dir,

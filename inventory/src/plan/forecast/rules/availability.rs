@@ -10,7 +10,7 @@ use crate::plan::cluster_state::failure_count_text;
 use crate::plan::forecast::timeline::Moment;
 
 /// The end of the impact line of a plan that stops a whole cluster.
-pub const STOPPED: &str = "becomes unavailable; its data stays on disk";
+const STOPPED: &str = "becomes unavailable; its data stays on disk";
 
 /// Returns whether this rule has written the impact line.
 pub fn is_availability_line(line: &str) -> bool {

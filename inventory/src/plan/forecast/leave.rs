@@ -1,0 +1,85 @@
+//! Describes the leave to stop servers, which a cluster grants to one plan at a time.
+//!
+//! The leave is the ring's lock with a text of its own, so servers of every release can grant it. A shell
+//! holds it from before its last check until the servers have stopped. The next holder's check therefore
+//! counts these servers as down.
+//!
+//! Unlike a membership operation, a leave has no work to continue or undo. Any shell ends it once its
+//! holder's heartbeats have stopped.
+
+use dkc_base::ids::ClusterName;
+use dkc_base::text::join;
+use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation, OperationId};
+use uuid::Uuid;
+
+use crate::error_ids;
+use crate::model::NodeName;
+use crate::plan::{Endpoint, Plan, Refusal};
+use crate::problem::ProblemKind;
+use crate::ring_facts::RingFacts;
+
+/// The start of the lock's text. Other releases compare it, so it must not change.
+const LOCK_TEXT: &str = "a stop of the servers ";
+
+/// Returns whether a lock's text, or a server's refusal that quotes it, describes a leave.
+pub fn names_leave(text: &str) -> bool {
+    text.contains(LOCK_TEXT)
+}
+
+/// A request for leave to stop some servers of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Leave {
+    /// The cluster that grants the leave.
+    pub cluster: ClusterName,
+    /// The lock's id. It follows from the plan, so `resume` need not wait for the leave of a killed shell.
+    pub id: OperationId,
+    /// The lock's text.
+    pub what: String,
+    /// The servers to ask. Those that keep running come first.
+    pub endpoints: Vec<Endpoint>,
+}
+
+impl Leave {
+    pub(super) fn new(plan: &Plan, servers: &[&NodeName], endpoints: Vec<Endpoint>) -> Leave {
+        // Seven bits for each character keep the eight hex digits clear of the UUID's reserved bits.
+        let number = plan.operation.bytes().fold(0_u128, |number, byte| (number << 7) | u128::from(byte));
+        Leave {
+            cluster: servers[0].cluster().clone(),
+            id: OperationId::of_speaking_holder(Uuid::from_u128(number)),
+            what: format!("{LOCK_TEXT}{}", join(servers, " ")),
+            endpoints,
+        }
+    }
+
+    /// Returns the refusal for a leave that the cluster keeps denying with this reply.
+    pub fn denied(&self, reply: &str) -> Refusal {
+        let name = &self.cluster;
+        Refusal::new(error_ids::OPERATION_RUNS, format!("{name} grants no leave to stop a server: {reply}"))
+            .of_kind(ProblemKind::Stale)
+            .advise([
+                format!("status cluster -n {name}"),
+                format!("or, if its owner abandoned it: ring abortmerge -n {name} --take-over"),
+            ])
+    }
+}
+
+impl<'a> RingFacts<'a> {
+    /// Returns the leave that most of the answering servers report. A single server may lag behind.
+    pub(crate) fn leave(&self) -> Option<&'a MembershipOperation> {
+        let full = self.statuses.iter().copied().filter(|status| !status.is_brief);
+        let locks: Vec<_> = full.map(|status| status.operation.as_ref()).collect();
+        locks.iter().copied().flatten().find(|lock| {
+            names_leave(&lock.what)
+                && 2 * locks.iter().filter(|other| **other == Some(*lock)).count() > locks.len()
+        })
+    }
+
+    /// Returns the leave whose holder has stopped sending heartbeats, if there is one.
+    #[doc(hidden)]
+    pub fn abandoned_leave(&self) -> Option<&'a MembershipOperation> {
+        let leave = self.leave()?;
+        let reporting = self.statuses.iter().filter(|status| status.operation.as_ref() == Some(leave));
+        (reporting.filter_map(|status| status.holder_silent_ms).min()? >= HOLDER_SILENT_MS).then_some(leave)
+    }
+}
