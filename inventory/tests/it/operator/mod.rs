@@ -10,6 +10,7 @@
 mod advice;
 mod claims;
 mod observe;
+mod races;
 mod shell;
 mod steps;
 mod world;
@@ -46,11 +47,12 @@ fn run(seed: u64, counts: &mut BTreeMap<String, u32>) -> Result<(), Violation> {
     result.map_err(|violation| format!("seed {seed}: {violation}\n{}", world.history.join("\n")))
 }
 
+fn setting(name: &str) -> Option<u64> {
+    #[expect(clippy::disallowed_methods, reason = "a test may read its settings")]
+    std::env::var(name).ok().map(|text| text.parse().expect(name))
+}
+
 fn run_part(part: u64) {
-    let setting = |name| {
-        #[expect(clippy::disallowed_methods, reason = "a test may read its settings")]
-        std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name))
-    };
     let seeds = setting("OPERATOR_SEEDS").map_or(SEEDS_PER_PART, |seeds| seeds.div_ceil(2));
     let first = setting("OPERATOR_FIRST").unwrap_or(0);
     let mut counts = BTreeMap::new();

@@ -156,16 +156,28 @@ impl World {
         command: Command<'_>,
         watch: &mut claims::Watch<'_>,
     ) -> Result<Option<String>, Violation> {
-        let mut count = 0;
+        let mut done = BTreeSet::new();
+        let mut recheck = forecast::Recheck::new(plan, &done);
+        // Nothing interferes here, so the checks of the running plan must agree with the planner's.
+        let needless = |refused| format!("recheck: a needless refusal: {refused}");
+        if !recheck.hosts(&self.inventory).is_empty() {
+            recheck.check_start(&self.inventory, &self.observe(), &done).map_err(needless)?;
+        }
         for phase in plan.steps.chunk_by(|one, next| one.phase == next.phase) {
             let hosts: Vec<&[Step]> = phase.chunk_by(|one, next| one.host == next.host).collect();
             for step in
                 (0..phase.len()).flat_map(|round| hosts.iter().filter_map(move |steps| steps.get(round)))
             {
-                if command.dies_after == Some(count) {
+                if command.dies_after == Some(done.len()) {
                     return Ok(Some("the shell died".into()));
                 }
-                count += 1;
+                let begins = |turn: &&forecast::Turn| {
+                    turn.actions.contains(&step.number) && turn.actions.is_disjoint(&done)
+                };
+                if let Some(turn) = recheck.turn_of(step).filter(begins) {
+                    recheck.check_turn(turn, &self.inventory, &self.observe(), &done).map_err(needless)?;
+                }
+                done.insert(step.number);
                 if let Err(reason) = self.carry_out(step) {
                     return Ok(Some(format!("{}: {reason}", step.action.words())));
                 }
@@ -211,6 +223,15 @@ impl World {
                     observed,
                     &RestartRequest { operation, target, rolling, at_once, allow_no_quorum },
                 )
+            }
+            "maintenance" => {
+                let action = if command.has("run") {
+                    MaintenanceAction::Rolling { program: Vec::new(), reboots: false, limit_s: 1 }
+                } else {
+                    MaintenanceAction::Enter { allow_silent }
+                };
+                let hosts = BTreeSet::from_iter(command.values("--host"));
+                plan::maintenance(inventory, observed, &MaintenanceRequest { operation, hosts, action })
             }
             "deploy" => {
                 let (program, config_only) = (program(command.release), command.has("--config-only"));

@@ -126,7 +126,7 @@ fn edit_settings(world: &mut World, random: &mut Rng) {
     }
 }
 
-fn accident(world: &mut World, random: &mut Rng) {
+pub fn accident(world: &mut World, random: &mut Rng) {
     let Some(victim): Option<Node> = random.choice(world.members()).cloned() else { return };
     let address = victim.address.host.clone();
     let switch = |world: &mut World, address, power| {
