@@ -63,11 +63,11 @@ impl Feed {
         let start =
             position.cloned().unwrap_or(Position { replication_id: "?".into(), offset: 0, database: 0 });
         let next = position.map_or("-1".into(), |position| (position.offset + 1).to_string());
-        link.send(&dkc_resp::command(&[b"PSYNC", start.replication_id.as_bytes(), next.as_bytes()]))?;
         let directory = options.state_file.parent().unwrap_or(Path::new("."));
         let spool = Spool::create(directory).map_err(|error| {
             MigrateError::Refused(format!("cannot write in {}: {error}", directory.display()))
         })?;
+        link.send(&dkc_resp::command(&[b"PSYNC", start.replication_id.as_bytes(), next.as_bytes()]))?;
         let is_accepted = Arc::new(AtomicBool::new(false));
         std::thread::spawn({
             let (spool, is_accepted) = (spool.clone(), is_accepted.clone());
@@ -83,7 +83,11 @@ impl Feed {
 
     /// Describes a failed read. It is temporary if the connection has ended.
     fn read_error(&self, reason: impl std::fmt::Display) -> MigrateError {
-        match self.spool.end_reason() {
+        let end_reason = self.spool.end_reason();
+        if let Some(failure) = self.spool.failure() {
+            return failure;
+        }
+        match end_reason {
             Some(reason) => {
                 MigrateError::Temporary(format!("the replication from {} has ended: {reason}", self.address))
             }
@@ -206,7 +210,7 @@ fn spool_stream(mut link: Link, spool: &Spool, is_accepted: &AtomicBool) -> Resu
     while spool.end_reason().is_none() && last_contact.elapsed() < SILENCE_MAX {
         let bytes = link.receive(POLL_INTERVAL)?;
         if !bytes.is_empty() {
-            spool.write(&bytes).map_err(|error| format!("cannot buffer it in a file: {error}"))?;
+            spool.write(&bytes).map_err(|error| error.to_string())?;
             last_contact = Instant::now();
         }
         if is_accepted.load(Ordering::Relaxed) && acknowledged.elapsed() >= ACKNOWLEDGE_INTERVAL {

@@ -6,14 +6,17 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
+use super::interface::MigrateError;
+
 pub struct Spool {
     file: File,
+    directory: PathBuf,
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -24,6 +27,8 @@ struct State {
     written: u64,
     /// The reason why no more bytes will be written.
     end: Option<String>,
+    /// Whether the file has caused the end.
+    has_failed: bool,
 }
 
 /// The reading end. Reads block until there are bytes, and fail once the spool has ended and is empty.
@@ -35,12 +40,20 @@ impl Spool {
         let file =
             File::options().read(true).write(true).create_new(true).mode(crate::FILE_MODE).open(&path)?;
         fs::remove_file(path)?;
-        Ok(Arc::new(Spool { file, state: Mutex::default(), changed: Condvar::new() }))
+        Ok(Arc::new(Spool {
+            file,
+            directory: directory.into(),
+            state: Mutex::default(),
+            changed: Condvar::new(),
+        }))
     }
 
     pub fn write(&self, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.state.lock();
-        self.file.write_all_at(bytes, state.written)?;
+        self.file.write_all_at(bytes, state.written).inspect_err(|error| {
+            (state.end, state.has_failed) = (Some(error.to_string()), true);
+            self.changed.notify_one();
+        })?;
         state.written += bytes.len() as u64;
         self.changed.notify_one();
         Ok(())
@@ -54,6 +67,17 @@ impl Spool {
 
     pub fn end_reason(&self) -> Option<String> {
         self.state.lock().end.clone()
+    }
+
+    /// Returns the error that ends the migration if a write has failed. A retry would fail too.
+    pub fn failure(&self) -> Option<MigrateError> {
+        let state = self.state.lock();
+        let reason = state.end.as_ref().filter(|_| state.has_failed)?;
+        Some(MigrateError::Refused(format!(
+            "this machine cannot buffer the source's data in {}: {reason}. Make room there for a snapshot of \
+             the source, or use --scan, which needs no buffer",
+            self.directory.display()
+        )))
     }
 
     /// Waits at most `time` for bytes or for the end, and returns whether a read would return at once.
@@ -93,6 +117,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_full_disk_is_a_final_error_that_names_the_directory() {
+        let file = File::options().write(true).open("/dev/full").unwrap();
+        let spool =
+            Spool { file, directory: "/buffers".into(), state: Mutex::default(), changed: Condvar::new() };
+        assert!(spool.write(b"x").is_err() && spool.wait(Duration::ZERO));
+        spool.end("closed".into());
+        assert!(
+            matches!(spool.failure(), Some(MigrateError::Refused(why)) if why.contains("/buffers: No space"))
+        );
+    }
+
+    #[test]
     fn bytes_arrive_in_order_and_the_end_comes_after_them() {
         let directory = tempfile::tempdir().unwrap();
         let spool = Spool::create(directory.path()).unwrap();
@@ -106,7 +142,7 @@ mod tests {
             });
             SpoolReader(spool.clone()).read_to_end(&mut received).unwrap_err()
         });
-        assert!(received == want && error.to_string() == "closed");
+        assert!(received == want && error.to_string() == "closed" && spool.failure().is_none());
         assert_eq!(spool.file.metadata().unwrap().len(), 0);
     }
 }
