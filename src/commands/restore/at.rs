@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::Args;
 use crate::archive::continuous::{self, Fold, Folded, Run};
-use crate::archive::owners::SHORT_ID_DIGITS;
+use crate::archive::owners::{SHORT_ID_DIGITS, short_id};
 use crate::archive::seal::Identities;
 use crate::archive::{
     self, ArchiveError, Backup, BackupEntry, BackupLocation, Manifest, Selection, UnfinishedBackup,
@@ -285,8 +285,39 @@ fn source_runs(
     if let Some(id) = choice::cluster_id(&runs, moment, &wanted)? {
         runs.retain(|run| run.cluster_id == id);
         if let Some(own) = wanted.id.filter(|own| *own != id) {
-            session.ui.warn(&format!("that moment is from another cluster named {cluster}: {id}, not {own}"));
+            let message = format!("that moment is from another cluster named {cluster}: {id}, not {own}");
+            // Without a question, nobody reads a warning in time.
+            let is_unattended = session.settings.yes || session.settings.confirm.is_some();
+            if is_unattended && !was_recovered_from(session, &cluster, id, &backups) {
+                let next = format!("to restore it, name its id with --of {}", short_id(id));
+                return Err(CommandError::unchanged(&codes::NO_BACKUP, message).next(next));
+            }
+            session.ui.warn(&message);
         }
     }
     Ok((cluster, runs))
+}
+
+/// Returns whether the inventory's cluster had this id before a recovery. The evidence is the recovery's
+/// journal, or else its backup together with the old servers in the inventory.
+fn was_recovered_from(
+    session: &Session,
+    cluster: &ClusterName,
+    id: ClusterId,
+    backups: &[BackupEntry],
+) -> bool {
+    fn salvages(action: &ClusterAction, id: ClusterId) -> bool {
+        match action {
+            ClusterAction::Salvage { cluster_id, .. } => *cluster_id == id,
+            ClusterAction::SalvageEncrypted { salvage, .. } => salvages(salvage, id),
+            _ => false,
+        }
+    }
+    let past = crate::operation::past(&session.store.journal_dir());
+    let mut actions =
+        past.iter().flat_map(|past| &past.plan.steps).filter_map(|step| step.action.on_cluster());
+    let mut manifests = backups.iter().filter_map(|(_, read)| read.as_ref().ok());
+    actions.any(|action| salvages(action, id))
+        || manifests.any(|manifest| manifest.cluster_id == id && manifest.is_recovery())
+            && session.inventory().is_ok_and(|inventory| !inventory.removed_of(cluster).is_empty())
 }

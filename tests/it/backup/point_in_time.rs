@@ -336,6 +336,12 @@ fn a_running_follower_survives_destroy_and_recover_and_each_history_stays_restor
     assert!(loopback.ok("backup delete c0.changes --confirm c0.changes").contains("of other clusters"));
     assert!(loopback.exits("restore -n c0 --into-live --at latest --yes", 3).contains(&old_id));
     assert!(loopback.exits("restore -n c0 --into-live --at latest --of c0 --yes", 3).contains(&old_id));
+    // `--yes` accepts the history from before a recovery, but not that of a cluster in another inventory.
+    let place = loopback.stage.inventory().join("backups");
+    let unattended = format!("restore -n c0 --at {end} --from {} --yes", place.display());
+    assert!(loopback.exits(&unattended, 4).contains("c0 is not empty"));
+    let output = Loopback::registered(1).exits(&unattended, 3);
+    assert!(output.contains(&format!("--of {}", &old_id[..8])), "{output}");
     let output = loopback.ok("backup verify c0.changes");
     assert!(output.contains("none of these changes belong") && output.contains(&old_id), "{output}");
     assert!(!loopback.run("backup delete c0.changes --confirm c0.changes").status.success());
