@@ -3,6 +3,7 @@
 
 use crate::behaviour::{Behaviour, DryRun, Local, NoDryRun, Read};
 use crate::error::CommandError;
+use crate::operation::loss;
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
@@ -28,9 +29,13 @@ impl Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let mut owners = session.store.claim_owners()?;
-    let editor = session.store.lock_owner()?;
-    owners.extend(editor.filter(|editor| owners.iter().all(|owner| owner.process != editor.process)));
+    let read_owners = || {
+        let mut owners = session.store.claim_owners()?;
+        let editor = session.store.lock_owner()?;
+        owners.extend(editor.filter(|editor| owners.iter().all(|owner| owner.process != editor.process)));
+        Ok::<_, CommandError>(owners)
+    };
+    let owners = read_owners()?;
     let listing = Listing::of(&["who", "from", "process", "since", "what"], &owners);
     if owners.is_empty() {
         session.ui.note_change(false);
@@ -45,6 +50,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Break => {
             owners.iter().for_each(|owner| session.ui.say(&format!("held by {owner}")));
             session.confirm_word("Its operation may be left half done.", "break")?;
+            if !read_owners()?.iter().all(|owner| owners.contains(owner)) {
+                return Err(loss::changed_error("another operation has taken the lock"));
+            }
             session.store.break_lock()?;
             session.ui.say("lock broken");
         }

@@ -335,6 +335,9 @@ codes! {
     STALE_STAGE = 604, Busy,
         "The staged change has a newer version than the one given. Nothing was changed. `plan show` shows the current version.",
         "指定された版は現在準備されているものと異なります。表示後に変更が加えられました。何も変更されていません。`plan show` で現在の内容を確認してください。";
+    LOSS_CHANGED = 620, Busy,
+        "The data that the command would lose has changed while its question was open, so the answer no longer applies. Nothing was changed. Run the command again, and review what it shows.",
+        "確認を待つ間に、このコマンドで失われるデータが変わったため、その回答は無効です。何も変更されていません。もう一度コマンドを実行し、表示される内容を確認してください。";
     STALE_GENERATION = inventory, Busy,
         "The inventory has changed since the plan was made. Nothing was changed. Run the command again to make a new plan.",
         "計画の作成後にインベントリが変更されたため、計画は無効です。何も変更されていません。もう一度コマンドを実行すると新しい計画が作成されます。";

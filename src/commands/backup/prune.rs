@@ -22,6 +22,7 @@ use crate::archive::{self, ArchiveError, BackupEntry, Manifest};
 use crate::arguments::ClusterNameFilter;
 use crate::error::CommandError;
 use crate::error::changes::{self, Change};
+use crate::operation::loss::ShownBackups;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
@@ -132,6 +133,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
         return Err(CommandError::usage(message).next("add --keep-last 7, or --keep-daily 7"));
     }
     let (place, inventory) = (location(session, args.at.from.as_ref())?, session.inventory()?);
+    let shown = ShownBackups::read(session, &place)?;
     let mut found = archive::list(&place)?;
     let unreadable = take_unreadable(&mut found)?;
     let unfinished = archive::list_unfinished(&place)?;
@@ -183,7 +185,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     let question = format!("{} of {all} backups{moments} cannot be restored afterwards.", removed.len());
     // The word that timers pass never deletes the last backup of a cluster.
     let word = last.first().map_or_else(|| CONFIRM.to_owned(), |(_, manifest)| short_id(manifest.cluster_id));
-    session.confirm_word(&question, &word)?;
+    shown.confirm_word(session, &question, &word)?;
     for (name, is_unfinished) in removed {
         let backup = place.join(&name);
         let gone = if is_unfinished { archive::remove_unfinished(&backup) } else { archive::remove(&backup) };

@@ -8,6 +8,7 @@ use super::compare;
 use super::servers::Servers;
 use crate::arguments::OptionalCluster;
 use crate::error::{CommandError, Exit};
+use crate::operation::loss;
 use crate::session::Session;
 
 /// Rebuild one replica of a tablet from another
@@ -62,6 +63,12 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     } else {
         let question = format!("No majority confirms the data of No.{source}. This operation may lose data.");
         session.confirm_word(&question, &format!("from-{source}"))?;
+    }
+    if session.is_interactive {
+        let now = Servers::observe(session, "repair rebuild", &cluster).await?.tablet(tablet)?;
+        if now.running != replicas.running || now.is_trusted(source) != replicas.is_trusted(source) {
+            return Err(loss::changed_error(&format!("the replicas of tablet {tablet} have changed")));
+        }
     }
     servers.query(session, target, tablet, ReplicaRequest::Rebuild { from }).await?;
     session.ui.say(&format!("{cluster}: the replica of tablet {tablet} on No.{target} is rebuilt"));

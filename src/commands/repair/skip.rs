@@ -9,6 +9,7 @@ use dkc_inventory::replicas::listed;
 use super::servers::Servers;
 use crate::arguments::OptionalCluster;
 use crate::error::{CommandError, codes};
+use crate::operation::loss;
 use crate::session::Session;
 
 /// Only the owner may read the file, because the entry holds applications' keys and values.
@@ -81,6 +82,14 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         return session.exit_if_pending(true);
     }
     session.confirm_word("This operation discards the writes of the entry.", &word)?;
+    if loss::asks_for_word(session) {
+        // A replica that has returned or restarted may have applied the entry.
+        let now = Servers::observe(session, "repair skip", &cluster).await?.tablet(tablet)?;
+        let is_blocked = now.blocking_entry().is_some_and(|(blocking, _)| blocking == index);
+        if !is_blocked || now.silent.iter().any(|number| !replicas.silent.contains(number)) {
+            return Err(loss::changed_error(&format!("the replicas of tablet {tablet} have changed")));
+        }
+    }
     save_failed_entry(&path, &entry).map_err(|error| {
         CommandError::new(
             &codes::ENTRY_FILE,
