@@ -19,6 +19,7 @@ mod claims;
 mod confirm;
 mod each_host;
 mod journal;
+pub(crate) mod load;
 pub(crate) mod loss;
 mod observe;
 mod recall;

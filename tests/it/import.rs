@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::applications::{LIMIT, ask, slaves};
 use crate::export::Redis;
+use crate::host_variants::word_after;
 use crate::loopback::Loopback;
 use crate::support::wait_for;
 
@@ -28,7 +29,7 @@ struct Target {
 impl Target {
     fn start() -> Target {
         let loopback = Loopback::registered(1);
-        loopback.ok("modify config -n c0 quotas=small:1MiB:lru");
+        loopback.ok("modify config -n c0 quotas=small:1MiB:lru,{cache}:1MiB:lru,{strict}:1MiB:refuse");
         let [port] = slaves(&loopback, [("c0", "default")]);
         Target { loopback, port }
     }
@@ -83,6 +84,40 @@ fn redis_files_and_hand_written_json_are_imported_and_exported() {
     compressed_and_old_rdb_files_are_read(&target);
     hand_written_json_is_read_or_the_line_and_field_are_reported(&target);
     an_import_over_a_quota_warns_and_reports_the_evictions(&target);
+    an_import_evicts_present_keys_only_with_the_confirmation_word(&target);
+}
+
+fn an_import_evicts_present_keys_only_with_the_confirmation_word(target: &Target) {
+    let (loopback, value) = (&target.loopback, "x".repeat(10_000));
+    let [old, more, new] = [("old", 60), ("more", 20), ("new", 150)].map(|(name, keys)| {
+        let line =
+            |number| format!("{{\"key\":\"{name}{number}\",\"type\":\"string\",\"value\":\"{value}\"}}\n");
+        target.file(name, (0..keys).map(line).collect::<String>())
+    });
+    let import = |path: &Path| format!("data import -n c0 --namespace {{cache}} {}", path.display());
+    let piped = |path: &Path| {
+        let mut program = loopback.stage.program();
+        program.args(import(Path::new("-")).split(' ')).stdin(fs::File::open(path).unwrap());
+        program.output().unwrap().status.code()
+    };
+    // A repetition adds nothing, although twice the file would exceed the quota.
+    for options in ["", "", " --keep-existing"] {
+        loopback.ok(&(import(&old) + options));
+    }
+    assert_eq!([piped(&old), piped(&new)], [Some(0), Some(5)]);
+    assert!(loopback.exits(&(import(&new) + " --yes"), 5).contains("are evicted"));
+    let plan = loopback.ok(&(import(&new) + " --dry-run"));
+    let word = word_after(&plan, "to confirm: ").to_string();
+
+    let mut terminal = loopback.terminal(&import(&new).split(' ').collect::<Vec<_>>());
+    terminal.expect("to continue");
+    loopback.ok(&import(&more));
+    assert_eq!(terminal.line(&word).expect("the namespace has grown").ends(), 6);
+    let keys = loopback.ok("data keys -n c0 --namespace {cache} --prefix old");
+    assert_eq!(keys.matches("old").count(), 60, "{keys}");
+
+    assert!(loopback.ok(&format!("{} --confirm {word}", import(&new))).contains("150 records"));
+    assert!(loopback.exits(&import(&new).replace("{cache}", "{strict}"), 4).contains("raise the quota"));
 }
 
 fn an_import_over_a_quota_warns_and_reports_the_evictions(target: &Target) {

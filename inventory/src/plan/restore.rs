@@ -171,6 +171,27 @@ pub fn restore_live_with_size_check(
     Ok(plan)
 }
 
+impl Growth {
+    /// Judges the records of an import or a migration as if a restore stored them. The result has no steps,
+    /// only the impact lines and the confirmation word.
+    #[doc(hidden)]
+    pub fn check_as_restore(
+        &self,
+        inventory: &Inventory,
+        observed: &ObservedState,
+        cluster: &ClusterName,
+    ) -> Result<Plan, PlanRefusals> {
+        let operation = Operation { id: String::new(), command: String::new() };
+        let mut draft = Draft::new(inventory, &operation, Danger::Reversible);
+        // The step never runs, and the check takes its effect from the growth.
+        let (directory, digest, records, namespace, prefixes, identity) = Default::default();
+        let restoration = Restoration { directory, digest, records, namespace, prefixes, identity };
+        set_only_step(&mut draft, inventory, observed, cluster, ClusterAction::Restore(restoration));
+        draft.inputs.restored_bytes = self.clone();
+        draft.check(inventory, observed).map(|plan| Plan { steps: Vec::new(), ..plan })
+    }
+}
+
 /// Returns a warning if the cluster's last restore stopped while it wrote keys. Another restore would save
 /// the values that it has written, not the original ones.
 fn interrupted_live_restore(past: &[PastPlan], cluster_name: &ClusterName) -> Option<String> {

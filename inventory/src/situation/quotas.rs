@@ -41,6 +41,13 @@ impl Growth {
         *slots.entry(slot_of(namespace, key)).or_default() += restored_bytes as i64 - replaced_bytes as i64;
     }
 
+    /// Declares that the records replace all keys of their namespaces. No server reports the disk space of
+    /// a namespace, so all present data then counts as freed.
+    #[doc(hidden)]
+    pub fn replace_present_keys(&mut self) {
+        self.restores_all = true;
+    }
+
     /// Takes over the restore of a plan's later stage. A plan has at most one restore.
     pub(crate) fn extend(&mut self, later: Growth) {
         if !later.by_slot.is_empty() {

@@ -43,6 +43,8 @@ mod chunk;
 pub mod commands;
 pub mod continuous;
 mod finished;
+#[doc(hidden)]
+pub mod growth;
 pub mod import;
 mod increment;
 pub mod lines;

@@ -3,11 +3,16 @@
 //! *Invariant:* a file is checked to its end before the first record is stored. A pipe can be read only once,
 //! so it is checked as it is read.
 //!
+//! *Invariant:* a record that may evict present keys is stored only with the confirmation word.
+//!
 //! *Invariant:* data that is not stored is always reported.
+
+mod room;
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use dkc_archive::growth::GrowthMeter;
 use dkc_archive::import::{Files, ImportError, ImportLimits, Source};
 use dkc_base::ids::Namespace;
 use dkc_base::units::format_size;
@@ -15,9 +20,11 @@ use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, ImportG
 use dkc_kv::quota::Policy;
 use dkc_platform::retry::Retry;
 
+use self::room::RoomCheck;
 use super::Server;
 use super::server::{evicted_count, word};
 use crate::error::{CommandError, codes};
+use crate::operation::load::LoadTarget;
 use crate::session::Session;
 use crate::ui::numbers;
 
@@ -49,7 +56,7 @@ pub struct Args {
 }
 
 pub async fn run(
-    session: &Session,
+    session: &mut Session,
     server: &mut Server,
     args: Args,
     is_namespace_chosen: bool,
@@ -57,7 +64,7 @@ pub async fn run(
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     let limits = ImportLimits { database: args.database, value_max_bytes: server.value_max_bytes, now_ms };
     let mut files = Files::open(&args.file, limits).map_err(unchanged_error)?;
-    let total = files.check().map_err(unchanged_error)?;
+    let (total, bound) = files.check_and_measure(&server.namespace).map_err(unchanged_error)?;
     files.notes.iter().for_each(|note| session.ui.warn(note));
     let mut reader = files.reader().map_err(unchanged_error)?;
     let mut source = files.source(&mut *reader);
@@ -69,14 +76,30 @@ pub async fn run(
     }
     let target = target_text(&server.namespace, origin.as_ref());
     let may_evict = warn_of_quota(session, server)?;
+    let observed =
+        LoadTarget::observe(session, "data import", &server.cluster, vec![server.namespace.clone()]).await?;
+    // Looking up the keys takes another pass, which is needless if they fit even as new keys.
+    let fits = bound.as_ref().is_some_and(|bound| observed.has_room_for(bound));
+    let mut room =
+        (!fits).then(|| RoomCheck { target: observed, meter: GrowthMeter::new(args.keep_existing, now_ms) });
     if session.settings.dry_run {
-        return show_dry_run(session, &format!("{}, {target}", server.cluster), &args, &mut source);
+        let total = check_room(session, server, &mut source, room).await?;
+        return show_dry_run(session, &format!("{}, {target}", server.cluster), &args, &source, total);
     }
+    if bound.is_some() && !fits {
+        check_room(session, server, &mut source, room.take()).await?;
+        drop(source);
+        reader = files.reader().map_err(unchanged_error)?;
+        source = files.source(&mut *reader);
+        source.namespace().map_err(unchanged_error)?;
+    }
+    // The servers stop a pipe at a full disk or a `refuse` quota, but they would evict for it.
+    let pipe_room = room.filter(|room| room.target.evictable_bytes() > 0);
     // Do not mention the namespace when an export of the default namespace goes back into it.
     let is_default = origin.as_ref() == Some(&server.namespace) && server.namespace == Namespace::default();
     let place = if is_default { String::new() } else { format!(" in {target}") };
     let before = if may_evict { evicted_count(session, server).await } else { None };
-    let stored = import_records(session, server, &args, &mut source, total, &place).await;
+    let stored = import_records(session, server, &args, &mut source, total, &place, pipe_room).await;
     if may_evict {
         report_evictions(session, server, before).await;
     }
@@ -89,6 +112,26 @@ pub async fn run(
     Err(CommandError::new(&codes::DATA_REFUSED, "a part of the file is left out")
         .now("all other keys are stored")
         .causes(left_out))
+}
+
+/// Reads all records without storing them, and returns their number. With `room`, they must pass its check.
+async fn check_room(
+    session: &mut Session,
+    server: &mut Server,
+    source: &mut Source<'_>,
+    room: Option<RoomCheck>,
+) -> Result<u64, CommandError> {
+    let Some(mut room) = room else { return source.count().map_err(unchanged_error) };
+    let mut total = 0;
+    while let Some(batch) = source.next_batch().map_err(unchanged_error)? {
+        if session.interrupt.is_requested() {
+            return Err(CommandError::unchanged(&codes::INTERRUPTED, "interrupted"));
+        }
+        room.count(server, &batch).await?;
+        total += batch.len() as u64;
+    }
+    room.target.admit(session, &room.meter.growth()).await?;
+    Ok(total)
 }
 
 /// Warns if the namespace has a quota. Returns whether that quota evicts keys.
@@ -163,9 +206,9 @@ fn show_dry_run(
     session: &Session,
     place: &str,
     args: &Args,
-    source: &mut Source<'_>,
+    source: &Source<'_>,
+    total: u64,
 ) -> Result<(), CommandError> {
-    let total = source.count().map_err(unchanged_error)?;
     source.warnings().iter().for_each(|warning| session.ui.warn(warning));
     source.left_out().iter().for_each(|line| session.ui.say(&format!("would leave out {line}")));
     let except = if args.keep_existing { ", except keys that exist" } else { "" };
@@ -178,12 +221,13 @@ fn show_dry_run(
 }
 
 async fn import_records(
-    session: &Session,
+    session: &mut Session,
     server: &mut Server,
     args: &Args,
     source: &mut Source<'_>,
     total: u64,
     place: &str,
+    mut pipe_room: Option<RoomCheck>,
 ) -> Result<(), CommandError> {
     let progress = session.ui.progress(session.settings.output);
     progress.begin("import", total);
@@ -194,6 +238,12 @@ async fn import_records(
             Ok(Some(batch)) => batch,
             end => break end,
         };
+        if let Some(room) = &mut pipe_room {
+            let is_confirmed = room.admit_batch(session, import.server, &batch).await;
+            if is_confirmed.map_err(|error| error.now(format!("{} records are stored", import.stored)))? {
+                pipe_room = None;
+            }
+        }
         // The total of a pipe is 0. Its next records may take long, and must not delay an error.
         import.store(batch, || next = (total > 0).then(|| source.next_batch())).await?;
         progress.advance("import", import.stored, &numbers::count(import.stored, "record"));

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{BULK_IMPORT_RECORDS, ExportedRecord};
+use dkc_inventory::plan::forecast::Growth;
 use dkc_kv::rdb::file::{Purpose, SaveFile};
 
 use super::aof::Commands;
@@ -14,6 +15,7 @@ use super::replay::{Replay, ReplayedKey};
 use super::saved::{Converter, ImportLimits};
 use super::{ImportError, manifest};
 use crate::batches::BATCH_BYTES;
+use crate::growth::add_as_new;
 
 /// One file or pipe, or the files that a manifest lists.
 pub struct Files {
@@ -64,11 +66,22 @@ impl Files {
     /// Validates the input and returns the number of records. A pipe cannot be read twice, so it is skipped
     /// and the result is 0.
     pub fn check(&mut self) -> Result<u64, ImportError> {
-        let mut total = 0;
+        self.check_and_measure(&Namespace::default()).map(|(total, _)| total)
+    }
+
+    /// Like [`Files::check`]. For a file, it also returns the growth of `namespace` if all keys are new.
+    #[doc(hidden)]
+    pub fn check_and_measure(&mut self, namespace: &Namespace) -> Result<(u64, Option<Growth>), ImportError> {
+        let (mut total, mut growth) = (0, None);
         if self.inputs[0].is_file() {
             let mut reader = self.reader()?;
             let mut source = self.source(&mut *reader);
-            let counted = source.count();
+            let growth = growth.insert(Growth::default());
+            let counted =
+                std::iter::from_fn(|| source.next_record().transpose()).try_fold(0, |count, record| {
+                    add_as_new(growth, namespace, &record?, self.limits.now_ms);
+                    Ok::<u64, ImportError>(count + 1)
+                });
             let has_commands = source.has_commands;
             drop(source);
             // Redis also appends commands to a snapshot that was copied into the place of its append-only
@@ -76,14 +89,14 @@ impl Files {
             if has_commands {
                 self.replay = Some(Replay::run(&mut self.inputs, self.limits)?);
                 self.is_incomplete = false;
-                return self.check();
+                return self.check_and_measure(namespace);
             }
             total = counted?;
         }
         let truncation = self.replay.as_ref().and_then(|replay| replay.truncation.as_ref());
         self.notes
             .extend(truncation.map(|text| format!("{text}; they are ignored, as Redis does after a crash")));
-        Ok(total)
+        Ok((total, growth))
     }
 
     /// Starts a pass over the first input. Give the reader to [`Files::source`].

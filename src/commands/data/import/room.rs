@@ -1,0 +1,58 @@
+//! Checks that the records of an import fit the quota and the disks.
+
+use dkc_archive::growth::GrowthMeter;
+use dkc_archive::live::{size_in, size_request};
+use dkc_cluster::control::{ControlReply, ExportedRecord, IMPORT_RECORDS};
+
+use super::BATCH_TIMEOUT;
+use crate::commands::data::Server;
+use crate::error::{CommandError, codes};
+use crate::operation::load::LoadTarget;
+use crate::session::Session;
+
+/// The cluster before the import, and the growth by the records that were counted so far.
+pub(super) struct RoomCheck {
+    pub target: LoadTarget,
+    pub meter: GrowthMeter,
+}
+
+impl RoomCheck {
+    /// Counts records that are not stored yet, less the values that they replace.
+    pub(super) async fn count(
+        &mut self,
+        server: &mut Server,
+        batch: &[ExportedRecord],
+    ) -> Result<(), CommandError> {
+        for records in batch.chunks(IMPORT_RECORDS) {
+            let request = size_request(&server.namespace, records.iter().map(|record| &record.key));
+            let replies = match server.request_control(&request, BATCH_TIMEOUT).await {
+                Ok(ControlReply::Executed(replies)) => replies,
+                Ok(_) => return Err(CommandError::bug("unexpected reply to a lookup of keys")),
+                Err(error) if error.code == &codes::PROGRAM_TOO_OLD => Vec::new(),
+                Err(error) => return Err(error.now("nothing changed")),
+            };
+            // A key of unknown size counts as new, which can only overstate the growth.
+            let mut sizes = replies.into_iter().map(|reply| size_in(reply).unwrap_or(0));
+            for record in records {
+                self.meter.add(&server.namespace, record, sizes.next().unwrap_or(0));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the next batch of a pipe. Returns `true` once the operator has confirmed evictions.
+    pub(super) async fn admit_batch(
+        &mut self,
+        session: &mut Session,
+        server: &mut Server,
+        batch: &[ExportedRecord],
+    ) -> Result<bool, CommandError> {
+        self.count(server, batch).await?;
+        let growth = self.meter.growth();
+        if self.target.risks(&growth)?.confirm.is_none() {
+            return Ok(false);
+        }
+        session.ui.warn("the size of a pipe is unknown, so its further records may evict all present keys");
+        self.target.admit(session, &growth).await.map(|()| true)
+    }
+}

@@ -1,0 +1,104 @@
+//! Gives imports and migrations the check of quotas and disks that a restore gets through its plan.
+
+use std::collections::BTreeSet;
+
+use dkc_archive::growth::exceeds_shown;
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::control::QuotaStatus;
+use dkc_inventory::model::Inventory;
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::plan::Plan;
+use dkc_inventory::plan::forecast::Growth;
+use dkc_inventory::ring_facts::RingFacts;
+use dkc_kv::quota::Policy;
+
+use super::loss;
+use super::observe::observe;
+use crate::error::{CommandError, codes};
+use crate::session::Session;
+
+/// The namespaces that are about to get records, and their cluster as it was observed.
+pub(crate) struct LoadTarget {
+    verb: &'static str,
+    cluster: ClusterName,
+    namespaces: Vec<Namespace>,
+    inventory: Inventory,
+    observed: ObservedState,
+    /// Each server's part of the quotas of these namespaces.
+    quotas: Vec<QuotaStatus>,
+}
+
+impl LoadTarget {
+    pub(crate) async fn observe(
+        session: &mut Session,
+        verb: &'static str,
+        cluster: &ClusterName,
+        namespaces: Vec<Namespace>,
+    ) -> Result<LoadTarget, CommandError> {
+        let inventory = session.inventory()?;
+        let servers = inventory.servers_of(cluster);
+        let hosts: BTreeSet<_> = servers.iter().filter_map(|server| inventory.host_of(server)).collect();
+        let (inventory, observed) = observe(session, hosts).await?;
+        let Some(facts) = RingFacts::of(&inventory, &observed, cluster) else {
+            let message = format!("{verb}: no server of {cluster} reports its quotas");
+            return Err(CommandError::unchanged(&codes::NO_SERVER, message)
+                .next(format!("status cluster -n {cluster}")));
+        };
+        let quotas = facts.statuses.iter().flat_map(|status| &status.quotas);
+        let quotas = quotas.filter(|part| namespaces.contains(&part.namespace)).cloned().collect();
+        Ok(LoadTarget { verb, cluster: cluster.clone(), namespaces, inventory, observed, quotas })
+    }
+
+    pub(crate) fn has_quota(&self) -> bool {
+        !self.quotas.is_empty()
+    }
+
+    /// Returns the largest quota that a server enforces for the namespace.
+    pub(crate) fn quota_bytes(&self, namespace: &Namespace) -> Option<u64> {
+        self.quotas.iter().filter(|part| part.namespace == *namespace).map(|part| part.quota.bytes_max).max()
+    }
+
+    /// Returns the size of the present keys that a quota could evict.
+    pub(crate) fn evictable_bytes(&self) -> u64 {
+        self.quotas.iter().filter(|part| part.quota.policy != Policy::Refuse).map(|part| part.bytes).sum()
+    }
+
+    /// Returns the risks of this growth as a plan without steps, or the reason to refuse it.
+    pub(crate) fn risks(&self, growth: &Growth) -> Result<Plan, CommandError> {
+        let mut risks = growth
+            .check_as_restore(&self.inventory, &self.observed, &self.cluster)
+            .map_err(super::refused(self.verb))?;
+        // Unlike a restore, a load that a quota may stop can simply be repeated.
+        risks.confirm.take_if(|_| self.evictable_bytes() == 0);
+        Ok(risks)
+    }
+
+    /// Returns whether this growth makes nothing worse.
+    pub(crate) fn has_room_for(&self, growth: &Growth) -> bool {
+        self.risks(growth).is_ok_and(|risks| risks.impact.is_empty())
+    }
+
+    /// Shows the risks, and asks for the confirmation word if present keys may be evicted. A dry run only
+    /// names the word.
+    pub(crate) async fn admit(&self, session: &mut Session, growth: &Growth) -> Result<(), CommandError> {
+        let risks = self.risks(growth)?;
+        risks.impact.iter().for_each(|line| session.ui.warn(line));
+        let Some(word) = risks.confirm else { return Ok(()) };
+        if session.settings.dry_run {
+            session.ui.say(&format!("  to confirm: {word}"));
+            return Ok(());
+        }
+        session.confirm_word("This may evict keys that the namespace has now.", &word)?;
+        if !loss::asks_for_word(session) {
+            return Ok(());
+        }
+        let now = LoadTarget::observe(session, self.verb, &self.cluster, self.namespaces.clone()).await?;
+        match now.risks(growth)?.confirm {
+            Some(other) if other != word => Err(loss::changed_error("the inventory has changed")),
+            Some(_) if exceeds_shown(self.evictable_bytes(), now.evictable_bytes()) => {
+                Err(loss::changed_error("the namespace has grown"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
