@@ -294,6 +294,41 @@ fn the_copy_survives_a_source_that_loses_its_keys() {
         assert!(output.contains("history of writes") && output.contains("--start-over"), "{output}");
     }
     assert_eq!([ask(&port, "dbsize"), ask(&port, "get k1")], ["5", "newer"]);
+    a_confirmation_covers_only_the_expected_loss(&loopback, &port, &redis, &empty);
+}
+
+fn a_confirmation_covers_only_the_expected_loss(
+    loopback: &Loopback,
+    port: &str,
+    redis: &Redis,
+    other: &Redis,
+) {
+    let line = migrate(redis, "--idle 100ms --confirm c0");
+    fill(redis, 99);
+    loopback.ok(&format!("{line} --start-over"));
+    loopback.ok(&line);
+    run_command(redis, &format!("replicaof 127.0.0.1 {}", other.port));
+    wait_for("the other data", LIMIT, || (run_command(redis, "dbsize") == "1").then_some(()));
+    run_command(redis, "replicaof no one");
+    assert!(loopback.exits(&line, 1).contains("has only 1 now"));
+    run_command(redis, "eval \"for i=1,100 do redis.call('set','new'..i,i) end\" 0");
+    assert!(loopback.exits(&line, 1).contains("lacks most of them"));
+    assert_eq!([ask(port, "dbsize"), ask(port, "get k1")], ["100", "1"]);
+
+    // An application switches to dkc while the question is open.
+    let mut terminal = loopback.terminal(&migrate(other, "--idle 1s").split(' ').collect::<Vec<_>>());
+    terminal.expect("to continue");
+    let pairs: String = (0..20).map(|number| format!(" switched{number} v")).collect();
+    ask(port, &format!("mset{pairs}"));
+    assert_eq!(terminal.line("c0").expect("120 keys").expect("to continue").line("no").ends(), 5);
+
+    // A small source may replace keys that did not come from it, but only in the databases that were shown.
+    ask(port, "-n 2 set mine 1");
+    let running = Migration::start(loopback, &migrate(other, "--idle 1h --confirm c0"));
+    running.wait_for_output("in step");
+    run_command(other, "-n 2 set late 1");
+    assert!(running.exits(1).contains("--confirm does not cover"));
+    assert_eq!([ask(port, "dbsize"), ask(port, "-n 2 get mine")], ["1", "1"]);
 }
 
 #[test]
@@ -390,6 +425,9 @@ fn a_dry_run_finds_missing_certificates_permissions_and_space() {
     run_command(&redis, "eval \"for i=1,4 do redis.call('setrange','big'..i,500000,'x') end\" 0");
     run_command(&redis, "acl setuser mover ~* +psync");
     assert!(loopback.exits(&format!("{dry} --namespace small"), 1).contains("has a quota of"));
+    loopback.ok("data set -n c0 --namespace small mine kept");
+    assert!(loopback.exits(&format!("{line} --namespace small --confirm c0"), 1).contains("has a quota of"));
+    assert!(loopback.ok("data print -n c0 --namespace small mine").contains("kept"));
     assert!(run_command(&redis, "info stats").contains("sync_full:0\r"), "the source has not forked");
     loopback.ok(&line);
     assert_eq!(ask(&port, "dbsize"), "14");

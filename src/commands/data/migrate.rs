@@ -2,14 +2,17 @@
 //! [`dkc_archive::migrate`] on a thread of its own. This file serves that thread's requests.
 
 use std::path::{Path, PathBuf};
-use std::sync::mpsc as blocking;
+use std::sync::{Arc, mpsc as blocking};
 use std::time::Duration;
 
-use dkc_archive::migrate::{self, MigrateError, Options, Preview, Report, Settings, Shell, SourceUrl};
+use dkc_archive::migrate::{
+    self, DatabaseToMigrate, MigrateError, Options, Preview, Report, Settings, Shell, SourceUrl,
+};
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::units::format_size;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest};
+use dkc_inventory::plan::forecast::Growth;
 use dkc_platform::secrets;
 use tokio::sync::mpsc;
 
@@ -17,6 +20,7 @@ use super::server::{self, Server, word};
 use crate::arguments::{Secret, SecretText, parse_duration};
 use crate::error::{CommandError, codes};
 use crate::interrupt::Interrupt;
+use crate::operation::load::LoadTarget;
 use crate::session::Session;
 use crate::ui::numbers;
 
@@ -24,6 +28,9 @@ use crate::ui::numbers;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The directory beside the inventory that holds the progress of migrations.
 const DIRECTORY: &str = "migrations";
+/// The keys are assumed to need at most this multiple of the source's memory on a disk.
+const DISK_BYTES_PER_MEMORY_BYTE: u64 = 2;
+const VERB: &str = "data migrate";
 const PASSWORD_FILE_MAX_BYTES: usize = 4096;
 
 #[derive(Debug, clap::Args)]
@@ -171,23 +178,87 @@ fn loss_warning(keys: &[(Namespace, u64)], is_resuming: bool) -> String {
     }
 }
 
-pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
     let client_certificate =
         args.cert_file.clone().map(|chain| (chain.clone(), args.key_file.clone().unwrap_or(chain)));
     let (starts_over, keeps_existing) = (args.start_over, args.keep_existing);
     let options = options(session, server, args)?;
     check_no_upstream(session, &server.cluster, &options)?;
     check_accepts_writes(server).await?;
-    let job = Job { options, client_certificate, starts_over };
+    let job = &Arc::new(Job { options, client_certificate, starts_over });
     if session.settings.dry_run {
-        let preview = run_migration_thread(session, server, job, migrate::dry_run).await?;
-        return show_dry_run(session, &server.cluster, preview);
+        let (preview, growth) =
+            run_migration_thread(session, server, job, migrate::dry_run_with_growth).await?;
+        show_dry_run(session, &server.cluster, &preview)?;
+        admit(session, &server.cluster, &preview.databases, &growth, keeps_existing).await?;
+        return session.exit_if_pending(!preview.databases.is_empty() || !preview.at_risk.is_empty());
     }
+    check_room(session, server, job).await?;
     let directory = session.store.dir().join(DIRECTORY);
     std::fs::create_dir_all(&directory).map_err(|error| file_error("create", &directory, &error))?;
     session.store.keep_out_of_git(DIRECTORY)?;
     let report = run_migration_thread(session, server, job, migrate::run_with).await?;
     finish(session, &server.namespace, report, keeps_existing)
+}
+
+/// Checks the quotas and the disks before any key is deleted. That reads every key, so it is skipped if
+/// the keys clearly fit.
+async fn check_room(session: &mut Session, server: &mut Server, job: &Arc<Job>) -> Result<(), CommandError> {
+    let outline = run_migration_thread(session, server, job, migrate::outline).await?;
+    // A migration that resumes must reconnect before the source's backlog overflows.
+    if outline.is_copied && !job.options.keeps_existing {
+        return Ok(());
+    }
+    let target = LoadTarget::observe(session, VERB, &server.cluster, outline.namespaces).await?;
+    let fits = |memory_bytes: u64| {
+        let mut bound = Growth::default();
+        bound.add(&server.namespace, b"", memory_bytes.saturating_mul(DISK_BYTES_PER_MEMORY_BYTE), 0);
+        target.has_room_for(&bound)
+    };
+    if !target.has_quota() && outline.memory_bytes.is_some_and(fits) {
+        return Ok(());
+    }
+    let (databases, growth) = run_migration_thread(session, server, job, migrate::measure).await?;
+    admit(session, &server.cluster, &databases, &growth, job.options.keeps_existing).await
+}
+
+/// Judges the measured keys against the cluster as it is now.
+async fn admit(
+    session: &mut Session,
+    cluster: &ClusterName,
+    databases: &[DatabaseToMigrate],
+    growth: &Growth,
+    keeps_existing: bool,
+) -> Result<(), CommandError> {
+    let namespaces = databases.iter().map(|database| database.namespace.clone()).collect();
+    let target = LoadTarget::observe(session, VERB, cluster, namespaces).await?;
+    if keeps_existing {
+        return target.admit(session, growth).await;
+    }
+    // Both sides can never be equal if a quota evicts keys.
+    let excess =
+        |database: &DatabaseToMigrate| describe_excess(database, target.quota_bytes(&database.namespace)?);
+    fail_for_causes(databases.iter().filter_map(excess).collect())?;
+    // The present keys are deleted anyway, for which the migration asks its own question.
+    target.risks(growth)?.impact.iter().for_each(|line| session.ui.warn(line));
+    Ok(())
+}
+
+/// Describes a database that is larger than the quota of its namespace.
+fn describe_excess(database: &DatabaseToMigrate, quota_bytes: u64) -> Option<String> {
+    let (size, quota, namespace) =
+        (format_size(database.bytes), format_size(quota_bytes), &database.namespace);
+    (database.bytes > quota_bytes)
+        .then(|| format!("the keys need about {size}, but namespace {namespace} has a quota of {quota}"))
+}
+
+fn fail_for_causes(causes: Vec<String>) -> Result<(), CommandError> {
+    if causes.is_empty() {
+        return Ok(());
+    }
+    Err(CommandError::unchanged(&codes::MIGRATION, WOULD_FAIL)
+        .next("remove the cause, and then run the command again")
+        .causes(causes))
 }
 
 /// The owned form of [`Settings`], which can move to the migration's thread.
@@ -201,14 +272,16 @@ struct Job {
 async fn run_migration_thread<T: Send + 'static>(
     session: &Session,
     server: &mut Server,
-    job: Job,
+    job: &Arc<Job>,
     work: fn(&Settings<'_>, &dyn Shell) -> Result<T, MigrateError>,
 ) -> Result<T, CommandError> {
     let (calls, mut called) = mpsc::unbounded_channel();
     let channel = Channel { calls, interrupt: session.interrupt.clone() };
+    let job = job.clone();
     let thread = tokio::task::spawn_blocking(move || {
         let mut settings = Settings::from(&job.options);
-        (settings.client_certificate, settings.starts_over) = (job.client_certificate, job.starts_over);
+        (settings.client_certificate, settings.starts_over) =
+            (job.client_certificate.clone(), job.starts_over);
         work(&settings, &channel)
     });
     let mut requests = Requests { session, server, is_connected: true, has_started: false, failure: None };
@@ -272,6 +345,14 @@ impl Requests<'_> {
 
     fn confirm(&mut self, warning: &str) -> Result<(), MigrateError> {
         self.session.ui.warn(warning);
+        // The source has begun to use another database. No dry run could have shown this loss.
+        if self.has_started && self.session.settings.confirm.is_some() {
+            let message = "--confirm does not cover keys that were not at risk when the migration began";
+            let error = CommandError::new(&codes::MIGRATION, message).now(UNFINISHED);
+            return Err(
+                self.stop(error.next("save these keys if you need them, and then run the command again"))
+            );
+        }
         self.session
             .confirm_word("This overwrites data.", self.server.cluster.as_str())
             .map_err(|error| self.stop(if self.has_started { error.now(UNFINISHED) } else { error }))
@@ -345,7 +426,7 @@ fn finish(
     Ok(())
 }
 
-fn show_dry_run(session: &Session, cluster: &ClusterName, preview: Preview) -> Result<(), CommandError> {
+fn show_dry_run(session: &Session, cluster: &ClusterName, preview: &Preview) -> Result<(), CommandError> {
     let quotas = super::namespaces::quotas(&session.inventory()?, cluster);
     let mut causes: Vec<String> = preview.left_out.iter().map(|line| format!("left out: {line}")).collect();
     for database in &preview.databases {
@@ -353,27 +434,17 @@ fn show_dry_run(session: &Session, cluster: &ClusterName, preview: Preview) -> R
         session
             .ui
             .say(&format!("would move {keys} of database {} into namespace {namespace}", database.number));
-        if let Some(quota) = quotas.get(namespace).filter(|quota| database.bytes > quota.bytes_max) {
-            causes.push(format!(
-                "the keys need about {}, but namespace {namespace} has a quota of {}",
-                format_size(database.bytes),
-                format_size(quota.bytes_max)
-            ));
-        }
+        causes.extend(quotas.get(namespace).and_then(|quota| describe_excess(database, quota.bytes_max)));
     }
     if !preview.at_risk.is_empty() {
         let warning = loss_warning(&preview.at_risk, preview.is_resuming);
         session.ui.warn(&format!("{warning}. In a script, confirm that with --confirm {cluster}"));
     }
-    if !causes.is_empty() {
-        return Err(CommandError::unchanged(&codes::MIGRATION, WOULD_FAIL)
-            .next("remove the cause, and then run the command again")
-            .causes(causes));
-    }
+    fail_for_causes(causes)?;
     if preview.databases.is_empty() {
         session.ui.warn("the source has no keys to move");
     }
-    session.exit_if_pending(!preview.databases.is_empty() || !preview.at_risk.is_empty())
+    Ok(())
 }
 
 /// Refuses a standby or a fenced cluster. A server that does not know the question belongs to neither.

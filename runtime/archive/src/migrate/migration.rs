@@ -5,15 +5,22 @@ use std::collections::BTreeSet;
 use dkc_base::ids::Namespace;
 use dkc_base::text::count;
 
+use super::finished::FinishedMigration;
 use super::health::Health;
 use super::history::History;
 use super::interface::{MigrateError, Settings, Shell};
 use super::source::Source;
 use super::state::StateFile;
 use super::target::Target;
+use crate::growth::exceeds_shown;
 
 /// A source that lacks fewer keys than this has not lost its data, unless it is empty.
 const LOSS_MIN_KEYS: u64 = 20;
+/// The size of the sample that shows whether a restarted source still has the copied keys.
+const SAMPLE_KEYS: usize = 200;
+const SAMPLE_PAGES_MAX: usize = 64;
+/// The migration fails if the keys at risk have grown during this many questions in a row.
+const QUESTIONS_MAX: usize = 3;
 
 pub struct Migration<'m> {
     pub options: &'m Settings<'m>,
@@ -28,6 +35,7 @@ pub struct Migration<'m> {
 }
 
 /// The namespaces that a migration is about to take over.
+#[derive(Default)]
 pub struct Claims {
     databases: BTreeSet<u64>,
     /// The databases whose present keys are deleted.
@@ -38,6 +46,19 @@ pub struct Claims {
     pub is_resuming: bool,
     /// The number of keys that move.
     pub keys: u64,
+    /// A comparison of both sides, which precedes the question.
+    pub warning: Option<String>,
+}
+
+impl Claims {
+    /// Returns whether the cluster has gained keys, or the source has lost some, since `shown` was made.
+    fn loses_more_than(&self, shown: &Claims) -> bool {
+        self.at_risk.iter().any(|(namespace, keys)| {
+            let before = shown.at_risk.iter().find(|(other, _)| other == namespace);
+            exceeds_shown(before.map_or(0, |(_, keys)| *keys), *keys)
+                || has_lost_keys(shown.keys, &[self.keys])
+        })
+    }
 }
 
 impl<'m> Migration<'m> {
@@ -80,10 +101,16 @@ impl<'m> Migration<'m> {
             return Ok(true);
         }
         let Some(namespace) = self.options.namespace_of(database) else { return Ok(false) };
-        if let keys @ 1.. = self.target.count(database)? {
-            self.shell.confirm_loss(&[(namespace, keys)], false)?;
-            self.target.empty(database)?;
-        }
+        let Claims { emptied, .. } = self.confirm_claims(|migration| {
+            let present = migration.target.count(database)?;
+            let at_risk = Vec::from_iter((present > 0).then(|| (namespace.clone(), present)));
+            Ok(Claims {
+                emptied: Vec::from_iter((present > 0).then_some(database)),
+                at_risk,
+                ..Claims::default()
+            })
+        })?;
+        emptied.into_iter().try_for_each(|database| self.target.empty(database))?;
         self.state.change(|state| state.claimed.extend([database]))?;
         Ok(true)
     }
@@ -126,21 +153,97 @@ impl<'m> Migration<'m> {
             return Err(
                 self.keep_copy(format!("the migration from {other} has stopped and kept its copy; {counts}"))
             );
-        } else if has_lost_keys(cluster_count, &[keys]) {
-            self.shell.warn(&format!("{counts}; check that dkc does not hold the last copy"));
-        } else if !emptied.is_empty() {
-            self.shell.warn(&counts);
         }
-        Ok(Claims { databases, emptied, at_risk, is_resuming, keys })
+        if is_protected {
+            self.protect_finished_copy(&emptied)?;
+        }
+        let warning = if has_lost_keys(cluster_count, &[keys]) {
+            Some(format!("{counts}; check that dkc does not hold the last copy"))
+        } else {
+            (!emptied.is_empty()).then_some(counts)
+        };
+        Ok(Claims { databases, emptied, at_risk, is_resuming, keys, warning })
+    }
+
+    /// Ends the migration if it would delete the copy of a finished one whose source has lost those keys.
+    fn protect_finished_copy(&mut self, emptied: &[u64]) -> Result<(), MigrateError> {
+        let now: Vec<History> = self.source.health()?.into_iter().map(|shard| shard.history).collect();
+        let finished = FinishedMigration::read(self.options);
+        let Some(finished) = finished.filter(|finished| finished.has_source(self.options, &now)) else {
+            return Ok(());
+        };
+        let shards = self.source.keyspaces()?;
+        for (&database, &copied) in finished.keys.iter().filter(|(database, _)| emptied.contains(database)) {
+            let copied = copied.min(self.target.count(database)?);
+            let source_counts: Vec<u64> =
+                shards.iter().map(|all| all.get(&database).copied().unwrap_or(0)).collect();
+            let loss = if has_lost_keys(copied, &source_counts) {
+                format!("has only {} now", source_counts.iter().sum::<u64>())
+            } else if copied > 0 && finished.is_history_lost(&now) && self.source_lacks_most_keys(database)? {
+                "lacks most of them after a restart or a failover".into()
+            } else {
+                continue;
+            };
+            return Err(self.keep_copy(format!(
+                "namespace {} has {} from an earlier migration, but database {database} of the source {loss}",
+                self.target.namespace(database),
+                count(copied, "key")
+            )));
+        }
+        Ok(())
+    }
+
+    /// Looks up a sample of the cluster's keys in the source, which may have been filled with other keys.
+    fn source_lacks_most_keys(&mut self, database: u64) -> Result<bool, MigrateError> {
+        let (mut sample, mut cursor) = (Vec::new(), None);
+        for _ in 0..SAMPLE_PAGES_MAX {
+            let (records, next) = self.target.export(database, cursor)?;
+            let names =
+                records.iter().filter(|record| !record.continues).flat_map(|record| record.key.to_bytes());
+            sample.extend(names.map(|name| (database, name.into())));
+            cursor = next;
+            if cursor.is_none() || sample.len() >= SAMPLE_KEYS {
+                break;
+            }
+        }
+        sample.truncate(SAMPLE_KEYS);
+        let (all, mut missing) = (sample.len(), 0);
+        self.source.fetch(sample, false, &mut |fetched| {
+            missing += usize::from(fetched.value.is_none());
+            Ok(())
+        })?;
+        Ok(2 * missing > all)
+    }
+
+    /// Returns claims that the operator has confirmed. Both sides can change while the question is open, so
+    /// `find` runs again after it, and a larger loss needs another answer.
+    fn confirm_claims(
+        &mut self,
+        find: impl Fn(&mut Self) -> Result<Claims, MigrateError>,
+    ) -> Result<Claims, MigrateError> {
+        let mut shown = find(self)?;
+        if shown.at_risk.is_empty() {
+            return Ok(shown);
+        }
+        for _ in 0..QUESTIONS_MAX {
+            shown.warning.iter().for_each(|warning| self.shell.warn(warning));
+            self.shell.confirm_loss(&shown.at_risk, shown.is_resuming)?;
+            let now = find(self)?;
+            if !now.loses_more_than(&shown) {
+                return Ok(now);
+            }
+            self.shell.warn("the keys have changed since the question was asked");
+            shown = now;
+        }
+        Err(MigrateError::Refused(
+            "the keys that the migration would delete keep growing; stop the writes to dkc".into(),
+        ))
     }
 
     /// Asks once for all claims, and deletes the keys that are no part of the copy. Returns the number of
     /// keys that move.
     pub fn claim_all(&mut self) -> Result<u64, MigrateError> {
-        let Claims { databases, emptied, at_risk, is_resuming, keys } = self.claims()?;
-        if !at_risk.is_empty() {
-            self.shell.confirm_loss(&at_risk, is_resuming)?;
-        }
+        let Claims { databases, emptied, keys, .. } = self.confirm_claims(Self::claims)?;
         if self.options.starts_over && !self.state.is_confirmed {
             self.state.change(|state| (state.positions, state.histories) = (Vec::new(), Vec::new()))?;
         }
@@ -261,6 +364,19 @@ fn has_lost_keys(cluster_count: u64, source_counts: &[u64]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_confirmation_covers_small_changes_but_no_larger_loss() {
+        let claims = |namespace: &str, present, keys| Claims {
+            at_risk: vec![(namespace.parse().unwrap(), present)],
+            keys,
+            ..Claims::default()
+        };
+        let is_larger = |now: Claims| now.loses_more_than(&claims("a", 100, 100));
+        assert!(!is_larger(claims("a", 110, 80)) && !is_larger(Claims::default()));
+        assert!(is_larger(claims("a", 111, 100)) && is_larger(claims("b", 1, 100)));
+        assert!(is_larger(claims("a", 100, 1)), "the source was flushed");
+    }
 
     #[test]
     fn an_emptied_shard_is_a_loss_and_ordinary_deletions_are_not() {

@@ -24,6 +24,7 @@
 mod address;
 mod compare;
 mod feed;
+mod finished;
 mod follow;
 mod health;
 mod history;
@@ -34,6 +35,7 @@ mod preflight;
 mod remaining;
 mod replicate;
 mod retry;
+mod size;
 mod source;
 mod spool;
 mod state;
@@ -44,11 +46,13 @@ use std::time::{Duration, Instant};
 
 pub use address::SourceUrl;
 use dkc_base::ids::Namespace;
+use dkc_inventory::plan::forecast::Growth;
 use dkc_platform::retry::Retry;
 pub use interface::{MigrateError, Options, Report, Settings, Shell};
 use migration::Migration;
-pub use preflight::{DatabaseToMigrate, Preview};
+pub use preflight::Preview;
 use retry::{Attempt, Retries};
+pub use size::{DatabaseToMigrate, Outline};
 use source::Source;
 use state::StateFile;
 
@@ -65,8 +69,41 @@ pub fn preview(options: &Options) -> Result<Vec<(u64, Namespace, u64)>, MigrateE
 /// Checks everything that the migration needs, and changes nothing.
 #[doc(hidden)]
 pub fn dry_run(options: &Settings<'_>, shell: &dyn Shell) -> Result<Preview, MigrateError> {
+    dry_run_with_growth(options, shell).map(|(preview, _)| preview)
+}
+
+/// Like [`dry_run`], and also returns the growth of the cluster.
+#[doc(hidden)]
+pub fn dry_run_with_growth(
+    options: &Settings<'_>,
+    shell: &dyn Shell,
+) -> Result<(Preview, Growth), MigrateError> {
+    inspect(options, shell, preflight::dry_run)
+}
+
+/// Describes the migration without reading any key.
+#[doc(hidden)]
+pub fn outline(options: &Settings<'_>, shell: &dyn Shell) -> Result<Outline, MigrateError> {
+    inspect(options, shell, size::outline)
+}
+
+/// Reads every key of the source, and returns the databases that move and the growth of the cluster.
+#[doc(hidden)]
+pub fn measure(
+    options: &Settings<'_>,
+    shell: &dyn Shell,
+) -> Result<(Vec<DatabaseToMigrate>, Growth), MigrateError> {
+    inspect(options, shell, size::measure)
+}
+
+/// Connects to the source for work that changes nothing.
+fn inspect<T>(
+    options: &Settings<'_>,
+    shell: &dyn Shell,
+    work: fn(&mut Migration<'_>) -> Result<T, MigrateError>,
+) -> Result<T, MigrateError> {
     let mut state = StateFile::peek(options)?;
-    preflight::dry_run(&mut Migration::new(options, shell, Source::connect(options, &[])?, &mut state))
+    work(&mut Migration::new(options, shell, Source::connect(options, &[])?, &mut state))
 }
 
 /// Runs the migration to its end. It reconnects after temporary failures.

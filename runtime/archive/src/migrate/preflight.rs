@@ -3,18 +3,16 @@
 //!
 //! The checks call the same functions as the migration, so a command that it needs cannot be missed.
 
-use std::collections::BTreeMap;
-
 use dkc_base::ids::Namespace;
+use dkc_inventory::plan::forecast::Growth;
 use dkc_kv::operation::KeyAct;
 use dkc_resp::reply::ServerReply;
-use dkc_tablet::rows::ROW_OVERHEAD_BYTES;
 
 use super::interface::MigrateError;
 use super::link::Link;
 use super::migration::Migration;
-use super::source::KeyScan;
-use super::{remaining, verdict};
+use super::size::{DatabaseToMigrate, measure};
+use super::verdict;
 
 /// From this version on, Redis refuses a `PSYNC` with an invalid offset. Earlier versions send a snapshot.
 const VERSION_WITH_CHECKED_OFFSET: u32 = 7;
@@ -30,16 +28,6 @@ pub struct Preview {
     pub is_resuming: bool,
     /// The data that would not move, with a line for each reason.
     pub left_out: Vec<String>,
-}
-
-#[doc(hidden)]
-#[derive(Debug)]
-pub struct DatabaseToMigrate {
-    pub number: u64,
-    pub namespace: Namespace,
-    pub keys: u64,
-    /// The approximate size by which the keys would count towards a quota.
-    pub bytes: u64,
 }
 
 /// Reads one key of each database from each shard, which needs the permissions of a comparison.
@@ -82,41 +70,17 @@ fn probe_for_refusal(
 }
 
 /// Runs all checks, and reads every key that would move.
-pub fn dry_run(migration: &mut Migration<'_>) -> Result<Preview, MigrateError> {
+pub fn dry_run(migration: &mut Migration<'_>) -> Result<(Preview, Growth), MigrateError> {
     let (options, shell, mut preview) = (migration.options, migration.shell, Preview::default());
     // A server of an early release cannot execute the commands of a migration, not even this read.
     let key = (options.url.database.unwrap_or(0), "dry-run".into());
     migration.target.on_each(&[key], &[KeyAct::Exists { others: Vec::new() }.into()])?;
     if !options.keeps_existing {
         let claims = migration.claims()?;
+        claims.warning.inspect(|warning| shell.warn(warning));
         (preview.at_risk, preview.is_resuming) = (claims.at_risk, claims.is_resuming);
     }
-    let (databases, total) = migration.moving_databases()?;
-    let (mut scan, mut seen) = (KeyScan::new(&migration.source, databases.into_iter()), 0);
-    let mut sizes = BTreeMap::<u64, u64>::new();
-    shell.begin("check", total);
-    while let Some(keys) = scan.next_page(&mut migration.source)? {
-        shell.check_stop()?;
-        seen += keys.len() as u64;
-        let Migration { source, target, .. } = &mut *migration;
-        let keys = if options.keeps_existing { remaining::unsettled_keys(target, keys)? } else { keys };
-        source.fetch(keys, false, &mut |fetched| {
-            let Some(saved) = fetched.value else { return Ok(()) };
-            let bytes = saved.key.len() + saved.content.as_ref().map_or(0, |content| content.size_bytes());
-            let refusal = if options.keeps_existing {
-                remaining::refusal(target, &saved)
-            } else {
-                target.limits().records(saved).err()
-            };
-            match refusal {
-                Some(reason) => drop(target.left_out.insert(fetched.key, reason)),
-                None => *sizes.entry(fetched.key.0).or_default() += bytes as u64 + ROW_OVERHEAD_BYTES,
-            }
-            Ok(())
-        })?;
-        shell.advance(seen.min(total), "keys".into());
-    }
-    shell.end(dkc_base::text::count(seen, "key"));
+    let (databases, growth) = measure(migration)?;
     if !options.keeps_existing && !options.scans {
         warn_of_scan(migration)?;
     }
@@ -124,12 +88,7 @@ pub fn dry_run(migration: &mut Migration<'_>) -> Result<Preview, MigrateError> {
     if preview.left_out.is_empty() && !options.starts_over {
         verdict::require_keys(migration)?;
     }
-    let moving = |(number, keys)| {
-        let bytes = sizes.get(&number).copied().unwrap_or(0);
-        Some(DatabaseToMigrate { number, namespace: options.namespace_of(number)?, keys, bytes })
-    };
-    preview.databases = migration.source.databases()?.into_iter().filter_map(moving).collect();
-    Ok(preview)
+    Ok((Preview { databases, ..preview }, growth))
 }
 
 /// Warns if the migration would have to scan the source, which needs a longer pause of the writes.

@@ -200,6 +200,16 @@ impl Source {
         Ok(all)
     }
 
+    /// Returns the memory that all shards use, or `None` if one does not tell.
+    pub fn memory_bytes(&mut self) -> Result<Option<u64>, MigrateError> {
+        let used = |shard: &mut Shard| {
+            let info = shard.link.request(&[b"INFO", b"memory"])?;
+            let mut lines = info.text().unwrap_or_default().lines();
+            Ok(lines.find_map(|line| line.strip_prefix("used_memory:")?.parse::<u64>().ok()))
+        };
+        self.shards.iter_mut().map(used).sum()
+    }
+
     /// Returns the number of function libraries, or 0 if the source does not tell.
     pub fn libraries(&mut self) -> Result<usize, MigrateError> {
         Ok(self.shards[0].link.request(&[b"FUNCTION", b"LIST"])?.items().len())

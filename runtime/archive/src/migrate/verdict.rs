@@ -7,10 +7,12 @@
 //! 3. The same servers are still the source, and they still have their data.
 //! 4. The source has keys.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_platform::retry::Retry;
 
+use super::finished::FinishedMigration;
 use super::interface::{MigrateError, Report};
 use super::link::SILENCE_MAX;
 use super::migration::Migration;
@@ -49,7 +51,14 @@ pub fn conclude<'m>(
         require_keys(migration)?;
     }
     let claimed = migration.state.get().claimed.iter();
-    let keys = claimed.map(|database| migration.target.count(*database)).sum::<Result<_, _>>()?;
+    let counts = claimed.map(|database| Ok((*database, migration.target.count(*database)?)));
+    let counts: BTreeMap<u64, u64> = counts.collect::<Result<_, MigrateError>>()?;
+    let (keys, histories) = (counts.values().sum(), migration.state.get().copied_histories());
+    if let Err(error) = FinishedMigration::save(migration.options, counts, histories) {
+        migration.shell.warn(&format!(
+            "cannot record the migration, so a repetition would not protect this copy: {error}"
+        ));
+    }
     migration.state.remove()?;
     Ok(Some(Equal(Report { keys, left_out })))
 }
