@@ -5,7 +5,8 @@
 //! to its [`ExtensionLimits`].
 //!
 //! A large frame holds up these queries or their replies. Timeouts are therefore also extended while one is
-//! under way, because a retry would only queue more data behind it.
+//! under way, because a retry would only queue more data behind it. The answer `NotLeading` overrides
+//! this, so that a steady flow of large frames cannot delay a failover.
 //!
 //! *Invariant:* only a server that is heard extends a timeout. A request to a server that is dead, frozen or
 //! partitioned times out as usual.
@@ -40,6 +41,8 @@ struct ConfirmationTimes {
 #[derive(Default)]
 pub(super) struct Confirmations {
     by_group: BTreeMap<GroupId, ConfirmationTimes>,
+    /// When the server answered `NotLeading`, for each group for which that was its last answer.
+    denied_at: BTreeMap<GroupId, Instant>,
     /// When a large frame last kept confirmations from arriving.
     congested_at: Option<Instant>,
 }
@@ -48,12 +51,16 @@ impl Confirmations {
     pub fn note(&mut self, group: GroupId, progress: Progress, now: Instant) {
         let earlier = self.by_group.remove(&group).and_then(|confirmed| confirmed.executing);
         let executing = match progress {
-            Progress::NotLeading => return,
+            Progress::NotLeading => {
+                self.denied_at.insert(group, now);
+                return;
+            }
             // Keep the time of the last `Executing` report, because a command that has finished executing
             // needs a moment to be replicated.
             Progress::Replicating => earlier,
             Progress::Executing => Some(now),
         };
+        self.denied_at.remove(&group);
         self.by_group.insert(group, ConfirmationTimes { leading: now, executing });
     }
 
@@ -63,6 +70,8 @@ impl Confirmations {
 
     pub fn remove_expired(&mut self, now: Instant) {
         self.by_group.retain(|_, confirmed| now < confirmed.leading + CONFIRMATION_VALID);
+        // The server may lead again, and a large frame may hold up that answer.
+        self.denied_at.retain(|_, at| now < *at + CONFIRMATION_VALID);
     }
 
     pub fn is_leading(&self, group: GroupId) -> bool {
@@ -71,6 +80,9 @@ impl Confirmations {
 
     /// Returns true if a request to this group may keep waiting although its own timeout has passed.
     pub fn extends(&self, group: GroupId, limits: ExtensionLimits, now: Instant) -> bool {
+        if self.denied_at.contains_key(&group) {
+            return false;
+        }
         let is_valid = |at: Instant, limit: Instant| now < limit.min(at + CONFIRMATION_VALID);
         self.congested_at.is_some_and(|at| is_valid(at, limits.executing))
             || self.by_group.get(&group).is_some_and(|confirmed| {
@@ -94,6 +106,29 @@ mod tests {
         {
             confirmations.note_congestion(at(congested_ms));
             assert_eq!(confirmations.extends(GroupId(1), limits, at(now_ms)), want, "{now_ms}");
+        }
+    }
+
+    #[test]
+    fn a_large_frame_does_not_extend_a_request_to_a_server_that_no_longer_leads() {
+        let (start, mut confirmations) = (Instant::now(), Confirmations::default());
+        let at = |ms| start + Duration::from_millis(ms);
+        let limits = ExtensionLimits { leading: at(0), executing: at(9_000) };
+        for (now_ms, answer, want) in [
+            (250, Some(Progress::NotLeading), false),
+            (1_000, None, false),
+            (1_250, None, true),
+            (1_500, Some(Progress::NotLeading), false),
+            (1_750, Some(Progress::Replicating), true),
+        ] {
+            let now = at(now_ms);
+            if let Some(progress) = answer {
+                confirmations.note(GroupId(1), progress, now);
+            }
+            confirmations.note_congestion(now);
+            confirmations.remove_expired(now);
+            assert_eq!(confirmations.extends(GroupId(1), limits, now), want, "{now_ms}");
+            assert!(confirmations.extends(GroupId(2), limits, now), "another group");
         }
     }
 
