@@ -12,7 +12,7 @@ use super::read_ahead::ReadAhead;
 pub struct LogEnds {
     appended: AtomicU64,
     committed: AtomicU64,
-    /// The index after the last large entry that was appended.
+    /// The index after the last large entry that was appended, or 0 if a truncation has removed it.
     large: AtomicU64,
     grown: Notify,
     /// Limits how much of the committed part is in memory before it is applied.
@@ -41,6 +41,13 @@ impl LogEnds {
         self.large.store(index + 1, Ordering::Relaxed);
     }
 
+    /// Records that the entries from this index on were removed.
+    pub(crate) fn note_truncation(&self, from: u64) {
+        if from < self.large.load(Ordering::Relaxed) {
+            self.large.store(0, Ordering::Relaxed);
+        }
+    }
+
     pub(crate) fn has_uncommitted_large_entry(&self) -> bool {
         self.committed() < self.large.load(Ordering::Relaxed)
     }
@@ -53,6 +60,22 @@ impl LogEnds {
                 return;
             }
             grown.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_entry_is_not_awaited_after_a_truncation_has_removed_it() {
+        for (from, want) in [(8, true), (7, false), (6, false)] {
+            let ends = LogEnds::default();
+            ends.set_committed(5);
+            ends.note_large_entry(7);
+            ends.note_truncation(from);
+            assert_eq!(ends.has_uncommitted_large_entry(), want, "{from}");
         }
     }
 }

@@ -176,6 +176,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |id| id.index + 1);
+        self.1.note_truncation(from);
         submit_and_wait(|done| self.0.truncate_from(from, done)).await
     }
 
