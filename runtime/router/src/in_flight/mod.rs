@@ -48,7 +48,7 @@ pub(super) const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// leave the outcome unknown. The largest command needs this long only on a host that is badly overloaded.
 const WRITE_EXTRA_WAIT_MAX: Duration = Duration::from_secs(120);
 /// The time that a large write gets in addition to its deadline. It may have to wait for other large writes.
-const EXTRA_TIME_PER_MIB: Duration = Duration::from_millis(500);
+const TRANSFER_TIME_PER_MIB: Duration = Duration::from_millis(500);
 /// The number of failed attempts (30 ms of backoff in total) during which a command waits for a connection to
 /// the presumed leader that is still opening. After that it tries another replica.
 const CONNECTING_FAILURES_MAX: u32 = 4;
@@ -567,7 +567,7 @@ impl InFlightCommand {
         let Command::Write(write) = &self.request.command else { return };
         let bytes = write.payload_bytes();
         if bytes > LARGE_FRAME_BYTES {
-            let allowed = self.shared.deadline() + EXTRA_TIME_PER_MIB * (bytes >> 20) as u32;
+            let allowed = self.shared.deadline() + TRANSFER_TIME_PER_MIB * (bytes >> 20) as u32;
             self.deadline = self.deadline.max(self.started + allowed);
         }
         if matches!(self.last_error, LastError::Unknown(_)) && self.extended_after < self.unknown_answers {
