@@ -26,12 +26,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use dkc_platform::durable_file;
 use dkc_platform::retry::Retry;
 use fjall::{AbstractTree, Database, Keyspace, PersistMode, Readable};
+use parking_lot::Mutex;
 
 use crate::engine::{Engine, EntryCounts, IngestedRow, Ingestion, Sizes, Verifier, View, Visit, VisitEntry};
 use crate::incarnation::Incarnations;
@@ -48,6 +49,8 @@ const KEY_MAX_BYTES: usize = u16::MAX as usize;
 const COPY_BELOW_BYTES: usize = 4096;
 /// Loading a larger value can take long enough to delay heartbeats.
 const QUICK_VALUE_MAX_BYTES: usize = 8 * 1024 * 1024;
+/// How long after the last use of a large value lookups count as slow.
+const LARGE_VALUES_EXPECTED: Duration = Duration::from_secs(600);
 /// An ingestion waits while level 0 of the LSM tree has this many sorted runs, because each one makes every
 /// read slower.
 const WAITING_RUNS_MAX: usize = 20;
@@ -122,15 +125,30 @@ struct Fjall {
     large_values: Arc<LargeValues>,
 }
 
-/// Records whether a large value has been written or read since the start. A lookup learns the size of a
-/// value only by loading it, so any later one may be slow.
+/// Records whether a large value has been written or read recently. A lookup learns the size of a value only
+/// by loading it, so any later one may be slow.
 #[derive(Default)]
-struct LargeValues(AtomicBool);
+struct LargeValues {
+    /// Whether `expected_until` is set, so that a store with small values needs no lock.
+    is_set: AtomicBool,
+    expected_until: Mutex<Option<Instant>>,
+}
 
 impl LargeValues {
     fn note(&self, value: Option<&Bytes>) {
         if value.is_some_and(|value| value.len() > QUICK_VALUE_MAX_BYTES) {
-            self.0.store(true, Ordering::Relaxed);
+            let mut until = self.expected_until.lock();
+            *until = Some(Instant::now() + LARGE_VALUES_EXPECTED);
+            self.is_set.store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn are_expected(&self, now: impl FnOnce() -> Instant) -> bool {
+        self.is_set.load(Ordering::Relaxed) && {
+            let mut until = self.expected_until.lock();
+            *until = until.filter(|until| now() < *until);
+            self.is_set.store(until.is_some(), Ordering::Relaxed);
+            until.is_some()
         }
     }
 }
@@ -290,7 +308,7 @@ impl Engine for Fjall {
     fn may_block(&self) -> bool {
         Arc::strong_count(&self.changing) > 1
             || self.database.active_compactions() > 0
-            || self.large_values.0.load(Ordering::Relaxed)
+            || self.large_values.are_expected(Instant::now)
     }
 
     fn release(&self) -> Result<(), StorageError> {
@@ -491,9 +509,15 @@ mod tests {
     }
 
     #[test]
-    fn lookups_may_block_once_the_engine_has_a_large_value() {
+    fn lookups_may_block_for_a_while_after_the_use_of_a_large_value() {
         let test = open_new();
-        let has_large_values = || test.engine.large_values.0.swap(false, Ordering::Relaxed);
+        let has_large_values = || {
+            let large_values = &test.engine.large_values;
+            let are_expected = large_values.are_expected(Instant::now);
+            assert!(!large_values.are_expected(|| Instant::now() + LARGE_VALUES_EXPECTED));
+            assert!(!large_values.are_expected(Instant::now));
+            are_expected
+        };
         for (bytes, want) in [(QUICK_VALUE_MAX_BYTES, false), (QUICK_VALUE_MAX_BYTES + 1, true)] {
             let mut ingestion = test.engine.begin().unwrap();
             ingestion.write(vec![(b"row".to_vec(), Some(vec![0; bytes].into()))]).unwrap();
