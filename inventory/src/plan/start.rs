@@ -1,8 +1,8 @@
 //! Plans `start`, which starts all stopped nodes at once. The first start of a cluster also bootstraps its
 //! ring, which requires all initial members.
 //!
-//! Running nodes are not touched. The plan waits for those that do not answer yet, for example because of
-//! their `before_start_*` parameters, or because their service manager has just restarted them.
+//! Running nodes are not touched. The plan waits for a running node that does not answer yet, for example
+//! because of its `before_start_*` parameters, or because its service manager has just restarted it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

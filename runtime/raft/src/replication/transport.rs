@@ -1,5 +1,5 @@
 //! Carries Raft messages to other servers. All groups share one multiplexed connection to each server.
-//! Snapshots and large entries use separate connections, so that bulk data never delays a heartbeat.
+//! Snapshots and large entries use separate connections, so that no heartbeat is queued behind them.
 //!
 //! The code works around two properties of openraft:
 //!
@@ -63,7 +63,7 @@ pub struct Transport {
     messages: Peers,
     snapshots: Peers,
     /// Separate connections for the requests of slaves that this server relays to a leader, for the rows that
-    /// a rebuild copies, and for large entries. This traffic thus never delays heartbeats and votes.
+    /// a rebuild copies, and for large entries. Heartbeats and votes are not queued behind this traffic.
     relays: Peers,
     targets: RwLock<BTreeMap<NodeId, Target>>,
     peer_set: watch::Sender<Arc<PeerSet>>,
