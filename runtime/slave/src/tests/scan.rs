@@ -43,6 +43,36 @@ fn page(reply: &RespReply) -> (String, Vec<String>) {
     (text(cursor), found.iter().map(text).collect())
 }
 
+/// Runs the commands in a transaction, and returns the page that the first one finds.
+async fn step_in_transaction(client: &mut Answers, commands: &[&[&str]]) -> (String, Vec<String>) {
+    ask(client, &["MULTI"]).await;
+    for command in commands {
+        ask(client, command).await;
+    }
+    let RespReply::All(_, replies) = ask(client, &["EXEC"]).await else { panic!("{commands:?}") };
+    page(&replies[0])
+}
+
+#[tokio::test]
+async fn a_scan_in_a_transaction_follows_its_count_unless_it_must_be_atomic() {
+    let (_slaves, mut all) = two().await;
+    let client = &mut all[0];
+    for number in 0..100 {
+        ask(client, &["SET", &format!("key{number}"), "v"]).await;
+    }
+    let (mut cursor, mut found, mut steps) = ("0".to_owned(), BTreeSet::new(), 0);
+    while steps == 0 || cursor != "0" {
+        let (next, keys) = step_in_transaction(client, &[&["SCAN", &cursor, "COUNT", "12"]]).await;
+        assert!(keys.len() <= 12 && steps < 100, "{keys:?}");
+        found.extend(keys);
+        (cursor, steps) = (next, steps + 1);
+    }
+    assert_eq!(found.len(), 100);
+    let (cursor, keys) =
+        step_in_transaction(client, &[&["SCAN", "0", "COUNT", "12"], &["DEL", "key0"]]).await;
+    assert_eq!((cursor.as_str(), keys.len()), ("0", 100));
+}
+
 const KEYS: usize = 70_000;
 
 #[tokio::test]

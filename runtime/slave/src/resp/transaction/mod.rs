@@ -62,6 +62,8 @@ pub(super) struct Transaction {
     is_sealed: bool,
     has_select: bool,
     queue: Vec<QueuedCommand>,
+    /// The first command, if it is a `SCAN` that was queued as an operation.
+    first_scan: Option<Box<dkc_resp::Request>>,
     /// The size of the queued commands.
     queued_bytes: usize,
     /// The memory for the bytes beyond `UNRESERVED_MAX_BYTES`. It is held until `EXEC` has its reply, so such
@@ -152,6 +154,17 @@ impl Transaction {
         }
         self.queued_bytes += bytes;
         true
+    }
+
+    /// Lets the slave run a `SCAN` that has nothing to be atomic with. As an operation, it would ignore its
+    /// cursor and `COUNT`, and return all keys.
+    fn release_lone_scan(&mut self) {
+        if let Some(scan) = self.first_scan.take()
+            && self.queue.len() == 1
+            && !self.is_watching()
+        {
+            self.queue[0] = QueuedCommand::Server(*scan);
+        }
     }
 
     pub fn defer_watches(&mut self, keys: Vec<Bytes>) {
@@ -254,8 +267,15 @@ impl Resp {
     ) -> ParseOutcome<Resp> {
         let is_in_one_slot =
             self.namespace.tag().is_some() && self.service.upstream.is_none() && !self.transaction.is_sealed;
-        let request =
-            request.on_namespace().filter(|_| is_in_one_slot).map_or(request, dkc_resp::Request::Operation);
+        let request = match request.on_namespace().filter(|_| is_in_one_slot) {
+            Some(operation) => {
+                if self.transaction.queue.is_empty() && matches!(request, dkc_resp::Request::Scan(_)) {
+                    self.transaction.first_scan = Some(Box::new(request));
+                }
+                dkc_resp::Request::Operation(operation)
+            }
+            None => request,
+        };
         let queued = match request {
             dkc_resp::Request::Multi => {
                 return self.refuse_without_abort("ERR MULTI calls can not be nested");
@@ -265,6 +285,7 @@ impl Resp {
             }
             dkc_resp::Request::Exec => {
                 self.check_watch_continuity();
+                self.transaction.release_lone_scan();
                 return ParseOutcome::Alone(Alone::Exec);
             }
             dkc_resp::Request::Discard => {
