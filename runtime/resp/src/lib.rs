@@ -107,7 +107,7 @@ pub mod topology;
 pub mod units;
 
 pub use command::{
-    Access, BlockingCommand, COMMANDS, CommandInfo, Complexity, ConnectionCommand, KeyTransfer,
+    Access, BlockingCommand, COMMANDS, CommandInfo, Complexity, ConnectionCommand, KeyTransfer, NO_SWAP,
     REDIS_VERSION, Replies, Request, SCAN_COUNT_DEFAULT, Scan, Subcommand, Subscription, command_docs,
     command_info, command_list, find, find_whole, info_for_script, key_uses, matching, named, next_seed,
     request, request_of_script, rows, slave, time, whole_name,

@@ -9,7 +9,8 @@ use super::args::Args;
 use super::{ConnectionCommand, ErrorMessage, Parse, Request, SYNTAX, on_key};
 
 const OUT_OF_RANGE: &str = "ERR DB index is out of range";
-const NO_SWAP: &str = "ERR SWAPDB of two different databases is not supported, because it cannot be \
+/// The error for a `SWAPDB` that Redis would accept.
+pub const NO_SWAP: &str = "ERR SWAPDB of two different databases is not supported, because it cannot be \
     atomic. Let clients SELECT the other database, or MOVE single keys";
 
 /// The arguments of `MOVE` or `COPY`.

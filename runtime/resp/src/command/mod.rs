@@ -37,7 +37,7 @@ use args::Args;
 use bytes::Bytes;
 pub use channels::Subscription;
 pub use connection::Replies;
-pub use databases::KeyTransfer;
+pub use databases::{KeyTransfer, NO_SWAP};
 pub use describe::{ALWAYS_ALLOWED, command_docs, command_info, command_list};
 use dkc_kv::channels::LeaderQueryKind;
 use dkc_kv::operation::{Act, NamespaceAct, Operation, Script};

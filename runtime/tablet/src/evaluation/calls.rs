@@ -10,8 +10,8 @@ use dkc_kv::{
     Feature, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, OPERATIONS_MAX_BYTES, Operation, Operations,
     VALUE_MAX_BYTES_LIMIT, Value,
 };
-use dkc_resp::Request;
 use dkc_resp::acl::{MissingPermission, User};
+use dkc_resp::{KeyTransfer, NO_SWAP, Request};
 
 use super::unlogged::{EvaluationFacts, sees_expiry};
 use super::{Host, Leader, ScriptAbort, Shortage};
@@ -38,6 +38,8 @@ const TRACED_WORD_MAX_BYTES: usize = 256;
 const NO_CHANNELS: &str =
     "CROSSSLOT only a script without keys, or one in a one-slot namespace, can call PUBSUB";
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+const NO_TRANSFER: &str = "ERR MOVE and COPY with DB are not supported in a script. Send them as separate \
+    commands, or omit DB to copy within the selected database";
 const UNDECLARED: &str = "ERR on a pair with an upstream a script may use only the keys that it declares";
 const OTHER_SLOT: &str = "CROSSSLOT the script uses a key outside the slot of its first key. \
     Use a one-slot pair (dkc register pair --protocol redis --one-slot), or give the keys the same {tag}.";
@@ -258,6 +260,7 @@ impl<R: Rows> Host for RunningScript<'_, '_, '_, R> {
         self.seed = dkc_resp::next_seed(self.seed);
         let request = match dkc_resp::request_of_script(args, self.seed) {
             Ok(request) => request,
+            Err(reason) if reason == NO_SWAP => return self.refuse(NO_SWAP),
             Err(reason) => return Ok(Value::error(reason)),
         };
         if let Err(denied) = self.check(args, &request) {
@@ -290,6 +293,7 @@ impl<R: Rows> Host for RunningScript<'_, '_, '_, R> {
                     return self.refuse(OTHER_SLOT);
                 }
                 Some(operation) => self.operation(operation)?,
+                None if KeyTransfer::of(&other).is_some() => return self.refuse(NO_TRANSFER),
                 None => Value::error(NOT_ALLOWED),
             },
         };

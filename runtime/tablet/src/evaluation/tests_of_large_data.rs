@@ -159,6 +159,16 @@ fn a_script_with_a_long_member_runs_once_or_changes_nothing() {
 }
 
 #[test]
+fn a_script_that_names_another_database_changes_nothing() {
+    for line in ["move n 1", "copy n {n}2 db 1", "swapdb 0 1"] {
+        let mut replica = Replica::default();
+        let answer = replica.answer(script(1, &format!("incr n; {line}"), false));
+        assert!(answer.error_text().is_some_and(|text| text.contains("not supported")), "{answer:?}");
+        assert_eq!(replica.command("get n"), Value::Nil, "{line}");
+    }
+}
+
+#[test]
 fn a_retried_pop_gets_its_large_job_until_the_sender_has_received_it() {
     let job = "j".repeat(KEPT_VALUE_MAX_BYTES + 1);
     for pop in [plain(1, "lpop n"), script(1, "lpop n", false)] {
