@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -325,13 +326,13 @@ async fn serve_with_password<P: Protocol>(
     stream.set_nodelay(true)?;
     let limited = |tls: &mut rustls::ServerConnection| tls.set_buffer_limit(Some(TLS_OUTPUT_MAX_BYTES));
     wait_state.set_idle(true);
-    let stream = tokio::select! {
-        biased;
-        stream = tls.acceptor().accept_with(stream, limited) => stream?,
-        () = wait_state.until_idle_at_end() => return Ok(None),
+    let stream = match wait_state.unless_idle_at_end(pin!(tls.acceptor().accept_with(stream, limited))).await
+    {
+        Some(stream) => Box::new(stream?),
+        None => return Ok(None),
     };
     wait_state.set_idle(false);
-    serve_or_refuse(Box::new(stream), service, Some(place), wait_state, None).await
+    serve_or_refuse(stream, service, Some(place), wait_state, None).await
 }
 
 impl Socket {

@@ -8,6 +8,7 @@
 //! see it idle just before it sends a command, such as the pop of a blocked client.
 
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll};
@@ -128,15 +129,25 @@ impl WaitState {
         self.is_idle.load(Ordering::Relaxed)
     }
 
-    /// Completes when the pair has stopped and the connection is idle. The connection's task must poll this
-    /// after its other work, because the start of an idle wait wakes nobody.
-    pub async fn until_idle_at_end(&self) {
-        poll_fn(
-            |context| {
-                if self.watch_ending(context) && self.is_idle() { Poll::Ready(()) } else { Poll::Pending }
-            },
-        )
-        .await;
+    /// Runs the connection's work in its own task. Returns `None` as soon as the pair has stopped and the
+    /// work is in an idle wait.
+    pub fn unless_idle_at_end<F: Future>(
+        &self,
+        mut work: Pin<&mut F>,
+    ) -> impl Future<Output = Option<F::Output>> {
+        let mut is_registered = false;
+        poll_fn(move |context| {
+            // The work comes first, because the start of an idle wait wakes nobody.
+            if let Poll::Ready(output) = work.as_mut().poll(context) {
+                return Poll::Ready(Some(output));
+            }
+            // The waker stays registered until the pair stops.
+            if is_registered && !self.is_ending() {
+                return Poll::Pending;
+            }
+            is_registered = true;
+            if self.watch_ending(context) && self.is_idle() { Poll::Ready(None) } else { Poll::Pending }
+        })
     }
 }
 
@@ -273,7 +284,9 @@ mod tests {
             let flag = Arc::new(AtomicBool::new(false));
             let wait_state = Arc::new(WaitState::new(flag.clone()));
             let own = wait_state.clone();
-            let task = tokio::spawn(async move { own.until_idle_at_end().await });
+            let task = tokio::spawn(async move {
+                own.unless_idle_at_end(std::pin::pin!(std::future::pending::<()>())).await
+            });
             timeouts.watch(wait_state.clone(), task.abort_handle());
             timeouts.note(&wait_state, waiting);
             wait_state.set_idle(is_idle);

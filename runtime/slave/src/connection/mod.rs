@@ -7,6 +7,7 @@
 
 mod backlog;
 mod fallback;
+mod interrupt;
 mod lanes;
 pub(super) mod large_replies;
 mod multi_get;
@@ -23,12 +24,14 @@ mod window;
 
 use std::io;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use dkc_kv::{Command, Record, Reply};
 use dkc_router::{AdmitValue, Call};
+use interrupt::interruptible;
 use large_replies::{ValueReservation, is_missing};
 use read_ahead::ReadAhead;
 pub(super) use saved::finish_closing;
@@ -93,12 +96,8 @@ pub(super) async fn serve<P: Protocol>(
         Box::pin(connection.restore(*saved)).await?;
     }
     let killed = connection.protocol.until_killed();
-    let serving = async {
-        let is_open = tokio::select! {
-            biased;
-            is_open = connection.run() => is_open?,
-            () = wait_state.until_idle_at_end() => true,
-        };
+    let serving = pin!(async {
+        let is_open = wait_state.unless_idle_at_end(pin!(connection.run())).await.unwrap_or(Ok(true))?;
         wait_state.set_idle(false);
         if is_open && let Some(saved) = connection.save() {
             return Ok(Some(Box::new(saved)));
@@ -110,13 +109,12 @@ pub(super) async fn serve<P: Protocol>(
                 saved::save_closing(&mut connection.socket, &mut connection.output)
             }
         }
-    };
-    tokio::select! {
-        biased;
-        () = killed => Ok(None),
-        () = revoked => Ok(None),
-        ended = serving => ended,
-    }
+    });
+    let dismissed = pin!(async {
+        futures::future::select(pin!(killed), pin!(revoked)).await;
+        Ok(None)
+    });
+    interruptible(serving, dismissed).await
 }
 
 /// Returns whether the request changes nothing.
