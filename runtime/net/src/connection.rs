@@ -405,17 +405,20 @@ impl FrameReader {
     }
 
     fn decode(&mut self) -> Result<Vec<Frame>, BadFrame> {
-        let mut frames = Vec::new();
+        let (mut frames, mut has_large_frame) = (Vec::new(), false);
         while let Some(frame) = self.decoder.decode(&mut self.buffer)? {
             match frame.kind {
                 // A failed send is noticed at the next read.
                 Kind::Ping => drop(self.sender.send(Kind::Pong, frame.id, frame.group, &[])),
                 Kind::Pong => {}
-                _ => frames.push(frame),
+                _ => {
+                    has_large_frame |= frame.body.len() > SPARE_MAX_BYTES;
+                    frames.push(frame);
+                }
             }
         }
         // The rest of the buffer shares the memory of a large frame, and would keep it allocated.
-        if frames.iter().any(|frame| frame.body.len() > SPARE_MAX_BYTES) {
+        if has_large_frame {
             self.buffer = BytesMut::from(&self.buffer[..]);
             self.must_leave_turn = true;
         }

@@ -45,7 +45,9 @@ impl UnstoredReplies {
 
     /// Drops the session's replies to lower sequence numbers.
     pub fn forget_below(&mut self, session: u64, sequence: u64) {
-        while let Some((&id, _)) = self.by_write.range((session, 0)..(session, sequence)).next() {
+        while !self.by_write.is_empty()
+            && let Some((&id, _)) = self.by_write.range((session, 0)..(session, sequence)).next()
+        {
             self.remove(id);
         }
     }
