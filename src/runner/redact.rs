@@ -220,6 +220,9 @@ mod tests {
 
     #[test]
     fn text_that_dkc_cannot_interpret_is_redacted() {
+        check("data run 'auth S'", "data run …");
+        check("data run acl setusr ann S", "data run acl … … …");
+        check("data run get k S", "data run get … …");
         check("data user sett ann S", "data user … … …");
         check("modify config -c c0 log_level=debug other=S", "modify config -c c0 log_level=debug …");
         check("modify cluster --config prod --config other=S", "modify cluster --config prod --config …");

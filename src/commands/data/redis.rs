@@ -41,6 +41,10 @@ const DISRUPTIVE: [&str; 7] = [
 const ADMINISTRATIVE: [&str; 6] =
     ["exec", "acl|setuser", "config|set", "function|load", "publish", "spublish"];
 
+/// The commands that may write no key, but whose arguments may be passwords or values.
+const PRIVATE_ARGUMENTS: [&str; 9] =
+    ["auth", "hello", "acl|dryrun", "eval", "eval_ro", "evalsha", "evalsha_ro", "fcall", "fcall_ro"];
+
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "You can leave out run, and also data if dkc has no command of that name. FLUSHALL and similar \
@@ -71,10 +75,14 @@ impl Args {
 }
 
 /// Returns the arguments of a command that may be values or passwords. A first key and a subcommand are not.
+/// In an invalid command, every word but a known name may be one.
 pub fn secrets(arguments: &[String]) -> Vec<&str> {
     let args = Args { words: arguments.to_vec() };
     let name = args.name();
-    if !(["auth", "hello", ""].contains(&name) || args.is_changing()) {
+    if dkc_resp::request(&args.bytes(), 0).is_err() {
+        return arguments.iter().skip(name.split_terminator('|').count()).map(String::as_str).collect();
+    }
+    if !(PRIVATE_ARGUMENTS.contains(&name) || args.is_changing()) {
         return Vec::new();
     }
     let is_first_public = name.contains('|') || dkc_resp::find_whole(name).is_some_and(|row| row.keys.0 == 1);
