@@ -86,7 +86,10 @@ impl From<AuthorityError> for CommandError {
             }
             AuthorityError::Exposed { path } => (
                 &codes::AUTHORITY,
-                format!("chmod 600 {}; if it may have been copied: tls rotate --ca", path.display()),
+                format!(
+                    "chmod 600 {}; if it may have been copied: tls rotate --ca",
+                    crate::ui::word(&path.to_string_lossy())
+                ),
             ),
             AuthorityError::Rotating { cluster } => (
                 &codes::REFUSED,

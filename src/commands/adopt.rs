@@ -60,7 +60,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             joined_slave::process(&connection, &node, node_uuid).await?
         {
             return Err(refusal(format!("slave {id} runs in {dir}, which is not below {}", facts.root))
-                .next(format!("stop slave --id {id}, then adopt it with --dir {dir}")));
+                .next(format!("stop slave --id {id}, then adopt it with --dir {}", crate::ui::word(&dir))));
         }
         if let Some(dir) = dir {
             session.ui.say(&format!(

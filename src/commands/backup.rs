@@ -173,7 +173,7 @@ pub fn location(session: &Session, given: Option<&BackupLocation>) -> Result<Bac
 /// location.
 pub fn format_from_option(session: &Session, given: Option<&BackupLocation>) -> Result<String, CommandError> {
     match given {
-        Some(_) => Ok(format!(" --from {}", location(session, given)?)),
+        Some(_) => Ok(format!(" --from {}", crate::ui::word(&location(session, given)?.to_string()))),
         None => Ok(String::new()),
     }
 }

@@ -113,7 +113,8 @@ pub async fn stop(session: &Session, node: &NodeName, slave: &JoinedSlave) -> Re
         "stop slave {id} in {dir} on {address}\n  impact: applications on this host lose their listener"
     ));
     session.ui.say(&format!(
-        "  undo:   adopt slave -n {cluster} --id {id} --host {address} --dir {dir}, deploy, start slave"
+        "  undo:   adopt slave -n {cluster} --id {id} --host {address} --dir {}, deploy, start slave",
+        crate::ui::word(&dir)
     ));
     if session.settings.dry_run {
         return session.exit_if_pending(true);

@@ -14,6 +14,7 @@ use super::expand::expand;
 use crate::batch::{is_continued, last_word_begin, unquote, word_spans};
 use crate::grammar::assist::{self, Role};
 use crate::grammar::{self, Words};
+use crate::ui::is_printable;
 
 /// Width of a candidate's name before its description, in columns.
 const CANDIDATE_WIDTH: usize = 24;
@@ -108,6 +109,7 @@ impl Completer for LineHelper {
             return Ok((0, Vec::new()));
         };
         let mut found = assist::complete(&words, &last, &self.context);
+        // The editor prints its line without escaping.
         found.retain(|suggestion| is_printable(&suggestion.word));
         let is_single = found.len() == 1;
         let pairs = found.into_iter().map(|suggestion| {
@@ -118,11 +120,6 @@ impl Completer for LineHelper {
         });
         Ok((begin, pairs.collect()))
     }
-}
-
-/// Returns whether the text may become part of the line, which the editor prints without escaping.
-fn is_printable(text: &str) -> bool {
-    !text.contains(['\n', '\t']) && for_terminal(text) == text
 }
 
 fn display(suggestion: &crate::complete::Suggestion) -> String {

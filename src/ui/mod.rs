@@ -14,6 +14,7 @@ pub mod numbers;
 mod pager;
 pub mod past;
 mod progress;
+mod quote;
 mod redirect;
 pub mod remote;
 pub mod top;
@@ -32,6 +33,7 @@ pub use host_replies::HostReplies;
 pub use listing::{Format, Listing};
 use parking_lot::Mutex;
 pub use progress::Progress;
+pub(crate) use quote::{is_printable, word};
 pub use transfers::Transfers;
 
 use crate::error::CommandError;

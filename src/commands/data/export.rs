@@ -151,7 +151,7 @@ fn check_complete(lost: Vec<String>, left_out: u64) -> Result<(), CommandError> 
     if !lost.is_empty() {
         return Err(CommandError::new(&codes::DATA_REFUSED, "pending entries of large streams are left out")
             .now("everything else is exported")
-            .next("data export --format json     (everything)")
+            .next("data export --format json     (exports everything)")
             .causes(lost));
     }
     if left_out == 0 {
@@ -163,7 +163,7 @@ fn check_complete(lost: Vec<String>, left_out: u64) -> Result<(), CommandError> 
     );
     Err(CommandError::new(&codes::DATA_REFUSED, what)
         .now("all other records are exported")
-        .next("data export --format json     (everything)"))
+        .next("data export --format json     (exports everything)"))
 }
 
 /// Encodes a record. Returns `None` if the format cannot represent it.

@@ -14,6 +14,7 @@ use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
 use super::quoted;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
+pub(super) use crate::ui::word;
 use crate::world::{ControlClient, WorldError};
 use crate::{observe, operation};
 
@@ -253,11 +254,6 @@ pub async fn open(
     // A forwarded socket opens even if no daemon listens behind it. Only a reply proves that one does.
     client.ask(&ControlRequest::STATUS, session.timeout()).await?;
     Ok(client)
-}
-
-/// Quotes a name so that it can be typed as one word of a command.
-pub fn word(name: &str) -> String {
-    shlex::try_quote(name).map_or_else(|_| quoted(name.as_bytes()), Into::into)
 }
 
 /// Returns the Redis error message without its prefix, such as `ERR`.

@@ -196,7 +196,8 @@ impl Tree {
             }
             if self.seen.len() > TREE_KEYS_MAX {
                 let message = format!("more than {TREE_KEYS_MAX} keys are below {}", quoted(root.as_bytes()));
-                return Err(refused(message).next(format!("begin further below: data sub list {root}")));
+                let advice = format!("begin further below: data sub list {}", crate::ui::word(root));
+                return Err(refused(message).next(advice));
             }
             let mut commands = vec![resp_args(&["GET", &key])];
             // Some key names cannot have a set of sub-keys. Such keys are leaves.

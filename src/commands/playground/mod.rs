@@ -313,7 +313,10 @@ fn print_introduction(inner: &Session, place: &PlaygroundDir, args: &Args) {
     }
     inner.ui.say("  try:                set test-key test-value; get test-key; status");
     let inventory_dir = place.inventory_dir();
-    inner.ui.say(&format!("  from another shell: dkc --inventory {} status", inventory_dir.display()));
+    inner.ui.say(&format!(
+        "  from another shell: dkc --inventory {} status",
+        crate::ui::word(&inventory_dir.to_string_lossy())
+    ));
     if args.keep {
         inner.ui.say("  kept after quit; remove it with: playground down")
     } else {
