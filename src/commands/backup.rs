@@ -37,6 +37,7 @@ use crate::archive::{
 };
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes};
+use crate::operation::loss::ShownBackups;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
@@ -354,6 +355,7 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
         return windows::delete(session, &location.join(&existing.backup), &existing.backup);
     }
     let place = location.join(&existing.backup);
+    let shown = ShownBackups::read(session, &location)?;
     let store = place.open()?;
     // A damaged backup may be deleted, but a directory that is not a backup may not.
     let text = match Manifest::read(&*store) {
@@ -375,7 +377,7 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
     if session.settings.dry_run {
         return Ok(());
     }
-    session.confirm_word("A backup that is deleted cannot be restored.", &existing.backup)?;
+    shown.confirm_word(session, "A backup that is deleted cannot be restored.", &existing.backup)?;
     archive::remove(&place)?;
     session.ui.say(&format!("{} is deleted", existing.backup));
     Ok(())

@@ -17,7 +17,7 @@ use crate::archive::{self, BackupLocation};
 use crate::arguments::NamedCluster;
 use crate::error::{CommandError, Exit};
 use crate::observe::{self, Scope};
-use crate::operation::{self, InventoryChanges};
+use crate::operation::{self, InventoryChanges, loss};
 use crate::session::Session;
 use crate::ui::Answer;
 
@@ -210,7 +210,15 @@ async fn recover(
     }
     let left = plan::left_to_do(&edited.inventory, &observed, &name, &request.old);
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
-    operation::carry_out(session, plan, record).await?;
+    // A server that has returned may have the writes that the recovery gives up.
+    let check = |_: &Inventory, now: &ObservedState| {
+        let mut hosts = request.old.servers.iter().map(|server| &server.address.host);
+        match hosts.find(|host| observed.facts(host).is_none() && now.facts(host).is_some()) {
+            Some(host) => Err(loss::changed_error(&format!("the host {host} has returned"))),
+            None => Ok(()),
+        }
+    };
+    operation::carry_out_with(session, plan, record, Some((&name, &check))).await?;
     if !session.settings.dry_run {
         let summary = status::summary_line(session, &name).await?;
         session.ui.say(&summary);

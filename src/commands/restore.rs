@@ -6,6 +6,8 @@ mod live;
 
 use dkc_base::ids::{ClusterName, Namespace, NodeAddress};
 use dkc_inventory::edit::{self, RegisterCluster};
+use dkc_inventory::model::Inventory;
+use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, RestoreRequest};
 use uuid::Uuid;
 
@@ -136,8 +138,14 @@ async fn restore(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let past = operation::past(&session.store.journal_dir());
     let request = RestoreRequest { operation: operation::begin(session), cluster, records, past };
-    let mut plan = plan::restore_with_size_check(&inventory, &observed, &request, growth)
-        .map_err(operation::refused("restore"))?;
+    let make_plan = |inventory: &Inventory, observed: &ObservedState| {
+        plan::restore_with_size_check(inventory, observed, &request, growth.clone())
+            .map_err(operation::refused("restore"))
+    };
+    let mut plan = make_plan(&inventory, &observed)?;
     plan.impact.extend(notes);
-    operation::carry_out(session, plan, InventoryChanges::default()).await
+    // An application may begin to use the cluster while the question is open.
+    let check = |inventory: &Inventory, observed: &ObservedState| make_plan(inventory, observed).map(drop);
+    operation::carry_out_with(session, plan, InventoryChanges::default(), Some((&request.cluster, &check)))
+        .await
 }

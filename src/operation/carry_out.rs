@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dkc_base::ids::ClusterName;
 use dkc_inventory::model::Inventory;
+use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::Plan;
 use dkc_platform::retry::Retry;
 
@@ -33,6 +35,19 @@ pub async fn carry_out(
     plan: Plan,
     record: InventoryChanges,
 ) -> Result<(), CommandError> {
+    carry_out_with(session, plan, record, None).await
+}
+
+/// Judges a cluster that was observed again after the question, with facts that the plan does not contain.
+pub(crate) type LossCheck<'a> = &'a (dyn Fn(&Inventory, &ObservedState) -> Result<(), CommandError> + Sync);
+
+/// Like [`carry_out`]. If the operator was asked, the cluster must then pass `loss_check`.
+pub(crate) async fn carry_out_with(
+    session: &mut Session,
+    plan: Plan,
+    record: InventoryChanges,
+    loss_check: Option<(&ClusterName, LossCheck<'_>)>,
+) -> Result<(), CommandError> {
     check_server_names(session, &plan, record.first.as_ref().map(|edited| &edited.inventory)).await?;
     let is_change = !plan.is_empty() || !plan.leaves.is_empty();
     session.ui.note_change(is_change);
@@ -49,6 +64,12 @@ pub async fn carry_out(
     }
     if !plan.is_empty() {
         confirm(session, &plan)?;
+    }
+    let has_flag =
+        if plan.confirm.is_some() { session.settings.confirm.is_some() } else { session.settings.yes };
+    if let Some((cluster, check)) = loss_check.filter(|_| !has_flag) {
+        let (inventory, observed) = super::observe_cluster(session, &plan.command, cluster).await?;
+        check(&inventory, &observed)?;
     }
     let claims = claims_of(&plan, &before, &none);
     let needs_lock = record.first.is_some() || claims_a_cluster(&claims);

@@ -39,13 +39,11 @@ impl LoadTarget {
         let servers = inventory.servers_of(cluster);
         let hosts: BTreeSet<_> = servers.iter().filter_map(|server| inventory.host_of(server)).collect();
         let (inventory, observed) = observe(session, hosts).await?;
-        let Some(facts) = RingFacts::of(&inventory, &observed, cluster) else {
+        let Some(quotas) = reported_quotas(&inventory, &observed, cluster, &namespaces) else {
             let message = format!("{verb}: no server of {cluster} reports its quotas");
             return Err(CommandError::unchanged(&codes::NO_SERVER, message)
                 .next(format!("status cluster -n {cluster}")));
         };
-        let quotas = facts.statuses.iter().flat_map(|status| &status.quotas);
-        let quotas = quotas.filter(|part| namespaces.contains(&part.namespace)).cloned().collect();
         Ok(LoadTarget { verb, cluster: cluster.clone(), namespaces, inventory, observed, quotas })
     }
 
@@ -60,7 +58,7 @@ impl LoadTarget {
 
     /// Returns the size of the present keys that a quota could evict.
     pub(crate) fn evictable_bytes(&self) -> u64 {
-        self.quotas.iter().filter(|part| part.quota.policy != Policy::Refuse).map(|part| part.bytes).sum()
+        evictable_bytes(&self.quotas)
     }
 
     /// Returns the risks of this growth as a plan without steps, or the reason to refuse it.
@@ -93,12 +91,38 @@ impl LoadTarget {
             return Ok(());
         }
         let now = LoadTarget::observe(session, self.verb, &self.cluster, self.namespaces.clone()).await?;
-        match now.risks(growth)?.confirm {
-            Some(other) if other != word => Err(loss::changed_error("the inventory has changed")),
-            Some(_) if exceeds_shown(self.evictable_bytes(), now.evictable_bytes()) => {
-                Err(loss::changed_error("the namespace has grown"))
-            }
-            _ => Ok(()),
+        check_eviction((Some(&word), &self.quotas), (now.risks(growth)?.confirm.as_deref(), &now.quotas))
+    }
+}
+
+/// Returns each server's part of the quotas of these namespaces, or `None` if no server reports the ring.
+pub(crate) fn reported_quotas(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    namespaces: &[Namespace],
+) -> Option<Vec<QuotaStatus>> {
+    let parts =
+        RingFacts::of(inventory, observed, cluster)?.statuses.into_iter().flat_map(|status| &status.quotas);
+    Some(parts.filter(|part| namespaces.contains(&part.namespace)).cloned().collect())
+}
+
+fn evictable_bytes(quotas: &[QuotaStatus]) -> u64 {
+    quotas.iter().filter(|part| part.quota.policy != Policy::Refuse).map(|part| part.bytes).sum()
+}
+
+/// Fails if the load needs another confirmation word than before the question, or may evict more keys.
+pub(crate) fn check_eviction(
+    (shown_word, shown): (Option<&str>, &[QuotaStatus]),
+    (word, now): (Option<&str>, &[QuotaStatus]),
+) -> Result<(), CommandError> {
+    match word {
+        Some(_) if exceeds_shown(evictable_bytes(shown), evictable_bytes(now)) => {
+            Err(loss::changed_error("the namespace has grown"))
         }
+        Some(_) if word != shown_word => {
+            Err(loss::changed_error("the namespace or the inventory has changed"))
+        }
+        _ => Ok(()),
     }
 }

@@ -109,10 +109,18 @@ fn an_import_evicts_present_keys_only_with_the_confirmation_word(target: &Target
     let plan = loopback.ok(&(import(&new) + " --dry-run"));
     let word = word_after(&plan, "to confirm: ").to_string();
 
+    // The import and the restore both outgrow what their questions have shown.
+    loopback.ok(&import(&new).replace("{cache}", "saved"));
+    loopback.ok("backup create -n c0 --name one --yes");
+    let restore = "restore -n c0 --into-live --backup one --namespace saved --as-namespace {cache} \
+                   --prefix new2 --prefix new3 --prefix new4";
+    let mut restoring = loopback.terminal(&restore.split(' ').collect::<Vec<_>>());
+    restoring.expect("Apply?");
     let mut terminal = loopback.terminal(&import(&new).split(' ').collect::<Vec<_>>());
     terminal.expect("to continue");
     loopback.ok(&import(&more));
     assert_eq!(terminal.line(&word).expect("the namespace has grown").ends(), 6);
+    assert_eq!(restoring.line("y").expect("the namespace has grown").ends(), 6);
     let keys = loopback.ok("data keys -n c0 --namespace {cache} --prefix old");
     assert_eq!(keys.matches("old").count(), 60, "{keys}");
 

@@ -82,6 +82,20 @@ fn prune_spares_the_backups_of_another_cluster_with_the_same_name() {
     assert_eq!(names(&place), ["p1", "p2", "s2"]);
     staging.ok(&format!("{all} --confirm {id}"));
     assert_eq!(names(&place), ["s2"]);
+
+    // The backup that would remain disappears while two questions are open.
+    staging.ok(&format!("backup create -n c0 --name s3 {to}"));
+    let asking = [("prune --keep-last 1", "prune"), ("delete s2", "s2")].map(|(command, word)| {
+        let mut terminal =
+            staging.terminal(&format!("backup {command} {from}").split(' ').collect::<Vec<_>>());
+        terminal.expect("to continue");
+        (terminal, word)
+    });
+    staging.ok(&format!("backup delete s3 {from} --confirm s3"));
+    for (mut terminal, word) in asking {
+        assert_eq!(terminal.line(word).expect("DKC-E0620").ends(), 6);
+    }
+    assert_eq!(names(&place), ["s2"]);
 }
 
 #[test]

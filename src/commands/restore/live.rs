@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::control::{ControlReply, ExportedRecord};
+use dkc_inventory::model::Inventory;
+use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::forecast::Growth;
 use dkc_inventory::plan::{self, KeyCounts, LiveRestoration, LiveRestoreRequest};
 
@@ -14,6 +16,7 @@ use crate::archive::{Backup, Selection};
 use crate::commands::backup::{DEFAULT_DIRECTORY, Source, create};
 use crate::commands::data::Server;
 use crate::error::{CommandError, codes};
+use crate::operation::load::{check_eviction, reported_quotas};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::ui::numbers;
@@ -75,13 +78,24 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
         encrypt_to,
         past,
     };
-    let plan = plan::restore_live_with_size_check(&inventory, &observed, &request, growth)
-        .map_err(operation::refused("restore"))?;
+    let namespaces: Vec<Namespace> = request.counts.keys().cloned().collect();
+    let plan_with_quotas = |inventory: &Inventory, observed: &ObservedState| {
+        let quotas = reported_quotas(inventory, observed, cluster, &namespaces).unwrap_or_default();
+        plan::restore_live_with_size_check(inventory, observed, &request, growth.clone())
+            .map(|plan| (plan, quotas))
+            .map_err(operation::refused("restore"))
+    };
+    let (plan, quotas) = plan_with_quotas(&inventory, &observed)?;
+    let word = plan.confirm.clone();
+    let check = |inventory: &Inventory, observed: &ObservedState| {
+        let (plan, now) = plan_with_quotas(inventory, observed)?;
+        check_eviction((word.as_deref(), &quotas), (plan.confirm.as_deref(), &now))
+    };
     let undo = plan.undo.clone();
     if !session.settings.dry_run {
         session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
     }
-    operation::carry_out(session, plan, InventoryChanges::default()).await?;
+    operation::carry_out_with(session, plan, InventoryChanges::default(), Some((cluster, &check))).await?;
     if !session.settings.dry_run {
         session.ui.say(&format!("to undo it: {undo}"));
     }
