@@ -82,7 +82,8 @@ impl Job {
             Some(Exit::NotConfirmed) => "not confirmed",
             Some(_) => "failed",
         };
-        let file = self.file.as_ref().filter(|_| state == "done" && transcript.secret.is_some());
+        let is_done = self.exit.get() == Some(&Exit::Done);
+        let file = self.file.as_ref().filter(|_| is_done && transcript.secret.is_some());
         json!({ "id": self.id, "line": self.line, "state": state, "file": file })
     }
 

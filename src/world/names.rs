@@ -59,12 +59,12 @@ pub fn with_alias_users(mut edited: EditOutcome) -> EditOutcome {
     });
     let users = new.filter_map(|(name, _)| Some((name.clone(), SshAlias::lookup(name)?.user?)));
     for (name, user) in Vec::from_iter(users) {
-        let line = format!("host {name}: registered with user {user}, from ~/.ssh/config");
+        let line = edit::new_host_line(&name, &user) + ", from ~/.ssh/config";
         let request = ModifyHost { hosts: vec![name.clone()], user: Change::Set(user), ..Default::default() };
         // The edit refuses a user name that the inventory cannot store. The default user then stays.
         let Ok(modified) = edit::modify_host(&edited.inventory, &request) else { continue };
         edited.inventory.hosts = modified.inventory.hosts;
-        edited.lines.retain(|line| !line.starts_with(&format!("host {name}: registered with user")));
+        edited.lines.retain(|line| *line != edit::new_host_line(&name, DEFAULT_USER));
         edited.lines.push(line);
     }
     edited

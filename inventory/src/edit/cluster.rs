@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use dkc_base::ids::{ClusterId, ClusterName, ConfigName, MemberNo, NodeAddress, NodeId, NodeUuid};
+use dkc_base::ids::{
+    ClusterId, ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress, NodeId, NodeUuid,
+};
 use dkc_base::text::join;
 use dkc_cluster::ring::{REPLICAS_MAX, SERVERS_MAX, tablets_wanted};
 
@@ -198,6 +200,11 @@ fn check_config_known(inventory: &Inventory, config: Option<&ConfigName>) -> Res
     }
 }
 
+/// Returns the line with which an edit reports a host that it has registered for a server.
+pub fn new_host_line(address: &HostAddress, user: &str) -> String {
+    format!("host {address}: registered with user {user}")
+}
+
 /// Registers the servers' hosts if they are unknown, and adds them all to the host group named after the
 /// cluster. The PAXOS shell does the same.
 pub(super) fn register_unknown_hosts(
@@ -209,7 +216,7 @@ pub(super) fn register_unknown_hosts(
     let hosts: BTreeSet<_> = addresses.iter().map(|address| address.host.clone()).collect();
     for address in hosts {
         let host = after.hosts.entry(address.clone()).or_insert_with(|| {
-            lines.push(format!("host {address}: registered with user {}", crate::model::DEFAULT_USER));
+            lines.push(new_host_line(&address, crate::model::DEFAULT_USER));
             Host { local: address.as_str() == crate::model::THIS_MACHINE, ..Host::with_defaults() }
         });
         if !host.group.iter().any(|group| group == cluster.as_str()) {

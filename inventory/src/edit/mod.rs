@@ -27,8 +27,8 @@ pub use address::change_addresses;
 pub use adopt::{AdoptSlave, adopt_slave};
 pub(crate) use cluster::check_replicas_and_tablets;
 pub use cluster::{
-    ModifyCluster, RegisterCluster, TABLETS_MAX, UnregisterCluster, modify_cluster, register_cluster,
-    unregister_cluster,
+    ModifyCluster, RegisterCluster, TABLETS_MAX, UnregisterCluster, modify_cluster, new_host_line,
+    register_cluster, unregister_cluster,
 };
 pub use config::{ModifyConfig, RegisterConfig, modify_config, register_config, unregister_config};
 pub(crate) use dkc_base::text::count as counted;

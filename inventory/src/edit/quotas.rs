@@ -8,9 +8,12 @@ use dkc_base::units::Unit;
 
 use crate::model::Inventory;
 
+/// Starts the description of a misnamed quota, and so identifies its note among the lines of an edit.
+const SUBJECT: &str = "the quota for";
+
 /// A quota for a namespace that no pair uses, whose name differs only in braces from one without a quota.
 #[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
-#[display("the quota for {named} does not limit {used}, which a pair uses")]
+#[display("{SUBJECT} {named} does not limit {used}, which a pair uses")]
 pub(crate) struct MisnamedQuota {
     /// The namespace that the quota names.
     pub named: Namespace,
@@ -48,7 +51,7 @@ impl MisnamedQuota {
 /// Adds a note for each quota that is misnamed in `after` and was not in `before`. An edit that is composed
 /// of others has their notes, which may describe a state in between, so these are dropped.
 pub(super) fn update_notes(before: &Inventory, after: &Inventory, lines: &mut Vec<String>) {
-    lines.retain(|line| !line.starts_with("note: the quota for "));
+    lines.retain(|line| !line.starts_with(&format!("note: {SUBJECT} ")));
     for name in after.clusters.keys() {
         let Some((found, command)) = MisnamedQuota::of_cluster(after, name) else { continue };
         let known = MisnamedQuota::of_cluster(before, name).unwrap_or_default().0;

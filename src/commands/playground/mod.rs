@@ -153,11 +153,7 @@ fn inner_session(outer: &Session, place: &PlaygroundDir) -> Session {
 /// A port that is taken later shows up in the node's log lines.
 fn is_port_conflict(error: &CommandError) -> bool {
     let in_use = std::io::Error::from(nix::errno::Errno::EADDRINUSE).to_string();
-    *error.code == codes::PORT_TAKEN
-        || error
-            .cause
-            .iter()
-            .any(|cause| cause.contains(&in_use) || cause.contains("in use by another program"))
+    *error.code == codes::PORT_TAKEN || error.cause.iter().any(|cause| cause.contains(&in_use))
 }
 
 /// Registers, deploys and starts, as an operator would.

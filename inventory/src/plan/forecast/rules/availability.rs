@@ -94,9 +94,9 @@ fn refuse_quorum(case: &RuleInputs<'_>, Moment { assessment, .. }: &Moment) -> R
         (before.unable > 0).then(|| format!("status cluster -n {name}   (says what the others need)")),
         (before.unable == 0 && tolerates > 0 && case.timeline.after.stopped > 1)
             .then(|| "name fewer servers".into()),
-        case.accepted.no_quorum.map(|_| "or add --allow-no-quorum".into()),
     ];
-    refusal.advise(planned_absence::advice(case, advice.into_iter().flatten()))
+    let flag = case.accepted.no_quorum.map(|_| "or add --allow-no-quorum".into());
+    refusal.advise(planned_absence::advice(case, advice.into_iter().flatten()).into_iter().chain(flag))
 }
 
 /// Returns what to do if the cluster needs the hosts of a maintenance. Stopping it is never the advice.

@@ -50,7 +50,7 @@ pub(super) fn advice(case: &RuleInputs<'_>, for_failures: impl IntoIterator<Item
     let Some((away, exit)) = find(case) else { return Vec::from_iter(for_failures) };
     let (name, down) = (&case.timeline.cluster, &case.timeline.before.down);
     let has_failure = down.iter().any(|number| !away.contains(&NodeName::Server(name.clone(), *number)));
-    let others = for_failures.into_iter().filter(|line| has_failure || line.starts_with("or add"));
+    let others = for_failures.into_iter().filter(|_| has_failure);
     [exit].into_iter().chain(others).collect()
 }
 

@@ -118,7 +118,7 @@ fn refuse_degraded(case: &RuleInputs<'_>, before: &Assessment, after: &Assessmen
     );
     let flag = case.accepted.no_tolerance.map(|_| "or add --allow-no-tolerance".into());
     Refusal::new(error_ids::DEGRADED, message)
-        .advise(planned_absence::advice(case, revive_or_remove(case, before, after).into_iter().chain(flag)))
+        .advise(planned_absence::advice(case, revive_or_remove(case, before, after)).into_iter().chain(flag))
 }
 
 /// Advises what to do with the servers that are down. Several must leave together, because each would block
