@@ -14,7 +14,7 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{Detail, Plan, Screen, Target};
 
 use crate::arguments::{ConfigOrCluster, ConfigTarget, NodeTarget, Settings};
-use crate::error::{CommandError, Exit, changes, codes};
+use crate::error::{CommandError, Exit, changes, codes, remedy};
 use crate::interrupt::Interrupt;
 use crate::store::{InventoryGuard, Store};
 use crate::target::Resolver;
@@ -337,7 +337,7 @@ impl Session {
             return Ok(());
         }
         let answer = if self.is_interactive { self.ui.ask_yes(question) } else { Answer::NoTerminal };
-        check_confirmed(answer, "add --yes to apply without asking")
+        check_confirmed(answer, &remedy::add(&["--yes"], "add --yes to apply without asking"))
     }
 
     /// Asks the operator to type `word` before an operation that loses data. `--confirm WORD` confirms
@@ -349,11 +349,15 @@ impl Session {
                 &codes::WRONG_CONFIRMATION,
                 format!("--confirm {given} does not match"),
             )
-            .next(format!("review the plan, then add --confirm {word}"))),
+            .next(remedy::set(
+                "--confirm",
+                word,
+                format!("review the plan, then add --confirm {word}"),
+            ))),
             None => {
                 let answer =
                     if self.is_interactive { self.ui.ask_word(question, word) } else { Answer::NoTerminal };
-                check_confirmed(answer, &format!("add --confirm {word}"))
+                check_confirmed(answer, &remedy::set("--confirm", word, format!("add --confirm {word}")))
             }
         }
     }

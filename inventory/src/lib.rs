@@ -84,6 +84,7 @@ pub mod parameters;
 pub mod plan;
 mod plural;
 pub mod problem;
+pub mod remedy;
 pub mod render;
 pub mod replicas;
 pub mod ring_facts;

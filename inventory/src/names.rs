@@ -1,6 +1,8 @@
 //! Suggests corrections for mistyped names. Only names within a small edit distance are suggested. Swapping
 //! two adjacent letters counts as one edit.
 
+use crate::remedy::Advice;
+
 /// The maximum number of suggestions shown.
 const SUGGESTIONS_MAX: usize = 3;
 
@@ -30,13 +32,15 @@ pub fn is_one_edit(word: &str, name: &str) -> bool {
 }
 
 /// Returns advice for an unknown name: the closest known names, if any, and the command that lists them all.
-pub fn suggestion(word: &str, known: impl IntoIterator<Item = String>, noun: &str) -> Vec<String> {
+pub fn unknown_name_advice(word: &str, known: impl IntoIterator<Item = String>, noun: &str) -> Vec<Advice> {
     let similar = nearest(word, known);
-    if similar.is_empty() {
-        vec![format!("list {noun}")]
-    } else {
-        vec![format!("did you mean {}?", similar.join(", ")), format!("list {noun}")]
-    }
+    let correction = (!similar.is_empty()).then(|| Advice::did_you_mean(word, similar));
+    correction.into_iter().chain([format!("list {noun}").into()]).collect()
+}
+
+/// Returns the text of [`unknown_name_advice`].
+pub fn suggestion(word: &str, known: impl IntoIterator<Item = String>, noun: &str) -> Vec<String> {
+    unknown_name_advice(word, known, noun).into_iter().map(|line| line.text).collect()
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ pub use rotation::{begin_rotation, end_rotation, switch};
 pub use sign::Subject;
 pub(crate) use token::new_token;
 
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 
 /// File names of the certificate and the key in an authority's directory.
 const CERTIFICATE: &str = "ca.pem";
@@ -93,7 +93,7 @@ impl From<AuthorityError> for CommandError {
             ),
             AuthorityError::Rotating { cluster } => (
                 &codes::REFUSED,
-                format!("tls rotate -n {cluster} --ca ends that; then run the command again"),
+                remedy::repeat(format!("tls rotate -n {cluster} --ca ends that; then run the command again")),
             ),
             _ => (&codes::AUTHORITY, String::new()),
         };

@@ -12,7 +12,7 @@ use super::backup::create::EncryptTo;
 use crate::archive::seal::Identities;
 use crate::arguments::OptionalCluster;
 use crate::authority::{AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith};
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, Exit, codes, remedy};
 use crate::session::Session;
 use crate::store::Claim;
 use crate::world::{STEP_LIMIT, Script, Secret, World, WorldError};
@@ -203,7 +203,7 @@ fn check_cluster(inventory: &Inventory, copy: &AuthorityCopy) -> Result<(), Comm
             .cause(format!("its id is {}, and {} in the inventory", copy.id, cluster.id))
             .next("use the file of this cluster, or another --inventory")),
         None => Err(unregistered_error(&format!("cluster {name}, whose authority the file has,"))
-            .next("fetch HOST, with a host of that cluster; then run the command again")),
+            .next(remedy::repeat("fetch HOST, with a host of that cluster; then run the command again"))),
     }
 }
 
@@ -243,7 +243,7 @@ async fn query_trust(
             &codes::NO_SERVER,
             format!("no server of {name} reports its trusted CAs"),
         )
-        .next("run the command again when one of its hosts answers");
+        .next(remedy::repeat("run the command again when one of its hosts answers"));
         return Err(error.causes(silent).exit(Exit::Unreachable));
     }
     let judged = installed.iter().map(|(node, anchors)| (node, copy.other_trusted_authorities(anchors)));

@@ -19,7 +19,7 @@ use serde::Serialize;
 
 use super::change_members::{self, MemberChanges};
 use crate::arguments::{OptionalCluster, parse_duration};
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, Exit, codes, remedy};
 use crate::operation::{self, JournalContent};
 use crate::session::Session;
 use crate::target::{Resolver, SelectorMatches};
@@ -180,7 +180,7 @@ fn check_consent(session: &Session) -> Result<(), CommandError> {
             &codes::CONFIRMATION_NEEDED,
             "autoscale: confirmation required for each step, but there is no terminal",
         )
-        .next("add --yes to apply steps without asking"))
+        .next(remedy::add(&["--yes"], "add --yes to apply steps without asking")))
     }
 }
 

@@ -4,7 +4,7 @@ use dkc_base::ids::NodeAddress;
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
 use crate::arguments::OptionalCluster;
-use crate::error::CommandError;
+use crate::error::{CommandError, remedy};
 use crate::session::Session;
 
 /// Add servers to a running cluster
@@ -36,7 +36,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         joining.remove(0);
     }
     if joining.is_empty() {
-        return Err(CommandError::usage("grow: no server is given").next("grow HOST:PORT"));
+        let advice = remedy::on_spare_host("grow HOST:PORT");
+        return Err(CommandError::usage("grow: no server is given").next(advice));
     }
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let wanted = MemberChanges::new(cluster, joining, Vec::new(), args.how.allow_no_tolerance);

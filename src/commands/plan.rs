@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::change_members::{self, MemberChanges, PreparedChange};
 use crate::arguments::{CLUSTER, OptionalCluster};
 use crate::behaviour::{Behaviour, DryRun, Local, Read, Remote};
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
 use crate::store::StagedChange;
 use crate::ui::{Format, Listing, numbers};
@@ -101,7 +101,7 @@ fn load_staged(session: &Session, target: &TargetArgs) -> Result<(ClusterName, S
     let staged = session.store.staged(&cluster)?.filter(|staged| !staged.is_empty());
     let staged = staged.ok_or_else(|| {
         CommandError::unchanged(&codes::NOTHING_STAGED, format!("nothing is staged for {cluster}"))
-            .next(format!("grow -n {cluster} HOST:PORT --stage"))
+            .next(remedy::on_spare_host(format!("grow -n {cluster} HOST:PORT --stage")))
     })?;
     Ok((cluster, staged))
 }

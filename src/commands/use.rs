@@ -2,9 +2,7 @@
 
 use dkc_base::ids::{ClusterName, Namespace};
 
-use dkc_inventory::names::suggestion;
-
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
 
 /// Choose the default cluster or namespace for this session
@@ -36,9 +34,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Cluster { name } => {
             let clusters = session.inventory()?.clusters;
             if !clusters.contains_key(&name) {
-                let advice = suggestion(name.as_str(), clusters.keys().map(ToString::to_string), "cluster");
+                let advice =
+                    remedy::similar_names(name.as_str(), clusters.keys().map(ToString::to_string), "cluster");
                 let what = format!("cluster {name} is not registered");
-                return Err(CommandError::new(&codes::UNKNOWN_CLUSTER, what).next(advice.join("\n")));
+                return Err(CommandError::new(&codes::UNKNOWN_CLUSTER, what).next(advice));
             }
             Some(name)
         }

@@ -19,7 +19,7 @@ impl From<ArchiveError> for CommandError {
             ArchiveError::NoBackup { .. } => "backup list",
             ArchiveError::Exists { .. } => "choose another name: --backup NAME",
             ArchiveError::Needed { .. } => "delete those first, or let backup prune choose",
-            ArchiveError::NoAccess { .. } => "help backup create lists the settings for buckets",
+            ArchiveError::NoAccess { .. } => "help backup create     (lists the settings for buckets)",
             ArchiveError::Locked { .. } => "--identity FILE, with the key of one of them",
             ArchiveError::WrongKey { .. } => {
                 "backup show lists its recipients; --identity FILE with one of their keys"

@@ -7,10 +7,12 @@ mod archive;
 pub(crate) mod changes;
 pub mod codes;
 mod language;
+pub(crate) mod remedy;
 
 use std::fmt;
 
 use dkc_inventory::edit::EditError;
+use dkc_inventory::plan::PlanRefusals;
 use dkc_inventory::problem::{Problem, ProblemKind};
 use dkc_inventory::yaml::YamlError;
 
@@ -163,6 +165,12 @@ impl CommandError {
         CommandError::new(&codes::USAGE, message)
     }
 
+    /// Creates an error for a planner's refusal. `command` is the verb and its target.
+    pub(crate) fn refused(command: &str, refusals: &PlanRefusals) -> CommandError {
+        remedy::declare(refusals.reasons.iter().flat_map(|reason| reason.advice_with_remedies()).cloned());
+        refusals.problem(command).into()
+    }
+
     /// Creates an error for a bug in dkc, such as a broken invariant.
     pub fn bug(message: impl Into<String>) -> CommandError {
         CommandError::new(&codes::BUG, message)
@@ -187,7 +195,8 @@ impl CommandError {
         self
     }
 
-    /// Sets the advice for the operator, which is printed after `try:`.
+    /// Sets the advice for the operator, which is printed after `try:`. A line that tells how to change or
+    /// repeat the command should come from the module `remedy`.
     pub fn next(mut self, next: impl Into<String>) -> CommandError {
         self.next = Some(next.into());
         self
@@ -261,6 +270,7 @@ impl From<Problem> for CommandError {
 
 impl From<EditError> for CommandError {
     fn from(error: EditError) -> CommandError {
+        remedy::declare(error.advice());
         error.problem().into()
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::archive::{self, BackupLocation};
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
 
 /// Returns whether a confirmation word would be asked for. A word on the command line causes no wait.
@@ -15,7 +15,7 @@ pub(crate) fn asks_for_word(session: &Session) -> bool {
 /// Returns the error for a change, such as "the lock has changed hands", that has outdated the answer.
 pub(crate) fn changed_error(change: &str) -> CommandError {
     CommandError::unchanged(&codes::LOSS_CHANGED, format!("{change} since the question was asked"))
-        .next("run the command again, and review what it would lose now")
+        .next(remedy::repeat("run the command again, and review what it would lose now"))
 }
 
 /// The backups of a place before a command decides which to delete. A new backup may depend on one of those,

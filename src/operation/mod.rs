@@ -158,7 +158,7 @@ fn unreachable_error(kind: dkc_inventory::observed::Silence, message: String) ->
 
 /// Returns a function that converts a refusal into a command error, prefixed with `verb`.
 pub fn refused(verb: &str) -> impl Fn(PlanRefusals) -> CommandError + '_ {
-    move |refused| refused.problem(verb).into()
+    move |refused| CommandError::refused(verb, &refused)
 }
 
 // Names that releases up to 0.2.0 made public.

@@ -14,7 +14,7 @@ use dkc_inventory::plan::{self, Endpoint, Plan};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_platform::retry::Retry;
 
-use crate::error::CommandError;
+use crate::error::{CommandError, remedy};
 use crate::observe::{self, Scope};
 use crate::session::Session;
 
@@ -92,21 +92,27 @@ fn refuse_unknown_logins(
                 format!("in the file, give {host} its user, or install your key: ssh-copy-id")
             }
             (Silence::HostKeyUnknown, "launch") => {
-                "add --accept-new, to trust the keys that the hosts present".into()
+                remedy::add(&["--accept-new"], "add --accept-new, to trust the keys that the hosts present")
             }
             (Silence::Login, "launch") => {
                 let own = std::env::var("USER").unwrap_or_else(|_| "root".into());
-                format!("add --user {own}, or the user that you log in as on {host}")
+                remedy::set(
+                    "--user",
+                    &own,
+                    format!("add --user {own}, or the user that you log in as on {host}"),
+                )
             }
             (Silence::HostKeyUnknown, _) => {
                 format!(
                     "register host --accept-new {host}     (or --host-key SHA256:…), then run the command again"
                 )
             }
-            (Silence::Login, _) => format!("register host --user USER {host}, then run the command again"),
-            (_, "launch") => format!(
+            (Silence::Login, _) => {
+                remedy::repeat(format!("register host --user USER {host}, then run the command again"))
+            }
+            (_, "launch") => remedy::repeat(format!(
                 "correct the name {host}, or make the host reachable with ssh, and run the command again"
-            ),
+            )),
             _ => continue,
         };
         let error = super::unreachable_error(*kind, format!("{verb}: {host}: {message}"));

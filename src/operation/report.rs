@@ -7,7 +7,7 @@ use dkc_inventory::plan::{ClusterAction, Plan, PlanRefusals};
 
 use super::journal::JournalError;
 use super::steps::{Failure, Report, StepError};
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, Exit, codes, remedy};
 use crate::world::WorldError;
 
 /// Returns `Ok` if all steps completed. Otherwise, returns an error with the failures, each host's progress
@@ -21,7 +21,9 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
     let error = match report.failures.as_slice() {
         [Failure { error: StepError::Unsafe(refusals), .. }] => {
             let mut refusals = refusals.clone();
-            refusals.instead.extend((done > 0).then(|| format!("fix the cause, then: {again}")));
+            refusals
+                .instead
+                .extend((done > 0).then(|| remedy::run(&again, format!("fix the cause, then: {again}"))));
             let error = no_longer_safe(&plan.command)(refusals).now(progress_summary(plan, report));
             return Err(if done > 0 { error.exit(Exit::PartlyApplied) } else { error });
         }
@@ -48,7 +50,7 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
     } else if report.failures.is_empty() {
         again
     } else {
-        format!("fix the cause, then: {again}")
+        remedy::run(&again, format!("fix the cause, then: {again}"))
     };
     let rollback = plan.steps.iter().find_map(|step| {
         match (step.action.on_cluster(), report.done.contains(&step.number)) {

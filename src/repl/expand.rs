@@ -1,7 +1,7 @@
 //! Expands abbreviations. The prompt accepts a unique prefix of a verb or noun, and shows the full line
 //! before it runs. Batches do not accept abbreviations.
 
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::grammar::{self, Context};
 
 /// A line whose abbreviated verbs and nouns have been written out.
@@ -55,7 +55,7 @@ fn full_word(command: &clap::Command, word: &str) -> Result<Option<String>, Comm
             &codes::AMBIGUOUS,
             format!("'{word}' is ambiguous: {}", several.join(", ")),
         )
-        .next(format!("did you mean {}?", several.join(", ")))),
+        .next(remedy::replace(word, several))),
     }
 }
 

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::owner::Owner;
 use super::{Store, files};
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 
 const RUNNING_DIR: &str = "running";
 /// The longest wait for the directory's lock. Its holder only reads a few small files.
@@ -82,8 +82,8 @@ impl RunningOperation {
     fn refusal(&self, claim: &Claim) -> CommandError {
         let message = format!("another operation is working on {}", claim.subject());
         CommandError::unchanged(&codes::LOCK_HELD, message).cause(self.owner.to_string()).next(format!(
-            "wait until it finishes, then run the command again     (details: lock show)\n\
-                 if you cannot wait, interrupt it with Ctrl-C or kill {}, and resume it later",
+            "{}\nif you cannot wait, interrupt it with Ctrl-C or kill {}, and resume it later",
+            remedy::repeat("wait until it finishes, then run the command again     (details: lock show)"),
             self.owner.process
         ))
     }

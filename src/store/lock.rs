@@ -22,7 +22,7 @@ use super::claims::HeldClaims;
 use super::owner::Owner;
 use super::{Store, files};
 use crate::error::changes::{self, Change};
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 
 const LOCK_FILE: &str = "lock";
 
@@ -157,12 +157,12 @@ fn lock_path(store: &Store) -> PathBuf {
 fn lock_lost_error() -> CommandError {
     CommandError::new(&codes::LOCK_LOST, "another operator broke this operation's lock")
         .now("the inventory was not written")
-        .next("check the inventory with show, then run the command again")
+        .next(remedy::repeat("check the inventory with show, then run the command again"))
 }
 
 fn lock_held_error(store: &Store) -> CommandError {
     let error = CommandError::unchanged(&codes::LOCK_HELD, "another process is changing the inventory")
-        .next("wait until it finishes, then run the command again     (details: lock show)");
+        .next(remedy::repeat("wait until it finishes, then run the command again     (details: lock show)"));
     match store.lock_owner() {
         Ok(Some(owner)) => error.cause(owner.to_string()),
         _ => error,

@@ -3,8 +3,9 @@
 use dkc_base::ids::{ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress, SlaveId};
 
 use crate::error_ids;
-use crate::names::suggestion;
+use crate::names::unknown_name_advice;
 use crate::problem::{Problem, ProblemKind};
+use crate::remedy::{Advice, Remedy};
 
 fn unknown_pair(id: SlaveId, listen: Option<&str>, known: &[String]) -> String {
     match listen {
@@ -223,45 +224,54 @@ impl EditError {
         }
     }
 
-    fn advice(&self) -> Vec<String> {
+    /// Returns the next steps for the operator, with their remedies.
+    pub fn advice(&self) -> Vec<Advice> {
         use EditError::*;
         match self {
             UnknownHost { name, known } => {
-                let mut advice = suggestion(name.as_str(), known.iter().cloned(), "host");
-                advice.push(format!("register host {name}"));
+                let mut advice = unknown_name_advice(name.as_str(), known.iter().cloned(), "host");
+                advice.push(format!("register host {name}").into());
                 advice
             }
-            UnknownCluster { name, known } => suggestion(name.as_str(), known.iter().cloned(), "cluster"),
+            UnknownCluster { name, known } => {
+                unknown_name_advice(name.as_str(), known.iter().cloned(), "cluster")
+            }
             UnknownConfig { name, is_cluster: true, .. } => {
-                vec![format!("{name} is a cluster: -c {name}")]
+                vec![format!("{name} is a cluster: -c {name}").into()]
             }
             UnknownConfig { name, known, .. } => {
-                let mut advice = suggestion(name.as_str(), known.iter().cloned(), "config");
-                advice.push(format!("register config -n {name}"));
+                let mut advice = unknown_name_advice(name.as_str(), known.iter().cloned(), "config");
+                advice.push(format!("register config -n {name}").into());
                 advice
             }
             UnknownSlave { known, .. } if known.is_empty() => vec!["register slave --cluster NAME".into()],
-            UnknownSlave { known, .. } => vec![format!("registered: {}", known.join(", "))],
-            UnknownPair { id, known, .. } if known.is_empty() => vec![format!("register pair --id {id}")],
-            UnknownPair { listen: None, known, .. } => {
-                known.iter().map(|listen| format!("--listen {listen}")).collect()
+            UnknownSlave { known, .. } => vec![format!("registered: {}", known.join(", ")).into()],
+            UnknownPair { id, known, .. } if known.is_empty() => {
+                vec![format!("register pair --id {id}").into()]
             }
-            UnknownPair { known, .. } => vec![format!("it has {}", known.join(", "))],
-            Different { modify, .. } => vec![modify.clone()],
-            InUse { first, .. } => first.clone(),
+            UnknownPair { listen: None, known, .. } => {
+                known.iter().map(|listen| format!("--listen {listen}").into()).collect()
+            }
+            UnknownPair { known, .. } => vec![format!("it has {}", known.join(", ")).into()],
+            Different { modify, .. } => vec![Remedy::OnSpareHost.described(modify)],
+            InUse { first, .. } => first.iter().map(Advice::from).collect(),
             AddressTaken { cluster, .. } => {
-                vec!["use another port".into(), format!("show cluster {cluster}")]
+                vec!["use another port".into(), format!("show cluster {cluster}").into()]
             }
             TooFewHosts { .. } => {
                 vec!["register host --group GROUP HOST".into(), "or add --from with other hosts".into()]
             }
-            ListenTaken { by, .. } => vec!["use another port".into(), format!("show slave --id {by}")],
+            ListenTaken { by, .. } => vec!["use another port".into(), format!("show slave --id {by}").into()],
             NotLoopback { .. } => vec![
                 "--listen 127.0.0.1:11211".into(),
                 "--listen /path/of/a.sock".into(),
-                "or add --password: applications then use TLS and a password".into(),
+                Remedy::Add(vec!["--password".into()])
+                    .described("or add --password: applications then use TLS and a password"),
             ],
-            Deployed { remove, .. } => vec![remove.clone(), "or add --forget and clean up by hand".into()],
+            Deployed { remove, .. } => vec![
+                remove.into(),
+                Remedy::Add(vec!["--forget".into()]).described("or add --forget and clean up by hand"),
+            ],
             _ => Vec::new(),
         }
     }
@@ -273,7 +283,7 @@ impl EditError {
             kind: self.kind(),
             what: self.to_string(),
             cause: self.cause(),
-            advice: self.advice(),
+            advice: self.advice().into_iter().map(|line| line.text).collect(),
         }
     }
 }

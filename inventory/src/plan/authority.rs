@@ -16,6 +16,7 @@ use super::{HostAction, Refusal};
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{CertificateView, NodeView, ObservedState};
+use crate::remedy::Remedy;
 
 /// A deploy reissues a certificate that expires in fewer than this many days. Certificates are valid for at
 /// most 90 days, so two missed deploys do no harm.
@@ -178,9 +179,11 @@ impl Refusal {
         let reason = format!("the certificate authority of {cluster} is not on this machine");
         Refusal::new(error_ids::AUTHORITY_LOST, format!("cannot issue certificates: {reason}"))
             .because("the cluster was created with it; its nodes trust no other authority")
-            .advise([
+            .offer([
                 "authority import --from FILE, with the file that authority export wrote".into(),
-                format!("or restore authority/{cluster} next to the inventory; then run the command again"),
+                Remedy::Repeat.described(format!(
+                    "or restore authority/{cluster} next to the inventory; then run the command again"
+                )),
             ])
     }
 }

@@ -5,6 +5,7 @@ use dkc_base::ids::HostAddress;
 use super::Refusal;
 use crate::error_ids;
 use crate::model::NodeName;
+use crate::remedy::Remedy;
 use crate::render::SOCKET_PATH_MAX_BYTES;
 
 impl Refusal {
@@ -16,7 +17,7 @@ impl Refusal {
         );
         Refusal::new(error_ids::CLOCK, format!("{host}: clock is {offset_s} s {way}"))
             .because("certificates and expiry times would be wrong")
-            .advise([advice])
+            .offer([Remedy::Repeat.described(advice)])
     }
 
     pub(crate) fn foreign_root(host: &HostAddress, root: &str) -> Refusal {
@@ -57,7 +58,8 @@ impl Refusal {
             error_ids::DISK_SPACE,
             format!("{host}: {root} has {} MiB free, but needs {} MiB", free_bytes >> 20, needed_bytes >> 20),
         )
-        .advise([format!("free space below {root} on {host}, then run the command again")])
+        .offer([Remedy::Repeat
+            .described(format!("free space below {root} on {host}, then run the command again"))])
     }
 
     /// Refuses to switch a server to a program that cannot read its disk.

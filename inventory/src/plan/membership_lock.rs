@@ -6,6 +6,7 @@ use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_base::text::join;
 use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation};
 
+use crate::remedy::{Advice, Remedy};
 use crate::ring_facts::{RingFacts, is_replica_change};
 use crate::zones::is_zone_change;
 
@@ -109,16 +110,20 @@ impl RingFacts<'_> {
 /// an abandoned operation, the line also says how to continue or abort it.
 pub fn operation_words(facts: &RingFacts<'_>, cluster: &ClusterName) -> Option<String> {
     let MembershipOperation { holder, what, .. } = facts.view.operation.as_ref()?;
-    Some(match facts.holder_state() {
-        HolderState::Silent { for_ms } => {
-            format!(
-                "{} → {}",
-                describe_abandoned(what, holder, for_ms),
-                resume_or_abort_advice(what, cluster).join("; ")
-            )
-        }
-        HolderState::Lives | HolderState::Unknown => format!("{holder}: {what}"),
+    Some(match facts.abandoned_operation(cluster) {
+        Some((description, advice)) => format!("{description} → {advice}"),
+        None => format!("{holder}: {what}"),
     })
+}
+
+impl RingFacts<'_> {
+    /// Returns a description and advice if the operation that holds the ring's lock is abandoned.
+    pub(crate) fn abandoned_operation(&self, cluster: &ClusterName) -> Option<(String, String)> {
+        let MembershipOperation { holder, what, .. } = self.view.operation.as_ref()?;
+        let HolderState::Silent { for_ms } = self.holder_state() else { return None };
+        let advice = resume_or_abort_advice(what, cluster).map(|line| line.text);
+        Some((describe_abandoned(what, holder, for_ms), advice.join("; ")))
+    }
 }
 
 /// Describes an abandoned operation: the change, who started it and the time since the last heartbeat.
@@ -127,9 +132,13 @@ pub(super) fn describe_abandoned(text: &str, holder: &str, silent_ms: u64) -> St
 }
 
 /// Returns two lines of advice: how to continue an abandoned operation, and how to abort it.
-pub(super) fn resume_or_abort_advice(text: &str, cluster: &ClusterName) -> [String; 2] {
-    let command = command_for(text, cluster);
-    [format!("{command} continues it"), format!("ring abortmerge -n {cluster} undoes it")]
+pub(super) fn resume_or_abort_advice(text: &str, cluster: &ClusterName) -> [Advice; 2] {
+    let advice =
+        |command: String, effect| Remedy::Run(command.clone()).described(format!("{command} {effect}"));
+    [
+        advice(command_for(text, cluster), "continues it"),
+        advice(format!("ring abortmerge -n {cluster}"), "undoes it"),
+    ]
 }
 
 fn format_age(ms: u64) -> String {

@@ -7,6 +7,7 @@ use super::Refusal;
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::NodeView;
+use crate::remedy::{Advice, Remedy};
 
 /// Refuses a directory that is unreadable, was not created by dkc, or belongs to another node.
 pub(crate) fn ownership_refusal(
@@ -22,7 +23,7 @@ pub(crate) fn ownership_refusal(
         (true, None, _) if view.is_torn_directory_of(uuid) => None,
         (true, None, _) if !view.looks_empty() => {
             let what = format!("{host}: {dir} contains files but no dkc marker");
-            Some(Refusal::new(error_ids::UNMARKED_NODE, what).advise([move_away_advice(host, dir)]))
+            Some(Refusal::new(error_ids::UNMARKED_NODE, what).offer([move_away_advice(host, dir)]))
         }
         (true, Some(marker), _) if marker != uuid => Some(refuse_foreign_node(host, dir, marker)),
         (_, _, Some(identity)) if identity != uuid => Some(refuse_foreign_data(host, dir, identity)),
@@ -41,13 +42,18 @@ pub(super) fn has_lost_data(inventory: &Inventory, node: &NodeName, view: &NodeV
 
 impl Refusal {
     pub(crate) fn lost_data(host: &HostAddress, node: &NodeName) -> Refusal {
-        Refusal::new(error_ids::LOST_DATA, format!("{host}: {} has lost its data", node.spoken())).because("it has voted before; restarted empty, it could undo acknowledged writes").advise(match node {
-                NodeName::Server(cluster, number) => vec![
-                    format!("restore its newest data (is a disk not mounted on {host}?), then run the command again"),
-                    format!("or, if it is lost: rescue -n {cluster} --no {number}"),
-                ],
-                NodeName::Slave(..) => vec!["deploy".into()],
-            })
+        let advice = match node {
+            NodeName::Server(cluster, number) => vec![
+                Remedy::Repeat.described(format!(
+                    "restore its newest data (is a disk not mounted on {host}?), then run the command again"
+                )),
+                format!("or, if it is lost: rescue -n {cluster} --no {number}").into(),
+            ],
+            NodeName::Slave(..) => vec!["deploy".into()],
+        };
+        Refusal::new(error_ids::LOST_DATA, format!("{host}: {} has lost its data", node.spoken()))
+            .because("it has voted before; restarted empty, it could undo acknowledged writes")
+            .offer(advice)
     }
 
     /// Refuses a server whose daemon has detected that its data was restored from an old disk image.
@@ -80,14 +86,16 @@ fn refuse_unreadable_node(host: &HostAddress, dir: &str, view: &NodeView) -> Ref
     ])
 }
 
-fn move_away_advice(host: &HostAddress, dir: &str) -> String {
-    format!("inspect {dir} on {host}; move it away if it is not needed, then run the command again")
+fn move_away_advice(host: &HostAddress, dir: &str) -> Advice {
+    Remedy::Repeat.described(format!(
+        "inspect {dir} on {host}; move it away if it is not needed, then run the command again"
+    ))
 }
 
 pub(super) fn refuse_foreign_node(host: &HostAddress, dir: &str, marker: NodeUuid) -> Refusal {
     Refusal::new(error_ids::FOREIGN_NODE, format!("{host}: {dir} belongs to another node ({marker})"))
         .because("a data directory always belongs to the same node")
-        .advise([move_away_advice(host, dir)])
+        .offer([move_away_advice(host, dir)])
 }
 
 fn refuse_foreign_data(host: &HostAddress, dir: &str, identity: NodeUuid) -> Refusal {

@@ -10,6 +10,7 @@ use super::Operation;
 use crate::error_ids;
 use crate::observed::Silence;
 use crate::problem::{Problem, ProblemKind};
+use crate::remedy::Advice;
 
 /// One reason not to make or carry out a plan. A refusal means that nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -19,7 +20,7 @@ pub struct Refusal {
     kind: ProblemKind,
     message: Box<str>,
     reason: Option<&'static str>,
-    advice: Vec<String>,
+    pub(super) advice: Vec<Advice>,
     /// For an unreachable host, its address and the error message of ssh.
     pub(super) silence: Option<Box<(HostAddress, String)>>,
 }
@@ -46,6 +47,11 @@ impl Refusal {
     }
 
     pub(super) fn advise(self, advice: impl IntoIterator<Item = String>) -> Refusal {
+        self.offer(advice.into_iter().map(Advice::from))
+    }
+
+    /// Sets advice whose lines may have remedies.
+    pub(super) fn offer(self, advice: impl IntoIterator<Item = Advice>) -> Refusal {
         Refusal { advice: advice.into_iter().collect(), ..self }
     }
 
@@ -78,7 +84,12 @@ impl Refusal {
 
     /// Returns the suggested commands or tasks, one per line.
     pub fn advice(&self) -> Vec<String> {
-        self.advice.clone()
+        self.advice.iter().map(|line| line.text.clone()).collect()
+    }
+
+    /// Returns the lines of [`Refusal::advice`] with their remedies.
+    pub fn advice_with_remedies(&self) -> &[Advice] {
+        &self.advice
     }
 }
 

@@ -17,6 +17,7 @@ use crate::error_ids;
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::{NodeView, ObservedState};
+use crate::remedy::Remedy;
 use crate::ring_facts::RingFacts;
 
 /// The number of ports after the damaged server's port that are searched for a free one.
@@ -184,10 +185,11 @@ fn refuse_not_rescuable(cluster: &ClusterName, number: MemberNo, reason: &str) -
 
 fn refuse_not_damaged(cluster: &ClusterName, number: MemberNo, runs: bool) -> Refusal {
     let (state, advice) = if runs {
-        ("is running and ", format!("replace -n {cluster} --no {number} --address HOST:PORT   (moves it)"))
+        let command = format!("replace -n {cluster} --no {number} --address HOST:PORT   (moves it)");
+        ("is running and ", Remedy::OnSpareHost.described(command))
     } else {
-        ("", format!("start cluster -n {cluster} --no {number}   (checks its data)"))
+        ("", format!("start cluster -n {cluster} --no {number}   (checks its data)").into())
     };
     Refusal::new(error_ids::NOT_DAMAGED, format!("No.{number} of {cluster} {state}reports no damaged data"))
-        .advise([advice, "or add --allow-undamaged".into()])
+        .offer([advice, "or add --allow-undamaged".into()])
 }

@@ -7,7 +7,7 @@ use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
 use super::{PlanRefusals, Refusal};
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
-use crate::names::suggestion;
+use crate::names::unknown_name_advice;
 use crate::problem::ProblemKind;
 
 /// The targets of a deploy: the union of the three lists. If all are empty, every node is selected.
@@ -135,10 +135,10 @@ impl Refusal {
     pub(crate) fn unknown_name(kind: &'static str, name: &str, known: &[String]) -> Refusal {
         Refusal::new(error_ids::UNKNOWN_NAME, format!("{kind} {name} is not registered"))
             .of_kind(ProblemKind::UnknownName)
-            .advise(match kind {
-                "token" => vec!["token list".to_owned()],
-                "cluster" | "host" | "slave" => suggestion(name, known.iter().cloned(), kind),
-                _ => vec![format!("known: {}", known.join(", "))],
+            .offer(match kind {
+                "token" => vec!["token list".into()],
+                "cluster" | "host" | "slave" => unknown_name_advice(name, known.iter().cloned(), kind),
+                _ => vec![format!("known: {}", known.join(", ")).into()],
             })
     }
 }

@@ -16,6 +16,7 @@ use crate::generation::Generation;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 use crate::problem::ProblemKind;
+use crate::remedy::Remedy;
 use crate::{error_ids, render};
 
 /// A digest of an inventory's content. It excludes host keys, because pinning a key does not affect a plan.
@@ -112,7 +113,7 @@ impl Refusal {
 fn refuse_stale(code: &'static str, message: String) -> Refusal {
     Refusal::new(code, message)
         .of_kind(ProblemKind::Stale)
-        .advise(["run the command again to make a new plan".into()])
+        .offer([Remedy::Repeat.described("run the command again to make a new plan")])
 }
 
 fn refuse_stale_content(now: Generation) -> Refusal {

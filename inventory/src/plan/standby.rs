@@ -47,6 +47,10 @@ fn refuse(message: String, advice: String) -> PlanRefusals {
     Refusal::new(error_ids::STANDBY, message).advise([advice]).into()
 }
 
+fn status_command(cluster: &ClusterName) -> String {
+    format!("standby status -n {cluster}")
+}
+
 /// Adds the next step for a cluster's pair to a refusal. It replaces the advice to look at `standby status`,
 /// which would only print the same.
 fn with_pair_advice(
@@ -57,9 +61,7 @@ fn with_pair_advice(
 ) -> PlanRefusals {
     let Some(pair_advice) = observed.pair_advice(inventory, cluster) else { return refused };
     for reason in &mut refused.reasons {
-        let mut advice = reason.advice();
-        advice.retain(|line| !line.starts_with("standby status"));
-        *reason = reason.clone().advise(advice);
+        reason.advice.retain(|line| inventory.clusters.keys().all(|name| line.text != status_command(name)));
     }
     refused.instead.push(pair_advice);
     refused
@@ -110,7 +112,7 @@ fn plan_pairing(
         source.standby().filter(|reported| reported.role != ClusterRole::Primary)
     {
         let message = format!("only a primary can have a standby, and the primary of {primary} is {partner}");
-        return Err(refuse(message, format!("standby status -n {primary}")));
+        return Err(refuse(message, status_command(primary)));
     }
     if let Some(other) = source.standby().filter(|status| !is_partner(inventory, status, standby)) {
         let message = format!("{primary} is already paired with {}", other.partner);
@@ -192,13 +194,13 @@ fn is_former_primary(
     match facts.standby() {
         Some(status) if !is_partner(inventory, status, primary) => Err(refuse(
             format!("{standby} is already paired with {}", status.partner),
-            format!("standby status -n {standby}"),
+            status_command(standby),
         )),
         Some(status) if status.role == ClusterRole::Primary => Err(refuse(
             format!(
                 "{standby} still accepts writes; the promoted cluster fences the other as soon as it reaches it"
             ),
-            format!("standby status -n {primary}"),
+            status_command(primary),
         )),
         Some(status) => Ok(status.role == ClusterRole::Fenced),
         None => match present_records(facts) {
@@ -266,12 +268,12 @@ fn check_promotion(
     let partner = &status.partner;
     let (message, advice) = match (status.role, status.moment_ms, &status.trouble) {
         (ClusterRole::Standby, None, _) => {
-            (format!("{cluster} has no complete copy yet"), format!("standby status -n {cluster}"))
+            (format!("{cluster} has no complete copy yet"), status_command(cluster))
         }
         _ if is_forced => return Ok(()),
         (ClusterRole::Fenced, ..) => (
             format!("{cluster} is fenced, and lacks the writes that {partner} has accepted since"),
-            format!("standby status -n {cluster}"),
+            status_command(cluster),
         ),
         (_, _, None) if status.copied_percent.is_some() => (
             format!("{cluster} is still comparing its keys with those of {partner}"),

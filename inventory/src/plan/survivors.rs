@@ -17,6 +17,7 @@ use super::{Danger, Endpoint, Operation, Plan, PlanRefusals};
 use crate::edit::counted;
 use crate::model::{Cluster, Inventory, NodeName, Server, node_dir};
 use crate::observed::{NodeView, ObservedState};
+use crate::remedy::Remedy;
 use crate::ring_facts::RingFacts;
 
 /// The remaining servers of a cluster that has lost its majority.
@@ -128,10 +129,12 @@ fn is_intact(view: &NodeView) -> bool {
 
 fn refuse_not_declared_lost(name: &ClusterName, silent: &[(MemberNo, NodeAddress)]) -> super::Refusal {
     let numbers: Vec<String> = silent.iter().map(|(number, _)| format!("No.{number}")).collect();
-    let flags: Vec<String> = silent.iter().map(|(number, _)| format!("--lost {number}")).collect();
+    let flags: Vec<String> =
+        silent.iter().flat_map(|(number, _)| ["--lost".into(), number.to_string()]).collect();
     let (do_not, are) = if silent.len() == 1 { ("does not", "it is") } else { ("do not", "they are") };
     let reason = format!("{} {do_not} answer, but may still be serving", numbers.join(", "));
-    not_recoverable(name, reason, format!("if {are} lost for good, add {}", flags.join(" ")))
+    let advice = format!("if {are} lost for good, add {}", flags.join(" "));
+    not_recoverable(name, reason, advice.clone()).offer([Remedy::Add(flags).described(advice)])
 }
 
 /// Counts of the tablets that have a majority of their replicas.

@@ -10,6 +10,7 @@ use super::membership_lock::{HolderState, describe_abandoned, resume_or_abort_ad
 use super::{ClusterAction, Lock, Refusal};
 use crate::error_ids;
 use crate::problem::ProblemKind;
+use crate::remedy::Remedy;
 use crate::ring_facts::RingFacts;
 
 /// Returns the refusal for a command that conflicts with the running operation.
@@ -25,21 +26,21 @@ pub(super) fn refusal(
         }
         HolderState::Lives | HolderState::Unknown => format!("{holder} is running '{what}' on {cluster}"),
     };
-    let if_own = format!("or, if it was yours: resume, or ring abortmerge -n {cluster}");
-    Refusal::new(error_ids::OPERATION_RUNS, text).of_kind(ProblemKind::Stale).advise(match state {
+    let if_own = format!("or, if it was yours: resume, or ring abortmerge -n {cluster}").into();
+    Refusal::new(error_ids::OPERATION_RUNS, text).of_kind(ProblemKind::Stale).offer(match state {
         HolderState::Silent { .. } => resume_or_abort_advice(what, cluster).into(),
         HolderState::Lives => vec![
             "wait for it".into(),
-            format!(
+            Remedy::Repeat.described(format!(
                 "or, if its shell has exited: run the command again in {} s to see how to continue",
                 HOLDER_SILENT_MS / 1000
-            ),
+            )),
             if_own,
         ],
         HolderState::Unknown => vec![
             "wait for it".into(),
             if_own,
-            format!("or, if its owner abandoned it: ring abortmerge -n {cluster} --take-over"),
+            format!("or, if its owner abandoned it: ring abortmerge -n {cluster} --take-over").into(),
         ],
     })
 }

@@ -4,7 +4,6 @@ use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::edit::counted;
 use crate::model::NodeName;
 use crate::observed::{HostFacts, NodeView, RunState};
-use crate::plan::operation_words;
 
 /// Reports a cluster whose servers are all stopped and undamaged. One command then fixes all servers, so this
 /// problem replaces the per-server problems.
@@ -60,8 +59,7 @@ fn abandoned_leave(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
 
 /// Reports a membership operation whose shell has gone. It blocks all other changes of the members.
 fn abandoned_operation(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
-    let text = operation_words(context.ring.as_ref()?, context.cluster)?;
-    let (message, advice) = text.split_once(" → ")?;
+    let (message, advice) = context.ring.as_ref()?.abandoned_operation(context.cluster)?;
     Some(
         HealthProblem::new(Severity::Notice, "", format!("has an unfinished operation: {message}"))
             .advise(advice),

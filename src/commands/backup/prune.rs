@@ -20,8 +20,8 @@ use crate::archive::owners::{Owners, short_id};
 use crate::archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
 use crate::archive::{self, ArchiveError, BackupEntry, Manifest};
 use crate::arguments::ClusterNameFilter;
-use crate::error::CommandError;
 use crate::error::changes::{self, Change};
+use crate::error::{CommandError, remedy};
 use crate::operation::loss::ShownBackups;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
@@ -130,7 +130,8 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
             Some(_) => "backup prune: --keep-window needs a rule for the backups themselves",
             None => "backup prune: no rule says what to keep, and everything would be removed",
         };
-        return Err(CommandError::usage(message).next("add --keep-last 7, or --keep-daily 7"));
+        let advice = remedy::set("--keep-last", 7, "add --keep-last 7, or --keep-daily 7");
+        return Err(CommandError::usage(message).next(advice));
     }
     let (place, inventory) = (location(session, args.at.from.as_ref())?, session.inventory()?);
     let shown = ShownBackups::read(session, &place)?;

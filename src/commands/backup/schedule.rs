@@ -18,7 +18,7 @@ use super::{absolute_text, backup_command_line, cluster_id, location, location_t
 use crate::archive::retention::Rules;
 use crate::arguments::{NamedCluster, OptionalCluster};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
@@ -169,7 +169,8 @@ fn timer_commands(
     let rules = args.keep.rules();
     if rules == Rules::default() && args.keep.keep_window.is_some() {
         let message = "backup schedule: --keep-window needs a rule for the backups themselves";
-        return Err(CommandError::unchanged(&codes::USAGE, message).next("add --keep-daily 7"));
+        let advice = remedy::set("--keep-daily", 7, "add --keep-daily 7");
+        return Err(CommandError::unchanged(&codes::USAGE, message).next(advice));
     }
     if rules == Rules::default() {
         return Ok(vec![create]);

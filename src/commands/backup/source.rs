@@ -14,7 +14,7 @@ use super::{
 use crate::archive::live::quota_bytes;
 use crate::archive::owners::Owners;
 use crate::archive::{self, Backup, BackupLocation, Selection};
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
 use crate::ui::numbers;
 
@@ -104,12 +104,13 @@ impl OpenedBackup<'_> {
             return Ok(());
         };
         let (records, time) = (numbers::count(manifest.records(), "record"), time_of(manifest.taken_at_ms));
+        let advice = remedy::set("--backup", other, format!("run the command again with --backup {other}"));
         Err(CommandError::unchanged(
             &codes::NO_BACKUP,
             format!("{name} is empty, so there is nothing to restore"),
         )
         .cause(format!("the backup {other} of the same cluster has {records}, of {time}"))
-        .next(format!("run the command again with --backup {other}")))
+        .next(advice))
     }
 
     /// Reads the whole backup, and checks that the selected records fit into the cluster `into`.

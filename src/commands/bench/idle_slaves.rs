@@ -14,7 +14,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use super::bench_error;
 use super::own_slave::{make_directory, subject};
 use crate::authority::Authority;
-use crate::error::CommandError;
+use crate::error::{CommandError, remedy};
 use crate::session::Session;
 
 /// Maximum number of slaves that connect at once. It is below a server's limit on concurrent handshakes from
@@ -40,7 +40,7 @@ pub(super) async fn start(
         base_error().cause(reason).next("raise `ulimit -Hn`, or share them among several runs")
     })?;
     let authority = Authority::open(&session.store.authority_dir(), name, cluster).map_err(|error| {
-        base_error().cause(error.to_string()).next("run it where the cluster was registered")
+        base_error().cause(error.to_string()).next(remedy::repeat("run it where the cluster was registered"))
     })?;
     let starting = futures::stream::iter(0..count).map(|_| start_idle_slave(&authority, cluster, &servers));
     let started: Vec<Router> =

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::server::{Server, fault};
 use super::values::{Style, document, shown};
 use super::{quoted, reply_integer, reply_strings, resp_args};
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
 use crate::ui::{Format, Listing, in_one_line, numbers};
 
@@ -49,7 +49,8 @@ pub async fn print(
     let kind = Kind::named(&type_name).ok_or_else(|| fault(key, Fault::NoSuchKey))?;
     if style.raw {
         let message = format!("{} is a {type_name}, and --raw prints only strings", quoted(key.as_bytes()));
-        return Err(CommandError::new(&codes::DATA_REFUSED, message).next("omit --raw, or add -o json"));
+        return Err(CommandError::new(&codes::DATA_REFUSED, message)
+            .next(remedy::omit("--raw", "omit --raw, or add -o json")));
     }
     let length = reply_integer(key, server.run(resp_args(&[length_command(kind), key])).await?)?;
     let elements = read_elements(server, key, kind, limit).await?;

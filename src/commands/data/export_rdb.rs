@@ -14,7 +14,7 @@ use super::export_sink::{Sink, warn_of_flags};
 use super::namespaces::warn_of_empty_export;
 use super::server::{self, Server};
 use crate::archive::rdb_export::RdbExport;
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::operation::{SNAPSHOT_TIMEOUT, new_snapshot_id, world_error};
 use crate::session::Session;
 use crate::ui::numbers;
@@ -114,7 +114,7 @@ impl Snapshot<'_> {
         let inventory = &self.inventory;
         let lost = |reason: String| {
             let error = CommandError::new(&codes::DATA_REFUSED, "the snapshot cannot be read").cause(reason);
-            error.now("nothing changed").next("run the export again")
+            error.now("nothing changed").next(remedy::repeat("run the export again"))
         };
         for SnapshotPart { tablet, node } in &self.parts {
             let mut servers = inventory.members_of(self.cluster).iter();

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 use super::server::{self, Server, word};
 use crate::arguments::{Secret, SecretText, parse_duration};
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::interrupt::Interrupt;
 use crate::operation::load::LoadTarget;
 use crate::session::Session;
@@ -257,7 +257,7 @@ fn fail_for_causes(causes: Vec<String>) -> Result<(), CommandError> {
         return Ok(());
     }
     Err(CommandError::unchanged(&codes::MIGRATION, WOULD_FAIL)
-        .next("remove the cause, and then run the command again")
+        .next(remedy::repeat("remove the cause, and then run the command again"))
         .causes(causes))
 }
 
@@ -349,9 +349,8 @@ impl Requests<'_> {
         if self.has_started && self.session.settings.confirm.is_some() {
             let message = "--confirm does not cover keys that were not at risk when the migration began";
             let error = CommandError::new(&codes::MIGRATION, message).now(UNFINISHED);
-            return Err(
-                self.stop(error.next("save these keys if you need them, and then run the command again"))
-            );
+            let advice = remedy::repeat("save these keys if you need them, and then run the command again");
+            return Err(self.stop(error.next(advice)));
         }
         self.session
             .confirm_word("This overwrites data.", self.server.cluster.as_str())
@@ -371,14 +370,14 @@ const UNFINISHED: &str =
 fn migrate_error(error: MigrateError, is_dry: bool) -> CommandError {
     let next = match &error {
         MigrateError::Temporary(reason) if reason.contains("--cert-file") => {
-            "give a client certificate that the source trusts with --cert-file and --key-file"
+            "give a client certificate that the source trusts with --cert-file and --key-file".into()
         }
         MigrateError::Temporary(reason) if reason.contains("use redis") => {
-            "check that the source runs, and that the URL starts with rediss:// for a TLS port and with redis:// for any other"
+            "check that the source runs, and that the URL starts with rediss:// for a TLS port and with redis:// for any other".into()
         }
-        MigrateError::Refused(_) => "remove the cause, and then run the command again",
-        _ if is_dry => "run the command again",
-        _ => "run the same command again to resume, before any application switches",
+        MigrateError::Refused(_) => remedy::repeat("remove the cause, and then run the command again"),
+        _ if is_dry => remedy::repeat("run the command again"),
+        _ => remedy::repeat("run the same command again to resume, before any application switches"),
     };
     let (message, now) =
         if is_dry { (WOULD_FAIL, "nothing changed") } else { ("the migration has failed", UNFINISHED) };
@@ -483,7 +482,8 @@ fn check_no_upstream(
                 "--keep-existing needs a pair with an upstream, and namespace {} has none",
                 options.namespace
             );
-            return Err(CommandError::unchanged(&codes::REFUSED, message).next("omit --keep-existing"));
+            return Err(CommandError::unchanged(&codes::REFUSED, message)
+                .next(remedy::omit("--keep-existing", "omit --keep-existing")));
         }
         None => return Ok(()),
     };

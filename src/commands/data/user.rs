@@ -11,7 +11,7 @@ use super::server::{Server, refused};
 use super::{reply_integer, reply_strings, resp_args};
 use crate::arguments::{Secret, SecretText};
 use crate::commands::register::{NewPassword, print_password};
-use crate::error::CommandError;
+use crate::error::{CommandError, remedy};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
@@ -90,7 +90,8 @@ async fn set(
         }
         Some(_) => return Err(refused("the rules are longer than value_max_bytes")),
         None => {
-            return Err(refused("the users were changed at the same time").next("repeat the command"));
+            let advice = remedy::repeat("repeat the command");
+            return Err(refused("the users were changed at the same time").next(advice));
         }
     }
     password.into_iter().for_each(|password| print_password(session, &password.0));

@@ -8,7 +8,7 @@ use dkc_base::ids::{Namespace, SlaveId};
 use dkc_inventory::model::Inventory;
 
 use crate::commands::stored_namespaces::StoredNamespaces;
-use crate::error::CommandError;
+use crate::error::{CommandError, remedy};
 use crate::session::Session;
 
 /// The two namespaces that a plain name can mean.
@@ -46,9 +46,11 @@ impl Candidates {
             (true, false) => return Ok(spread),
             (false, _) => return Ok(one_slot),
         };
+        let advice =
+            remedy::add(&["--one-slot"], format!("add --one-slot for {one_slot}, or --spread for {spread}"));
         Err(CommandError::usage(format!("the pair could use the namespace {one_slot} or {spread}"))
             .cause(cause)
-            .next(format!("add --one-slot for {one_slot}, or --spread for {spread}")))
+            .next(advice))
     }
 }
 

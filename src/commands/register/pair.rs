@@ -16,7 +16,7 @@ use super::login;
 use super::namespace_kind::Candidates;
 use crate::arguments::parse_duration;
 use crate::commands::playground::RedisPair;
-use crate::error::CommandError;
+use crate::error::{CommandError, remedy};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
@@ -215,7 +215,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
     if args.spread && namespace.tag().is_some() {
         let message = format!("namespace {namespace} begins with a tag, so all its keys are in one slot");
-        return Err(CommandError::usage(message).next("omit --spread, or the braces"));
+        let advice = remedy::omit("--spread", "omit --spread, or the braces");
+        return Err(CommandError::usage(message).next(advice));
     }
     let is_undecided = args.protocol == Some(Protocol::Redis)
         && !args.spread
