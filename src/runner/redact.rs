@@ -92,13 +92,26 @@ fn parse(words: &[String], parser: &mut clap::Command) -> Option<Parsed> {
     Some(parsed)
 }
 
-/// Returns the argument's mark. An argument that takes settings needs none.
+/// Returns the argument's mark. Settings and listeners need none: they are secret if they are invalid.
 fn secrecy(argument: &clap::Arg) -> Option<Secret> {
     Secret::of(argument).or_else(|| match argument.get_value_names()?.first()?.as_str() {
         "KEY=VALUE" => Some(Secret::Among(unknown_settings)),
-        "NAME|KEY=VALUE" => Some(Secret::If(|word| word.contains('=') && !are_settings(&[word.into()]))),
+        "NAME|KEY=VALUE" => Some(Secret::Among(unknown_groups_and_settings)),
+        "ADDRESS:PORT" => Some(Secret::If(|word| !is_listener(word))),
         _ => None,
     })
+}
+
+fn is_listener(word: &str) -> bool {
+    word.starts_with('/') || word.rsplit(':').next().is_some_and(|port| port.parse::<u16>().is_ok())
+}
+
+fn unknown_groups_and_settings(words: &[String]) -> Vec<&str> {
+    let (mut settings, groups): (Vec<&str>, Vec<&str>) =
+        words.iter().map(String::as_str).partition(|word| word.contains('='));
+    settings.retain(|word| !are_settings(&[word.to_string()]));
+    // A cluster has only one configuration group.
+    if groups.len() > 1 { [settings, groups].concat() } else { settings }
 }
 
 fn unknown_settings(words: &[String]) -> Vec<&str> {
@@ -223,6 +236,8 @@ mod tests {
         check("data run 'auth S'", "data run …");
         check("data run acl setusr ann S", "data run acl … … …");
         check("data run get k S", "data run get … …");
+        check("modify cluster --config other --config S", "modify cluster --config … --config …");
+        check("register pair --id 0 --password --listen S", "register pair --id 0 --password --listen …");
         check("data user sett ann S", "data user … … …");
         check("modify config -c c0 log_level=debug other=S", "modify config -c c0 log_level=debug …");
         check("modify cluster --config prod --config other=S", "modify cluster --config prod --config …");
