@@ -19,8 +19,7 @@ use crate::spellings::has;
 
 /// Like [`complete_advice`], for a redacted line in full form, which may begin with options of the program.
 pub fn complete_advice_for_line(error: CommandError, line: &str, context: &Context) -> CommandError {
-    // A line whose secrets are left out cannot be typed again.
-    let words = shlex::split(line).filter(|_| !line.contains('…')).unwrap_or_default();
+    let words = shlex::split(line).unwrap_or_default();
     complete_advice(error, &super::program_options(&words).1, context)
 }
 
@@ -29,13 +28,17 @@ pub fn complete_advice(mut error: CommandError, line: &[String], context: &Conte
     if error.is_silent || error.is_operator_abort() {
         return error;
     }
+    // A line whose secrets are left out cannot be typed again, but it still names its command.
+    let typable = if line.iter().any(|word| word == "…") { &[] } else { line };
     let advice = error.next.take().unwrap_or_default();
     // The remedies are looked up first, because the errors of the lines that are tried below declare others.
     let declared: Vec<_> = advice.lines().map(|text| (text.to_owned(), remedy::of(text))).collect();
     let mut lines = Vec::new();
     for (text, remedy) in declared {
         let commands = match &remedy {
-            Some(Remedy::Replace(word, candidates)) => corrections(&error, word, candidates, line, context),
+            Some(Remedy::Replace(word, candidates)) => {
+                corrections(&error, word, candidates, typable, context)
+            }
             Some(Remedy::OnSpareHost) => {
                 vec![spare_host(context).map_or(text.clone(), |host| text.replacen("HOST:PORT", &host, 1))]
             }
@@ -48,7 +51,7 @@ pub fn complete_advice(mut error: CommandError, line: &[String], context: &Conte
     }
     if !lines.iter().any(|(text, remedy)| remedy.is_none() && is_command(text, context)) {
         let mut remedies = lines.iter().map(|(_, remedy)| remedy.as_ref()).enumerate();
-        match remedies.find_map(|(at, remedy)| Some((at, apply(remedy?, line, context)?))) {
+        match remedies.find_map(|(at, remedy)| Some((at, apply(remedy?, typable, context)?))) {
             Some((at, command)) => lines.insert(at + 1, (command, None)),
             None => {
                 let name = super::Outline::parse(line, context).ok().map(|outline| outline.name());
