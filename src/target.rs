@@ -6,13 +6,13 @@
 //! | cluster | `c0` |
 //! | server | `1`, `No.1`, `server 1`, `c0 1`, `c0-1`, `c0/1`, `h2:8020` |
 //! | slave | `0`, `slave 0`, `slave0`, `c0-slave0`, `c0/slave0` |
-//! | host | `h2`, its alias in `~/.ssh/config` |
+//! | host | `h2.example.org`, `h2`, its alias in `~/.ssh/config` |
 //! | group | `@rack1`, `rack1` |
 //!
 //! Commas separate several words, and `all` means every host.
 //!
-//! *Invariant:* a registered name always means what is registered under it, and a cluster comes before a
-//! host.
+//! *Invariant:* the operator's names come before dkc's forms. Among them, the order is cluster, host, group
+//! and short host name.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -149,13 +149,43 @@ impl<'a> Resolver<'a> {
 
     /// Returns everything that one word can name.
     pub fn meanings(&self, word: &str) -> Vec<Entity> {
-        if let Some(group) = word.strip_prefix('@') {
-            return self.group(group).into_iter().collect();
+        if let Some(entity) = self.registered(word) {
+            return vec![entity];
         }
-        if let Some(named) =
-            self.cluster_named(word).cloned().map(Entity::Cluster).or_else(|| self.host(word))
-        {
-            return vec![named];
+        let hosts = self.hosts_with_short_name(word);
+        if hosts.is_empty() { self.nodes_named(word).into_iter().map(Entity::Node).collect() } else { hosts }
+    }
+
+    /// Returns the cluster, host or group that is registered under this name.
+    fn registered(&self, word: &str) -> Option<Entity> {
+        if let Some(group) = word.strip_prefix('@') {
+            return self.group(group);
+        }
+        let cluster = self.cluster_named(word).cloned().map(Entity::Cluster);
+        cluster.or_else(|| self.host(word)).or_else(|| self.group(word))
+    }
+
+    /// Returns the hosts whose domain name begins with the word, as `h2.example.org` does with `h2`.
+    fn hosts_with_short_name(&self, word: &str) -> Vec<Entity> {
+        let start = format!("{}.", word.to_lowercase());
+        let is_label = word.contains(|c: char| c.is_ascii_alphabetic());
+        let hosts = self.inventory.hosts.keys().filter(|host| is_label && host.as_str().starts_with(&start));
+        hosts.cloned().map(Entity::Host).collect()
+    }
+
+    /// Returns whether the operator numbers hosts with this prefix. With the hosts `node1` to `node3`, the
+    /// word `node0` is a mistake, and not server 0.
+    fn numbers_hosts(&self, prefix: &str) -> bool {
+        let names = self.inventory.hosts.iter().flat_map(|(name, host)| host.ssh_alias.iter().chain([name]));
+        let mut endings = names.filter_map(|name| name.as_str().strip_prefix(prefix));
+        endings.any(|ending| ending.trim_start_matches('-').starts_with(|c: char| c.is_ascii_digit()))
+    }
+
+    /// Returns the nodes that a word names in one of dkc's forms.
+    fn nodes_named(&self, word: &str) -> Vec<NodeName> {
+        let prefix = word.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-').to_lowercase();
+        if Kind::from_noun(&prefix).is_some() && self.numbers_hosts(&prefix) {
+            return Vec::new();
         }
         let mut nodes = self.nodes_by_number(self.cluster, word);
         if let Some((cluster, rest)) = word.split_once(['/', ':']).or_else(|| word.rsplit_once('-'))
@@ -167,11 +197,7 @@ impl<'a> Resolver<'a> {
             });
         }
         nodes.extend(self.server_at(word));
-        if nodes.is_empty() {
-            self.group(word).into_iter().collect()
-        } else {
-            nodes.into_iter().map(Entity::Node).collect()
-        }
+        nodes
     }
 
     /// Returns whether the word is a registered name. A bare number is not, because it may be any value.
@@ -179,11 +205,17 @@ impl<'a> Resolver<'a> {
         word.parse::<u32>().is_err() && word.split(',').any(|part| !self.meanings(part).is_empty())
     }
 
+    /// Like [`Resolver::is_name`], without short host names. Such a name is often also a key or a new name.
+    pub fn is_full_name(&self, word: &str) -> bool {
+        self.is_name(word) && (self.registered(word).is_some() || self.hosts_with_short_name(word).is_empty())
+    }
+
     fn cluster_named(&self, word: &str) -> Option<&'a ClusterName> {
         self.inventory.clusters.keys().find(|name| name.as_str() == word)
     }
 
-    fn host(&self, word: &str) -> Option<Entity> {
+    /// Returns the host that has this address or alias.
+    pub fn host(&self, word: &str) -> Option<Entity> {
         let address = word.parse::<HostAddress>().ok()?;
         if self.inventory.host(&address).is_some() {
             return Some(Entity::Host(address));
@@ -230,6 +262,7 @@ impl<'a> Resolver<'a> {
     /// is a noun that precedes the words. Also returns a last noun that no name follows.
     pub fn mentions(&self, words: &[String], mut kind: Option<Kind>) -> (Vec<Mention>, Option<Kind>) {
         let (mut found, mut resolver, mut unused) = (Vec::new(), *self, kind);
+        let (mut is_after_cluster, mut typed_noun) = (false, None);
         let parts = |word: &'_ String| {
             let is_list = self.is_name(word) || word.split(',').all(|item| item.parse::<u32>().is_ok());
             let parts = word.split(|c| is_list && c == ',').filter(|part| !is_list || !part.is_empty());
@@ -238,7 +271,7 @@ impl<'a> Resolver<'a> {
         for word in words.iter().flat_map(parts) {
             let mut meanings = resolver.meanings(&word);
             if let Some(noun) = Kind::from_noun(&word).filter(|_| meanings.is_empty()) {
-                (kind, unused) = (Some(noun), Some(noun));
+                (kind, unused, typed_noun) = (Some(noun), Some(noun), Some(noun));
                 continue;
             }
             if word == "all" && meanings.is_empty() {
@@ -247,18 +280,26 @@ impl<'a> Resolver<'a> {
                 found.extend(self.all_of_kind(Kind::Host).into_iter().map(mention));
                 continue;
             }
-            let is_after_cluster =
-                found.iter().any(|item: &Mention| matches!(item.meanings[..], [Entity::Cluster(_)]));
+            let is_number = word.parse::<u32>().is_ok();
+            // A noun tells things of the same name apart.
+            match typed_noun.or(kind.filter(|_| is_number)) {
+                Some(Kind::Host) => meanings = resolver.host(&word).map_or(meanings, |host| vec![host]),
+                Some(Kind::Server | Kind::Slave) if is_number => {
+                    meanings = resolver.nodes_named(&word).into_iter().map(Entity::Node).collect();
+                }
+                _ => {}
+            }
             let wanted = match kind {
                 Some(Kind::Server | Kind::Slave) => kind,
                 Some(Kind::Cluster) => Some(Kind::Server),
                 _ => is_after_cluster.then_some(Kind::Server),
             };
-            if let Some(wanted) = wanted.filter(|_| word.parse::<u32>().is_ok()) {
-                meanings.retain(|entity| entity.kind() == wanted);
+            if let Some(wanted) = wanted.filter(|_| is_number) {
+                meanings.retain(|entity| entity.kind() == wanted || !matches!(entity, Entity::Node(_)));
             }
             if let [Entity::Cluster(name)] = &meanings[..] {
                 resolver.cluster = self.cluster_named(name.as_str());
+                is_after_cluster = true;
             }
             // `servers c0` still means the servers.
             unused = unused
