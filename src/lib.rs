@@ -76,6 +76,7 @@ mod runner;
 pub mod session;
 mod spellings;
 pub mod store;
+mod syntax;
 mod target;
 pub mod ui;
 mod web;
@@ -202,7 +203,9 @@ fn rewrite_to_full_form(
     }
     let inventory = complete::inventory().unwrap_or_default();
     let context = grammar::Context { inventory, is_terminal: ui.screen().is_some(), ..Default::default() };
-    let mut lines = grammar::read(&line, &context)?;
+    let reading = grammar::interpret(&line, &context)?;
+    runner::print_remarks(ui, &reading);
+    let mut lines = reading.lines;
     Ok((lines != [line]).then(|| ([own, lines.remove(0)].concat(), lines)))
 }
 

@@ -28,14 +28,15 @@ const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs one line and returns its exit status, or `None` for `quit`. An interactive session shows the full
 /// form of a line that was typed in another.
 pub async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit> {
-    let lines = match grammar::read(&words, &Context::from_session(session)) {
-        Ok(lines) => lines,
+    let reading = match grammar::interpret(&words, &Context::from_session(session)) {
+        Ok(reading) => reading,
         Err(error) => {
             session.ui.error(&error, crate::cli::asked_output(&words).or(session.defaults.output));
             return Some(error.exit);
         }
     };
-    for full in &lines {
+    print_remarks(&session.ui, &reading);
+    for full in &reading.lines {
         let line = match crate::cli::parse_line(full) {
             Ok(line) => line,
             Err(error) => return Some(print_parser_result(&session.ui, error, session.defaults.output)),
@@ -56,6 +57,11 @@ pub async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit
         }
     }
     Some(Exit::Done)
+}
+
+/// Prints what the operator should know about the way in which a line was read.
+pub fn print_remarks(ui: &Ui, reading: &grammar::Reading) {
+    reading.notes.iter().for_each(|note| ui.say(&format!("note: {note}")));
 }
 
 /// Returns the index and the error of the first line that is invalid for every possible inventory. Lines

@@ -25,6 +25,9 @@ use dkc_inventory::names::{nearest, suggestion};
 use crate::error::{CommandError, codes};
 use crate::spellings;
 
+/// The command that lists the nodes with their hosts.
+pub const LIST_NODES: &str = "show instance";
+
 /// Something that a command can act on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Entity {

@@ -16,14 +16,17 @@ use crate::error::{CommandError, codes};
 use crate::observe::{self, Scope};
 use crate::operation;
 use crate::session::Session;
+use crate::syntax::{Shape, Syntax};
 
 /// Take a slave that joined with a token into the inventory
 ///
 /// From then on deploy, status, start, stop and upgrade treat it like a slave that was registered here.
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = "EXAMPLES\n  adopt slave -n c0 --id 1000000 --host 10.0.0.20")]
+#[command(add = Syntax::new().by_default("slave"))]
 pub enum Args {
     /// Take in a slave by its id, as status shows it
+    #[command(add = Syntax::new().main("host", Shape::Any))]
     Slave {
         #[command(flatten)]
         of: OptionalCluster,

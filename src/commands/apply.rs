@@ -17,6 +17,7 @@ use crate::arguments::{ConfigOrCluster, ConfigTarget};
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::syntax::{Clues, Context, Implied, Syntax};
 
 /// Make a cluster match a file, or apply changed parameters to running nodes
 ///
@@ -38,6 +39,7 @@ use crate::session::Session;
     override_usage = "apply [OPTIONS] <FILE>\n       apply config [OPTIONS]",
     after_help = "EXAMPLES\n  apply cluster.yaml --dry-run\n  apply cluster.yaml\n  apply config -n prod --dry-run\n  apply config -n prod\n  apply config -c c0"
 )]
+#[command(add = syntax())]
 pub struct Args {
     #[command(subcommand)]
     pub what: Option<ApplyCommand>,
@@ -52,9 +54,18 @@ pub struct Args {
     pub allow_no_tolerance: bool,
 }
 
+fn syntax() -> Syntax {
+    Syntax::new()
+        .implies(implied_subcommand)
+        .misplaced(|outline, _| outline.named < outline.commands.len())
+        .implied_options("rolling")
+        .search("sync reconcile manifest")
+}
+
 #[derive(Debug, clap::Subcommand)]
 pub enum ApplyCommand {
     /// Apply a configuration group to its clusters, or the parameters of one cluster
+    #[command(add = Syntax::new().verbs("reload").phrase("reload", "config").search("commit"))]
     Config(ConfigArgs),
 }
 
@@ -132,4 +143,15 @@ pub fn clusters(
 /// Returns the hosts of all nodes of these clusters.
 pub fn hosts(inventory: &Inventory, clusters: &[ClusterName]) -> BTreeSet<HostAddress> {
     inventory.hosts_of(clusters.iter().flat_map(|name| inventory.nodes_of(name)))
+}
+
+/// `apply c0` means the cluster's parameters, unless a file has that name.
+fn implied_subcommand(clues: &Clues, context: &Context) -> Implied {
+    let is_file = clues.bare.iter().any(|word| word == "-" || std::path::Path::new(word).is_file());
+    let has_name = clues.kind.is_some() || clues.targets.iter().any(|word| context.is_config(word));
+    if is_file || clues.has_option("f file filename") || !has_name && !clues.bare.is_empty() {
+        Implied::NoSubcommand
+    } else {
+        Implied::Subcommand("config")
+    }
 }

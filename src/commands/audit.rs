@@ -3,13 +3,16 @@
 use crate::error::CommandError;
 use crate::session::Session;
 use crate::store::audit::{AuditEntry, AuditLog};
+use crate::syntax::{Shape, Syntax};
 use crate::ui::{Format, Listing, numbers};
 
 /// Show the audit log and verify that it is intact
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = "EXAMPLES\n  audit list\n  audit list --last 100 -o jsonl\n  audit verify")]
+#[command(add = Syntax::new().nouns("audit").by_default("list").search("who blame"))]
 pub enum Args {
     /// List entries: who ran what, and the result
+    #[command(add = Syntax::new().main("last", Shape::Any).redirect("--since", "audit list --last 100"))]
     List {
         /// Number of entries to show, newest last
         #[arg(long, value_name = "COUNT", default_value_t = 20)]

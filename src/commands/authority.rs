@@ -15,6 +15,7 @@ use crate::authority::{AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, En
 use crate::error::{CommandError, Exit, codes, remedy};
 use crate::session::Session;
 use crate::store::Claim;
+use crate::syntax::{Shape, Syntax};
 use crate::world::{STEP_LIMIT, Script, Secret, World, WorldError};
 use crate::{observe, operation, passphrase};
 
@@ -31,10 +32,13 @@ const ANCHORS: &str = include_str!("scripts/trust_anchors.sh");
     after_help = "EXAMPLES\n  authority export -n c0 --to c0-authority.age\n  authority export -n c0 --to c0-authority.age --encrypt-to team.txt\n  \
                   authority import --from c0-authority.age\n  authority import --from c0-authority.age --identity key.txt"
 )]
+#[command(add = Syntax::new().nouns("authority"))]
 pub enum Args {
     /// Write the authority of a cluster into an encrypted file
+    #[command(add = Syntax::new().synonyms("backup save").main("to", Shape::Any))]
     Export(ExportArgs),
     /// Restore an exported authority next to the inventory
+    #[command(add = Syntax::new().synonyms("restore load").main("from", Shape::Any))]
     Import(ImportArgs),
 }
 

@@ -22,6 +22,7 @@ use crate::arguments::{OptionalCluster, parse_duration};
 use crate::error::{CommandError, Exit, codes, remedy};
 use crate::operation::{self, JournalContent};
 use crate::session::Session;
+use crate::syntax::{Mark, Shape, Syntax};
 use crate::target::{Resolver, SelectorMatches};
 use crate::ui::numbers::count;
 use crate::ui::{Format, Listing};
@@ -51,6 +52,7 @@ const FAILURES_MAX: usize = 5;
 #[command(
     after_help = "EXAMPLES\n  autoscale -n c0 --min 3 --max 9 --spares @pool\n  autoscale -n c0 --min 3 --max 9 --spares @pool --operations 20000 --yes\n  autoscale -n c0 --min 3 --max 9 --spares @pool --once --dry-run"
 )]
+#[command(add = Syntax::new().main("spares", Shape::Any).mark(Mark::FreeHosts))]
 pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,

@@ -39,6 +39,7 @@ use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes};
 use crate::operation::loss::ShownBackups;
 use crate::session::Session;
+use crate::syntax::{Clues, Context, Implied, Mark, Shape, Syntax};
 use crate::ui::{Format, Listing, numbers};
 
 /// Back up a cluster, and list, check or delete backups
@@ -53,17 +54,22 @@ use crate::ui::{Format, Listing, numbers};
                   backup list\n  backup verify before-upgrade\n  backup delete before-upgrade --confirm before-upgrade\n  \
                   backup prune --keep-daily 7 --keep-weekly 5 --dry-run\n  backup schedule -n c0 --every daily --keep-daily 7"
 )]
+#[command(add = syntax())]
 pub enum Args {
     /// Write a backup of a running cluster
+    #[command(add = create_syntax())]
     Create(CreateArgs),
     /// Back up every change as it happens, so that restore --at can return to any moment
+    #[command(add = Syntax::new().synonyms("continuous").main("to", Shape::Any).search("pitr wal"))]
     Follow(FollowArgs),
     /// List backups, and the moments that restore --at can restore
+    #[command(add = Syntax::new().main("from", Shape::Path))]
     List {
         #[command(flatten)]
         at: Location,
     },
     /// Show the details of a backup
+    #[command(add = Syntax::new().main("from", Shape::Path))]
     Show(ExistingBackupArgs),
     /// Read a whole backup, and check its checksums and that every record can be restored
     #[command(
@@ -71,15 +77,62 @@ pub enum Args {
                       CLUSTER.changes names the changes of a continuous backup, without its base backups.\n\n\
                       EXAMPLES\n  backup verify before-upgrade\n  backup verify nightly --from /mnt/backups --identity key.txt\n  backup verify c0.changes"
     )]
+    #[command(add = Syntax::new().main("from", Shape::Path))]
     Verify(VerifyArgs),
     /// Delete a backup, or the changes of a continuous backup (CLUSTER.changes)
+    #[command(add = delete_syntax())]
     Delete(ExistingBackupArgs),
     /// Delete the backups that no --keep option retains
+    #[command(add = prune_syntax())]
     Prune(PruneArgs),
     /// Make backups regularly, and delete old ones: a systemd timer on this machine
+    #[command(add = schedule_syntax())]
     Schedule(Box<ScheduleArgs>),
     /// Make a key that reads encrypted backups
     Key(KeyArgs),
+}
+
+fn schedule_syntax() -> Syntax {
+    Syntax::new()
+        .nouns("schedule")
+        .main("to", Shape::Path)
+        .main("every", Shape::Any)
+        .search("cron nightly daily automatic")
+}
+
+fn prune_syntax() -> Syntax {
+    Syntax::new()
+        .synonyms("cleanup clean gc")
+        .main("from", Shape::Path)
+        .mark(Mark::Dangerous)
+        .search("retention")
+}
+
+fn delete_syntax() -> Syntax {
+    Syntax::new()
+        .main("from", Shape::Path)
+        .redirect("--older-than --before --keep --keep-last", "help backup prune")
+        .mark(Mark::Dangerous)
+}
+
+fn create_syntax() -> Syntax {
+    Syntax::new()
+        .synonyms("save")
+        .main("to", Shape::Path)
+        .main("name", Shape::Name)
+        .cannot("save bgsave", "save on request; every acknowledged write is on disk")
+        .search("s3 checkpoint")
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("snapshot")
+        .nouns("backup")
+        .implies(implied_subcommand)
+        .by_default("list")
+        .instead(&[], "backup create --name {}")
+        .listing("BACKUP", "backup list")
+        .mark(Mark::AllClusters)
 }
 
 #[derive(Debug, clap::Args)]
@@ -470,4 +523,19 @@ fn cluster_id(session: &Session, verb: &str, cluster: &ClusterName) -> Result<Cl
 fn backup_command_line(verb: &str, cluster: &ClusterName) -> Result<Vec<String>, CommandError> {
     let program = std::env::current_exe().map_err(|error| CommandError::bug(error.to_string()))?;
     Ok(vec![path_text(&program)?, "backup".into(), verb.into(), "-n".into(), cluster.to_string()])
+}
+
+/// A target or a place asks for a new backup.
+fn implied_subcommand(clues: &Clues, _: &Context) -> Implied {
+    let has_place = clues.has_option("to dir directory path dest destination out file")
+        || clues.bare.iter().any(|word| word.contains('/'));
+    if clues.has_option("every") {
+        Implied::Subcommand("schedule")
+    } else if clues.kind.is_some() || clues.has_option("n") || has_place {
+        Implied::Subcommand("create")
+    } else if clues.has_unknown {
+        Implied::NoSubcommand
+    } else {
+        Implied::ByTargets
+    }
 }

@@ -13,6 +13,7 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, RepairRequest};
 
 use self::new_hosts::NewHosts;
+use super::shared_forms;
 use super::{deploy, repair};
 use crate::arguments::{ClusterNameFilter, Noun};
 use crate::authority;
@@ -21,6 +22,7 @@ use crate::error::{CommandError, Exit, codes};
 use crate::observe::{self, Scope};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
 use crate::target::{Resolver, SelectorMatches};
 use crate::ui::{Format, Listing, numbers};
 use crate::world::names;
@@ -46,6 +48,7 @@ use crate::world::names;
 #[command(
     after_help = "EXAMPLES\n  check\n  check host 10.0.0.10 @rack1\n  check cluster -n c0\n  check cluster -n c0 --data\n  check --fix --dry-run\n  check host 10.0.0.10 --fix"
 )]
+#[command(add = syntax())]
 pub struct Args {
     /// What to check: host, cluster or slave (default: everything registered)
     #[arg(value_name = "NOUN")]
@@ -64,6 +67,15 @@ pub struct Args {
     /// Also compare the replicas of every tablet
     #[arg(long)]
     pub data: bool,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("ping doctor preflight validate verify test")
+        .implied_options("all a A")
+        .shares("ping", shared_forms::redis_without_target)
+        .mark(Mark::AnyHosts)
+        .search("fsck scrub consistency lint healthcheck firewall connectivity ntp")
 }
 
 impl Args {

@@ -8,6 +8,7 @@ mod companion;
 mod export;
 mod export_rdb;
 mod export_sink;
+mod forms;
 mod import;
 mod keys;
 mod migrate;
@@ -44,6 +45,7 @@ use crate::arguments::{CLUSTER, OptionalCluster};
 use crate::behaviour::{Behaviour, DryRun, Nested, NoDryRun, Read, Remote};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
+use crate::syntax::{Mark, Owner, Shape, Syntax};
 
 /// Maximum number of keys in one request for a key listing.
 const KEYS_PAGE: u32 = 1000;
@@ -58,6 +60,7 @@ const KEYS_PAGE: u32 = 1000;
                   data incr -n c0 counter 5\n  data sub set -n c0 user:1 user:1/mail ann@example.org\n  data queue push -n c0 jobs first\n  \
                   data export -n c0 --to c0.jsonl\n  data import -n c1 c0.jsonl"
 )]
+#[command(add = verb_syntax())]
 pub struct Args {
     #[command(subcommand)]
     pub command: Option<DataCommand>,
@@ -68,6 +71,15 @@ pub struct Args {
     pub namespace: Option<Namespace>,
 }
 
+fn verb_syntax() -> Syntax {
+    Syntax::new()
+        .verbs("cli")
+        .nouns("key")
+        .shares("keys", forms::owner_of_bare_keys)
+        .mark(Mark::TakesText)
+        .search("shell repl query")
+}
+
 #[derive(Debug, clap::Subcommand)]
 pub enum DataCommand {
     /// Store a value
@@ -75,6 +87,7 @@ pub enum DataCommand {
         after_help = "EXAMPLES\n  data set -n c0 k v --expires 60s\n  data set -n c0 photo --file photo.jpg\n  \
                             data set -n c0 k v --history 10\n  data set -n c0 secret --file letter.txt --encrypt"
     )]
+    #[command(add = Syntax::new().verbs("put").shares("set", forms::owner_of_set).search("write insert"))]
     Set {
         #[arg(add = crate::complete::keys())]
         key: String,
@@ -108,6 +121,7 @@ pub enum DataCommand {
         after_help = "EXAMPLES\n  data print -n c0 k\n  data print -n c0 k --hex\n  data print -n c0 photo --raw > photo.jpg\n  \
                       data print -n c0 user:1 --all\n  data print -n c0 secret --decrypt"
     )]
+    #[command(add = Syntax::new().verbs("print").search("read lookup"))]
     Print {
         #[arg(add = crate::complete::keys())]
         key: String,
@@ -126,6 +140,7 @@ pub enum DataCommand {
         decrypt: DecryptArgs,
     },
     /// Remove keys
+    #[command(add = Syntax::new().shares("del", |_, keys, _| Owner::redis_if(!keys.is_empty())))]
     Rm {
         #[arg(required = true, value_name = "KEY", add = crate::complete::keys())]
         keys: Vec<String>,
@@ -196,6 +211,7 @@ pub enum DataCommand {
         expires: Option<std::time::Duration>,
     },
     /// List keys
+    #[command(add = keys_syntax())]
     Keys {
         /// Only keys with this prefix
         #[arg(long, value_name = "TEXT")]
@@ -205,25 +221,52 @@ pub enum DataCommand {
         limit: u32,
     },
     /// Count keys and bytes
+    #[command(add = Syntax::new().verbs("count").search("size"))]
     Count,
     /// Write all keys with their values, as lines of JSON, as commands or as an RDB file
+    #[command(add = Syntax::new().verbs("export").synonyms("backup save").main("to", Shape::Any))]
     Export(export::Args),
     /// Store the keys of an export, or of an RDB or append-only file of Redis or Valkey
+    #[command(add = import_syntax())]
     Import(import::Args),
     /// Move the keys of a running Redis or Valkey, and follow its changes until the applications switch
+    #[command(add = Syntax::new().verbs("migrate").main("from", Shape::Any).search("replicaof slaveof"))]
     Migrate(migrate::Args),
     /// Print every change of the namespace as a line of JSON, until Ctrl-C
+    #[command(add = Syntax::new().shares("watch", forms::owner_of_watch).search("cdc changefeed"))]
     Watch(watch::Args),
     #[command(subcommand)]
     User(user::UserCommand),
     /// Show the slot, the tablet and the servers of keys
     #[command(after_help = "EXAMPLES\n  data locate -n c0 user:1")]
+    #[command(add = Syntax::new().verbs("locate where which whereis").synonyms("where which whereis owner"))]
     Locate {
         #[arg(required = true, value_name = "KEY", add = crate::complete::keys())]
         keys: Vec<String>,
     },
     /// Send any Redis command, as redis-cli does
+    #[command(add = run_syntax())]
     Run(redis::Args),
+}
+
+fn run_syntax() -> Syntax {
+    Syntax::new().verbs("redis redis-cli").mark(Mark::TakesRedisCommand).search("flush truncate")
+}
+
+fn import_syntax() -> Syntax {
+    Syntax::new()
+        .verbs("import load")
+        .synonyms("restore load")
+        .shares("restore", |_, arguments, _| Owner::redis_if(arguments.len() > 2))
+}
+
+fn keys_syntax() -> Syntax {
+    Syntax::new()
+        .verbs("keys")
+        .synonyms("scan")
+        .prepare(forms::with_prefix)
+        .shares("keys scan", forms::owner_of_keys)
+        .search("find search grep")
 }
 
 impl Args {

@@ -13,6 +13,7 @@ use crate::error::CommandError;
 use crate::observe::{DOWN_TIMEOUT, Scope};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::syntax::Syntax;
 use crate::target::{Resolver, SelectorMatches};
 use crate::world::builds;
 
@@ -29,6 +30,7 @@ const FAILURE_DETECTION_DELAY: std::time::Duration = std::time::Duration::from_s
     mut_arg(CLUSTER, |arg| arg.help("Only this cluster and its slaves")),
     after_help = "EXAMPLES\n  deploy\n  deploy --dry-run\n  deploy -n c0 --config-only\n  deploy 10.0.0.10 @rack1"
 )]
+#[command(add = Syntax::new().verbs("install").implied_options("all a A"))]
 pub struct Args {
     /// Only the hosts of these: hosts, groups, clusters, servers or slaves (default: every host of a cluster
     /// or slave)

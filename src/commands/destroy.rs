@@ -10,6 +10,9 @@ use crate::authority::save_revocations;
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::spellings::REMOVE_VERBS;
+use crate::syntax::{Mark, Syntax};
+use crate::target::Kind;
 
 /// Remove a cluster and all its data, or a slave, from the hosts
 ///
@@ -21,9 +24,11 @@ use crate::session::Session;
 #[command(
     after_help = "EXAMPLES\n  destroy slave --id 0\n  destroy cluster -n c0\n  destroy cluster -n c0 --with-slaves --with-programs\n  destroy cluster -n c0 --confirm c0@g42"
 )]
+#[command(add = syntax())]
 pub enum Args {
     /// Remove all servers of a cluster; all its data is lost
     #[command(alias = "css")]
+    #[command(add = Syntax::new().phrase("del delete drop", "cluster"))]
     Cluster {
         #[command(flatten)]
         of: NamedCluster,
@@ -36,6 +41,7 @@ pub enum Args {
     },
     /// Remove a slave; local applications lose their listener, no data is lost
     #[command(alias = "memcache")]
+    #[command(add = Syntax::new().phrase(REMOVE_VERBS, "slave"))]
     Slave {
         /// Slave id
         #[arg(long, value_name = "ID", add = crate::complete::slaves())]
@@ -44,6 +50,14 @@ pub enum Args {
         #[arg(long)]
         with_programs: bool,
     },
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .by_default("cluster")
+        .instead(&[Kind::Server, Kind::Host], "remove {}")
+        .mark(Mark::Dangerous)
+        .search("uninstall teardown purge wipe")
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -6,6 +6,8 @@ use super::change_members::{self, MemberChanges};
 use crate::arguments::NamedCluster;
 use crate::error::CommandError;
 use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
+use crate::target::Kind;
 
 /// Take servers out of the ring and leave them running
 ///
@@ -14,6 +16,7 @@ use crate::session::Session;
 /// number of replicas requires the word that the plan shows.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  detach -n c0 --no 3\n  detach -n c0 --no 3 --no 4 --dry-run")]
+#[command(add = Syntax::new().instead(&[Kind::Slave], "stop {}").mark(Mark::OnlyClusterByDefault))]
 pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,

@@ -9,6 +9,7 @@ use crate::arguments::ConfigOrCluster;
 use crate::error::{CommandError, Exit};
 use crate::operation;
 use crate::session::Session;
+use crate::syntax::Syntax;
 use crate::ui::{Format, Listing};
 
 /// Compare the parameters in use on the nodes with the inventory
@@ -19,6 +20,7 @@ use crate::ui::{Format, Listing};
 #[command(
     after_help = "EXAMPLES\n  diff config -n prod\n  diff config -c c0 --exit-code\n  diff config -n prod -o json"
 )]
+#[command(add = Syntax::new().by_default("config").search("pending compare"))]
 pub enum Args {
     /// Compare the nodes of a configuration group's clusters, or of one cluster
     Config(ConfigOrCluster),

@@ -7,6 +7,7 @@ use serde::Serialize;
 use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
+use crate::syntax::Syntax;
 use crate::target::SelectorMatches;
 use crate::ui::{Format, Listing};
 
@@ -18,6 +19,7 @@ const TIME_STEPS: u64 = 24 * 60;
 /// Nodes keep the events of at least a day. The commands come from this machine's audit log.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  events\n  events c0 --since 30m\n  events 10.0.0.11 --last 10")]
+#[command(add = Syntax::new().nouns("event").implied_options("all a A").search("timeline incident"))]
 pub struct Args {
     /// Only these clusters, servers, slaves, hosts or groups
     #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]

@@ -11,6 +11,7 @@ use crate::arguments::Secret;
 use crate::error::{CommandError, codes};
 use crate::operation;
 use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
 use crate::target::SelectorMatches;
 use crate::ui::{Listing, numbers};
 use crate::world::{Host, Output, Script};
@@ -24,6 +25,7 @@ const EXEC: &str = r#"exec "$@""#;
 /// Run a program on hosts
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  exec 10.0.0.10 -- uptime\n  exec @rack1 c0/2 -- df -h /var/lib/dkc")]
+#[command(add = Syntax::new().verbs("ssh run").mark(Mark::Disruptive).search("shell login"))]
 pub struct Args {
     /// Hosts, groups, clusters, servers or slaves
     #[arg(required = true, value_name = "SELECTOR", add = crate::complete::selectors())]

@@ -12,6 +12,7 @@ use crate::arguments::ClusterNameFilter;
 use crate::error::{CommandError, codes};
 use crate::operation;
 use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
 use crate::ui::{Format, Listing, numbers};
 
 /// Adopt other operators' changes, or rebuild the inventory from hosts
@@ -31,6 +32,7 @@ use crate::ui::{Format, Listing, numbers};
 #[command(
     after_help = "EXAMPLES\n  fetch -n c0 --dry-run\n  fetch -n c0\n  fetch 10.0.0.10 10.0.0.11 10.0.0.12\n  fetch --follow --accept-new 10.0.0.10\n  fetch --dry-run 10.0.0.10"
 )]
+#[command(add = Syntax::new().mark(Mark::AnyHosts).search("discover"))]
 pub struct Args {
     /// Hosts on which nodes are installed (default: all hosts of the registered clusters)
     #[arg(value_name = "HOST", add = crate::complete::hosts())]

@@ -4,8 +4,11 @@ use dkc_base::ids::NodeAddress;
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
 use crate::arguments::OptionalCluster;
-use crate::error::{CommandError, remedy};
+use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
+use crate::spellings::ADD_VERBS;
+use crate::syntax::{Context, Outline, Syntax};
+use crate::target::{Entity, Kind};
 
 /// Add servers to a running cluster
 ///
@@ -16,6 +19,7 @@ use crate::session::Session;
 #[command(
     after_help = "EXAMPLES\n  grow -n c0 10.77.0.14:8020\n  grow -n c0 10.77.0.14 10.77.0.15 --dry-run\n  grow -n c0 10.77.0.14 --stage"
 )]
+#[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
@@ -24,6 +28,18 @@ pub struct Args {
     pub servers: Vec<NodeAddress>,
     #[command(flatten)]
     pub how: MemberChangeArgs,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("expand scale-out scaleout scale-up")
+        .phrase(ADD_VERBS, "server")
+        .phrase("register launch scale-out", "server")
+        .own_options("servers")
+        .implied_options("wait graceful")
+        .prepare(with_count)
+        .cannot("scale resize", "choose a size by itself; name the hosts to add or the servers to remove")
+        .search("capacity extend meet")
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -42,4 +58,37 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let wanted = MemberChanges::new(cluster, joining, Vec::new(), args.how.allow_no_tolerance);
     change_members::run(session, "grow", wanted, &args.how).await
+}
+
+/// Reads `grow --count 2 @GROUP` as that many free hosts.
+fn with_count(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    let is_count = |value: &Option<String>| value.as_ref().is_none_or(|value| value.parse::<usize>().is_ok());
+    let hosts = outline.unknown.extract_if(.., |(name, value)| name == "--servers" && !is_count(value));
+    outline.bare.extend(hosts.filter_map(|(_, value)| value));
+    let Some(count) = outline.take_unknown("--count --servers --by") else { return Ok(vec![outline]) };
+    let count: usize =
+        count.parse().map_err(|_| CommandError::usage(format!("'{count}' is not a number of servers")))?;
+    let (inventory, resolver) = (&context.inventory, context.resolver());
+    let (clusters, mut pool): (Vec<Entity>, Vec<Entity>) =
+        resolver.all(&outline.bare, None)?.into_iter().partition(|entity| entity.kind() == Kind::Cluster);
+    if pool.is_empty() {
+        pool = resolver.all_of_kind(Kind::Host);
+    }
+    let hosts = pool.iter().flat_map(|entity| entity.hosts(inventory)).collect();
+    let named = clusters
+        .first()
+        .map(ToString::to_string)
+        .or_else(|| outline.value(outline.slots().cluster?).cloned());
+    let cluster = named.and_then(|name| name.parse().ok()).or_else(|| context.likely_cluster().cloned());
+    let spares =
+        cluster.map(|name| dkc_inventory::edit::spare_hosts(inventory, &name, &hosts)).unwrap_or_default();
+    if spares.len() < count {
+        let message = format!("grow needs {count} free hosts, and has {}", spares.len());
+        return Err(
+            CommandError::unchanged(&codes::UNKNOWN_NAME, message).next("show host\nhelp register host")
+        );
+    }
+    let chosen = spares.iter().take(count).map(ToString::to_string);
+    outline.bare = clusters.iter().map(ToString::to_string).chain(chosen).collect();
+    Ok(vec![outline])
 }

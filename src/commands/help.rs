@@ -9,16 +9,22 @@ pub use self::search::is_mentioned;
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::spellings::has;
+use crate::syntax::{Mark, Syntax};
 
 /// List commands by task, show help for one, or search all help
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  help\n  help deploy\n  help register cluster\n  help ring servicein\n  help log_level\n  help password\n  help accidents\n  help targets"
 )]
+#[command(add = syntax())]
 pub struct Args {
     /// A command, a parameter, a Redis command, accidents, targets, or words to search for
     #[arg(value_name = "TOPIC")]
     pub topic: Vec<String>,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new().verbs("man").mark(Mark::TakesText).mark(Mark::TakesCommands).search("doc manual apropos")
 }
 
 /// Maximum number of topics that an error message lists. With more, it refers to `help`.

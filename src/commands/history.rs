@@ -6,11 +6,13 @@ use serde::Serialize;
 
 use crate::error::CommandError;
 use crate::session::Session;
+use crate::syntax::Syntax;
 use crate::ui::{Format, Listing};
 
 /// List the inventory's generations, newest last
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  history\n  history -o json")]
+#[command(add = Syntax::new().nouns("history"))]
 pub struct Args {}
 
 #[derive(Serialize)]

@@ -30,6 +30,7 @@ use crate::error::{CommandError, codes};
 use crate::observe::{self, Scope};
 use crate::operation::{self, InventoryChanges, STAGED_ANCHORS, STAGED_NODE};
 use crate::session::Session;
+use crate::syntax::{Shape, Syntax};
 
 /// Subdirectory of the inventory's directory, with one staging directory for each token that this machine
 /// joined with.
@@ -46,6 +47,7 @@ const KEY_FILE: &str = "join.key";
 #[command(
     after_help = "EXAMPLES\n  join --token token.txt\n  join --token token.txt --listen 127.0.0.1:11311 --namespace sessions"
 )]
+#[command(add = Syntax::new().main("token", Shape::Any))]
 pub struct Args {
     /// File with the token (- for standard input); never the token itself
     #[arg(long, value_name = "FILE")]

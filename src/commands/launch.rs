@@ -22,6 +22,8 @@ use crate::error::CommandError;
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::spellings::ADD_VERBS;
+use crate::syntax::{Mark, Shape, Syntax};
 use crate::target::{Resolver, SelectorMatches};
 
 /// Launch a new cluster, from its hosts to its clients' addresses
@@ -36,10 +38,30 @@ use crate::target::{Resolver, SelectorMatches};
 #[command(
     after_help = "EXAMPLES\n  launch cluster -n c1 10.0.0.10 10.0.0.11 10.0.0.12\n  launch cluster -n c1 admin@db1 admin@db2 admin@db3 --slaves admin@app1\n  launch cluster --name c1 --servers 3 --from @rack1 --dry-run\n  launch cluster --name c1 --servers 3 --from @rack1 --config prod --slaves @apps --redis 6379\n  launch cluster --name c2 --servers 1 --from 10.0.0.14\n  launch cluster --name c3 --servers 3 --from @rack1 --backup nightly --backup-from /mnt/backups --identity key.txt"
 )]
+#[command(add = syntax())]
 pub enum Args {
     /// Launch a cluster and its slaves
     #[command(alias = "css")]
+    #[command(add = cluster_syntax())]
     Cluster(ClusterArgs),
+}
+
+fn cluster_syntax() -> Syntax {
+    Syntax::new()
+        .phrase(ADD_VERBS, "cluster")
+        .phrase("init bootstrap", "cluster")
+        .main("name", Shape::Name)
+        .main("config", Shape::Setting)
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("init bootstrap")
+        .by_default("cluster")
+        .implied_options("wait graceful")
+        .mark(Mark::NewCluster)
+        .mark(Mark::FreeHosts)
+        .search("setup provision quickstart")
 }
 
 #[derive(Debug, clap::Args)]

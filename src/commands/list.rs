@@ -7,12 +7,14 @@ use super::show::Args as What;
 use crate::arguments::ConfigTarget;
 use crate::error::CommandError;
 use crate::session::Session;
+use crate::syntax::Syntax;
 
 /// List registered names, one per line
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  list host\n  list host --group c0\n  list host -o table\n  list cluster\n  list slave --cluster c0\n  list pair\n  list config\n  list namespace -n c0"
 )]
+#[command(add = Syntax::new().verbs("ls").by_default("cluster").implied_options("all a A"))]
 pub struct Args {
     #[command(subcommand)]
     pub what: What,

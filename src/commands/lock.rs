@@ -5,6 +5,7 @@ use crate::behaviour::{Behaviour, DryRun, Local, NoDryRun, Read};
 use crate::error::CommandError;
 use crate::operation::loss;
 use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
 use crate::ui::{Format, Listing};
 
 /// Show who holds the inventory lock, or break it
@@ -12,10 +13,12 @@ use crate::ui::{Format, Listing};
 /// A dead process releases its lock automatically. Break the lock only of an operation that hangs.
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = "EXAMPLES\n  lock show\n  lock break")]
+#[command(add = Syntax::new().nouns("lock").by_default("show"))]
 pub enum Args {
     /// Show who holds the lock
     Show,
     /// Break the lock: its holder can no longer write the inventory
+    #[command(add = Syntax::new().verbs("unlock").synonyms("release unlock").mark(Mark::Dangerous))]
     Break,
 }
 

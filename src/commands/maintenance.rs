@@ -10,6 +10,7 @@ use dkc_inventory::plan::{self, MaintenanceAction, MaintenanceRequest};
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
 use crate::target::Entity;
 
 /// Take hosts away for maintenance, bring them back, or reboot them one by one
@@ -23,8 +24,10 @@ use crate::target::Entity;
                   maintenance exit 10.0.0.11\n  maintenance reboot c0\n  \
                   maintenance run @rack1 --reboot -- sudo apt-get -y upgrade"
 )]
+#[command(add = syntax())]
 pub enum Args {
     /// Move leadership away from hosts, and stop their nodes
+    #[command(add = enter_syntax())]
     Enter {
         #[command(flatten)]
         hosts: Hosts,
@@ -33,6 +36,7 @@ pub enum Args {
         allow_silent: bool,
     },
     /// Start the nodes of hosts again, and wait until their clusters are healthy
+    #[command(add = exit_syntax())]
     Exit {
         #[command(flatten)]
         hosts: Hosts,
@@ -41,8 +45,10 @@ pub enum Args {
         allow_silent: bool,
     },
     /// Reboot one host at a time, and wait for health in between
+    #[command(add = Syntax::new().verbs("reboot").search("kernel"))]
     Reboot(RollArgs),
     /// Run a program on one host at a time while its nodes are stopped, and wait for health in between
+    #[command(add = Syntax::new().synonyms("exec rolling").search("patch apt yum"))]
     Run {
         #[command(flatten)]
         rolling: RollArgs,
@@ -53,6 +59,27 @@ pub enum Args {
         #[arg(last = true, required = true, value_name = "PROGRAM")]
         program: Vec<String>,
     },
+}
+
+fn exit_syntax() -> Syntax {
+    Syntax::new()
+        .verbs("undrain uncordon")
+        .synonyms("stop end off disable leave done finish")
+        .listing("SELECTOR", "status")
+}
+
+fn enter_syntax() -> Syntax {
+    Syntax::new().verbs("drain cordon").synonyms("start begin on enable drain").search("evacuate evict")
+}
+
+fn syntax() -> Syntax {
+    const MOVE_BY_HAND: &str = "move one tablet or leader by hand; maintenance moves all off a host";
+    Syntax::new()
+        .nouns("maintenance")
+        .by_default("enter")
+        .implied_options("rolling wait graceful")
+        .cannot("move transfer move-leader transfer-leader stepdown elect", MOVE_BY_HAND)
+        .mark(Mark::Disruptive)
 }
 
 #[derive(Debug, clap::Args)]

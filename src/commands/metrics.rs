@@ -4,9 +4,11 @@ use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::{Inventory, NodeName};
 use serde::Serialize;
 
+use super::shared_forms;
 use crate::arguments::NodeTarget;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
+use crate::syntax::Syntax;
 use crate::ui::{Format, Listing};
 use crate::world::{WorldError, no_daemon};
 use crate::{observe, operation};
@@ -18,6 +20,7 @@ use crate::{observe, operation};
 /// installs in /usr/share/doc/dkc/examples.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  metrics -n c0 --no 1\n  metrics --id 0\n  metrics -n c0 -o json")]
+#[command(add = Syntax::new().nouns("metric").implied_options("all a A").prepare(shared_forms::by_cluster))]
 pub struct Args {
     #[command(flatten)]
     pub nodes: NodeTarget,

@@ -59,6 +59,7 @@ pub mod restore;
 pub mod resume;
 pub mod ring;
 pub mod set;
+mod shared_forms;
 pub mod show;
 pub mod shrink;
 pub mod standby;

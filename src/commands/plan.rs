@@ -11,6 +11,7 @@ use crate::behaviour::{Behaviour, DryRun, Local, Read, Remote};
 use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
 use crate::store::StagedChange;
+use crate::syntax::Syntax;
 use crate::ui::{Format, Listing, numbers};
 
 /// Show, apply or discard membership changes staged with --stage
@@ -20,6 +21,7 @@ use crate::ui::{Format, Listing, numbers};
 #[command(
     after_help = "EXAMPLES\n  plan list\n  plan show -n c0\n  plan apply 3 -n c0\n  plan discard -n c0"
 )]
+#[command(add = Syntax::new().nouns("plan").by_default("show").listing("VERSION", "plan show"))]
 pub enum Args {
     /// Show the ring before and after the change, and what the change costs
     Show {
@@ -38,11 +40,13 @@ pub enum Args {
         allow_no_tolerance: bool,
     },
     /// Discard the staged change
+    #[command(add = Syntax::new().synonyms("abort cancel"))]
     Discard {
         #[command(flatten)]
         target: TargetArgs,
     },
     /// List clusters with staged changes
+    #[command(add = Syntax::new().search("job task operation progress"))]
     List,
 }
 

@@ -16,6 +16,7 @@ use crate::arguments::OptionalCluster;
 use crate::error::{CommandError, Exit, codes};
 use crate::operation;
 use crate::session::Session;
+use crate::syntax::{Shape, Syntax};
 
 const SERVER_PORT: u16 = 9620;
 const SLAVE_PORT: u16 = 9621;
@@ -33,6 +34,7 @@ const SECRET_MODE: u32 = 0o600;
 #[command(
     after_help = "EXAMPLES\n  prometheus -n c0 --to monitoring\n  prometheus -n c0 --to monitoring --address :: --port 9700\n  prometheus -n c0 --to monitoring --new-token"
 )]
+#[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
@@ -51,6 +53,13 @@ pub struct Args {
     /// Replace the token; the old one works until apply config
     #[arg(long)]
     pub new_token: bool,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .main("to", Shape::Any)
+        .prepare(|outline, context| Ok(vec![outline.without_noun("config", context)]))
+        .search("grafana alert exporter monitoring")
 }
 
 /// A file to write, with its name, content and mode.

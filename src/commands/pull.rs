@@ -6,6 +6,7 @@ use super::push::{report, split};
 use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
+use crate::syntax::{Context, Outline, Syntax};
 use crate::ui::Transfers;
 use crate::world::{Host, OnBytes};
 
@@ -18,6 +19,7 @@ use crate::world::{Host, OnBytes};
     override_usage = "pull [OPTIONS] <SELECTOR>... <FILE> <DIR>",
     after_help = "EXAMPLES\n  pull c0 /var/log/syslog logs\n  pull @rack1 10.0.0.14 /etc/chrony/chrony.conf /tmp/chrony -o json"
 )]
+#[command(add = Syntax::new().verbs("download").prepare(with_scp_path).search("cp scp"))]
 pub struct Args {
     /// Hosts, groups, clusters, servers or slaves; then the file on the hosts, and the directory
     /// here
@@ -44,4 +46,15 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let copied = operation::on_each_host(session, &inventory, selectors, pull).await?;
     drop(transfers);
     report(session, "pull", copied)
+}
+
+/// Reads `pull HOST:PATH DIR`, as scp does.
+fn with_scp_path(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    if let [remote, dir] = &outline.bare[..]
+        && let Some((host, path)) =
+            remote.split_once(':').filter(|(host, _)| context.resolver().is_name(host))
+    {
+        outline.bare = vec![host.into(), path.into(), dir.clone()];
+    }
+    Ok(vec![outline])
 }

@@ -7,6 +7,7 @@ use serde::Serialize;
 use crate::error::{CommandError, codes};
 use crate::operation::{self, HostResults};
 use crate::session::Session;
+use crate::syntax::{Context, Outline, Syntax};
 use crate::ui::{Listing, Transfers};
 use crate::world::copy::LocalFile;
 use crate::world::{Host, OnBytes};
@@ -20,6 +21,7 @@ use crate::world::{Host, OnBytes};
     override_usage = "push [OPTIONS] <SELECTOR>... <FILE> <DEST>",
     after_help = "EXAMPLES\n  push 10.0.0.10 chrony.conf /tmp\n  push @rack1 c0/2 sysctl.conf /etc/sysctl.d/60-dkc.conf\n  push c0 big.tar /var/tmp --dry-run"
 )]
+#[command(add = Syntax::new().verbs("upload").prepare(with_scp_path).search("cp scp"))]
 pub struct Args {
     /// Hosts, groups, clusters, servers or slaves; then the file here, and its path on the hosts
     #[arg(required = true, num_args = 3.., value_name = "SELECTOR FILE DEST", add = crate::complete::selectors())]
@@ -84,4 +86,15 @@ pub fn report(
     }
     session.show_if_requested(&listing);
     copied.ended(verb, &codes::COPY_FAILED)
+}
+
+/// Reads `push FILE HOST:PATH`, as scp does.
+fn with_scp_path(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    if let [file, remote] = &outline.bare[..]
+        && let Some((host, path)) =
+            remote.split_once(':').filter(|(host, _)| context.resolver().is_name(host))
+    {
+        outline.bare = vec![host.into(), file.clone(), path.into()];
+    }
+    Ok(vec![outline])
 }

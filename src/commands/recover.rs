@@ -19,6 +19,8 @@ use crate::error::{CommandError, Exit};
 use crate::observe::{self, Scope};
 use crate::operation::{self, InventoryChanges, loss};
 use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
+use crate::target::Kind;
 use crate::ui::Answer;
 
 /// Recover the remaining data of a cluster that has permanently lost its quorum
@@ -39,6 +41,7 @@ use crate::ui::Answer;
     after_help = "After an interruption, continue with resume.\n\nEXAMPLES\n  recover -n c0 --dry-run\n  recover -n c0 --lost 1 --lost 2\n  recover -n c0 --only-backup --to /mnt/backups\n  \
                   recover -n c0 10.0.0.10:8020 10.0.0.14:8020 --confirm c0@g42"
 )]
+#[command(add = Syntax::new().instead(&[Kind::Server, Kind::Host], "help accidents").mark(Mark::Dangerous))]
 pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,

@@ -8,6 +8,7 @@ use crate::arguments::OptionalCluster;
 use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
+use crate::syntax::{Context, Outline, Shape, Syntax, slots};
 
 /// Replace a server with a new one
 ///
@@ -17,6 +18,7 @@ use crate::session::Session;
 #[command(
     after_help = "EXAMPLES\n  replace -n c0 --no 2 --address 10.77.0.14:8020\n  replace -n c0 --no 2 --address 10.77.0.14 --dry-run"
 )]
+#[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
@@ -30,10 +32,31 @@ pub struct Args {
     pub how: MemberChangeArgs,
 }
 
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("swap")
+        .main("address", Shape::Any)
+        .implied_options("wait graceful")
+        .prepare(without_second_port)
+        .search("dead broken")
+}
+
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     plan::check_replacement(&session.inventory()?, &cluster, args.no, &args.address)
         .map_err(operation::refused("replace"))?;
     let wanted = MemberChanges::new(cluster, vec![args.address], vec![args.no], args.how.allow_no_tolerance);
     change_members::run(session, "replace", wanted, &args.how).await
+}
+
+/// Drops the second address in `replace --address 192.168.1.109:24222 192.168.1.109:24223`. The PAXOS shell
+/// used it for UDP.
+fn without_second_port(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, CommandError> {
+    let host =
+        |word: &String| word.parse::<NodeAddress>().ok().filter(|_| word.contains(':')).map(|item| item.host);
+    let given = slots::option(outline.command(), "address").and_then(|arg| outline.value(arg)).and_then(host);
+    if given.is_some() && outline.has("no") {
+        outline.bare.retain(|word| host(word) != given);
+    }
+    Ok(vec![outline])
 }

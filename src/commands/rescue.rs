@@ -10,6 +10,7 @@ use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
 use crate::store::holder;
+use crate::syntax::{Mark, Syntax};
 
 /// Bring a damaged server back on its own host
 ///
@@ -23,6 +24,7 @@ use crate::store::holder;
 #[command(
     after_help = "EXAMPLES\n  rescue -n c0 --no 2\n  rescue -n c0 --no 2 --port 8030\n  rescue -n c0 --no 2 --dry-run"
 )]
+#[command(add = Syntax::new().mark(Mark::Dangerous).search("resync reseed"))]
 pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,

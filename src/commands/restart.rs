@@ -3,10 +3,12 @@
 
 use dkc_inventory::plan::{self, RestartRequest, Target};
 
+use super::shared_forms;
 use crate::arguments::{ClusterTarget, SlaveTarget};
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
 
 /// Restart a cluster or slaves
 ///
@@ -16,6 +18,7 @@ use crate::session::Session;
 #[command(
     after_help = "EXAMPLES\n  restart cluster -n c0 --rolling\n  restart cluster -n c0 --no 2\n  restart slave --id 0"
 )]
+#[command(add = syntax())]
 pub enum Args {
     /// Restart the servers of a cluster
     #[command(alias = "css")]
@@ -23,6 +26,17 @@ pub enum Args {
     /// Restart slaves
     #[command(alias = "memcache")]
     Slave(SlaveTarget),
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("rollout rolling-restart")
+        .adding("--rolling")
+        .by_default("cluster")
+        .prepare(shared_forms::by_cluster)
+        .implied_options("all a A wait graceful")
+        .mark(Mark::Disruptive)
+        .search("bounce")
 }
 
 #[derive(Debug, clap::Args)]

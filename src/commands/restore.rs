@@ -20,6 +20,8 @@ use crate::error::{CommandError, codes};
 use crate::moment::{self, Moment};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::syntax::{Mark, Shape, Syntax};
+use crate::target::Kind;
 
 /// Stands for the backup that `--at` computes.
 const NO_BACKUP: &str = "none";
@@ -56,6 +58,7 @@ const NO_BACKUP: &str = "none";
                   restore -n c0 --into-live --at '10 minutes ago' --namespace app --as-namespace app-before\n  \
                   restore -n c1 --at '2026-12-24 14:30' --of c0 10.0.0.14:8020"
 )]
+#[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,
@@ -89,6 +92,20 @@ pub struct Args {
     pub key: IdentityArgs,
     #[command(flatten)]
     pub shape: NewClusterSettings,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .phrase("restore", "backup")
+        .main("from", Shape::Path)
+        .main("name", Shape::Name)
+        .main("backup", Shape::Name)
+        .prepare(|outline, context| Ok(vec![outline.without_noun("backup", context)]))
+        .listing("BACKUP", "backup list")
+        .instead(&[Kind::Server, Kind::Host], "help accidents")
+        .cannot("rename", "rename a cluster; restore its backup under a new name")
+        .mark(Mark::Dangerous)
+        .search("clone pitr undelete")
 }
 
 pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {

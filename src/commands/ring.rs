@@ -23,6 +23,7 @@ use crate::error::{CommandError, Exit, codes};
 use crate::observe;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::syntax::{Context, Outline, Owner, Syntax};
 use crate::ui::{Format, Listing};
 use crate::world::{World, WorldError};
 
@@ -38,6 +39,7 @@ use crate::world::{World, WorldError};
 #[command(
     after_help = "EXAMPLES\n  ring tablets -n c0\n  ring version -n c0\n  ring allstatus -n c0 --no 1\n  ring serviceout -n c0 --no 2\n  ring abortmerge -n c0\n  ring split -n c0 --tablet 3"
 )]
+#[command(add = syntax())]
 pub struct Args {
     /// Query or change
     #[arg(ignore_case = true)]
@@ -53,6 +55,22 @@ pub struct Args {
     /// With abortmerge: abort an operation that another operator started and abandoned
     #[arg(long)]
     pub take_over: bool,
+}
+
+fn syntax() -> Syntax {
+    // CHMPX's control commands need no `ring` before them.
+    let words = "version selfstatus allstatus dump updatestatus servicein serviceout merge compmerge \
+                 abortmerge suspendmerge nosuspendmerge";
+    words
+        .split(' ')
+        .fold(Syntax::new(), |syntax, word| syntax.verbs(word).adding(word))
+        .verbs("rebalance")
+        .adding("merge")
+        .nouns("ring tablet")
+        .by_default("tablets")
+        .prepare(with_tablet)
+        .shares("dump", owner_of_dump)
+        .search("reshard balance partition distribution raft")
 }
 
 impl Args {
@@ -258,4 +276,19 @@ async fn query(
         ControlReply::Error { message, .. } => Ok(message),
         other => Ok(serde_json::to_string(&other).unwrap_or_default()),
     }
+}
+
+/// Reads the number in `ring split 3` as a tablet.
+fn with_tablet(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, CommandError> {
+    if outline.bare.iter().any(|word| word == "split") {
+        let tablets: Vec<String> = outline.bare.extract_if(.., |word| word.parse::<u16>().is_ok()).collect();
+        tablets.into_iter().for_each(|tablet| outline.set("tablet", tablet));
+    }
+    Ok(vec![outline])
+}
+
+fn owner_of_dump(_: &str, arguments: &[String], context: &Context) -> Owner {
+    let resolver = context.resolver();
+    let is_server = |word: &str| word.parse::<u32>().is_ok() || resolver.is_full_name(word);
+    Owner::redis_if(matches!(arguments, [key] if !is_server(key)))
 }

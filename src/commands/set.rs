@@ -2,12 +2,15 @@
 
 use crate::error::CommandError;
 use crate::session::Session;
+use crate::spellings::{self, has};
+use crate::syntax::{Context, Owner, Syntax, is_parameter};
 use crate::ui::Listing;
 use serde::Serialize;
 
 /// Change a setting for this session, or show all
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  set\n  set output json\n  set output default\n  set timeout 10s")]
+#[command(add = Syntax::new().shares("set", owner))]
 pub struct Args {
     /// Setting (default: show all)
     #[arg(requires = "value")]
@@ -65,5 +68,21 @@ fn show(session: &Session) {
         None => {
             listing.rows.iter().for_each(|row| session.ui.data_line(&format!("{}: {}", row[0], row[1])));
         }
+    }
+}
+
+/// Decides by the first word alone whether the line changes a setting or stores a key.
+fn owner(_: &str, arguments: &[String], context: &Context) -> Owner {
+    let [first, _, ..] = arguments else { return Owner::Dkc };
+    let is_setting =
+        !dkc_inventory::names::nearest(first, ["output", "timeout"].map(String::from)).is_empty();
+    let is_option = first == "-c";
+    match spellings::noun(first) {
+        _ if is_setting || is_option || is_parameter(first) || context.resolver().is_full_name(first) => {
+            Owner::Dkc
+        }
+        Some("namespace") if !has("namespace ns", &first.to_lowercase()) => Owner::Unclear,
+        Some("cluster" | "namespace" | "config") => Owner::Dkc,
+        _ => Owner::Redis,
     }
 }

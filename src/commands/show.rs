@@ -14,6 +14,8 @@ use crate::arguments::{CLUSTER, ClusterNameFilter, ConfigOrCluster, ConfigTarget
 use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
+use crate::spellings::{self, has};
+use crate::syntax::{Context, Mark, Owner, Syntax, is_parameter};
 use crate::target::{Resolver, SelectorMatches};
 use crate::ui::{Format, Listing};
 
@@ -22,6 +24,7 @@ use crate::ui::{Format, Listing};
 #[command(
     after_help = "EXAMPLES\n  show host\n  show host 10.0.0.10 -o json\n  show host --group c0\n  show cluster c0\n  show cluster c0 --spec > c0.yaml\n  show slave --id 0\n  show pair\n  show config -n prod -o table\n  show config -c c0 -o table\n  show namespace -n c0\n  show instance\n  show instance @rack1 -o json"
 )]
+#[command(add = syntax())]
 pub enum Args {
     /// Show hosts
     Host(HostFilterArgs),
@@ -32,13 +35,32 @@ pub enum Args {
     #[command(alias = "memcache")]
     Slave(SlaveFilterArgs),
     /// Show the listen addresses of slaves
+    #[command(add = Syntax::new().search("url uri dsn connection port"))]
     Pair(PairFilterArgs),
     /// Show the nodes of all clusters with their configuration group, version and health; asks their hosts
+    #[command(add = Syntax::new().search("version pid process"))]
     Instance(InstanceFilterArgs),
     /// Show the parameters of a configuration group or of a cluster: value, origin, range and meaning
     Config(ShowConfigArgs),
     /// Show a cluster's namespaces with their keys, size, quota and pairs; asks the servers
+    #[command(add = Syntax::new().search("du usage keyspace tenant"))]
     Namespace(OptionalCluster),
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("get describe inspect view display cat")
+        .phrase("list ls", "server")
+        .adding("instance")
+        .phrase("list ls show get", "group")
+        .adding("host")
+        .phrase("export", "cluster")
+        .adding("cluster --spec")
+        .by_default("cluster")
+        .implied_options("all a A")
+        .shares("get config", owner)
+        .mark(Mark::AnswersNoun)
+        .search("inventory")
 }
 
 #[derive(Debug, clap::Args)]
@@ -265,4 +287,22 @@ fn parameter_listing(inventory: &Inventory, target: &ConfigTarget) -> Result<Lis
         listing.add(document, &[("value", &value), ("allowed", &allowed), ("change", &change)]);
     }
     Ok(listing)
+}
+
+/// `get hosts` and `config get log_level` are dkc's, and `get greeting` and `config get maxmemory` Redis's.
+fn owner(name: &str, arguments: &[String], context: &Context) -> Owner {
+    let is_name = |word: &str| context.resolver().is_full_name(word);
+    let is_own_noun = |word: &str| spellings::noun(word).is_some() && !has("key user token lock", word);
+    Owner::redis_if(match (name, arguments) {
+        ("get", [key]) => !is_name(key) && !is_own_noun(key),
+        ("config", [action]) => has("resetstat rewrite", &action.to_lowercase()),
+        ("config", [action, first, ..]) if action.eq_ignore_ascii_case("get") => {
+            !(is_parameter(first)
+                || is_name(first)
+                || context.is_config(first)
+                || is_own_noun(first)
+                || first.starts_with('-'))
+        }
+        _ => false,
+    })
 }

@@ -6,6 +6,9 @@ use super::change_members::{self, MemberChangeArgs, MemberChanges};
 use crate::arguments::NamedCluster;
 use crate::error::CommandError;
 use crate::session::Session;
+use crate::spellings::REMOVE_VERBS;
+use crate::syntax::{Mark, Syntax};
+use crate::target::Kind;
 
 /// Remove servers from a running cluster
 ///
@@ -16,6 +19,7 @@ use crate::session::Session;
 #[command(
     after_help = "EXAMPLES\n  shrink -n c0 --no 3\n  shrink -n c0 --no 3 --no 4 --dry-run\n  shrink -n c0 --no 4 --stage"
 )]
+#[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,
@@ -24,6 +28,18 @@ pub struct Args {
     pub no: Vec<MemberNo>,
     #[command(flatten)]
     pub how: MemberChangeArgs,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("decommission scale-in scalein scale-down")
+        .phrase(REMOVE_VERBS, "server")
+        .phrase("unregister destroy", "server")
+        .implied_options("wait graceful")
+        .instead(&[Kind::Slave], "stop {}")
+        .mark(Mark::OnlyClusterByDefault)
+        .mark(Mark::Dangerous)
+        .search("retire leave")
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -25,6 +25,7 @@ use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::store::holder;
+use crate::syntax::{Mark, Shape, Syntax};
 use crate::ui::{Format, Listing};
 
 /// The limit on attempts to cancel a promotion. The next attempt goes to another server if one is silent.
@@ -40,8 +41,10 @@ const CANCEL_ATTEMPTS_MAX: u32 = 5;
     after_help = "EXAMPLES\n  standby create -n c0 --as c1 10.1.0.11:8020 10.1.0.12:8020 10.1.0.13:8020\n  standby status\n  \
                         standby promote -n c1\n  standby promote -n c1 --force\n  standby create -n c1 --as c0"
 )]
+#[command(add = Syntax::new().nouns("standby").by_default("status"))]
 pub enum Args {
     /// Make a new cluster, an empty one or a former primary the standby of a cluster
+    #[command(add = create_syntax())]
     Create(CreateArgs),
     /// Show the role and the lag of each cluster that has a partner
     Status {
@@ -56,6 +59,7 @@ pub enum Args {
                             if the standby is too far behind for that. Ctrl-C cancels the promotion.\n\n\
                             EXAMPLES\n  standby promote -n c1\n  standby promote -n c1 --cancel\n  standby promote -n c1 --force --dry-run"
     )]
+    #[command(add = promote_syntax())]
     Promote {
         #[command(flatten)]
         of: NamedCluster,
@@ -72,6 +76,17 @@ pub enum Args {
         #[command(flatten)]
         of: NamedCluster,
     },
+}
+
+fn promote_syntax() -> Syntax {
+    Syntax::new().verbs("promote failover").synonyms("failover switchover").mark(Mark::Dangerous)
+}
+
+fn create_syntax() -> Syntax {
+    Syntax::new()
+        .main("as", Shape::Name)
+        .mark(Mark::OnlyClusterByDefault)
+        .search("mirror replicate dr region")
 }
 
 #[derive(Debug, clap::Args)]

@@ -7,11 +7,13 @@ use dkc_cluster::meta::RevokedSlave;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, Evidence, Plan, StartRequest, Target};
 
+use super::shared_forms;
 use crate::arguments::{ClusterTarget, SlaveTarget};
 use crate::authority::saved_revocations;
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::syntax::Syntax;
 
 /// Start a cluster or slaves, and wait until they serve
 ///
@@ -19,6 +21,7 @@ use crate::session::Session;
 /// host starts on this machine.
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = "EXAMPLES\n  start cluster -n c0\n  start cluster -n c0 --no 2\n  start slave --id 0")]
+#[command(add = syntax())]
 pub enum Args {
     /// Start the servers of a cluster
     #[command(alias = "css")]
@@ -26,6 +29,16 @@ pub enum Args {
     /// Start slaves
     #[command(alias = "memcache")]
     Slave(SlaveTarget),
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("up")
+        .by_default("cluster")
+        .prepare(shared_forms::by_cluster)
+        .implied_options("all a A wait graceful")
+        .cannot("enable disable", "change the start at boot alone; start enables it and stop disables it")
+        .search("boot autostart")
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -2,16 +2,19 @@
 
 use dkc_inventory::plan::{self, Evidence, StopRequest, Target};
 
+use super::shared_forms;
 use crate::arguments::{ClusterTarget, SlaveTarget};
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
 
 /// Stop a cluster or slaves gracefully
 ///
 /// Each server transfers its leaderships first. Refused while a running slave uses the cluster.
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = "EXAMPLES\n  stop cluster -n c0\n  stop cluster -n c0 --no 2\n  stop slave --id 0")]
+#[command(add = syntax())]
 pub enum Args {
     /// Stop the servers of a cluster
     #[command(alias = "css")]
@@ -19,6 +22,17 @@ pub enum Args {
     /// Stop slaves; use --id for a slave that joined with a token
     #[command(alias = "memcache")]
     Slave(SlaveTarget),
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("down shutdown halt")
+        .by_default("cluster")
+        .prepare(shared_forms::by_cluster)
+        .implied_options("wait graceful")
+        .cannot("kill", "kill a node; stop also ends one that hangs")
+        .mark(Mark::Disruptive)
+        .search("pause suspend terminate")
 }
 
 #[derive(Debug, clap::Args)]

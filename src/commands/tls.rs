@@ -17,6 +17,7 @@ use crate::error::{CommandError, Exit, codes};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::store::holder;
+use crate::syntax::{Mark, Syntax};
 use crate::ui::{Format, Listing};
 
 /// Show, rotate or revoke certificates
@@ -27,6 +28,7 @@ use crate::ui::{Format, Listing};
 #[command(
     after_help = "EXAMPLES\n  tls show -n c0\n  tls show -n c0 -o json\n  tls show -n c0 --ca > c0.pem\n  tls rotate -n c0 --dry-run\n  tls rotate -n c0 --ca\n  tls revoke -n c0 --slave 0\n  tls revoke -n c0 --slave 1000000 --with-token"
 )]
+#[command(add = syntax())]
 pub enum Args {
     /// Show each node's certificate, its issuer and its expiry, also of slaves that joined with a token
     Show {
@@ -38,6 +40,7 @@ pub enum Args {
         ca: bool,
     },
     /// Replace the key and certificate of every node; the cluster keeps serving
+    #[command(add = Syntax::new().synonyms("renew"))]
     Rotate {
         #[command(flatten)]
         of: OptionalCluster,
@@ -47,6 +50,7 @@ pub enum Args {
         ca: bool,
     },
     /// Revoke a slave's identity: every server disconnects it permanently
+    #[command(add = Syntax::new().mark(Mark::Dangerous))]
     Revoke {
         #[command(flatten)]
         of: OptionalCluster,
@@ -57,6 +61,10 @@ pub enum Args {
         #[arg(long)]
         with_token: bool,
     },
+}
+
+fn syntax() -> Syntax {
+    Syntax::new().nouns("tls").by_default("show").mark(Mark::ClusterOfSlave).search("ssl encryption")
 }
 
 impl Args {

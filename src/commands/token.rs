@@ -30,6 +30,7 @@ use crate::error::{CommandError, codes};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::store::holder;
+use crate::syntax::{Mark, Syntax};
 use crate::ui::{Format, Listing};
 
 /// Let machines become slaves without SSH
@@ -43,6 +44,7 @@ use crate::ui::{Format, Listing};
     after_help = "EXAMPLES\n  token issue -n c0\n  token issue -n c0 --namespace sessions --ttl 30m --uses 10 --label \"web tier\"\n  \
                   token list -n c0\n  token revoke -n c0 0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a01"
 )]
+#[command(add = Syntax::new().nouns("token").by_default("list").mark(Mark::AllClusters))]
 pub enum Args {
     /// Print a new token
     Issue(IssueArgs),
@@ -52,6 +54,7 @@ pub enum Args {
         of: OptionalCluster,
     },
     /// Revoke a token; slaves that joined with it keep working, unless it is reusable
+    #[command(add = Syntax::new().mark(Mark::Dangerous))]
     Revoke {
         #[command(flatten)]
         of: OptionalCluster,

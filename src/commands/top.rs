@@ -12,6 +12,7 @@ use crate::error::{CommandError, Exit, codes};
 use crate::observe::{DOWN_TIMEOUT, Scope};
 use crate::operation;
 use crate::session::Session;
+use crate::syntax::{Context, Owner, Syntax};
 use crate::ui::numbers::{latency, rate};
 use crate::ui::top::{Key, Screen, View};
 use crate::ui::{Format, Listing, past};
@@ -32,6 +33,7 @@ const DAY: Duration = Duration::from_hours(24);
 /// leader, from proposal to reply. A slave's latency is the one that applications see.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  top\n  top -n c0 --interval 5s\n  top -n c0 --count 3 -o jsonl")]
+#[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
@@ -41,6 +43,13 @@ pub struct Args {
     /// Exit after COUNT refreshes
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     pub count: Option<u64>,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("watch")
+        .shares("watch", owner_of_watch)
+        .search("hotkeys bigkeys hot slow client connection qps throughput traffic cpu htop")
 }
 
 /// The cluster being watched, and the time at which watching began.
@@ -228,4 +237,8 @@ fn show(session: &Session, dashboard: &Dashboard, activity: &Activity) {
     let mut listing = Listing::new(&["look"]);
     listing.push(vec![text], shown);
     session.show(Format::Table, &listing);
+}
+
+fn owner_of_watch(_: &str, arguments: &[String], context: &Context) -> Owner {
+    Owner::redis_if(arguments.first().is_some_and(|key| !context.resolver().is_full_name(key)))
 }

@@ -10,6 +10,7 @@ use crate::behaviour::{Behaviour, DryRun, Local, NoDryRun, Read};
 use crate::error::{CommandError, codes};
 use crate::operation;
 use crate::session::Session;
+use crate::syntax::Syntax;
 use crate::ui::{Format, Listing};
 use crate::world::login::KeyVerdict;
 
@@ -18,6 +19,7 @@ use crate::world::login::KeyVerdict;
 #[command(
     after_help = "EXAMPLES\n  trust show\n  trust show 10.0.0.10\n  trust update 10.0.0.10 --host-key SHA256:…"
 )]
+#[command(add = Syntax::new().by_default("show").search("fingerprint known_hosts"))]
 pub enum Args {
     /// Show pinned host keys
     Show {
@@ -25,6 +27,7 @@ pub enum Args {
         hosts: Vec<String>,
     },
     /// Show both fingerprints, then pin the key that the host presents now
+    #[command(add = Syntax::new().synonyms("accept add refresh"))]
     Update {
         #[arg(value_name = "HOST", add = crate::complete::hosts())]
         host: String,

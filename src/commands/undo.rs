@@ -8,12 +8,14 @@ use dkc_inventory::model::Inventory;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::store::check_readable;
+use crate::syntax::{Shape, Syntax};
 
 /// Restore the previous inventory generation, or a given one
 ///
 /// Hosts do not change until the next deploy.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  undo\n  undo --to 12\n  undo --broken")]
+#[command(add = Syntax::new().verbs("revert").main("to", Shape::Any))]
 pub struct Args {
     /// Generation to restore (default: the previous one)
     #[arg(long, value_name = "GENERATION")]

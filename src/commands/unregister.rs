@@ -12,14 +12,19 @@ use super::tls;
 use crate::arguments::{ConfigTarget, NamedCluster, NamedConfig};
 use crate::error::CommandError;
 use crate::session::Session;
+use crate::spellings::{self, REMOVE_VERBS};
+use crate::syntax::{Context, Owner, Shape, Syntax};
+use crate::target::Kind;
 
 /// Remove hosts, clusters, slaves, pairs and configuration groups from the inventory
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  unregister host 10.0.0.12\n  unregister cluster -n c0\n  unregister slave --id 0\n  unregister pair --id 0 --listen 127.0.0.1:11211\n  unregister config -n prod"
 )]
+#[command(add = syntax())]
 pub enum Args {
     /// Unregister hosts without nodes
+    #[command(add = Syntax::new().phrase(REMOVE_VERBS, "host"))]
     Host {
         /// Hosts to unregister
         #[arg(required = true, value_name = "HOST", add = crate::complete::hosts())]
@@ -27,6 +32,7 @@ pub enum Args {
     },
     /// Unregister a cluster
     #[command(alias = "css")]
+    #[command(add = Syntax::new().phrase("remove rm", "cluster"))]
     Cluster {
         #[command(flatten)]
         of: NamedCluster,
@@ -51,6 +57,7 @@ pub enum Args {
         keep_serving: bool,
     },
     /// Unregister a pair of a slave
+    #[command(add = Syntax::new().phrase(REMOVE_VERBS, "pair").main("listen", Shape::Any))]
     Pair {
         /// Slave id
         #[arg(long, value_name = "ID", add = crate::complete::slaves())]
@@ -60,6 +67,7 @@ pub enum Args {
         listen: Option<String>,
     },
     /// Unregister a configuration group that no cluster is attached to
+    #[command(add = Syntax::new().phrase(REMOVE_VERBS, "config"))]
     Config {
         #[command(flatten)]
         named: NamedConfig,
@@ -67,6 +75,13 @@ pub enum Args {
         #[arg(value_name = "KEY", add = crate::complete::parameters())]
         parameters: Vec<String>,
     },
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("forget deregister")
+        .shares("del", owner_of_del)
+        .instead(&[Kind::Server, Kind::Host], "remove {}")
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -99,5 +114,14 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
                 target => edit_parameters(session, target, Default::default(), unset),
             }
         }
+    }
+}
+
+/// Without a noun, `del c0` deletes a key and never a cluster.
+fn owner_of_del(_: &str, arguments: &[String], _: &Context) -> Owner {
+    match arguments {
+        [] => Owner::Dkc,
+        [_] => Owner::Redis,
+        [first, ..] => Owner::redis_if(spellings::noun(first).is_none_or(|noun| noun == "key")),
     }
 }

@@ -13,6 +13,7 @@ use crate::error::{CommandError, codes};
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::syntax::{Mark, Shape, Syntax};
 use crate::world::builds;
 use crate::world::program::{Program, SHORT_DIGEST};
 
@@ -28,6 +29,7 @@ use crate::world::program::{Program, SHORT_DIGEST};
                   releases can run side by side if they share a wire version. A rollback is possible as long \
                   as the previous program can read the data on disk. Both are checked first.\n\n\
                   EXAMPLES\n  upgrade -n c0 --dry-run\n  upgrade -n c0\n  upgrade -n c0 --to ./dkc-0.4.0\n  upgrade -n c0 --hold-formats\n  upgrade -n c0 --rollback")]
+#[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,
@@ -46,6 +48,16 @@ pub struct Args {
     /// Leave out hosts that do not answer
     #[arg(long)]
     pub allow_silent: bool,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .main("to", Shape::File)
+        .implied_options("rolling wait graceful")
+        .cannot("rollback", "tell what to roll back: a program, the inventory (undo) or data (restore)")
+        .mark(Mark::OnlyClusterByDefault)
+        .mark(Mark::Disruptive)
+        .search("downgrade release")
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

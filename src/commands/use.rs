@@ -4,24 +4,38 @@ use dkc_base::ids::{ClusterName, Namespace};
 
 use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
+use crate::syntax::{Clues, Context, Implied, Owner, Syntax};
+use crate::target::Kind;
 
 /// Choose the default cluster or namespace for this session
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = "EXAMPLES\n  use cluster c0\n  use namespace sessions\n  use none")]
+#[command(add = syntax())]
 pub enum Args {
     /// Use this cluster
     #[command(alias = "css")]
+    #[command(add = Syntax::new().phrase("set", "cluster"))]
     Cluster {
         #[arg(value_name = "NAME", add = crate::complete::clusters())]
         name: ClusterName,
     },
     /// Use this namespace for keys
+    #[command(add = Syntax::new().phrase("set", "namespace"))]
     Namespace {
         #[arg(value_name = "NS")]
         namespace: Namespace,
     },
     /// Clear the default cluster and namespace
     None,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("switch connect select")
+        .implies(implied_noun)
+        .by_default("cluster")
+        .shares("select", owner_of_select)
+        .search("context cd")
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -44,4 +58,23 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     };
     session.use_namespace(None);
     Ok(())
+}
+
+/// A word that is no cluster may be the namespace of a registered pair.
+fn implied_noun(clues: &Clues, context: &Context) -> Implied {
+    let is_namespace = |word: &String| {
+        let mut pairs = context.inventory.slaves.values().flat_map(|slave| &slave.pairs);
+        word == "default" || pairs.any(|pair| pair.namespace.as_str() == word)
+    };
+    let is_cluster = clues.kind == Some(Kind::Cluster) || context.inventory.clusters.is_empty();
+    if !is_cluster && clues.bare.iter().any(is_namespace) {
+        Implied::Subcommand("namespace")
+    } else {
+        Implied::ByTargets
+    }
+}
+
+/// Redis's databases have numbers.
+fn owner_of_select(_: &str, arguments: &[String], _: &Context) -> Owner {
+    Owner::redis_if(matches!(arguments, [number] if number.parse::<i64>().is_ok()))
 }

@@ -27,6 +27,7 @@ use crate::arguments::OptionalCluster;
 use crate::error::{CommandError, codes};
 use crate::observe;
 use crate::session::Session;
+use crate::syntax::{Shape, Syntax};
 
 const SCRIPT: &str = include_str!("scripts/userdata.sh");
 /// The path to which cloud-init writes the script. It is on an in-memory file system.
@@ -44,6 +45,7 @@ const CLOUD_PATH: &str = "/run/dkc-join.sh";
     after_help = "EXAMPLES\n  token issue -n c0 --yes > token\n  userdata -n c0 --token token > user-data\n  userdata -n c0 --token token --shell > join.sh\n  \
                   userdata -n c0 --token token --protocol redis --namespace sessions > user-data"
 )]
+#[command(add = Syntax::new().main("token", Shape::Any))]
 pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,

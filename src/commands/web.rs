@@ -8,6 +8,7 @@ use crate::error::{CommandError, codes};
 use crate::observe::{DOWN_TIMEOUT, Scope};
 use crate::operation;
 use crate::session::Session;
+use crate::syntax::{Shape, Syntax};
 use crate::web::{Launcher, Site};
 
 /// Show and change clusters in a browser
@@ -17,6 +18,7 @@ use crate::web::{Launcher, Site};
 /// port with ssh -L. Ctrl-C ends it, and stops its operations at their next safe point.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  web\n  web --port 8040 --no-open")]
+#[command(add = Syntax::new().verbs("ui").main("port", Shape::Any).search("gui browser console"))]
 pub struct Args {
     /// Port on 127.0.0.1 (default: a free one)
     #[arg(long, value_name = "PORT")]

@@ -11,11 +11,10 @@ mod tests;
 use dkc_inventory::names::nearest;
 use dkc_inventory::remedy::Remedy;
 
-use super::guess::{DANGEROUS, as_dry_run, spare_host};
+use super::guess::{as_dry_run, is_dangerous, spare_host};
 use super::{Context, Words, join_words, read_suggested_line, tree};
 use crate::cli::parse_line;
 use crate::error::{CommandError, codes, remedy};
-use crate::spellings::has;
 
 /// Like [`complete_advice`], for a redacted line in full form, which may begin with options of the program.
 pub fn complete_advice_for_line(error: CommandError, line: &str, context: &Context) -> CommandError {
@@ -54,7 +53,7 @@ pub fn complete_advice(mut error: CommandError, line: &[String], context: &Conte
         match remedies.find_map(|(at, remedy)| Some((at, apply(remedy?, typable, context)?))) {
             Some((at, command)) => lines.insert(at + 1, (command, None)),
             None => {
-                let name = super::Outline::parse(line, context).ok().map(|outline| outline.name());
+                let name = super::path::recognise(line, context).map(|outline| outline.name());
                 lines.push((remedy::fallback(&error, name, context.inventory.clusters.keys().next()), None));
             }
         }
@@ -97,7 +96,7 @@ fn corrections(
         let mut line = line.to_vec();
         line[at] = corrected;
         let is_dangerous =
-            read_suggested_line(&line, context)?.concat().iter().any(|word| has(DANGEROUS, word));
+            read_suggested_line(&line, context)?.concat().iter().any(|word| is_dangerous(word));
         if is_dangerous { as_dry_run(line, context) } else { Some(join_words(&line)) }
     };
     // A distant candidate for a wrong word is too weak a guess to offer as a whole line.

@@ -2,14 +2,14 @@
 
 use clap::Arg;
 
-use super::outline::{Outline, is_option};
-use super::redis::Call;
-use super::tree::{self, Positional, takes_hosts};
-use super::{Context, Words, fill, special};
+use super::redis::{self, Call};
+use super::{Context, Words, fill, path, tree};
 use crate::commands::data;
 use crate::commands::help::TOPICS;
 use crate::complete::{self, Suggestion};
-use crate::spellings;
+use crate::syntax::flag::is_option;
+use crate::syntax::slots::{self, takes_hosts};
+use crate::syntax::{Mark, Outline, Owner, Positional, Shape};
 use crate::target::{Entity, Kind};
 
 /// Returns the candidates for `last`, the word being typed. `words` are the words before it.
@@ -17,17 +17,18 @@ pub fn complete(words: &[String], last: &str, context: &Context) -> Vec<Suggesti
     let engine = |words: &[String]| complete::line(crate::cli::line(), words, last);
     let mut found = if let Some(call) = redis_call(words, context) {
         complete_redis(&call.words, last)
-    } else if let Some(outline) = Outline::recognise(words, context) {
+    } else if let Some(outline) = path::recognise(words, context) {
         complete_arguments(outline, last, context)
     } else {
         // A noun may come first, as in `cluster stop`.
         let is_start = words.iter().all(|word| Kind::from_noun(word).is_some());
         engine(if is_start { &[] } else { words })
     };
-    if found.is_empty() && (words.is_empty() || words == ["data"]) {
-        let synonyms = spellings::VERBS.iter().filter(|_| words.is_empty());
-        let synonyms = synonyms
-            .flat_map(|(all, meaning)| all.split(' ').map(move |word| Suggestion::new(word, meaning)));
+    if found.is_empty() && (words.is_empty() || words == [redis::verb_and_sender().0.get_name()]) {
+        let synonyms = tree::forms().filter(|(form, _)| words.is_empty() && form.noun.is_none());
+        let synonyms = synonyms.flat_map(|(form, meaning)| {
+            form.verbs.split(' ').map(move |word| Suggestion::new(word, meaning))
+        });
         found.extend(synonyms.chain(complete_redis(&[], last)));
     }
     let mut seen = std::collections::BTreeSet::new();
@@ -35,17 +36,17 @@ pub fn complete(words: &[String], last: &str, context: &Context) -> Vec<Suggesti
     found
 }
 
-/// Returns the line as a Redis command, unless dkc has a command of that name.
+/// Returns the line as a Redis command, if it is one or becomes one with a key and a value.
 fn redis_call(words: &[String], context: &Context) -> Option<Call> {
     let call = Call::parse(words)?;
-    let is_own = match Outline::recognise(words, context) {
-        Some(outline) if outline.verb() == "data" => {
-            outline.commands.len() > 1 && outline.name() != "data run"
-        }
-        Some(_) => !spellings::has("get set del", &call.words[0]) || call.targets_inventory(context),
-        None => false,
+    let missing = if call.words.len() == 1 && call.takes_key() { 2 } else { usize::from(call.takes_key()) };
+    let is_redis = |count: usize| {
+        let longer = [words, &vec!["…".to_owned(); count]].concat();
+        Call::parse(&longer).is_some_and(|call| call.owner(false, context) == Owner::Redis)
     };
-    (!is_own || call.words[0].chars().all(|c| !c.is_lowercase())).then_some(call)
+    let is_own_operation = path::recognise(words, context)
+        .is_some_and(|outline| outline.named > 1 && !outline.is(Mark::TakesRedisCommand));
+    (is_redis(0) || !is_own_operation && (1..=missing).any(is_redis)).then_some(call)
 }
 
 fn complete_redis(words: &[String], last: &str) -> Vec<Suggestion> {
@@ -84,7 +85,7 @@ fn complete_arguments(outline: Outline, last: &str, context: &Context) -> Vec<Su
     if last.starts_with('-') {
         return engine(outline.path());
     }
-    if outline.verb() == "help" {
+    if outline.is(Mark::TakesCommands) {
         let topics =
             TOPICS.iter().filter(|_| outline.bare.is_empty()).filter_map(|item| item.0.split(' ').next());
         return topics.map(|topic| Suggestion::new(topic, "")).chain(engine(outline.bare.clone())).collect();
@@ -94,7 +95,10 @@ fn complete_arguments(outline: Outline, last: &str, context: &Context) -> Vec<Su
     if has_subcommands && outline.bare.len() <= 1 {
         found = engine(outline.path()[..outline.named].to_vec());
         found.retain(|item| {
-            !item.word.starts_with('-') && (outline.bare.is_empty() || outline.verb() == "backup")
+            !item.word.starts_with('-')
+                && (outline.bare.is_empty()
+                    || tree::has_actions(outline.commands[outline.named - 1])
+                        && outline.is(Mark::AllClusters))
         });
     }
     found.extend(target_suggestions(&outline, last, context));
@@ -109,7 +113,7 @@ fn complete_arguments(outline: Outline, last: &str, context: &Context) -> Vec<Su
             found.extend(engine([filled.path(), bare].concat()));
         }
         // The many parameters would hide the hosts.
-        let is_offered = |shape: &fill::Shape| *shape != fill::Shape::Setting || !last.is_empty();
+        let is_offered = |shape: &Shape| *shape != Shape::Setting || !last.is_empty();
         let main = fill::unfilled_main_options(&filled)
             .into_iter()
             .filter(|(arg, shape)| !takes_hosts(arg) && is_offered(shape));
@@ -120,17 +124,14 @@ fn complete_arguments(outline: Outline, last: &str, context: &Context) -> Vec<Su
 }
 
 fn fill_outline(outline: &Outline, context: &Context) -> Option<Outline> {
-    fill::fill(special::outlines(outline.clone(), context).ok()?.remove(0), context).ok()
+    fill::fill(outline.clone().prepared(context).ok()?.remove(0), context).ok()
 }
 
 /// Returns the names that the line can take next. Each candidate is tried in the line, so completion accepts
 /// what the parser accepts. Other forms of a name are offered only once their start is typed.
 fn target_suggestions(outline: &Outline, last: &str, context: &Context) -> Vec<Suggestion> {
     let (inventory, resolver) = (&context.inventory, context.resolver());
-    if matches!(outline.slots().positional, Positional::Text(_))
-        && outline.verb() != "modify"
-        && outline.verb() != "apply"
-    {
+    if matches!(outline.slots().positional, Positional::Text(_)) && !outline.is(Mark::ClusterBeforeText) {
         return Vec::new();
     }
     let line = [outline.path()[..outline.named].to_vec(), outline.rest.clone()].concat();
@@ -180,23 +181,23 @@ fn line_accepts_entity(
     context: &Context,
 ) -> bool {
     let line = [line, &[entity.to_string()]].concat();
-    let Some(after) = Outline::recognise(&line, context).and_then(|outline| fill_outline(&outline, context))
+    let Some(after) = path::recognise(&line, context).and_then(|outline| fill_outline(&outline, context))
     else {
         return false;
     };
     let slots = after.slots();
     let is_new = |arg: Option<&Arg>| arg.is_some_and(|arg| after.has_option(arg));
-    let needs_free_host = slots.positional == Positional::Addresses || after.creates_cluster();
+    let needs_free_host = slots.positional == Positional::Addresses || after.is(Mark::NewCluster);
     let earlier = fill_outline(before, context);
     let is_first =
         earlier.as_ref().is_none_or(|before| slots.cluster.is_none_or(|arg| !before.has_option(arg)));
     match entity.kind() {
-        _ if after.name() == "register host" => false,
+        _ if after.is(Mark::NewHosts) => false,
         Kind::Cluster => {
-            !after.creates_cluster()
+            !after.is(Mark::NewCluster)
                 && (slots.cluster.is_some() && is_first || slots.positional == Positional::Selectors)
         }
-        _ if after.creates_cluster() => is_free && !is_first,
+        _ if after.is(Mark::NewCluster) => is_free && !is_first,
         Kind::Host | Kind::Group if needs_free_host => is_free,
         Kind::Host | Kind::Group => {
             let main = fill::unfilled_main_options(before).iter().any(|(arg, _)| takes_hosts(arg));
@@ -254,15 +255,17 @@ pub fn hint(words: &[String], context: &Context) -> Option<String> {
         return data::remaining_syntax(&call.words).filter(|rest| !rest.is_empty());
     }
     let outline =
-        Outline::recognise(words, context).filter(|item| item.unknown.is_empty() && !item.has_program())?;
+        path::recognise(words, context).filter(|item| item.unknown.is_empty() && !item.has_program())?;
     if let Some(arg) = outline.awaited {
         return Some(placeholder(arg));
     }
     let named = outline.commands[outline.named - 1];
-    if named.has_subcommands() && outline.rest.is_empty() && outline.verb() != "launch" {
+    if named.has_subcommands() && outline.rest.is_empty() && !outline.is(Mark::NewCluster) {
         let names: Vec<&str> =
             named.get_subcommands().filter(|item| !item.is_hide_set()).map(|item| item.get_name()).collect();
-        let target = spellings::has("start stop restart show modify", outline.verb()).then_some("|TARGET");
+        let takes_target =
+            names.contains(&"cluster") && names.contains(&"slave") && !outline.is(Mark::Registers);
+        let target = takes_target.then_some("|TARGET");
         return Some(names.join("|") + target.unwrap_or(""));
     }
     let filled = fill_outline(&outline, context)?;
@@ -270,13 +273,13 @@ pub fn hint(words: &[String], context: &Context) -> Option<String> {
     let open = |arg: &&Arg| !filled.has_option(arg) && !arg.is_positional();
     let bracketed = |text: String, is_required: bool| if is_required { text } else { format!("[{text}]") };
     let mut parts = Vec::new();
-    if slots.positional != Positional::Selectors && filled.verb() != "data" || filled.creates_cluster() {
+    if slots.positional != Positional::Selectors && !filled.is(Mark::TakesText) || filled.is(Mark::NewCluster)
+    {
         for (slot, noun) in [(slots.cluster, "CLUSTER"), (slots.server, "SERVER"), (slots.slave, "SLAVE")] {
             parts.extend(slot.filter(open).map(|arg| bracketed(noun.into(), arg.is_required_set())));
         }
     }
-    let main =
-        fill::unfilled_main_options(&filled).into_iter().filter(|(_, shape)| *shape != fill::Shape::Setting);
+    let main = fill::unfilled_main_options(&filled).into_iter().filter(|(_, shape)| *shape != Shape::Setting);
     let main: Vec<&Arg> = main.map(|(arg, _)| arg).collect();
     let is_target = |arg: &Arg| [slots.cluster, slots.server, slots.slave].contains(&Some(arg));
     parts.extend(
@@ -286,9 +289,9 @@ pub fn hint(words: &[String], context: &Context) -> Option<String> {
     );
     let typed = if slots.keyword.is_some() { outline.bare.len() } else { filled.bare.len() };
     for (at, arg) in filled.command().get_positionals().enumerate() {
-        let dots = if tree::is_repeatable(arg) { "..." } else { "" };
+        let dots = if slots::is_repeatable(arg) { "..." } else { "" };
         let text = format!("{}{}{dots}", if arg.is_last_set() { "-- " } else { "" }, placeholder(arg));
-        if at >= typed || tree::is_repeatable(arg) {
+        if at >= typed || slots::is_repeatable(arg) {
             parts.push(bracketed(text, arg.is_required_set() && (at >= typed || arg.is_last_set())));
         }
     }
@@ -301,7 +304,7 @@ pub fn hint(words: &[String], context: &Context) -> Option<String> {
     });
     let (required, optional): (Vec<&Arg>, Vec<&Arg>) = options.partition(|arg| arg.is_required_set());
     for arg in required.into_iter().chain(optional) {
-        let value = if tree::takes_value(arg) { format!(" {}", placeholder(arg)) } else { String::new() };
+        let value = if slots::takes_value(arg) { format!(" {}", placeholder(arg)) } else { String::new() };
         parts.push(bracketed(
             format!("--{}{value}", arg.get_long().unwrap_or_default()),
             arg.is_required_set(),
@@ -312,7 +315,7 @@ pub fn hint(words: &[String], context: &Context) -> Option<String> {
 
 fn placeholder(arg: &Arg) -> String {
     let values: Words = arg.get_possible_values().iter().map(|value| value.get_name().to_owned()).collect();
-    if values.is_empty() { tree::value_name(arg).to_owned() } else { values.join("|") }
+    if values.is_empty() { slots::value_name(arg).to_owned() } else { values.join("|") }
 }
 
 /// The role of a word, for highlighting.
@@ -328,20 +331,22 @@ pub enum Role {
 
 /// Returns the role of each word.
 pub fn roles(words: &[String], context: &Context) -> Vec<Role> {
-    let (call, outline) = (redis_call(words, context), Outline::recognise(words, context));
-    let is_data = call.is_some() || outline.as_ref().is_some_and(|outline| outline.verb() == "data");
-    let mut rest = match (&call, &outline) {
+    let (call, outline) = (redis_call(words, context), path::recognise(words, context));
+    let is_data = call.is_some() || outline.as_ref().is_some_and(|outline| outline.is(Mark::TakesText));
+    let after_name = match (&call, &outline) {
         (Some(call), _) => call.words[1..].to_vec(),
         (None, Some(outline)) => outline.rest.clone(),
         (None, None) => words.iter().skip(1).cloned().collect(),
     };
+    let mut rest = std::collections::HashMap::<&str, usize>::new();
+    after_name.iter().for_each(|word| *rest.entry(word).or_default() += 1);
     let is_known =
         call.is_some() || outline.is_some() || words.first().is_some_and(|item| tree::is_any_verb(item));
     let arguments = outline.as_ref().map_or(0, |outline| outline.program.len());
     let role = |(at, word): (usize, &String)| {
         let is_unknown =
             |item: &Outline| item.unknown.iter().any(|(name, _)| word.split('=').next() == Some(name));
-        match rest.iter().position(|other| other == word).map(|at| rest.remove(at)) {
+        match rest.get_mut(word.as_str()).filter(|count| **count > 0).map(|count| *count -= 1) {
             _ if at + arguments >= words.len() => Role::Other,
             _ if is_option(word) && call.is_none() => {
                 if outline.as_ref().is_some_and(is_unknown) {

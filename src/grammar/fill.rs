@@ -9,57 +9,23 @@ use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::edit::spare_hosts;
 use dkc_inventory::model::NodeName;
 
-use super::outline::Outline;
-use super::tree::{self, Positional, Slots};
-use super::{Context, Words, mistake};
+use super::{Context, Words, mistake, tree};
 use crate::error::CommandError;
 use crate::spellings::{self, FILLERS, READ_ONLY_VERBS, has};
+use crate::syntax::{Mark, Outline, Positional, Shape, Slots, Syntax, slots};
 use crate::target::{self, Entity, Kind, Mention, Resolver};
-
-/// The words that a main option takes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shape {
-    Any,
-    /// A file, a directory or a URL.
-    Path,
-    /// A path, or the name of a file that exists.
-    File,
-    /// `KEY=VALUE`.
-    Setting,
-    /// Anything but a path or a setting.
-    Name,
-}
-
-/// The options that take remaining words, in order of preference.
-const MAIN_OPTIONS: &[(&str, &[(&str, Shape)])] = &[
-    ("replace", &[("address", Shape::Any)]),
-    ("launch cluster, register cluster", &[("name", Shape::Name), ("config", Shape::Setting)]),
-    ("modify cluster", &[("config", Shape::Any)]),
-    ("register config", &[("name", Shape::Name)]),
-    ("register slave, adopt slave", &[("host", Shape::Any)]),
-    ("register pair, modify pair, unregister pair", &[("listen", Shape::Any)]),
-    ("backup create", &[("to", Shape::Path), ("name", Shape::Name)]),
-    ("backup follow", &[("to", Shape::Any)]),
-    ("backup schedule", &[("to", Shape::Path), ("every", Shape::Any)]),
-    ("backup list, backup prune", &[("from", Shape::Path)]),
-    ("backup show, backup verify, backup delete", &[("from", Shape::Path)]),
-    ("restore", &[("from", Shape::Path), ("name", Shape::Name), ("backup", Shape::Name)]),
-    ("standby create", &[("as", Shape::Name)]),
-    ("upgrade", &[("to", Shape::File)]),
-    ("report, prometheus, authority export, data export, undo", &[("to", Shape::Any)]),
-    ("authority import, data migrate", &[("from", Shape::Any)]),
-    ("join, userdata", &[("token", Shape::Any)]),
-    ("autoscale", &[("spares", Shape::Any)]),
-    ("web", &[("port", Shape::Any)]),
-    ("audit list", &[("last", Shape::Any)]),
-];
 
 /// Returns the main options that can still take a word.
 pub fn unfilled_main_options(outline: &Outline) -> Vec<(&'static Arg, Shape)> {
-    let all = MAIN_OPTIONS.iter().filter(|(names, _)| outline.is_among(names)).flat_map(|(_, all)| *all);
-    let all = all.filter_map(|(long, shape)| Some((tree::option(outline.command(), long)?, *shape)));
-    let is_excluded = |arg: &Arg| arg.get_long() == Some("backup") && outline.has("at");
-    all.filter(|(arg, _)| (tree::is_repeatable(arg) || !outline.has_option(arg)) && !is_excluded(arg))
+    let (command, all) = (outline.command(), outline.syntax().main.iter());
+    let all = all.filter_map(|(long, shape)| Some((slots::option(command, long)?, *shape)));
+    let excludes = |one: &Arg, other: &Arg| command.get_arg_conflicts_with(one).contains(&other);
+    let is_excluded = |arg: &Arg| {
+        let mut given =
+            outline.options.iter().map(|(given, _)| *given).filter(|given| !given.is_global_set());
+        given.any(|given| excludes(arg, given) || excludes(given, arg))
+    };
+    all.filter(|(arg, _)| (slots::is_repeatable(arg) || !outline.has_option(arg)) && !is_excluded(arg))
         .collect()
 }
 
@@ -78,39 +44,32 @@ impl Shape {
     }
 }
 
-/// The verbs whose bare words are never misplaced names, because they are new names, keys or values.
-const LITERAL_VERBS: &str = "register data";
-
-/// Returns the additional check of a verb whose line can have a misplaced name even without a bare word.
-fn check_of_verb(verb: &str) -> Option<fn(&Outline, &Context) -> bool> {
-    match verb {
-        "apply" => Some(|outline, _| outline.name() == "apply config" && outline.named == 1),
-        "logs" => Some(super::special::has_line_count),
-        _ => None,
-    }
-}
+/// The marks of the commands whose bare words are never misplaced names.
+const LITERAL: [Mark; 2] = [Mark::Registers, Mark::TakesText];
 
 /// Returns whether a line that parses has a name where its command would take it for something else.
 pub fn has_misplaced_name(outline: &Outline, context: &Context) -> bool {
     let (slots, resolver) = (outline.slots(), context.resolver());
     let takes_cluster = slots.cluster.is_none_or(|arg| !outline.has_option(arg));
     let is_misplaced = |(at, word): (usize, &String)| match (slots.positional, &resolver.meanings(word)[..]) {
-        _ if has(LITERAL_VERBS, outline.verb()) => false,
+        (Positional::Hosts | Positional::Addresses, _) if is_registered_host(word, context) => false,
         (Positional::Hosts | Positional::Addresses, [Entity::Cluster(_)]) => takes_cluster,
         (Positional::Hosts | Positional::Addresses, [Entity::Node(_), ..]) => !word.contains(':'),
-        (Positional::Hosts, [Entity::Group(_)]) => outline.verb() != "fetch",
-        (Positional::Hosts | Positional::Addresses, [Entity::Host(host)]) => {
-            host.as_str() != word.to_lowercase()
-        }
+        (Positional::Hosts, [Entity::Group(_)]) => !outline.is(Mark::AnyHosts),
+        (Positional::Hosts | Positional::Addresses, [Entity::Host(_), ..]) => true,
         (Positional::Hosts | Positional::Addresses, []) => {
             Kind::from_noun(word).is_some() && at + 1 < outline.bare.len()
         }
         (Positional::Absent, [Entity::Node(_) | Entity::Host(_), ..]) => slots.keyword.is_none(),
-        (Positional::Text(_), [Entity::Cluster(_)]) => has("resume modify", outline.verb()) && takes_cluster,
+        (Positional::Text(_), [Entity::Cluster(_)]) => outline.is(Mark::ClusterBeforeText) && takes_cluster,
         _ => false,
     };
-    check_of_verb(outline.verb()).is_some_and(|check| check(outline, context))
-        || outline.bare.iter().enumerate().any(is_misplaced)
+    Syntax::of(outline.commands[0]).misplaced.is_some_and(|check| check(outline, context))
+        || !LITERAL.iter().any(|mark| outline.is(*mark)) && outline.bare.iter().enumerate().any(is_misplaced)
+}
+
+fn is_registered_host(word: &str, context: &Context) -> bool {
+    word.parse::<HostAddress>().is_ok_and(|address| context.inventory.host(&address).is_some())
 }
 
 /// Returns whether the line is valid and cannot have a misplaced name. Unlike [`has_misplaced_name`], this
@@ -125,8 +84,11 @@ pub fn is_final(parser: &mut Command, words: &[impl AsRef<OsStr>]) -> bool {
             || below.is_some_and(|(command, below)| has_bare_word(command, below))
     }
     let Ok(line) = parser.try_get_matches_from_mut(words) else { return false };
-    let verb = line.subcommand_name().unwrap_or_default();
-    check_of_verb(verb).is_none() && (has(LITERAL_VERBS, verb) || !has_bare_word(parser, &line))
+    let Some(verb) = line.subcommand_name().and_then(|name| parser.find_subcommand(name)) else {
+        return true;
+    };
+    let Syntax { misplaced, marks, .. } = Syntax::of(verb);
+    misplaced.is_none() && (LITERAL.iter().any(|mark| marks.contains(mark)) || !has_bare_word(parser, &line))
 }
 
 /// Returns the line with every bare word in its place.
@@ -144,7 +106,7 @@ pub fn fill(mut outline: Outline, context: &Context) -> Result<Outline, CommandE
         let values = outline.options.extract_if(.., is_name).flat_map(|(_, values)| values);
         words.extend(values.flat_map(|value| [noun.to_owned(), value]));
     }
-    let keyword = slots.keyword.and_then(|arg| take_keyword(arg, &mut words));
+    let keyword = slots.keyword.and_then(|arg| take_keyword(arg, &mut words, resolver));
     if let Some(error) = slots
         .keyword
         .filter(|_| keyword.is_none())
@@ -153,21 +115,29 @@ pub fn fill(mut outline: Outline, context: &Context) -> Result<Outline, CommandE
         return Err(error);
     }
     let named = slots.cluster.and_then(|arg| outline.value(arg)?.parse::<ClusterName>().ok());
-    let mut filler = Filler { outline, slots, context, widened: None, unnamed: None, kinds: Vec::new() };
+    let mut filler = Filler {
+        outline,
+        slots,
+        context,
+        widened: Vec::new(),
+        viewing: None,
+        unnamed: None,
+        kinds: Vec::new(),
+    };
     filler.take_all(words, Resolver::new(&context.inventory, named.as_ref().or(context.cluster.as_ref())))?;
     filler.finish(keyword)
 }
 
 /// Removes the word that is one of the argument's fixed values, and returns that value.
-fn take_keyword(arg: &Arg, words: &mut Words) -> Option<String> {
+fn take_keyword(arg: &Arg, words: &mut Words, resolver: Resolver<'_>) -> Option<String> {
     let value_of = |word: &String| {
-        let noun = spellings::noun(word).unwrap_or(word);
+        let noun = spellings::noun(word).filter(|_| !resolver.is_name(word)).unwrap_or(word);
         let mut values = arg.get_possible_values().into_iter();
         values.find(|value| value.matches(word, true) || value.matches(noun, true))
     };
     let (at, value) = words.iter().enumerate().find_map(|(at, word)| Some((at, value_of(word)?)))?;
     // A noun also says what the names after it are.
-    if Kind::from_noun(&words[at]).is_none() {
+    if Kind::from_noun(&words[at]).is_none() || resolver.is_name(&words[at]) {
         words.remove(at);
     }
     Some(value.get_name().to_owned())
@@ -177,8 +147,10 @@ struct Filler<'c> {
     outline: Outline,
     slots: Slots,
     context: &'c Context,
-    /// A word that the command has no place for, and for which it shows more than was asked.
-    widened: Option<Mention>,
+    /// The targets that the command has no place for, so that it shows more than was asked.
+    widened: Vec<Mention>,
+    /// A word such as `show`, which adds nothing to a command that only reads.
+    viewing: Option<Mention>,
     /// A noun that no name follows.
     unnamed: Option<Kind>,
     /// The kinds of the targets so far.
@@ -188,7 +160,7 @@ struct Filler<'c> {
 impl Filler<'_> {
     fn take_all(&mut self, mut words: Words, resolver: Resolver<'_>) -> Result<(), CommandError> {
         let is_text = matches!(self.slots.positional, Positional::Text(_));
-        if self.outline.verb() == "data" || self.outline.verb() == "help" {
+        if self.outline.is(Mark::TakesText) {
             // Keys and values are never names, except for a first word that is one too many.
             let most = if let Positional::Text(most) = self.slots.positional { most } else { 0 };
             if words.len() > most
@@ -200,16 +172,29 @@ impl Filler<'_> {
             return words.into_iter().try_for_each(|word| self.take_remaining(plain_mention(word)));
         }
         if !is_text {
+            // In `restart on $HOST`, the last word shows that a name is missing.
+            let last = words.pop();
             words.retain(|word| !has(FILLERS, word) || resolver.is_name(word));
+            words.extend(last);
         }
         let (mut mentions, unused) = resolver.mentions(&words, self.outline.kind);
         self.kinds.extend(unused);
         self.unnamed = unused;
         let is_own_resolver = self.slots.positional == Positional::Selectors && self.slots.keyword.is_none();
-        if self.outline.creates_cluster() || self.outline.name() == "register host" {
+        if self.outline.is(Mark::NewCluster) || self.outline.is(Mark::NewHosts) {
             let words = words.iter().flat_map(|word| word.split(|c| c == ',' && !word.contains('=')));
+            let is_listed = |host: &HostAddress| words.clone().any(|word| word == host.as_str());
+            let is_new = self.outline.is(Mark::NewHosts);
+            // In `launch web web.example.org`, the short name is the cluster's.
+            let full_name = |word: &str| match &resolver.meanings(word)[..] {
+                [Entity::Host(host)] if !is_new && !resolver.is_full_name(word) && !is_listed(host) => {
+                    host.to_string()
+                }
+                _ => word.to_owned(),
+            };
             return words
-                .map(|word| plain_mention(word.into()))
+                .clone()
+                .map(|word| plain_mention(full_name(word)))
                 .try_for_each(|word| self.take_remaining(word));
         } else if is_own_resolver {
             self.outline.bare = words;
@@ -232,7 +217,18 @@ impl Filler<'_> {
 
     fn take(&mut self, mut mention: Mention) -> Result<(), CommandError> {
         let Slots { server, slave, positional, .. } = self.slots;
-        if mention.is_number() {
+        let has_cluster = self.slots.cluster.is_none_or(|arg| self.outline.has_option(arg));
+        if has_cluster
+            && let Some(host) = self
+                .context
+                .resolver()
+                .host(&mention.word)
+                .filter(|_| matches!(positional, Positional::Hosts | Positional::Addresses))
+        {
+            // A cluster of the same name is not meant.
+            mention.meanings = vec![host];
+        }
+        if mention.is_number() && mention.meanings.iter().all(|entity| matches!(entity, Entity::Node(_))) {
             // Where the noun was only implied, the number may as well name the other kind.
             let is_open = self.outline.named < self.outline.commands.len() && mention.kind.is_none();
             let takes_any = is_open || matches!(positional, Positional::Hosts | Positional::Selectors);
@@ -289,13 +285,13 @@ impl Filler<'_> {
             hosts().for_each(|host| self.outline.set("host", host));
             return Ok(());
         }
-        let is_new_slave = self.outline.name() == "register slave";
+        let is_new_slave = self.outline.is(Mark::NewSlave);
         let slot_of =
             |node: &NodeName| if node.is_server() { server } else { slave.filter(|_| !is_new_slave) };
         let named = self.slots.cluster.and_then(|arg| self.outline.value(arg));
         let mut nodes = entity.nodes(inventory);
         nodes.retain(|node| {
-            slot_of(node).is_some_and(|arg| tree::is_repeatable(arg) || !self.outline.has_option(arg))
+            slot_of(node).is_some_and(|arg| slots::is_repeatable(arg) || !self.outline.has_option(arg))
                 && mention.kind.is_none_or(|kind| {
                     !matches!(kind, Kind::Server | Kind::Slave) || kind == Kind::of_node(node)
                 })
@@ -310,7 +306,7 @@ impl Filler<'_> {
             NodeName::Slave(..) => !nodes[0].is_server(),
         };
         if nodes.len() > 1
-            && !nodes.iter().all(|item| is_one_slot(item) && slot_of(item).is_some_and(tree::is_repeatable))
+            && !nodes.iter().all(|item| is_one_slot(item) && slot_of(item).is_some_and(slots::is_repeatable))
         {
             return Err(target::ambiguous(
                 &mention.word,
@@ -322,10 +318,9 @@ impl Filler<'_> {
         }
         for node in nodes {
             if node.is_server() && !self.set_cluster(node.cluster()) {
-                return Err(mistake::two_clusters(&self.outline, &mention.word));
+                return Err(self.outline.two_clusters(&mention.word));
             }
-            // A slave's id is unique, but `tls revoke` also needs the cluster.
-            if self.outline.verb() == "tls" {
+            if self.outline.is(Mark::ClusterOfSlave) {
                 self.set_cluster(node.cluster());
             }
             let (arg, number) = match node {
@@ -342,16 +337,19 @@ impl Filler<'_> {
     fn take_unplaced(&mut self, entity: &Entity, mention: Mention) -> Result<(), CommandError> {
         let inventory = &self.context.inventory;
         let is_place = entity.is_place();
-        let main = unfilled_main_options(&self.outline).into_iter().find(|(arg, _)| tree::takes_hosts(arg));
+        let main = unfilled_main_options(&self.outline).into_iter().find(|(arg, _)| slots::takes_hosts(arg));
         if is_place && (main.is_some() || self.slots.positional == Positional::Addresses) {
             let words: Words = match (entity, main) {
-                (Entity::Group(_), Some((arg, _))) if tree::is_repeatable(arg) => vec![entity.to_string()],
+                (Entity::Group(_), Some((arg, _))) if slots::is_repeatable(arg) => vec![entity.to_string()],
                 (Entity::Group(_), _) => {
                     let spares = self.spares(entity).into_iter().map(|host| host.to_string());
                     spares.take(if main.is_some() { 1 } else { usize::MAX }).collect()
                 }
                 _ => vec![entity.to_string()],
             };
+            if words.is_empty() {
+                return Err(mistake::no_free_host(&mention.word));
+            }
             match main {
                 Some((arg, _)) => self.outline.options.push((arg, words)),
                 None => self.outline.bare.extend(words),
@@ -362,14 +360,18 @@ impl Filler<'_> {
             entity.nodes(inventory).iter().map(|item| item.cluster().clone()).collect();
         clusters.dedup();
         match &clusters[..] {
+            // A number is more likely a count than a server.
+            _ if self.slots.cluster.is_none() && mention.is_number() && mention.kind.is_none() => {
+                Err(mistake::unexpected_word(&self.outline, &mention, self.context))
+            }
             [cluster] if self.slots.cluster.is_none() || self.set_cluster(cluster) => {
-                // A cluster adds nothing to a command that has no place for one, such as `backup list`.
-                if entity.kind() != Kind::Cluster || !has("backup token resume", self.outline.verb()) {
-                    self.widened.get_or_insert(mention);
+                let is_everything = entity.kind() == Kind::Cluster && inventory.clusters.len() == 1;
+                if !(is_everything && self.outline.is(Mark::AllClusters)) {
+                    self.widened.push(mention);
                 }
                 Ok(())
             }
-            [_] => Err(mistake::two_clusters(&self.outline, &mention.word)),
+            [_] => Err(self.outline.two_clusters(&mention.word)),
             _ => Err(mistake::wrong_target(&self.outline, &mention, self.context)),
         }
     }
@@ -400,9 +402,10 @@ impl Filler<'_> {
         let numbered = if mention.kind == Some(Kind::Slave) { slave } else { server.or(slave) };
         let main = unfilled_main_options(&self.outline).into_iter().find(|(_, shape)| {
             // `launch h1 h2 h3` lacks the cluster's name.
-            let is_host =
-                self.context.resolver().meanings(&word).iter().any(|item| item.kind() != Kind::Cluster);
-            shape.fits(&word) && !(*shape == Shape::Name && is_host && !mention.is_number())
+            let resolver = self.context.resolver();
+            let is_host = resolver.is_full_name(&word)
+                && resolver.meanings(&word).iter().any(|item| item.kind() != Kind::Cluster);
+            shape.fits(&word) && !(*shape == Shape::Name && is_host)
         });
         let is_config = self.context.is_config(&word);
         let config = self.outline.command().get_opts().find(|arg| arg.get_id() == crate::arguments::CONFIG);
@@ -414,7 +417,7 @@ impl Filler<'_> {
         };
         if let Some(arg) = config.filter(|arg| is_config && !self.outline.has_option(arg)) {
             self.outline.options.push((arg, vec![word]));
-        } else if let Some(arg) = numbered.filter(|_| mention.is_number() && self.outline.verb() != "data") {
+        } else if let Some(arg) = numbered.filter(|_| mention.is_number()) {
             // The command checks the number, because a slave that joined with a token is not in the
             // inventory.
             self.outline.options.push((arg, vec![word]));
@@ -422,9 +425,14 @@ impl Filler<'_> {
             self.outline.options.push((arg, vec![word]));
         } else if has_room && (self.slots.keyword.is_none() || positional != Positional::Selectors) {
             self.outline.bare.push(word);
-        } else if !(has(READ_ONLY_VERBS, &word) || word == "all")
-            || !has(READ_ONLY_VERBS, self.outline.verb()) && self.outline.verb() != "ring"
+        } else if self.outline.is(Mark::AnyHosts) && looks_like_host(&mention) {
+            self.kinds.push(Kind::Host);
+            self.outline.bare.push(word);
+        } else if (has(READ_ONLY_VERBS, &word) || word == "all")
+            && (has(READ_ONLY_VERBS, self.outline.verb()) || self.outline.syntax().default.is_some())
         {
+            self.viewing = Some(mention);
+        } else {
             return Err(mistake::unexpected_word(&self.outline, &mention, self.context));
         }
         Ok(())
@@ -433,37 +441,53 @@ impl Filler<'_> {
     fn finish(mut self, keyword: Option<String>) -> Result<Outline, CommandError> {
         let mut clusters = self.context.inventory.clusters.keys();
         if let (Some(only), None) = (clusters.next(), clusters.next())
-            && self.outline.defaults_to_only_cluster()
+            && self.outline.is(Mark::OnlyClusterByDefault)
         {
             self.set_cluster(only);
         }
-        let keyword = match self.outline.verb() {
-            "ring" => keyword.or(Some("tablets".into())),
-            "status" | "check" => keyword.filter(|noun| noun != "cluster").or_else(|| self.implied_noun()),
-            _ => keyword,
+        let keyword = if self.slots.keyword.is_some_and(|arg| slots::value_name(arg) == "NOUN") {
+            keyword.filter(|noun| noun != "cluster").or_else(|| self.implied_noun())
+        } else {
+            keyword.or_else(|| self.slots.keyword.and(self.outline.syntax().default).map(str::to_owned))
         };
         self.outline.bare.splice(..0, keyword);
-        // `stop server` must not stop them all.
-        let is_for_all =
-            self.slots.server.is_some_and(|arg| !arg.is_required_set() && !self.outline.has_option(arg));
-        if let Some(kind) = self.unnamed.filter(|kind| *kind != Kind::Cluster && is_for_all)
-            && !self.outline.is_plural
-            && self.slots.positional == Positional::Absent
-            && !tree::only_reads(&self.outline.to_words())
-        {
-            return Err(mistake::missing_name(&self.outline, kind, self.context));
+        if self.widened.is_empty() && self.viewing.is_none() && self.unnamed.is_none() {
+            return Ok(self.outline);
         }
-        match self.widened {
-            Some(mention)
-                if !tree::only_reads(&self.outline.to_words()) || self.outline.verb() == "bench" =>
-            {
-                Err(mistake::wrong_target(&self.outline, &mention, self.context))
+        if self.outline.is(Mark::ExactTarget) || !tree::only_reads(&self.outline.to_words()) {
+            self.check_every_word_counts()?;
+        }
+        let name = self.outline.name();
+        let notes =
+            self.widened.iter().map(|mention| format!("{name} cannot be limited to {}", mention.word));
+        self.outline.notes.extend(notes);
+        Ok(self.outline)
+    }
+
+    /// Fails if the line has a word without an effect, which a command that changes something must not have.
+    fn check_every_word_counts(&self) -> Result<(), CommandError> {
+        let (outline, Slots { server, slave, positional, .. }) = (&self.outline, &self.slots);
+        // `stop server` must not stop them all, and `destroy c0 slaves` not the cluster.
+        let is_for_all = server.is_some_and(|arg| !arg.is_required_set() && !outline.has_option(arg));
+        let is_for_cluster = server.is_none()
+            && slave.is_none()
+            && (outline.is(Mark::Dangerous) || outline.is(Mark::Disruptive));
+        if let Some(kind) = self.unnamed.filter(|kind| *kind != Kind::Cluster)
+            && *positional == Positional::Absent
+        {
+            if is_for_all && !outline.is_plural {
+                return Err(mistake::missing_name(outline, kind, self.context));
+            } else if is_for_cluster {
+                return Err(mistake::whole_cluster_only(outline, kind));
             }
-            _ => Ok(self.outline),
+        }
+        match self.widened.first().or(self.viewing.as_ref()) {
+            Some(mention) => Err(mistake::wrong_target(outline, mention, self.context)),
+            None => Ok(()),
         }
     }
 
-    /// Returns the noun of `status` or `check`. A person gets the table of `status`, which needs no noun.
+    /// Returns the noun that the targets imply, for a command whose first argument is one.
     fn implied_noun(&self) -> Option<String> {
         let noun = match self.kinds.iter().max().unwrap_or(&Kind::Cluster) {
             Kind::Cluster | Kind::Server => "cluster",
@@ -471,9 +495,17 @@ impl Filler<'_> {
             Kind::Host | Kind::Group => "host",
         };
         let has_form = ["output", "long", "short", "quiet"].iter().any(|option| self.outline.has(option));
-        let is_table = self.outline.verb() == "status" && self.context.is_terminal && !has_form;
+        let is_table = self.outline.is(Mark::Table) && self.context.is_terminal && !has_form;
         (!is_table && !self.kinds.is_empty() || !self.outline.bare.is_empty()).then(|| noun.to_owned())
     }
+}
+
+/// Returns whether a word that is not registered is more likely a host than an English word.
+fn looks_like_host(mention: &Mention) -> bool {
+    let word = &mention.word;
+    let has_address_part = word.contains(|c: char| c.is_ascii_digit() || ".@".contains(c));
+    let is_other_form = mention.is_number() || word.starts_with('@') || word.contains('/');
+    !is_other_form && mention.kind.map_or(has_address_part, |kind| kind == Kind::Host)
 }
 
 fn plain_mention(word: String) -> Mention {

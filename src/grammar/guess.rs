@@ -4,19 +4,23 @@
 
 use super::{Context, Words, join_words, read_suggested_line, tree};
 use crate::cli::parse_line;
-use crate::spellings::has;
-
-/// The commands and options that can lose data or skip a question.
-pub const DANGEROUS: &str = "destroy recover restore rescue repair shrink delete prune revoke promote break \
-                             --yes --confirm --force --forget --keep-none --into-live --rollback";
+use crate::spellings::{DANGEROUS_OPTIONS, has};
+use crate::syntax::{Mark, Syntax};
 
 /// The cluster and the hosts in the examples of help pages.
 const EXAMPLE_CLUSTER: &str = "c0";
 const EXAMPLE_NETWORK: &str = "10.";
 
+/// Returns whether a command or an option can lose data or skip a question.
+pub fn is_dangerous(word: &str) -> bool {
+    let mut named = tree::commands().filter(|(_, command)| command.get_name() == word);
+    has(DANGEROUS_OPTIONS, word)
+        || named.any(|(_, command)| Syntax::of(command).marks.contains(&Mark::Dangerous))
+}
+
 /// Returns whether a command or an option can neither lose data nor skip a question or a check.
 pub fn is_harmless(word: &str) -> bool {
-    !has(DANGEROUS, word) && !word.starts_with("--allow")
+    !is_dangerous(word) && !word.starts_with("--allow")
 }
 
 /// Returns a registered host that has no node.

@@ -11,7 +11,8 @@ use super::tree::{self, message};
 use super::{Context, Words, join_words, read_suggested_line, split};
 use crate::cli::parse_line;
 use crate::error::{CommandError, codes};
-use crate::spellings::{UNSUPPORTED_REQUESTS, VERBS, VERBS_WITH_NOUN, has};
+use crate::spellings::has;
+use crate::syntax::{Mark, Syntax};
 
 /// Returns the known words that are most similar to a misspelt one.
 pub fn similar(word: &str, known: impl IntoIterator<Item = String>) -> Words {
@@ -46,14 +47,13 @@ pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> Comman
         at += 1;
     }
     let word = &line[at];
-    if let Some((_, message, help)) =
-        UNSUPPORTED_REQUESTS.iter().find(|(words, ..)| has(words, &word.to_lowercase()))
-    {
-        return CommandError::new(&codes::UNKNOWN_COMMAND, format!("dkc cannot {message}")).next(*help);
+    if let Some((what, closest)) = tree::unsupported(&word.to_lowercase()) {
+        let error = CommandError::new(&codes::UNKNOWN_COMMAND, format!("dkc cannot {what}"));
+        return error.next(format!("help {closest}"));
     }
     if tree::is_any_verb(&word.to_lowercase()) {
         let mut helps: Words = Vec::new();
-        for (.., command) in VERBS_WITH_NOUN.iter().filter(|(verbs, ..)| has(verbs, &word.to_lowercase())) {
+        for (_, command) in tree::forms().filter(|(form, _)| has(form.verbs, &word.to_lowercase())) {
             let help = format!("help {}", command.split(" --").next().unwrap_or(command));
             helps.extend(Some(help).filter(|help| !helps.contains(help)));
         }
@@ -63,8 +63,9 @@ pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> Comman
     let verbs = crate::complete::subcommand_names(tree::root()).map(str::to_owned);
     let mut similar_words = similar(word, verbs);
     if similar_words.is_empty() {
+        let synonyms = tree::forms().filter(|(form, _)| form.noun.is_none());
         similar_words =
-            similar(word, VERBS.iter().flat_map(|(words, _)| split(words)).filter(|item| item.len() > 3));
+            similar(word, synonyms.flat_map(|(form, _)| split(form.verbs)).filter(|item| item.len() > 3));
     }
     if similar_words.is_empty() {
         // A misspelling must not lead to a command that writes.
@@ -88,9 +89,12 @@ pub fn unknown_subcommand(
     line: &[String],
     context: &Context,
 ) -> Option<CommandError> {
-    let names = || crate::complete::subcommand_names(commands[commands.len() - 1]).map(str::to_owned);
+    let command = commands[commands.len() - 1];
+    let names = || crate::complete::subcommand_names(command).map(str::to_owned);
     let similar_words = similar(word, names());
-    let is_new_name = has("launch register", commands[0].get_name()) && word.len() < 4;
+    let is_new_name =
+        Syntax::of(command).marks.iter().any(|mark| matches!(mark, Mark::Registers | Mark::NewCluster))
+            && word.len() < 4;
     if has_default && (similar_words.is_empty() || is_new_name) {
         return None;
     }
@@ -101,13 +105,13 @@ pub fn unknown_subcommand(
     if lines.is_empty() {
         error = error.cause(format!("{above} has {}", names().collect::<Vec<_>>().join(", ")));
         // A batch may register the name before this line runs.
-        if has("backup modify unregister", &above) {
+        if !tree::has_actions(command) || Syntax::of(command).default.is_some() {
             error.code = &codes::UNKNOWN_NAME;
             error.what = format!("'{word}' is neither a command of {above} nor a registered name");
         }
-        if above == "backup" {
-            lines.extend(guess::as_dry_run(split(&format!("backup create --name {word}")), context));
-        }
+        let for_new_name = Syntax::of(command).instead.iter().filter(|(kinds, _)| kinds.is_empty());
+        let with_word = |line: &str| split(line).iter().map(|part| part.replace("{}", word)).collect();
+        lines.extend(for_new_name.filter_map(|(_, line)| guess::as_dry_run(with_word(line), context)));
         lines.push(format!("help {above}"));
     }
     Some(error.next(lines.join("\n")))

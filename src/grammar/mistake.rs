@@ -6,13 +6,13 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::guess::{self, is_harmless};
 use super::misspelling::similar;
-use super::outline::Outline;
-use super::tree::{self, Positional, message};
-use super::{Context, Words, join_words, read_suggested_line, split};
+use super::tree::{self, message};
+use super::{Context, Words, join_words, path, read_suggested_line, split};
 use crate::error::{CommandError, codes};
 use crate::legacy_commands;
-use crate::spellings::{OPTION_REDIRECTS, has};
-use crate::target::{Kind, Mention};
+use crate::spellings::has;
+use crate::syntax::{Mark, Outline, Positional, slots};
+use crate::target::{Kind, LIST_NODES, Mention};
 
 /// The most examples that an error shows.
 const EXAMPLES_MAX: usize = 2;
@@ -24,9 +24,7 @@ pub fn unknown_option(
     context: &Context,
 ) -> CommandError {
     let error = CommandError::usage(format!("{} has no option '{option}'", outline.name()));
-    let redirect =
-        OPTION_REDIRECTS.iter().find(|(name, options, _)| *name == outline.name() && has(options, option));
-    if let Some((.., advice)) = redirect {
+    if let Some((_, advice)) = outline.syntax().redirects.iter().find(|(options, _)| has(options, option)) {
         return error.next(*advice);
     }
     let known = outline.command().get_arguments().filter(|arg| !arg.is_hide_set());
@@ -77,7 +75,7 @@ pub fn missing_name(outline: &Outline, kind: Kind, context: &Context) -> Command
         .find(|entity| !entity.nodes(&context.inventory).is_empty());
     let guess =
         first.and_then(|entity| guess::as_dry_run(vec![outline.verb().into(), entity.to_string()], context));
-    let lines: Words = guess.into_iter().chain(["show instance".into()]).collect();
+    let lines: Words = guess.into_iter().chain([LIST_NODES.into()]).collect();
     let message = format!("{}: say which {}", outline.verb(), kind.noun());
     CommandError::usage(message).next(lines.join("\n"))
 }
@@ -86,14 +84,14 @@ pub fn unexpected_word(outline: &Outline, mention: &Mention, context: &Context) 
     let slots = outline.slots();
     let word = &mention.word;
     let open =
-        |slot: Option<&Arg>| slot.is_some_and(|arg| tree::is_repeatable(arg) || !outline.has_option(arg));
+        |slot: Option<&Arg>| slot.is_some_and(|arg| slots::is_repeatable(arg) || !outline.has_option(arg));
     let takes_name = [slots.cluster, slots.server, slots.slave].into_iter().any(open)
         || slots.positional == Positional::Selectors;
-    if takes_name && outline.verb() != "data" && !word.contains('=') {
+    if takes_name && !outline.is(Mark::TakesText) && !word.contains('=') {
         return context.resolver().unknown(mention);
     }
     let error = CommandError::usage(format!("{} does not take '{word}'", outline.name()));
-    let is_data = outline.verb() == "data" && !outline.bare.is_empty();
+    let is_data = outline.is(Mark::TakesText) && !outline.bare.is_empty();
     let error = if is_data { error.cause("put a value that contains spaces in quotes") } else { error };
     error.next(examples_advice(outline, context))
 }
@@ -115,13 +113,10 @@ pub fn wrong_target(outline: &Outline, mention: &Mention, context: &Context) -> 
         (.., Some(_)) => format!("{name} works on a whole cluster, and {word} is a {}", entity.kind().noun()),
         _ => format!("{name} takes no {}", entity.kind().noun()),
     };
-    let alternative = match (outline.verb(), entity.kind()) {
-        ("destroy" | "unregister", Kind::Server | Kind::Host) => Some(format!("remove {entity}")),
-        ("shrink" | "detach", Kind::Slave) => Some(format!("stop {entity}")),
-        ("modify", Kind::Server) => Some(format!("show {entity}")),
-        ("repair" | "recover" | "restore", Kind::Server | Kind::Host) => Some("help accidents".into()),
-        (_, Kind::Host | Kind::Group) => Some(format!("show instance {entity}")),
-        _ => None,
+    let mut declared = outline.syntaxes().flat_map(|syntax| &syntax.instead);
+    let alternative = match declared.find(|(kinds, _)| kinds.contains(&entity.kind())) {
+        Some((_, line)) => Some(line.replace("{}", &entity.to_string())),
+        None => is_place.then(|| format!("{LIST_NODES} {entity}")),
     };
     let alternative = alternative
         .and_then(|line| guess::as_dry_run(read_suggested_line(&split(&line), context)?.remove(0), context));
@@ -129,14 +124,16 @@ pub fn wrong_target(outline: &Outline, mention: &Mention, context: &Context) -> 
     CommandError::unchanged(&codes::UNKNOWN_NAME, message).next(lines.join("\n"))
 }
 
-pub fn two_clusters(outline: &Outline, word: &str) -> CommandError {
-    let message = format!("{} works on one cluster, and {word} belongs to another", outline.name());
-    CommandError::unchanged(&codes::AMBIGUOUS, message).next("show instance")
+/// Returns the error for a noun that names a part of the cluster, as in `destroy c0 slaves`.
+pub fn whole_cluster_only(outline: &Outline, kind: Kind) -> CommandError {
+    let message =
+        format!("{} works on a whole cluster, and not only on its {}s", outline.name(), kind.noun());
+    CommandError::usage(message).next(format!("help {}", outline.verb()))
 }
 
-pub fn too_few_spares(wanted: usize, free: usize) -> CommandError {
-    CommandError::unchanged(&codes::UNKNOWN_NAME, format!("grow needs {wanted} free hosts, and has {free}"))
-        .next("show host\nhelp register host")
+pub fn no_free_host(group: &str) -> CommandError {
+    CommandError::unchanged(&codes::UNKNOWN_NAME, format!("{group} has no free host"))
+        .next(format!("{LIST_NODES} {group}"))
 }
 
 /// Converts the parser's error about a line whose words all have their places.
@@ -174,7 +171,7 @@ fn missing_arguments(error: &clap::Error, outline: &Outline, context: &Context) 
     let (mut guess, slots) = (outline.clone(), outline.slots());
     let mut concerns_names = false;
     for arg in args {
-        concerns_names |= Some(arg) == slots.cluster && outline.defaults_to_only_cluster();
+        concerns_names |= Some(arg) == slots.cluster && outline.is(Mark::OnlyClusterByDefault);
         let Some(value) = plausible_value(arg, &guess, context) else { continue };
         if arg.is_last_set() {
             guess.program = split(&value);
@@ -186,11 +183,8 @@ fn missing_arguments(error: &clap::Error, outline: &Outline, context: &Context) 
     }
     let mut lines = Vec::from_iter(guess::as_dry_run(guess.to_words(), context));
     // Only a listing can tell these values.
-    if outline.name() == "maintenance exit" {
-        lines = vec!["status".into()];
-    }
-    for (value, listing) in [("<BACKUP>", "backup list"), ("<VERSION>", "plan show")] {
-        if names.iter().any(|name| name.ends_with(value)) {
+    for (placeholder, listing) in outline.syntaxes().filter_map(|syntax| syntax.listing) {
+        if names.iter().any(|name| name.contains(&format!("<{placeholder}>"))) {
             lines = vec![listing.into()];
         }
     }
@@ -209,9 +203,9 @@ fn plausible_value(arg: &Arg, outline: &Outline, context: &Context) -> Option<St
     let (inventory, slots) = (&context.inventory, outline.slots());
     let named = slots.cluster.and_then(|arg| outline.value(arg)?.parse().ok());
     let cluster = named.or_else(|| context.likely_cluster().cloned());
-    let own = match tree::value_name(arg) {
+    let own = match slots::value_name(arg) {
         _ if arg.is_last_set() => Some("uptime".into()),
-        "NAME" | "CLUSTER" if outline.creates_cluster() || arg.get_long() == Some("as") => {
+        "NAME" | "CLUSTER" if outline.is(Mark::NewCluster) || arg.get_long() == Some("as") => {
             (0..).map(|number| format!("c{number}")).find(|name| !context.resolver().is_name(name))
         }
         _ if Some(arg) == slots.cluster => cluster.map(|name| name.to_string()),
@@ -220,8 +214,8 @@ fn plausible_value(arg: &Arg, outline: &Outline, context: &Context) -> Option<St
         }
         _ if Some(arg) == slots.slave => inventory.slaves.keys().next().map(ToString::to_string),
         "HOST:PORT" => guess::spare_host(context),
-        "SELECTOR" | "HOST" if has("autoscale launch", outline.verb()) => guess::spare_host(context),
-        "SELECTOR" | "HOST" if outline.verb() != "register" => {
+        "SELECTOR" | "HOST" if outline.is(Mark::FreeHosts) => guess::spare_host(context),
+        "SELECTOR" | "HOST" if !outline.is(Mark::Registers) => {
             inventory.hosts.keys().next().map(ToString::to_string)
         }
         _ => None,
@@ -231,7 +225,7 @@ fn plausible_value(arg: &Arg, outline: &Outline, context: &Context) -> Option<St
         let mut examples = example_lines(outline).into_iter().filter_map(|line| shlex::split(&line));
         let value = examples.find_map(|words| words.into_iter().skip_while(|word| *word != option).nth(1));
         // An address of the manual may be somebody's real host.
-        value.filter(|_| !tree::value_name(arg).starts_with("HOST"))
+        value.filter(|_| !slots::value_name(arg).starts_with("HOST"))
     })
 }
 
@@ -280,7 +274,7 @@ pub fn menu_label_error(line: &[String], context: &Context) -> Option<CommandErr
 
 /// Replaces the advice for a line that is a command of one of dkc's predecessors.
 pub fn with_legacy_advice(error: CommandError, line: &[String], context: &Context) -> CommandError {
-    let is_own = Outline::parse(line, context).is_ok_and(|outline| {
+    let is_own = path::find(line, context).is_ok_and(|outline| {
         line.len() < 2 || outline.bare.is_empty() || line.iter().any(|word| context.resolver().is_name(word))
     });
     let is_one_word = legacy_commands::advice(&line[..line.len().min(1)]) == legacy_commands::advice(line);

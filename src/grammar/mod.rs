@@ -2,19 +2,21 @@
 //! example, `replace h2 h5` becomes `replace -n c0 --no 1 --address h5`.
 //!
 //! ```text
-//! words ─▶ path ─▶ outline ─▶ fill ─▶ full lines
-//!          verb    options    targets and remaining words
+//! words ─▶ redis ─▶ path ─▶ outline ─▶ fill ─▶ full lines
+//!          owner    verb    options    targets and remaining words
 //! ```
 //!
-//! The stages follow the command tree, so a new command needs no code here. `spellings` has the synonyms, and
-//! `target` resolves names. Completion and hints (`assist`) and errors (`misspelling`, `mistake`, `advice`)
-//! use the same stages.
+//! The stages name no command. They follow the command tree and what each command declares (see `syntax`),
+//! and `target` resolves names. Completion and hints (`assist`) and errors (`misspelling`, `mistake`,
+//! `advice`) use the same stages.
 //!
-//! *Invariant:* a line that parses is rewritten only if it has a registered name in a place where the command
-//! could not use it, as in `grow c0 h5`.
+//! The property tests in `bounds` hold these invariants:
 //!
-//! *Invariant:* a rewrite never adds `--yes`, `--confirm` or an `--allow` flag, and never widens a part of a
-//! cluster to the whole for a command that changes something.
+//! - A full form whose names exist is never rewritten.
+//! - No word is dropped. A target without an effect gets an error or a note.
+//! - A value never decides which command runs, and a refused command never becomes a Redis command.
+//! - A rewrite never adds `--yes`, `--confirm` or an `--allow` flag, and never widens a part of a cluster to
+//!   the whole for a command that changes something.
 
 pub mod advice;
 pub mod assist;
@@ -22,82 +24,55 @@ mod fill;
 mod guess;
 mod misspelling;
 mod mistake;
-mod outline;
 mod path;
 mod redis;
-mod special;
 #[cfg(test)]
 mod tests;
 mod tree;
 
 use std::cell::Cell;
 
-use dkc_base::ids::ClusterName;
-use dkc_inventory::model::Inventory;
-
 pub use self::fill::is_final;
-use self::outline::Outline;
 pub use self::tree::root;
 use crate::cli::{parse_line, with_line_parser};
 use crate::error::{CommandError, codes};
-use crate::session::Session;
-use crate::target::{Kind, Resolver};
+use crate::spellings::has;
+pub use crate::syntax::{Context, Words};
+use crate::syntax::{Outline, Owner};
 
-pub type Words = Vec<String>;
-
-/// Everything besides its words on which the meaning of a line depends.
-#[derive(Debug, Clone, Default)]
-pub struct Context {
-    pub inventory: Inventory,
-    /// The cluster that was chosen with `use`.
-    pub cluster: Option<ClusterName>,
-    /// Whether a person reads the output on a terminal.
-    pub is_terminal: bool,
-    /// Whether a Redis transaction is open, so that `set` and `exec` belong to it.
-    pub is_in_transaction: bool,
+/// The meaning of a line.
+#[derive(Debug, Default)]
+pub struct Reading {
+    /// The commands in full form. A line such as `stop HOST` may need several.
+    pub lines: Vec<Words>,
+    /// Remarks for the operator, such as another possible meaning.
+    pub notes: Vec<String>,
 }
 
-impl Context {
-    /// An unreadable inventory counts as empty. The command reports it.
-    pub fn from_session(session: &Session) -> Context {
-        Context {
-            inventory: session.store.load().unwrap_or_default(),
-            cluster: session.current_cluster.clone(),
-            is_terminal: session.is_interactive && session.ui.columns().is_some(),
-            is_in_transaction: session.console.is_in_transaction,
-        }
-    }
-
-    fn resolver(&self) -> Resolver<'_> {
-        Resolver::new(&self.inventory, self.cluster.as_ref())
-    }
-
-    /// Returns the cluster that was chosen with `use`, or else the first registered one.
-    fn likely_cluster(&self) -> Option<&ClusterName> {
-        self.cluster.as_ref().or(self.inventory.clusters.keys().next())
-    }
-
-    /// Returns whether the word is the name of a registered configuration.
-    fn is_config(&self, word: &str) -> bool {
-        self.inventory.configs.keys().any(|name| name.as_str() == word)
-    }
-
-    /// Returns whether the word is a noun or a target, either of which may precede the verb.
-    fn is_subject(&self, word: &str) -> bool {
-        Kind::from_noun(word).is_some() || !self.resolver().meanings(word).is_empty()
+impl From<Words> for Reading {
+    fn from(line: Words) -> Reading {
+        Reading { lines: vec![line], ..Reading::default() }
     }
 }
 
-/// Returns the full form of a line. A line such as `stop HOST` may need several commands.
-pub fn read(words: &[String], context: &Context) -> Result<Vec<Words>, CommandError> {
+/// Reads a line that is about to run.
+pub fn interpret(words: &[String], context: &Context) -> Result<Reading, CommandError> {
     rewrite(words, context).map_err(|error| advice::complete_advice(error, words, context))
+}
+
+/// Returns only the full form of a line.
+pub fn read(words: &[String], context: &Context) -> Result<Vec<Words>, CommandError> {
+    let reading = rewrite(words, context).map_err(|error| advice::complete_advice(error, words, context))?;
+    Ok(reading.lines)
 }
 
 /// Returns the error of a line that is wrong whatever the inventory contains. A batch is checked before it
 /// runs, so its earlier lines may still register names.
 pub fn syntax_error(words: &[String], context: &Context) -> Option<CommandError> {
     let error = read(words, context).err()?;
-    let is_end_of_transaction = matches!(words, [word] if word == "exec");
+    // An earlier line may also open a transaction, which this one ends.
+    let is_end_of_transaction =
+        words.len() == 1 && redis::Call::parse(words).is_some_and(|call| call.fits_transaction(false));
     ([&codes::USAGE, &codes::UNKNOWN_COMMAND].contains(&error.code) && !is_end_of_transaction)
         .then_some(error)
 }
@@ -132,22 +107,22 @@ pub fn has_no_verb(line: &[String]) -> bool {
 pub fn has_command(words: &[String], context: &Context) -> bool {
     let is_complete =
         |outline: Outline| outline.named == outline.commands.len() || rewrite(words, context).is_ok();
-    Outline::parse(words, context).is_ok_and(is_complete) || redis::Call::parse(words).is_some()
+    path::find(words, context).is_ok_and(is_complete) || redis::Call::parse(words).is_some()
 }
 
 /// Returns whether the line begins with a Redis command whose name dkc does not use in the same way.
 pub fn begins_with_redis_command(words: &[String]) -> bool {
-    let is_own = match words {
-        [verb, key, ..] if verb == "set" => ["output", "timeout"].contains(&key.as_str()),
-        [verb, ..] => tree::root().find_subcommand(verb).is_some(),
-        [] => true,
+    let Some(name) = words.first().filter(|name| dkc_resp::find(&name.to_lowercase()).is_some()) else {
+        return false;
     };
-    !is_own && dkc_resp::find(&words[0].to_lowercase()).is_some()
+    !tree::is_verb(name)
+        || redis::Call::parse(words)
+            .is_some_and(|call| call.owner(false, &Context::default()) == Owner::Redis)
 }
 
 /// Returns whether the line is valid and changes nothing.
 pub fn only_reads(words: &[String], context: &Context) -> bool {
-    rewrite(words, context).is_ok_and(|lines| lines.iter().all(|line| tree::only_reads(line)))
+    rewrite(words, context).is_ok_and(|reading| reading.lines.iter().all(|line| tree::only_reads(line)))
 }
 
 /// Returns whether the words are a valid line in full form.
@@ -162,60 +137,80 @@ fn read_suggested_line(words: &[String], context: &Context) -> Option<Vec<Words>
     if IS_IN_TRIAL.replace(true) {
         return None;
     }
-    let lines = rewrite(words, context).ok();
+    let lines = rewrite(words, context).ok().map(|reading| reading.lines);
     IS_IN_TRIAL.set(false);
     lines
 }
 
-fn rewrite(words: &[String], context: &Context) -> Result<Vec<Words>, CommandError> {
-    let parsed = parse_line(words);
-    let words = &special::without_decoration(words, parsed.is_ok());
-    if let Some(line) = redis::overriding_command(words, parsed.is_ok(), context) {
-        return line.map(|line| vec![line]);
+fn rewrite(words: &[String], context: &Context) -> Result<Reading, CommandError> {
+    let words = without_decoration(words);
+    let parsed = parse_line(words).map(drop);
+    let call = (parsed.is_err() || context.is_in_transaction).then(|| redis::Call::parse(words)).flatten();
+    let Some(call) = call else { return read_own_command(words, &parsed, context) };
+    let owner = call.owner(parsed.is_ok(), context);
+    if owner == Owner::Redis {
+        return call.line().map(Reading::from);
     }
+    let mut reading = read_own_command(words, &parsed, context).map_err(|error| call.with_advice(error))?;
+    if owner == Owner::Unclear {
+        return Err(call.unclear(&reading.lines[0]));
+    }
+    reading.notes.extend(call.note());
+    Ok(reading)
+}
+
+/// Removes the `dkc` or `try:` that comes along when a line is pasted from advice or from a manual.
+fn without_decoration(words: &[String]) -> &[String] {
+    let start = words.iter().take_while(|word| has("dkc (dkc) try: → $", word)).count();
+    &words[start.min(words.len().saturating_sub(1))..]
+}
+
+/// Reads a line that is no Redis command. `parsed` says whether it is valid as it stands.
+fn read_own_command(
+    words: &[String],
+    parsed: &Result<(), clap::Error>,
+    context: &Context,
+) -> Result<Reading, CommandError> {
     if let Some(error) = mistake::menu_label_error(words, context) {
         return Err(error);
     }
     if parsed.is_ok() && with_line_parser(|parser| is_final(parser, words)) {
-        return Ok(vec![words.to_vec()]);
+        return Ok(words.to_vec().into());
     }
-    let outline = Outline::parse(words, context);
-    if parsed.is_ok() && !outline.as_ref().is_ok_and(|outline| fill::has_misplaced_name(outline, context)) {
-        return Ok(vec![words.to_vec()]);
+    let outline = path::find(words, context);
+    let stays = match parsed {
+        Ok(()) => !outline.as_ref().is_ok_and(|outline| fill::has_misplaced_name(outline, context)),
+        // In `exec h2 df -h`, the flag does not ask for help.
+        Err(error) => !error.use_stderr() && !outline.as_ref().is_ok_and(Outline::has_program),
+    };
+    if stays {
+        return Ok(words.to_vec().into());
     }
-    if matches!(&parsed, Err(error) if !error.use_stderr())
-        && !outline.as_ref().is_ok_and(|item| item.has_program())
-    {
-        return Ok(vec![words.to_vec()]);
-    }
-    outline.and_then(|outline| full_form_lines(outline, words, context)).or_else(|error| {
-        match redis::fallback_command(words, context) {
-            Some(line) => line.map(|line| vec![line]),
-            None if words.iter().any(|word| word == "|" || word == ">") => Err(mistake::pipe_error(words)),
-            None => Err(redis::with_advice(mistake::with_legacy_advice(error, words, context), words)),
+    outline.and_then(|outline| full_form_lines(outline, words, context)).map_err(|error| {
+        if words.iter().any(|word| word == "|" || word == ">") {
+            mistake::pipe_error(words)
+        } else {
+            mistake::with_legacy_advice(error, words, context)
         }
     })
 }
 
-fn full_form_lines(
-    outline: Outline,
-    words: &[String],
-    context: &Context,
-) -> Result<Vec<Words>, CommandError> {
+fn full_form_lines(outline: Outline, words: &[String], context: &Context) -> Result<Reading, CommandError> {
     if outline.has("help") {
-        return Ok(vec![[outline.path(), vec!["--help".into()]].concat()]);
+        return Ok([outline.path(), vec!["--help".into()]].concat().into());
     }
-    let mut lines = Vec::new();
-    for outline in special::outlines(outline, context)? {
+    let mut reading = Reading::default();
+    for outline in outline.prepared(context)? {
         if let Some(option) = outline.unknown.first() {
             return Err(mistake::unknown_option(&outline, option, words, context));
         }
         let filled = fill::fill(outline, context)?;
         let line = filled.to_words();
         parse_line(&line).map_err(|error| mistake::parser_error(&error, &filled, context))?;
-        lines.push(line);
+        reading.lines.push(line);
+        reading.notes.extend(filled.notes);
     }
-    Ok(lines)
+    Ok(reading)
 }
 
 /// Joins words into a line that can be typed, with quotes where they are needed.
@@ -228,7 +223,7 @@ pub fn join_words(words: &[String]) -> String {
     words.iter().map(quoted).collect::<Words>().join(" ")
 }
 
-/// Splits a text of the tables in `spellings` into words.
+/// Splits a text of a declaration into words.
 fn split(text: &str) -> Words {
     text.split_whitespace().map(str::to_owned).collect()
 }

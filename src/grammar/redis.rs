@@ -1,29 +1,48 @@
-//! Decides whether a line is a Redis command, and rewrites it to `data run`.
+//! Decides whether a line is a Redis command, and gives it to the command that sends it.
 //!
-//! Some words are commands of both dkc and Redis. In capitals they are Redis's. Otherwise they are dkc's if
-//! dkc's command fits, and at the top level also if the line has a registered name.
+//! Some names are commands of both dkc and Redis. In capitals and in a transaction they are Redis's.
+//! Otherwise they are dkc's, unless its command declares which lines it leaves to Redis.
+//!
+//! *Invariant:* the owner of a line is decided before dkc reads its arguments, so a command that dkc refuses
+//! never becomes a Redis command.
 
 use bytes::Bytes;
-use dkc_cluster::config::Protocol;
-use dkc_inventory::names::nearest;
+use clap::Command;
 
-use super::outline::is_option;
-use super::{Context, Words, path, split, tree};
+use super::{Context, Words, join_words, path, split, tree};
 use crate::cli::parse_line;
 use crate::commands::data;
-use crate::error::CommandError;
+use crate::error::{CommandError, codes};
 use crate::spellings::{self, has};
+use crate::syntax::flag::Flag;
+use crate::syntax::{Mark, Owner, Syntax, slots};
 
 /// A line as a Redis command.
 pub struct Call {
-    /// The options of `data` and the global ones.
+    /// The options that select the keys, and the global ones.
     options: Words,
     pub words: Words,
-    is_below_data: bool,
+    place: Place,
+}
+
+/// What precedes the name of the Redis command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Start,
+    /// The verb for keys, which has subcommands of its own.
+    AfterVerb,
+    /// The whole name of the command that sends Redis commands.
+    AfterSender,
+}
+
+/// Returns the verb that works on keys, and its subcommand that sends Redis commands.
+pub fn verb_and_sender() -> (&'static Command, &'static Command) {
+    let (name, sender) = tree::marked(Mark::TakesRedisCommand);
+    (tree::root().find_subcommand(&split(name)[0]).expect("a name begins with a verb"), sender)
 }
 
 impl Call {
-    /// Returns `None` unless the line names a Redis command, at its start or after `data`.
+    /// Returns `None` unless the line names a Redis command, at its start or after the verb for keys.
     pub fn parse(line: &[String]) -> Option<Call> {
         // In `rpush list a -y b`, the flag is a value.
         let with_flags = Call::read(line, true).filter(|call| call.refusal().is_none());
@@ -32,37 +51,48 @@ impl Call {
 
     /// With `keeps_flags`, a one-letter flag after the command's name is one of its arguments.
     fn read(line: &[String], keeps_flags: bool) -> Option<Call> {
-        let data = tree::root().find_subcommand("data")?;
-        let (mut options, mut words) = (Vec::new(), Vec::new());
-        let mut rest = line.iter().cloned();
-        while let Some(word) = rest.next() {
-            let (name, has_value) = match word.strip_prefix("--") {
-                Some("") => break,
-                Some(long) => long.split_once('=').map_or((long, false), |(name, _)| (name, true)),
-                // After the command, `-name` is a value, as in `ACL SETUSER ann -name`.
-                None => (
-                    word.get(1..2).filter(|_| word.len() == 2 || words.len() < 2).unwrap_or(""),
-                    word.len() > 2,
-                ),
+        let (verb, _) = verb_and_sender();
+        let mut call = Call { options: Vec::new(), words: Vec::new(), place: Place::Start };
+        let mut rest = line.iter();
+        while let Some(word) = rest.next().filter(|word| *word != "--") {
+            let Some(flag) = Flag::parse(word) else {
+                call.push(word);
+                continue;
             };
-            let is_after_name = words.iter().any(|word: &String| !has("data redis redis-cli run", word));
-            let is_value = |arg| keeps_flags && is_after_name && word.len() == 2 && !tree::takes_value(arg);
-            match tree::option(data, name).filter(|arg| is_option(&word) && !is_value(arg)) {
+            // After the first argument, `-name` is a value, as in `ACL SETUSER ann -name`.
+            let is_early = call.words.len() + usize::from(call.place != Place::Start) < 2;
+            let is_value = |arg| match flag.value {
+                Some(_) => !is_early,
+                None => keeps_flags && !call.words.is_empty() && !slots::takes_value(arg),
+            };
+            match slots::option(verb, flag.name).filter(|arg| flag.is_long || !is_value(arg)) {
                 Some(arg) => {
-                    options.push(word);
-                    options.extend((tree::takes_value(arg) && !has_value).then(|| rest.next()).flatten());
+                    call.options.push(word.clone());
+                    call.options.extend(flag.takes_next_word(arg).then(|| rest.next().cloned()).flatten());
                 }
                 // dkc's own options make the line dkc's command.
-                None if word.starts_with("--") => return None,
-                None => words.push(word),
+                None if flag.is_long => return None,
+                None => call.push(word),
             }
         }
-        words.extend(rest);
-        let is_below_data = words.first().is_some_and(|word| has("data redis redis-cli", word));
-        words.drain(..usize::from(is_below_data));
-        words.drain(..usize::from(is_below_data && words.first().is_some_and(|word| word == "run")));
-        dkc_resp::find(&words.first()?.to_lowercase())?;
-        Some(Call { options, words, is_below_data })
+        rest.for_each(|word| call.push(word));
+        dkc_resp::find(&call.words.first()?.to_lowercase())?;
+        Some(call)
+    }
+
+    fn push(&mut self, word: &str) {
+        if !self.words.is_empty() {
+            return self.words.push(word.to_owned());
+        }
+        let (verb, sender) = verb_and_sender();
+        match self.place {
+            Place::Start if word == verb.get_name() => self.place = Place::AfterVerb,
+            Place::Start if Syntax::of(sender).forms.iter().any(|form| has(form.verbs, word)) => {
+                self.place = Place::AfterSender;
+            }
+            Place::AfterVerb if word == sender.get_name() => self.place = Place::AfterSender,
+            _ => self.words.push(word.to_owned()),
+        }
     }
 
     fn refusal(&self) -> Option<String> {
@@ -70,100 +100,94 @@ impl Call {
         dkc_resp::request(&words, 0).err().map(|reason| reason.into_owned())
     }
 
-    fn line(self) -> Result<Words, CommandError> {
+    /// Returns whether the line would be Redis's if a transaction were open.
+    pub fn fits_transaction(&self, is_full_form: bool) -> bool {
+        self.refusal().is_none() && (!is_full_form || self.place == Place::AfterVerb)
+    }
+
+    pub fn owner(&self, is_full_form: bool, context: &Context) -> Owner {
+        let (name, arguments) = (self.words[0].to_lowercase(), &self.words[1..]);
+        if context.is_in_transaction && self.fits_transaction(is_full_form) {
+            return Owner::Redis;
+        }
+        if is_full_form {
+            return Owner::Dkc;
+        }
+        if self.place == Place::AfterSender {
+            return Owner::Redis;
+        }
+        if self.words[0].chars().all(|c| !c.is_lowercase()) {
+            // CHMPX's commands are in capitals too.
+            let is_alone = self.place == Place::Start && arguments.is_empty();
+            return Owner::redis_if(!(is_alone && self.refusal().is_some() && tree::is_keyword(&name)));
+        }
+        let arbitrate = |command: &Command| {
+            let (names, arbiter) = Syntax::of(command).shares?;
+            has(names, &name).then(|| arbiter(&name, arguments, context))
+        };
+        if self.place == Place::AfterVerb {
+            let Some(command) = path::subcommand(verb_and_sender().0, &name) else { return Owner::Redis };
+            return arbitrate(command).unwrap_or(Owner::Dkc);
+        }
+        if let Some(owner) = tree::root().get_subcommands().find_map(arbitrate) {
+            return owner;
+        }
+        let is_about_inventory = arguments.first().is_some_and(|word| {
+            context.resolver().is_full_name(word) || spellings::noun(word) == Some("cluster")
+        });
+        let is_own_word = tree::is_any_verb(&name) || spellings::noun(&name).is_some();
+        let is_own = is_own_word && (path::has_verb(&self.words, context) || self.refusal().is_some())
+            || context.resolver().is_full_name(&name) && path::has_verb(&self.words, context)
+            || is_about_inventory && tree::unsupported(&name).is_some();
+        Owner::redis_if(!is_own)
+    }
+
+    /// Returns the line in full form.
+    pub fn line(self) -> Result<Words, CommandError> {
         if let Some(reason) = self.refusal() {
             return Err(data::syntax_error(&self.words, &reason));
         }
+        let (sender, _) = tree::marked(Mark::TakesRedisCommand);
         let separator = self.words.iter().any(|word| word.starts_with('-')).then(|| "--".to_owned());
-        let line = [split("data run"), self.options, separator.into_iter().collect(), self.words].concat();
+        let line = [split(sender), self.options, separator.into_iter().collect(), self.words].concat();
         match parse_line(&line) {
-            Err(error) if error.use_stderr() => Err(super::usage_error(&error).next("help data run")),
+            Err(error) if error.use_stderr() => {
+                Err(super::usage_error(&error).next(format!("help {sender}")))
+            }
             _ => Ok(line),
         }
     }
 
-    /// Returns whether a line at the top level is about the inventory rather than about keys.
-    pub fn targets_inventory(&self, context: &Context) -> bool {
-        let (name, arguments) = (self.words[0].as_str(), &self.words[1..]);
-        let noun = arguments.first().and_then(|word| spellings::noun(word));
-        let has_name = |words: &[String]| words.iter().any(|word| context.resolver().is_name(word));
-        match name {
-            _ if self.is_below_data => false,
-            "get" => has_name(arguments) || noun.is_some() && !has("key user token lock", &arguments[0]),
-            "set" => {
-                let is_setting = |word: &String| !nearest(word, split("output timeout")).is_empty();
-                arguments.iter().any(|word| path::is_parameter(word))
-                    || arguments.first().is_some_and(is_setting)
-                    || noun.is_some_and(|noun| has("cluster namespace config", noun))
-                    || has_name(&arguments[..arguments.len().min(1)])
-            }
-            // Without a noun, `del c0` deletes a key and never a cluster.
-            "del" => arguments.len() > 1 && noun.is_some_and(|noun| noun != "key"),
-            "rename" if noun == Some("cluster") => true,
-            _ => {
-                let is_own = tree::is_any_verb(name)
-                    || spellings::UNSUPPORTED_REQUESTS.iter().any(|row| has(row.0, name));
-                is_own && has_name(&arguments[..arguments.len().min(1)])
-            }
-        }
+    /// Returns whether the command's first argument is a key.
+    pub fn takes_key(&self) -> bool {
+        data::syntax(&self.words[..1]).is_some_and(|form| form.starts_with("key"))
     }
-}
 
-/// Returns the Redis command if the line is one whatever else it could mean.
-pub fn overriding_command(
-    line: &[String],
-    is_valid: bool,
-    context: &Context,
-) -> Option<Result<Words, CommandError>> {
-    if is_valid && !context.is_in_transaction {
-        return None;
+    /// Returns the line in capitals, if it is a valid Redis command on a key.
+    pub fn in_capitals(&self) -> Option<String> {
+        let name = vec![self.words[0].to_uppercase()];
+        let line = [name, self.words[1..].to_vec(), self.options.clone()].concat();
+        (self.takes_key() && self.refusal().is_none()).then(|| join_words(&line))
     }
-    let call = Call::parse(line)?;
-    let name = call.words[0].as_str();
-    let is_chosen = if is_valid {
-        // The data prompt's own `set` would bypass the open transaction.
-        call.is_below_data && call.refusal().is_none()
-    } else if name.chars().all(|c| !c.is_lowercase()) {
-        // `DUMP` alone is CHMPX's command.
-        call.words != ["DUMP"]
-    } else if call.is_below_data {
-        path::subcommand(tree::root().find_subcommand("data")?, name).is_none()
-            || has("del info scan", name) && call.refusal().is_none()
-    } else {
-        let mut pairs = context.inventory.slaves.values().flat_map(|slave| &slave.pairs);
-        let is_typical = has("get set del info ping select watch", name)
-            || name == "keys" && pairs.any(|pair| pair.protocol == Protocol::Redis);
-        call.refusal().is_none()
-            && (context.is_in_transaction || is_typical && !call.targets_inventory(context))
-    };
-    is_chosen.then(|| call.line())
-}
 
-/// Adds the Redis command of the same name to the advice for a line such as `set c0 1`.
-pub fn with_advice(mut error: CommandError, line: &[String]) -> CommandError {
-    let is_ambiguous = |call: &Call| !call.is_below_data && has("get set", &call.words[0]);
-    if let Some(mut call) = Call::parse(line).filter(|call| is_ambiguous(call) && call.refusal().is_none()) {
-        call.words[0].make_ascii_uppercase();
-        let redis =
-            format!("{}     (if you mean the key)", super::join_words(&[call.words, call.options].concat()));
+    /// Returns the note for a line such as `get leader`, which dkc reads although it could mean a key.
+    pub fn note(&self) -> Option<String> {
+        let line = self.in_capitals().filter(|_| self.place == Place::Start)?;
+        Some(format!("if you mean the key, type {line}"))
+    }
+
+    /// Adds the Redis command to the advice for a line that dkc refuses.
+    pub fn with_advice(&self, mut error: CommandError) -> CommandError {
+        let Some(line) = self.in_capitals() else { return error };
+        let meaning = if self.place == Place::Start { "the key" } else { "Redis's command" };
+        let redis = format!("{line}     (if you mean {meaning})");
         let advice: Words = error.next.take().into_iter().chain([redis]).collect();
-        error = error.next(advice.join("\n"));
+        error.next(advice.join("\n"))
     }
-    error
-}
 
-/// Returns the Redis command of a line that is no command of dkc.
-pub fn fallback_command(line: &[String], context: &Context) -> Option<Result<Words, CommandError>> {
-    let call = Call::parse(line).filter(|call| !call.targets_inventory(context))?;
-    let name = call.words[0].to_lowercase();
-    let is_own = if call.is_below_data {
-        tree::root().find_subcommand("data")?.find_subcommand(&name).is_some()
-    } else {
-        tree::is_any_verb(&name) || spellings::noun(&name).is_some()
-    };
-    match call.refusal() {
-        Some(_) if is_own => None,
-        None if name == "exec" && !call.is_below_data => None,
-        _ => Some(call.line()),
+    /// Returns the error for a line that could as well mean `own`, dkc's reading of it.
+    pub fn unclear(&self, own: &[String]) -> CommandError {
+        let message = format!("'{}' is ambiguous: a word of dkc, or a key", self.words[1]);
+        self.with_advice(CommandError::unchanged(&codes::AMBIGUOUS, message).next(join_words(own)))
     }
 }

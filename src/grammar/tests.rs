@@ -2,15 +2,15 @@
 
 use clap::Command;
 use dkc_inventory::edit::{self, RegisterCluster, RegisterHosts, RegisterPair, RegisterSlave};
+use dkc_inventory::model::Inventory;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::tree::{Positional, Slots};
 use super::*;
 use crate::commands::help::{TASKS, TOPICS};
 use crate::legacy_commands;
 use crate::legacy_commands::REPLACEMENTS;
-use crate::spellings::{OBJECTS, VERBS, VERBS_WITH_NOUN};
+use crate::syntax::{Positional, Slots};
 
 /// Returns an inventory with the cluster c0 on h1 to h3, its slave 0 on h4, and h5 to h7 in the group
 /// `spare`. h2 is also the group `rack2`. `more` adds the cluster c1 on h6, and the slave 1 on h2.
@@ -48,8 +48,11 @@ fn split_args(line: &str) -> Words {
 
 /// Returns the full lines, or the error's message and advice.
 fn parse_result(line: &str, context: &Context) -> String {
-    match read(&split_args(line), context) {
-        Ok(lines) => lines.iter().map(|line| join_words(line)).collect::<Words>().join("; "),
+    match interpret(&split_args(line), context) {
+        Ok(reading) => {
+            let lines = reading.lines.iter().map(|line| join_words(line)).collect::<Words>().join("; ");
+            reading.notes.iter().fold(lines, |text, note| format!("{text}     ({note})"))
+        }
         Err(error) => format!("! {} → {}", error.what, error.next.unwrap_or_default().replace('\n', " → ")),
     }
 }
@@ -84,8 +87,8 @@ fn leaves(command: &'static Command, above: &str) -> Vec<(String, &'static Comma
 
 /// Returns the line with the target in its place. Other arguments may still be missing.
 fn with_target(line: &str, context: &Context) -> Result<String, String> {
-    let outline = Outline::parse(&split_args(line), context).map_err(|error| error.what)?;
-    let outline = special::outlines(outline, context).map_err(|error| error.what)?.remove(0);
+    let outline = path::find(&split_args(line), context).map_err(|error| error.what)?;
+    let outline = outline.prepared(context).map_err(|error| error.what)?.remove(0);
     let filled = fill::fill(outline, context).map_err(|error| error.what)?;
     if filled.slots().positional != Positional::Selectors || filled.bare.is_empty() {
         return Ok(join_words(&filled.to_words()));
@@ -153,11 +156,9 @@ fn assert_has_command(line: &[String], error: &CommandError, context: &Context) 
 #[test]
 fn every_spelling_and_every_example_names_a_command() {
     let context = context(false);
-    let commands =
-        VERBS.iter().chain(OBJECTS).map(|row| row.1).chain(VERBS_WITH_NOUN.iter().map(|row| row.2));
-    for command in commands {
+    for (_, command) in tree::forms() {
         assert!(
-            Outline::parse(&split_args(command), &context).is_ok_and(|it| it.unknown.is_empty()),
+            path::find(&split_args(command), &context).is_ok_and(|it| it.unknown.is_empty()),
             "{command}"
         );
     }
@@ -256,7 +257,7 @@ fn the_hint_is_updated_after_every_word() {
 #[test]
 fn every_spelling_of_a_verb_can_be_typed_alone_and_before_a_noun() {
     let context = context(false);
-    let spellings = VERBS.iter().map(|row| row.0).chain(VERBS_WITH_NOUN.iter().map(|row| row.0));
+    let spellings = tree::forms().map(|(form, _)| form.verbs);
     let verbs = spellings.chain(dkc_resp::COMMANDS.iter().map(|row| row.name)).flat_map(split);
     for line in verbs.flat_map(|verb| ["", "host", "c0"].map(|noun| split(&format!("{verb} {noun}")))) {
         if let Err(error) = read(&line, &context) {

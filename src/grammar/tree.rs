@@ -1,13 +1,13 @@
-//! Keeps one built copy of the command tree, and says which targets each command takes.
+//! Keeps one built copy of the command tree, and finds commands by what they declare.
 
 use std::sync::LazyLock;
 
-use clap::{Arg, ArgAction, Command};
+use clap::Command;
 
-use crate::arguments::CLUSTER;
 use crate::behaviour::Effect;
 use crate::cli::parse_line;
-use crate::spellings::{VERBS, VERBS_WITH_NOUN, has, rows};
+use crate::spellings::has;
+use crate::syntax::{self, Form, Mark, Slots, Syntax};
 
 static ROOT: LazyLock<Command> = LazyLock::new(|| {
     let mut root = crate::cli::line();
@@ -24,83 +24,56 @@ pub fn only_reads(words: &[String]) -> bool {
     parse_line(words).is_ok_and(|line| matches!(line.command.kind(), Effect::Read | Effect::Nested))
 }
 
-/// Finds an option by its long name, an alias or its letter.
-pub fn option(command: &'static Command, name: &str) -> Option<&'static Arg> {
-    command.get_arguments().find(|arg| {
-        arg.get_long() == Some(name)
-            || arg.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
-            || arg.get_short().is_some_and(|letter| name.chars().eq([letter]))
+/// Returns every command with its full name.
+pub fn commands() -> impl Iterator<Item = (&'static str, &'static Command)> {
+    static ALL: LazyLock<Vec<(String, &'static Command)>> = LazyLock::new(|| syntax::commands_below(root()));
+    ALL.iter().map(|(name, command)| (name.as_str(), *command))
+}
+
+/// Returns the command with a mark that exactly one command has.
+pub fn marked(mark: Mark) -> (&'static str, &'static Command) {
+    commands().find(|(_, command)| Syntax::of(command).marks.contains(&mark)).expect("a marked command")
+}
+
+/// Returns every declared form, with the words that it stands for.
+pub fn forms() -> impl Iterator<Item = (&'static Form, &'static str)> {
+    static ALL: LazyLock<Vec<(Form, String)>> = LazyLock::new(|| {
+        let of_command = |(name, command): (&'static str, &'static Command)| {
+            let forms = Syntax::of(command).forms.iter();
+            forms.map(move |form| (*form, format!("{name} {}", form.adds).trim_end().to_owned()))
+        };
+        commands().flat_map(of_command).collect()
+    });
+    ALL.iter().map(|(form, words)| (form, words.as_str()))
+}
+
+/// Returns the words that a verb stands for, alone or with a noun.
+pub fn form(verb: &str, noun: Option<&str>) -> Option<&'static str> {
+    forms().find(|(form, _)| form.noun == noun && has(form.verbs, verb)).map(|(_, words)| words)
+}
+
+/// Returns the command that manages the things of a noun.
+pub fn manager(noun: &str) -> Option<(&'static str, &'static Command)> {
+    commands().find(|(_, command)| has(Syntax::of(command).nouns, noun))
+}
+
+/// Returns what dkc cannot do if the verb asks for it, and the command that comes closest.
+pub fn unsupported(verb: &str) -> Option<(&'static str, &'static str)> {
+    commands().find_map(|(name, command)| {
+        Syntax::of(command).cannot.iter().find(|(verbs, _)| has(verbs, verb)).map(|(_, what)| (*what, name))
     })
 }
 
-pub fn takes_value(arg: &Arg) -> bool {
-    arg.get_action().takes_values() && !arg.is_require_equals_set()
+/// Returns whether the word is a fixed value of some verb's first argument.
+pub fn is_keyword(word: &str) -> bool {
+    let keywords = root().get_subcommands().filter_map(|verb| Slots::for_command(verb).keyword);
+    keywords.flat_map(clap::Arg::get_possible_values).any(|value| value.matches(word, true))
 }
 
-pub fn takes_hosts(arg: &Arg) -> bool {
-    has("HOST HOST:PORT SELECTOR", value_name(arg))
-}
-
-pub fn is_repeatable(arg: &Arg) -> bool {
-    matches!(arg.get_action(), ArgAction::Append)
-}
-
-pub fn value_name(arg: &Arg) -> &str {
-    arg.get_value_names().and_then(<[_]>::first).map_or("", |name| name.as_str())
-}
-
-/// The places in which a command takes targets.
-pub struct Slots {
-    pub cluster: Option<&'static Arg>,
-    pub server: Option<&'static Arg>,
-    pub slave: Option<&'static Arg>,
-    pub host: Option<&'static Arg>,
-    pub positional: Positional,
-    /// A first positional argument with fixed values, as in `status host` and `ring dump`.
-    pub keyword: Option<&'static Arg>,
-}
-
-/// The kind of positional arguments that a command's parser accepts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Positional {
-    Absent,
-    /// Targets of any kind, which the command resolves itself.
-    Selectors,
-    /// Registered hosts.
-    Hosts,
-    /// The addresses of new servers.
-    Addresses,
-    /// Up to this many other words, such as keys or files.
-    Text(usize),
-}
-
-impl Slots {
-    pub fn for_command(command: &'static Command) -> Slots {
-        let keyword = command.get_positionals().next().filter(|arg| !arg.get_possible_values().is_empty());
-        let is_named_cluster = |arg: &&Arg| command.get_name() == "cluster" && value_name(arg) == "NAME";
-        let bare: Vec<&Arg> = command
-            .get_positionals()
-            .filter(|arg| Some(*arg) != keyword && !arg.is_last_set() && !is_named_cluster(arg))
-            .collect();
-        let positional = match bare.first().map(|arg| value_name(arg)) {
-            None => Positional::Absent,
-            Some("HOST") => Positional::Hosts,
-            Some("HOST:PORT") => Positional::Addresses,
-            Some(name) if name.starts_with("SELECTOR") => Positional::Selectors,
-            Some(_) if bare.iter().any(|arg| is_repeatable(arg)) => Positional::Text(usize::MAX),
-            Some(_) => Positional::Text(bare.len()),
-        };
-        let long = |name| command.get_arguments().find(|arg| arg.get_long() == Some(name));
-        let cluster = command.get_opts().find(|arg| arg.get_id() == CLUSTER).or_else(|| long("cluster"));
-        Slots {
-            cluster: cluster.or_else(|| command.get_positionals().find(is_named_cluster)),
-            server: long("no"),
-            slave: long("id").or_else(|| long("slave")),
-            host: long("host"),
-            positional,
-            keyword,
-        }
-    }
+/// Returns whether the subcommands are actions, as for `backup`, and not nouns, as for `stop`.
+pub fn has_actions(command: &Command) -> bool {
+    let first = command.get_subcommands().next().map(Command::get_name);
+    first.is_some_and(|name| !has("host cluster slave config", name))
 }
 
 /// Returns the first paragraph of the parser's message, in plainer words than the standard library's.
@@ -119,7 +92,5 @@ pub fn is_verb(word: &str) -> bool {
 
 /// Returns whether the word is a verb in any spelling.
 pub fn is_any_verb(word: &str) -> bool {
-    is_verb(word)
-        || rows(VERBS, word).next().is_some()
-        || VERBS_WITH_NOUN.iter().any(|(verbs, ..)| has(verbs, word))
+    is_verb(word) || forms().any(|(form, _)| has(form.verbs, word))
 }

@@ -20,6 +20,7 @@ use crate::arguments::{NamedCluster, OptionalCluster};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
 use crate::ui::{Format, Listing};
 
 /// With the default pause, the retries of an hourly backup end long before the next one is due.
@@ -64,6 +65,7 @@ pub enum Command {
         units: UnitsArg,
     },
     /// Remove the schedule of a cluster; its backups stay
+    #[command(add = Syntax::new().mark(Mark::OnlyClusterByDefault))]
     Remove {
         #[command(flatten)]
         of: NamedCluster,

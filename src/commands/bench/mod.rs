@@ -18,6 +18,7 @@ use crate::arguments::OptionalCluster;
 use crate::error::changes::{self, Change};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
 use crate::ui::{Format, Listing};
 
 /// Measure a cluster's throughput and latency through a slave
@@ -33,6 +34,7 @@ use crate::ui::{Format, Listing};
 #[command(
     after_help = "EXAMPLES\n  bench -n c0\n  bench -n c0 --clients 64 --pipeline 16 --reads 90 --seconds 10\n  bench -n c0 --own-slave\n  bench --address 127.0.0.1:11211\n  bench --address redis://127.0.0.1:6379      # a peer, with the same loader"
 )]
+#[command(add = Syntax::new().verbs("benchmark").mark(Mark::ExactTarget).search("perf performance stress"))]
 pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,

@@ -13,6 +13,7 @@ use crate::arguments::{Secret, SecretText};
 use crate::commands::register::{NewPassword, print_password};
 use crate::error::{CommandError, remedy};
 use crate::session::Session;
+use crate::syntax::Syntax;
 use crate::ui::{Format, Listing};
 
 /// Users of Redis pairs, and their rights
@@ -22,8 +23,10 @@ use crate::ui::{Format, Listing};
     EXAMPLES\n  data user set -n c0 --password shop 'on ~shop:* +@all -@dangerous'\n  data user list -n c0\n  \
     data user rm -n c0 shop"
 )]
+#[command(add = Syntax::new().nouns("user").by_default("list"))]
 pub enum UserCommand {
     /// Make a user, or apply rules to one
+    #[command(add = Syntax::new().search("passwd grant permission role useradd"))]
     Set {
         user: String,
         /// -- precedes rules that begin with a dash

@@ -3,7 +3,8 @@
 use clap::Command;
 use dkc_cluster::config::Parameter;
 
-use crate::spellings::{self, OBJECTS, VERBS, VERBS_WITH_NOUN, has, rows};
+use crate::spellings::{self, has};
+use crate::syntax::{self, Syntax};
 
 /// The most results, which then still fit on a screen.
 const RESULTS_MAX: usize = 20;
@@ -48,11 +49,22 @@ fn collect_entries(command: &Command, above: &str, all: &mut Vec<Entry>) {
     }
 }
 
-/// Returns the commands of which the word is another spelling.
-fn commands_for_spelling(word: &str) -> Vec<&'static str> {
-    let with_noun = VERBS_WITH_NOUN.iter().filter(|(verbs, ..)| has(verbs, word)).map(|row| row.2);
-    let object = spellings::noun(word).into_iter().flat_map(|noun| rows(OBJECTS, noun));
-    rows(VERBS, word).chain(with_noun).chain(object).collect()
+/// Returns the commands that declare the word, as a synonym or for searches.
+fn commands_for_spelling(root: &Command, word: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    for (name, command) in syntax::commands_below(root) {
+        let syntax = Syntax::of(command);
+        let forms = syntax.forms.iter().filter(|form| has(form.verbs, word));
+        found.extend(forms.map(|form| format!("{name} {}", form.adds).trim_end().to_owned()));
+        let is_search_word = has(syntax.search, word) || has(syntax.search, word.trim_end_matches('s'));
+        if is_search_word
+            || has(syntax.synonyms, word)
+            || spellings::noun(word).is_some_and(|noun| has(syntax.nouns, noun))
+        {
+            found.push(name);
+        }
+    }
+    found
 }
 
 /// Returns the entries that have all the words, best first: in the name, in the summary, and in the details.
@@ -64,23 +76,23 @@ fn find(root: &Command, words: &[String]) -> Vec<Entry> {
         summary: format!("parameter: {}", parameter.explanation),
         details: String::new(),
     }));
-    let words: Vec<(String, Vec<&str>)> = words
+    let words: Vec<(String, Vec<String>)> = words
         .iter()
         .map(|word| word.to_lowercase())
         .map(|word| {
             let stem = word.strip_suffix('s').filter(|stem| stem.len() > 2).unwrap_or(&word).to_owned();
-            (stem, commands_for_spelling(&word))
+            (stem, commands_for_spelling(root, &word))
         })
         .collect();
     let rank = |entry: &Entry| {
         let texts = [&entry.name, &entry.summary, &entry.details].map(|text| text.to_lowercase());
         let is_option = usize::from(entry.name.contains(" --"));
-        let of_word = |(stem, commands): &(String, Vec<&str>)| {
+        let of_word = |(stem, commands): &(String, Vec<String>)| {
             let starts_word = |text: &String| {
                 text.match_indices(stem).any(|(at, _)| !text[..at].ends_with(char::is_alphanumeric))
             };
             let place = texts.iter().position(starts_word).map(|place| 1 + 2 * place + is_option);
-            commands.contains(&entry.name.as_str()).then_some(0).or(place)
+            commands.contains(&entry.name).then_some(0).or(place)
         };
         words.iter().map(of_word).sum::<Option<usize>>()
     };

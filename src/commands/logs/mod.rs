@@ -13,6 +13,7 @@ use self::since::{Since, parse_since};
 use crate::arguments::NodeTarget;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
+use crate::syntax::{Context, Outline, Syntax};
 use crate::target::{Entity, Kind, Resolver};
 use crate::ui::{Format, Listing, numbers};
 use crate::world::{World, WorldError};
@@ -26,6 +27,7 @@ use crate::{observe, operation};
 #[command(
     after_help = "EXAMPLES\n  logs -n c0\n  logs 10.0.0.11 --since 1h\n  logs c0-1 --tail 100\n  logs -n c0 --no 1 --lines 200\n  logs --id 0\n  logs -n c0 --follow\n  logs -n c0 -f --lines 1 -o jsonl"
 )]
+#[command(add = syntax())]
 pub struct Args {
     /// Clusters, servers, slaves, hosts or groups (default: the servers of the cluster)
     #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
@@ -43,6 +45,19 @@ pub struct Args {
     /// Show new lines as they come, until Ctrl-C
     #[arg(short = 'f', long)]
     pub follow: bool,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("log tail journal journalctl")
+        .verbs("follow")
+        .adding("--follow")
+        .nouns("log")
+        .implied_options("all a A")
+        .redirect("--grep --filter --level", "logs | grep -i error")
+        .misplaced(has_line_count)
+        .prepare(with_line_count)
+        .search("error warning")
 }
 
 #[derive(Serialize)]
@@ -137,4 +152,21 @@ pub async fn read(
     let (host, dir) = observe::home_of(world, inventory, node).await?;
     let (lines, place) = operation::log(&host, &dir, lines).await;
     Ok(Log { node: node.to_string(), host: host.address().to_string(), place, lines })
+}
+
+/// Returns whether the line is `logs -n 100`, as for journalctl and tail.
+fn has_line_count(outline: &Outline, context: &Context) -> bool {
+    let cluster = outline.slots().cluster.and_then(|arg| outline.value(arg));
+    let is_count = |word: &String| {
+        word.parse::<u32>().is_ok() && !context.inventory.clusters.keys().any(|name| name.as_str() == word)
+    };
+    cluster.is_some_and(is_count)
+}
+
+fn with_line_count(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    if has_line_count(&outline, context) {
+        let count = outline.options.extract_if(.., |(arg, _)| arg.get_short() == Some('n')).next();
+        outline.set("lines", count.map(|(_, values)| values.concat()).unwrap_or_default());
+    }
+    Ok(vec![outline])
 }

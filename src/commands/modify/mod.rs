@@ -9,8 +9,11 @@ mod slave;
 
 use dkc_inventory::edit::Change;
 
+use super::shared_forms;
 use crate::error::CommandError;
 use crate::session::Session;
+use crate::syntax::{Mark, Shape, Syntax};
+use crate::target::Kind;
 
 /// Change registered hosts, clusters, slaves, pairs or configuration groups
 ///
@@ -20,20 +23,52 @@ use crate::session::Session;
 #[command(
     after_help = "EXAMPLES\n  modify host --user admin 10.0.0.10\n  modify host --group rack1 10.0.0.10 10.0.0.11\n  modify host 10.0.0.10 --address 10.1.0.10\n  modify host --reset zone 10.0.0.10\n  modify cluster -n c0 --config log_level=debug\n  modify slave --id 0 --host 10.0.0.22\n  modify pair --id 0 --new-listen 127.0.0.1:11212\n  modify config -n prod log_level=debug\n  modify cluster -n c0 --config prod"
 )]
+#[command(add = syntax())]
 pub enum Args {
     /// Change how to reach hosts
+    #[command(add = Syntax::new().prepare(shared_forms::with_login).search("rack ip"))]
     Host(host::Args),
     /// Change a cluster's configuration group, parameters or replicas and, before its first start, its
     /// tablets
     #[command(alias = "css")]
+    #[command(add = cluster_syntax())]
     Cluster(cluster::Args),
     /// Change where a slave runs, before it is deployed
     #[command(alias = "memcache")]
     Slave(slave::Args),
     /// Change where a slave listens for applications
+    #[command(add = pair_syntax())]
     Pair(pair::Args),
     /// Change the parameters of a configuration group, or of one cluster
+    #[command(add = config_syntax())]
     Config(config::Args),
+}
+
+fn config_syntax() -> Syntax {
+    Syntax::new()
+        .phrase("set", "config")
+        .phrase("unset reset", "config")
+        .adding("--reset")
+        .prepare(shared_forms::with_parameters)
+        .search("tune limit eviction debug")
+}
+
+fn pair_syntax() -> Syntax {
+    Syntax::new().main("listen", Shape::Any).search("passwd auth requirepass secret credential")
+}
+
+fn cluster_syntax() -> Syntax {
+    Syntax::new()
+        .main("config", Shape::Any)
+        .prepare(shared_forms::with_parameters)
+        .search("replication factor")
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("edit update change configure label tag")
+        .instead(&[Kind::Server], "show {}")
+        .mark(Mark::ClusterBeforeText)
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

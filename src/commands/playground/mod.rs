@@ -21,6 +21,7 @@ use crate::behaviour::{Behaviour, DryRun, Nested, NoDryRun};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::store::Store;
+use crate::syntax::Syntax;
 use crate::ui::{Format, Listing};
 
 /// First port to try, well away from the default ports of a real cluster.
@@ -49,6 +50,7 @@ const HOST: &str = "127.0.0.1";
 #[command(
     after_help = "EXAMPLES\n  playground\n  playground --servers 5 --keep\n  playground list\n  playground down"
 )]
+#[command(add = Syntax::new().search("demo sandbox dev"))]
 pub struct Args {
     #[command(subcommand)]
     pub action: Option<PlaygroundAction>,

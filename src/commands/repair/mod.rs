@@ -7,6 +7,8 @@ mod skip;
 
 use crate::error::CommandError;
 use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
+use crate::target::Kind;
 
 /// Repair a stopped tablet or a bad replica
 ///
@@ -15,9 +17,17 @@ use crate::session::Session;
 #[command(
     after_help = "EXAMPLES\n  repair skip -n c0 --tablet 3 --entry 1742\n  repair rebuild -n c0 --tablet 3 --no 2"
 )]
+#[command(add = syntax())]
 pub enum Args {
     Skip(skip::Args),
     Rebuild(rebuild::Args),
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .instead(&[Kind::Server, Kind::Host], "help accidents")
+        .mark(Mark::Dangerous)
+        .search("fix heal corrupt")
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -24,6 +24,7 @@ use crate::error::{CommandError, codes};
 use crate::observe::Scope;
 use crate::operation;
 use crate::session::Session;
+use crate::syntax::{Shape, Syntax};
 use crate::ui::{Format, Listing, numbers};
 
 /// Size limit of one file in the archive. A longer file is cut down to its end.
@@ -41,6 +42,7 @@ const AUDIT_LINES: usize = 500;
 /// before you share it: it contains host names and addresses.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  report\n  report -n c0 --to /tmp/c0.tar.gz --lines 5000")]
+#[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
     pub of: ClusterNameFilter,
@@ -50,6 +52,10 @@ pub struct Args {
     /// Log lines per node
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub lines: u32,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new().verbs("diagnose diag bundle support").main("to", Shape::Any).search("debug sosreport")
 }
 
 #[derive(Serialize)]

@@ -26,12 +26,14 @@ use dkc_inventory::status::{ClusterReport, JoinedSlave, SlaveReport, State, join
 pub use self::clients::connections;
 pub(crate) use self::clients::{client_address, is_host_only};
 use self::workers::NodeWorkers;
+use super::shared_forms;
 use super::top;
 use crate::arguments::{ClusterNameFilter, Noun, OptionalCluster};
 use crate::error::{CommandError, Exit};
 use crate::observe::{DOWN_TIMEOUT, OnView, Scope};
 use crate::operation;
 use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
 use crate::target::{Resolver, SelectorMatches};
 use crate::ui::{Format, Listing, numbers};
 
@@ -58,6 +60,7 @@ const LEADERS_SPREAD_MAX: Duration = Duration::from_secs(20);
 #[command(
     after_help = "EXAMPLES\n  status\n  status cluster --short\n  status cluster -n c0 --long\n  status slave --id 0\n  status cluster -n c0 --watch=2s\n  status --short --watch=10s\n  status --since 3h\n  status --drift\n  status cluster -n c0 --drift --exit-code"
 )]
+#[command(add = syntax())]
 pub struct Args {
     /// host, cluster or slave (default: clusters and slaves)
     #[arg(value_name = "NOUN")]
@@ -93,6 +96,18 @@ pub struct Args {
     #[arg(long, value_name = "TIME", value_parser = crate::arguments::parse_duration, num_args = 0..=1,
         default_missing_value = "2s", require_equals = true)]
     pub watch: Option<Duration>,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("ps health info state stat stats overview whoami")
+        .nouns("status")
+        .implied_options("all a A")
+        .shares("info", shared_forms::redis_without_target)
+        .cannot("compact vacuum defrag", "compact on request; servers reclaim space automatically")
+        .mark(Mark::AnswersName)
+        .mark(Mark::Table)
+        .search("df disk space free uptime quorum lag alarm alert problem")
 }
 
 /// The clusters, slaves and hosts that the arguments select.

@@ -2,18 +2,13 @@
 
 use clap::{Arg, Command, ValueEnum as _};
 
-use super::tree::{self, Slots};
-use super::{Context, Words, path};
-use crate::error::CommandError;
-use crate::spellings::{IMPLIED_OPTIONS, OPTIONS, TARGET_OPTIONS, has, rows};
-use crate::target::Kind;
+use super::flag::{Flag, is_option};
+use super::slots::{self, Slots};
+use super::{Context, Mark, Syntax, Words};
+use crate::error::{CommandError, codes};
+use crate::spellings::{TARGET_OPTIONS, has, rows};
+use crate::target::{Entity, Kind};
 use crate::ui::Format;
-
-/// The commands that require a cluster's name although their plan loses nothing. The only cluster is their
-/// default.
-const SAFE_WITH_ONLY_CLUSTER: &str = "upgrade, shrink, detach, standby create, backup schedule remove";
-/// The commands whose cluster does not exist yet.
-const CLUSTER_CREATING_COMMANDS: &str = "launch cluster, register cluster";
 
 /// A line whose options have dkc's own names.
 #[derive(Clone, Default)]
@@ -36,37 +31,27 @@ pub struct Outline {
     pub awaited: Option<&'static Arg>,
     /// The words after the command's name.
     pub rest: Words,
+    /// Remarks for the operator about words that have no effect.
+    pub notes: Vec<String>,
 }
 
 impl Outline {
-    pub fn parse(words: &[String], context: &Context) -> Result<Outline, CommandError> {
-        path::find(words, context).map(|path| Outline::from_path(path, words, context))
-    }
-
-    /// Like [`Outline::parse`], but faster for a caller that needs no error.
-    pub fn recognise(words: &[String], context: &Context) -> Option<Outline> {
-        path::recognise(words, context).map(|path| Outline::from_path(path, words, context))
-    }
-
-    fn from_path(path: path::Path, words: &[String], context: &Context) -> Outline {
-        let path::Path { commands, named, kind, rest } = path;
-        let is_plural =
-            words.iter().any(|item| item.ends_with('s') && Kind::from_noun(item) == Some(Kind::Server));
-        Outline { named, kind, is_plural, ..Outline::from_arguments(commands, rest, context) }
-    }
-
     /// Reads the words as the arguments of the last of `commands`.
     pub fn from_arguments(commands: Vec<&'static Command>, rest: Words, context: &Context) -> Outline {
         let mut outline =
             Outline { named: commands.len(), commands, rest: rest.clone(), ..Outline::default() };
         let takes_program = outline.command().get_positionals().any(Arg::is_last_set);
-        let is_target = |word: &String| {
-            !context
-                .resolver()
-                .mentions(std::slice::from_ref(word), None)
-                .0
-                .iter()
-                .any(|item| item.meanings.is_empty())
+        let resolver = context.resolver();
+        let is_name = |word: &String| {
+            let (mentions, _) = resolver.mentions(std::slice::from_ref(word), None);
+            !mentions.is_empty() && mentions.iter().all(|item| !item.meanings.is_empty())
+        };
+        // A noun may also be a program, as in `exec h2 node app.js`.
+        let is_target = |before: &String, word: &String, after: Option<&String>| {
+            let is_part = matches!(Kind::from_noun(word), Some(Kind::Server | Kind::Slave))
+                && word.ends_with('s')
+                && !matches!(resolver.meanings(before)[..], [Entity::Node(_)]);
+            is_name(word) || is_part || Kind::from_noun(word).is_some() && after.is_some_and(is_name)
         };
         let has_separator = rest.iter().any(|word| word == "--");
         let mut words = rest.into_iter().peekable();
@@ -75,7 +60,10 @@ impl Outline {
                 if takes_program { &mut outline.program } else { &mut outline.bare }.extend(words.by_ref());
             } else if is_option(&word) {
                 outline.take_option(&word, &mut words);
-            } else if takes_program && !has_separator && !outline.bare.is_empty() && !is_target(&word) {
+            } else if takes_program
+                && !has_separator
+                && outline.bare.last().is_some_and(|before| !is_target(before, &word, words.peek()))
+            {
                 // `exec h2 df -h`
                 outline.program = std::iter::once(word).chain(words.by_ref()).collect();
             } else {
@@ -87,45 +75,33 @@ impl Outline {
 
     fn take_option(&mut self, word: &str, words: &mut std::iter::Peekable<std::vec::IntoIter<String>>) {
         let command = self.command();
-        let (name, mut value) = match word.strip_prefix("--") {
-            Some(long) => {
-                long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value.to_owned())))
-            }
-            None if word.len() > 2 && tree::option(command, &word[1..]).is_some() => (&word[1..], None),
-            None => {
-                let (letter, value) = word[1..].split_at(word[1..].chars().next().map_or(0, char::len_utf8));
-                (letter, Some(value.trim_start_matches('=').to_owned()).filter(|value| !value.is_empty()))
-            }
-        };
-        let mut others = rows(OPTIONS, name).flat_map(|names| names.split(' '));
-        let known =
-            tree::option(command, name).or_else(|| others.find_map(|item| tree::option(command, item)));
-        if let Some(arg) = known {
-            if !arg.get_action().takes_values() && !word.starts_with("--") {
+        let Some(mut flag) = Flag::parse(word) else { return self.unknown.push((word.to_owned(), None)) };
+        if word.len() > 2 && slots::option(command, &word[1..]).is_some() {
+            flag = Flag { name: &word[1..], value: None, is_long: true };
+        }
+        let (name, mut value) = (flag.name, flag.value.map(str::to_owned));
+        if let Some(arg) = flag.find(command) {
+            if !arg.get_action().takes_values() && !flag.is_long {
                 self.options.push((arg, Vec::new()));
                 // `-fy` is two flags.
                 return value.into_iter().for_each(|more| self.take_option(&format!("-{more}"), words));
             }
             let mut values = Vec::from_iter(value);
-            if values.is_empty() && tree::takes_value(arg) {
+            if values.is_empty() && slots::takes_value(arg) {
                 let most = arg.get_num_args().map_or(1, |range| range.max_values());
                 let is_value = |word: &String| !is_option(word) || arg.is_allow_hyphen_values_set();
                 values.extend(std::iter::from_fn(|| words.next_if(is_value)).take(most));
                 self.awaited = Some(arg).filter(|_| values.is_empty() && words.peek().is_none());
             }
             self.options.push((arg, values));
-        } else if Format::from_str(name, false).is_ok() {
+        } else if value.is_none() && Format::from_str(name, false).is_ok() {
             self.set("output", name);
-        } else if !rows(IMPLIED_OPTIONS, name).any(|verbs| has(verbs, self.verb())) {
+        } else if value.is_some() || !self.syntaxes().any(|syntax| has(syntax.implied_options, name)) {
+            let is_own =
+                self.is(Mark::TakesText) || self.syntaxes().any(|syntax| has(syntax.own_options, name));
             value = value.or_else(|| words.next_if(|word| !is_option(word)));
             match (rows(TARGET_OPTIONS, name).next(), value) {
-                (Some(noun), Some(value))
-                    if self.verb() != "data" && (self.verb(), name) != ("register", "address") =>
-                {
-                    // `grow --servers 2` is a count, which `special` reads.
-                    if (self.verb(), name) == ("grow", "servers") && value.parse::<u32>().is_ok() {
-                        return self.unknown.push((word.to_owned(), Some(value)));
-                    }
+                (Some(noun), Some(value)) if !is_own => {
                     let is_number = value.parse::<u32>().is_ok();
                     self.bare.extend((is_number && !noun.is_empty()).then(|| noun.to_owned()));
                     let is_group = noun == "group" && !value.starts_with('@');
@@ -157,17 +133,33 @@ impl Outline {
         self.path().join(" ")
     }
 
-    /// Returns whether the command is among the names, which are separated by commas.
-    pub fn is_among(&self, names: &str) -> bool {
-        names.split(", ").any(|name| name == self.name())
+    /// Returns the command's own declaration.
+    pub fn syntax(&self) -> &'static Syntax {
+        Syntax::of(self.command())
     }
 
-    pub fn creates_cluster(&self) -> bool {
-        self.is_among(CLUSTER_CREATING_COMMANDS)
+    /// Returns the declarations of the command and of those above it, nearest first.
+    pub fn syntaxes(&self) -> impl Iterator<Item = &'static Syntax> + '_ {
+        self.commands.iter().rev().map(|command| Syntax::of(command))
     }
 
-    pub fn defaults_to_only_cluster(&self) -> bool {
-        self.is_among(SAFE_WITH_ONLY_CLUSTER)
+    pub fn is(&self, mark: Mark) -> bool {
+        self.syntaxes().any(|syntax| syntax.marks.contains(&mark))
+    }
+
+    /// Applies the command's own forms, and returns the commands that the line stands for.
+    pub fn prepared(self, context: &Context) -> Result<Vec<Outline>, CommandError> {
+        let prepare = self.syntaxes().find_map(|syntax| syntax.prepare);
+        match prepare {
+            Some(prepare) => prepare(self, context),
+            None => Ok(vec![self]),
+        }
+    }
+
+    /// Returns the error for a target that belongs to another cluster than the rest of the line.
+    pub fn two_clusters(&self, word: &str) -> CommandError {
+        let message = format!("{} works on one cluster, and {word} belongs to another", self.name());
+        CommandError::unchanged(&codes::AMBIGUOUS, message).next(crate::target::LIST_NODES)
     }
 
     pub fn has_program(&self) -> bool {
@@ -189,13 +181,28 @@ impl Outline {
 
     /// Adds an option, if the command has it.
     pub fn set(&mut self, long: &str, value: impl ToString) {
-        self.options.extend(tree::option(self.command(), long).map(|arg| (arg, vec![value.to_string()])));
+        self.options.extend(slots::option(self.command(), long).map(|arg| (arg, vec![value.to_string()])));
     }
 
     /// Removes an option that the command does not have, and returns its value.
     pub fn take_unknown(&mut self, names: &str) -> Option<String> {
         let at = self.unknown.iter().position(|(name, value)| has(names, name) && value.is_some())?;
         self.unknown.remove(at).1
+    }
+
+    /// Removes a noun that only repeats what the command works on, as in `restore c1 from backup nightly`.
+    pub fn without_noun(mut self, noun: &str, context: &Context) -> Outline {
+        self.bare.retain(|word| word != noun || context.resolver().is_full_name(word));
+        self
+    }
+
+    /// Reads `KEY VALUE` as `KEY=VALUE`, for the bare words that `is_key` accepts.
+    pub fn join_settings(&mut self, is_key: impl Fn(&str) -> bool) {
+        let mut words = std::mem::take(&mut self.bare).into_iter();
+        while let Some(word) = words.next() {
+            let value = (!word.contains('=') && is_key(&word)).then(|| words.next()).flatten();
+            self.bare.push(value.map(|value| format!("{word}={value}")).unwrap_or(word));
+        }
     }
 
     /// Writes the line, with the options that name targets before the bare words.
@@ -212,7 +219,7 @@ impl Outline {
                 (_, long) => format!("--{}", long.unwrap_or_default()),
             };
             match &values[..] {
-                [value] if !tree::takes_value(arg) || is_option(value) => {
+                [value] if !slots::takes_value(arg) || is_option(value) => {
                     words.push(format!("{name}={value}"))
                 }
                 _ => words.extend(std::iter::once(name).chain(values.iter().cloned())),
@@ -227,9 +234,4 @@ impl Outline {
             if self.has_program() { [separator, self.program.clone()].concat() } else { Vec::new() };
         [first, bare, last, program].concat()
     }
-}
-
-/// A negative number and `-` are values.
-pub fn is_option(word: &str) -> bool {
-    word.strip_prefix('-').is_some_and(|rest| rest.starts_with(|c: char| c == '-' || c.is_alphabetic()))
 }
