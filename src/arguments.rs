@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum};
 use dkc_base::ids::{ClusterName, ConfigName, MemberNo, SlaveId};
 use dkc_base::units;
 
+use crate::error::CommandError;
 use crate::target::Kind;
 use crate::ui::Format;
 
@@ -41,6 +42,28 @@ impl Secret {
     pub fn of(argument: &clap::Arg) -> Option<Secret> {
         let has_secret_type = argument.get_value_parser().type_id() == std::any::TypeId::of::<SecretText>();
         argument.get::<Secret>().copied().or(has_secret_type.then_some(Secret::Always))
+    }
+}
+
+/// The values of the arguments that a command gained after its `Args` type was released. They have a type of
+/// their own, which the released one lists with `#[command(args = Added::arguments::<TYPE>())]`.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Added(clap::ArgMatches);
+
+impl Added {
+    pub fn arguments<T: Args>() -> Vec<clap::Arg> {
+        let command = T::augment_args(clap::Command::new("added"));
+        command.get_arguments().map(|argument| argument.clone().display_order(None)).collect()
+    }
+
+    /// Keeps the values of the line's last subcommand.
+    pub fn of_line(line: &clap::ArgMatches) -> Added {
+        line.subcommand().map_or_else(|| Added(line.clone()), |(_, below)| Added::of_line(below))
+    }
+
+    /// `T` must be a type that the running command lists.
+    pub fn get<T: Args>(&self) -> Result<T, CommandError> {
+        T::from_arg_matches(&self.0).map_err(|error| CommandError::bug(error.to_string()))
     }
 }
 

@@ -14,7 +14,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
 
 pub(crate) use self::serve::own_options_first;
 pub use self::verbs::Command;
-use crate::arguments::{GLOBAL_OPTIONS_HEADING, Settings};
+use crate::arguments::{Added, GLOBAL_OPTIONS_HEADING, Settings};
 use crate::commands::help;
 use crate::complete::with_stored_names;
 use crate::ui::Format;
@@ -112,22 +112,29 @@ pub(crate) fn with_line_parser<T>(action: impl FnOnce(&mut clap::Command) -> T) 
 
 /// Parses the words of one line.
 pub fn parse_line(words: &[String]) -> Result<Line, clap::Error> {
+    parse_whole_line(words).map(|(line, _)| line)
+}
+
+/// Like [`parse_line`], with the arguments that the released types cannot hold.
+pub(crate) fn parse_whole_line(words: &[String]) -> Result<(Line, Added), clap::Error> {
     let mut matches = with_line_parser(|parser| parser.try_get_matches_from_mut(words))?;
-    Line::from_arg_matches_mut(&mut matches)
+    let added = Added::of_line(&matches);
+    Ok((Line::from_arg_matches_mut(&mut matches)?, added))
 }
 
 /// Parses the program's arguments. The first argument is the program's name.
 pub fn parse_program(arguments: Vec<std::ffi::OsString>) -> Result<CommandLine, clap::Error> {
-    parse_program_with(&mut program(), arguments)
+    parse_program_with(&mut program(), arguments).map(|(line, _)| line)
 }
 
-/// Like [`parse_program`], for a caller that needs the parser again.
+/// Like [`parse_program`], for a caller that needs the added arguments, or the parser again.
 pub(crate) fn parse_program_with(
     parser: &mut clap::Command,
     arguments: Vec<std::ffi::OsString>,
-) -> Result<CommandLine, clap::Error> {
+) -> Result<(CommandLine, Added), clap::Error> {
     let mut matches = parser.try_get_matches_from_mut(arguments).map_err(with_variable)?;
-    CommandLine::from_arg_matches_mut(&mut matches)
+    let added = Added::of_line(&matches);
+    Ok((CommandLine::from_arg_matches_mut(&mut matches)?, added))
 }
 
 /// Returns the values given for an option, without using the parser. It also works on an invalid line.

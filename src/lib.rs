@@ -88,6 +88,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::process::ExitCode;
 
+use arguments::Added;
 use cli::{Command, CommandLine};
 pub use dkc_archive as archive;
 use error::{CommandError, Exit};
@@ -143,7 +144,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     let mut parsed = cli::parse_program_with(&mut parser, arguments.clone());
     if parsed.is_err() {
         // The error may be a help page.
-        parsed = cli::parse_program(arguments.clone());
+        parsed = cli::parse_program_with(&mut cli::program(), arguments.clone());
     }
     let is_final = grammar::is_final(&mut parser, &arguments);
     let rewritten = if is_final { Ok(None) } else { rewrite_to_full_form(&args, &parsed, &ui) };
@@ -151,14 +152,14 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(None) => {}
         Ok(Some((first, others))) => {
             (args, later) = (first, others);
-            parsed = cli::parse_program(program_arguments(&args));
+            parsed = cli::parse_program_with(&mut cli::program(), program_arguments(&args));
         }
         Err(error) => {
             ui.error(&error, output);
             return error.exit.number().into();
         }
     }
-    let program = match parsed {
+    let (program, added) = match parsed {
         Ok(program) => program,
         Err(error) => return runner::print_parser_result(&ui, error, output).number().into(),
     };
@@ -170,7 +171,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         Some(Command::Sidecar(args)) if !program.settings.dry_run => return dkcd::container::sidecar(args),
         _ => {}
     }
-    let exit = start(program, (line, later), ui.clone(), interrupt).unwrap_or_else(|error| {
+    let exit = start((program, added), (line, later), ui.clone(), interrupt).unwrap_or_else(|error| {
         ui.error(&error, output);
         error.exit
     });
@@ -185,14 +186,14 @@ fn program_arguments(args: &[String]) -> Vec<OsString> {
 /// commands, or `None` if the arguments stay as they are.
 fn rewrite_to_full_form(
     arguments: &[String],
-    parsed: &Result<CommandLine, clap::Error>,
+    parsed: &Result<(CommandLine, Added), clap::Error>,
     ui: &Ui,
 ) -> Result<Option<(Words, Vec<Words>)>, CommandError> {
     let (own, line) = grammar::program_options(arguments);
     let is_settled = match parsed {
         // Their variables may be the cause of an error, which only the program's parser can report.
         _ if line.iter().take(1).any(|verb| verb == "serve" || verb == "sidecar") => true,
-        Ok(program) => program.command.is_none() || program.file.is_some() || program.commands.is_some(),
+        Ok((program, _)) => program.command.is_none() || program.file.is_some() || program.commands.is_some(),
         Err(error) => error.kind() == clap::error::ErrorKind::DisplayVersion || grammar::has_no_verb(&line),
     };
     if is_settled {
@@ -211,7 +212,7 @@ fn rewrite_to_full_form(
 
 /// `later` are the commands that follow the program's own, if it stands for several.
 fn start(
-    program: CommandLine,
+    (program, added): (CommandLine, Added),
     (line, later): (String, Vec<Words>),
     ui: Ui,
     interrupt: Interrupt,
@@ -229,7 +230,7 @@ fn start(
         runner::listen_to_signals(session.interrupt.clone());
         let mut exit = match mode {
             Mode::Single => match program.command {
-                Some(command) => runner::run_command(&mut session, command, line).await,
+                Some(command) => runner::run_command(&mut session, (command, added), line).await,
                 None => Exit::Done,
             },
             Mode::Prompt => repl::interact(&mut session).await,

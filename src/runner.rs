@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use dkc_inventory::generation::Generation;
 
+use crate::arguments::Added;
 use crate::behaviour::Effect;
 use crate::cli::Command;
 use crate::error::{CommandError, Exit, changes, codes};
@@ -36,8 +37,8 @@ pub async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit
         }
     };
     print_remarks(&session.ui, &reading);
-    for full in &reading.lines {
-        let line = match crate::cli::parse_line(full) {
+    for (full, parsed) in reading.commands() {
+        let (line, added) = match parsed {
             Ok(line) => line,
             Err(error) => return Some(print_parser_result(&session.ui, error, session.defaults.output)),
         };
@@ -50,7 +51,7 @@ pub async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit
             session.ui.say(&format!("= {kept}"));
         }
         session.settings = session.defaults.overlaid(&line.settings);
-        let exit = run_command(session, line.command, kept).await;
+        let exit = run_command(session, (line.command, added), kept).await;
         session.settings = session.defaults.clone();
         if exit != Exit::Done {
             return Some(exit);
@@ -75,11 +76,11 @@ pub fn first_invalid<'w>(
 }
 
 /// Runs one command, prints its error and records it in the audit log. `line` must already be redacted.
-pub async fn run_command(session: &mut Session, command: Command, line: String) -> Exit {
+pub async fn run_command(session: &mut Session, command: (Command, Added), line: String) -> Exit {
     changes::track_changes(run_and_report(session, command, line)).await
 }
 
-async fn run_and_report(session: &mut Session, command: Command, line: String) -> Exit {
+async fn run_and_report(session: &mut Session, (command, added): (Command, Added), line: String) -> Exit {
     session.interrupt.reset();
     session.line = line.clone();
     session.ui.allow_questions();
@@ -91,7 +92,7 @@ async fn run_and_report(session: &mut Session, command: Command, line: String) -
     let result = if session.settings.dry_run && !command.has_dry_run() {
         Err(no_dry_run())
     } else {
-        run_interruptible(session, kind, command).await
+        run_interruptible(session, kind, command, &added).await
     };
     session.ui.set_paging(false);
     if session.interrupt.is_requested() {
@@ -137,10 +138,11 @@ async fn run_interruptible(
     session: &mut Session,
     kind: Effect,
     command: Command,
+    added: &Added,
 ) -> Result<(), CommandError> {
     // A nested command handles Ctrl-C itself.
     if kind == Effect::Nested {
-        return command.run(session).await;
+        return command.run(session, added).await;
     }
     let interrupt = session.interrupt.clone();
     let presses = if kind == Effect::Read { 1 } else { 2 };
@@ -161,7 +163,7 @@ async fn run_interruptible(
     };
     tokio::select! {
         biased;
-        result = command.run(session) => result,
+        result = command.run(session, added) => result,
         () = abandon => Err(interrupted_error(kind)),
         () = notice => Ok(()),
     }

@@ -1,6 +1,8 @@
 //! Lists every verb in one table. A row has the verb's arguments, the function that runs it, its
-//! [`Behaviour`], and its exit statuses other than 0, 1 and 2.
+//! [`Behaviour`], and its exit statuses other than 0, 1 and 2. With `+ added`, the function also receives the
+//! [`Added`] arguments.
 
+use crate::arguments::Added;
 use crate::behaviour::{Behaviour, DryRun, Effect, Local, Nested, NoDryRun, Paged, Read, Remote};
 use crate::commands::*;
 use crate::error::CommandError;
@@ -20,7 +22,7 @@ const PLAN: &[Exit] =
     &[Unknown, Refused, NotConfirmed, Busy, Unreachable, PartlyApplied, OutcomeUnknown, Pending, Interrupted];
 
 macro_rules! verbs {
-    ($($(#[$attribute:meta])* $verb:ident($args:ty) => $run:path, $behaviour:expr, $exits:expr;)*) => {
+    ($($(#[$attribute:meta])* $verb:ident($args:ty) $(+ $added:ident)? => $run:path, $behaviour:expr, $exits:expr;)*) => {
         /// Every verb.
         #[derive(Debug, clap::Subcommand)]
         pub enum Command {
@@ -28,9 +30,12 @@ macro_rules! verbs {
         }
 
         impl Command {
-            pub(crate) async fn run(self, session: &mut Session) -> Result<(), CommandError> {
+            pub(crate) async fn run(self, session: &mut Session, added: &Added) -> Result<(), CommandError> {
                 match self {
-                    $(Command::$verb(args) => $run(session, args).await,)*
+                    $(Command::$verb(args) => {
+                        $(let $added = added;)?
+                        $run(session, args $(, $added)?).await
+                    })*
                 }
             }
 
@@ -56,8 +61,8 @@ verbs! {
     #[command(subcommand)]
     Modify(modify::Args) => modify::run, |_| Local(DryRun), EDIT;
     #[command(subcommand)]
-    Show(show::Args) => show::run, |_| Paged, QUERY;
-    List(list::Args) => list::run, |_| Paged, QUERY;
+    Show(show::Args) + added => show::run, |_| Paged, QUERY;
+    List(list::Args) + added => list::run, |_| Paged, QUERY;
     History(history::Args) => history::run, |_| Paged, &[Unknown];
     Undo(undo::Args) => undo::run, |_| Local(DryRun), EDIT;
     Check(check::Args) => check::run, check::Args::behaviour, PLAN;
@@ -89,7 +94,7 @@ verbs! {
     Plan(plan::Args) => plan::run, plan::Args::behaviour, PLAN;
     #[command(subcommand)]
     Destroy(destroy::Args) => destroy::run, |_| Remote(DryRun), PLAN;
-    Status(status::Args) => status::run, |_| Read(DryRun),
+    Status(status::Args) + added => status::run, |_| Read(DryRun),
         &[Unknown, Unreachable, Pending, Degraded, NotServing, StatusUnknown, Interrupted];
     Top(top::Args) => top::run, |_| Read(DryRun), &[];
     #[command(visible_alias = "dashboard")]

@@ -4,7 +4,7 @@ use dkc_cluster::config::Parameter;
 use dkc_inventory::show;
 
 use super::show::Args as What;
-use crate::arguments::ConfigTarget;
+use crate::arguments::{Added, ConfigTarget};
 use crate::error::CommandError;
 use crate::session::Session;
 use crate::syntax::Syntax;
@@ -20,14 +20,17 @@ pub struct Args {
     pub what: What,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
+    if super::show::has_parameters(&args.what, added)? {
+        return super::show::run(session, args.what, added).await;
+    }
     if let What::Cluster(cluster_args) = &args.what
         && cluster_args.spec
     {
         return super::show::describe(session, cluster_args);
     }
     if let Some(format) = session.settings.output {
-        let listing = super::show::listing(session, &args.what).await?;
+        let listing = super::show::listing(session, &args.what, added).await?;
         session.ui.show(format, &listing);
         return Ok(());
     }
@@ -38,7 +41,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         What::Slave(cluster_args) => show::list_slaves(&inventory, &cluster_args.filter())?,
         What::Pair(cluster_args) => show::list_pairs(&inventory, &cluster_args.filter())?,
         // A bare name would not answer the question that leads here, which is where the keys are.
-        What::Namespace(_) => return super::show::run(session, args.what).await,
+        What::Namespace(_) => return super::show::run(session, args.what, added).await,
         What::Instance(cluster_args) => {
             let nodes = super::show::nodes(&inventory, cluster_args)?;
             nodes.iter().map(ToString::to_string).collect()

@@ -10,7 +10,7 @@ use dkc_inventory::spec;
 use dkc_inventory::status::InstanceReport;
 
 use super::data::namespaces;
-use crate::arguments::{CLUSTER, ClusterNameFilter, ConfigOrCluster, ConfigTarget, OptionalCluster};
+use crate::arguments::{Added, CLUSTER, ClusterNameFilter, ConfigOrCluster, ConfigTarget, OptionalCluster};
 use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
@@ -41,6 +41,7 @@ pub enum Args {
     #[command(add = Syntax::new().search("version pid process"))]
     Instance(InstanceFilterArgs),
     /// Show the parameters of a configuration group or of a cluster: value, origin, range and meaning
+    #[command(add = Syntax::new().mark(Mark::ClusterBeforeText))]
     Config(ShowConfigArgs),
     /// Show a cluster's namespaces with their keys, size, quota and pairs; asks the servers
     #[command(add = Syntax::new().search("du usage keyspace tenant"))]
@@ -135,18 +136,39 @@ pub struct InstanceFilterArgs {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(args = Added::arguments::<ParameterFilter>())]
 pub struct ShowConfigArgs {
     #[command(flatten)]
     pub of: ConfigOrCluster,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+#[derive(Debug, clap::Args)]
+struct ParameterFilter {
+    /// Only these parameters
+    #[arg(value_name = "KEY", value_parser = known_parameter)]
+    keys: Vec<&'static str>,
+}
+
+fn known_parameter(word: &str) -> Result<&'static str, String> {
+    let unknown = || {
+        super::foreign_settings::explanation(word)
+            .unwrap_or_else(|| "not a parameter or a registered name".into())
+    };
+    Parameter::named(word).map(|parameter| parameter.name).ok_or_else(unknown)
+}
+
+/// Returns whether the line names single parameters.
+pub(super) fn has_parameters(args: &Args, added: &Added) -> Result<bool, CommandError> {
+    Ok(matches!(args, Args::Config(_)) && !added.get::<ParameterFilter>()?.keys.is_empty())
+}
+
+pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
     if let Args::Cluster(arguments @ ClusterFilterArgs { spec: true, .. }) = &args {
         return describe(session, arguments);
     }
     let mut default_format =
         if matches!(args, Args::Instance(_) | Args::Namespace(_)) { Format::Table } else { Format::Yaml };
-    let mut listing = listing(session, &args).await?;
+    let mut listing = listing(session, &args, added).await?;
     match (&args, session.brief_screen()) {
         (Args::Config(_), Some(_)) => {
             default_format = Format::Table;
@@ -186,7 +208,11 @@ pub fn with_unit(parameter: &str, value: &str) -> String {
 }
 
 /// Returns the selected entries, as documents and as table rows.
-pub async fn listing(session: &mut Session, show_args: &Args) -> Result<Listing, CommandError> {
+pub(super) async fn listing(
+    session: &mut Session,
+    show_args: &Args,
+    added: &Added,
+) -> Result<Listing, CommandError> {
     let inventory = &session.inventory()?;
     Ok(match show_args {
         Args::Instance(args) => instance_listing(session, args).await?,
@@ -197,7 +223,7 @@ pub async fn listing(session: &mut Session, show_args: &Args) -> Result<Listing,
         Args::Cluster(args) => show::show_clusters(inventory, &args.filter())?.into(),
         Args::Slave(args) => show::show_slaves(inventory, &args.filter())?.into(),
         Args::Pair(args) => show::show_pairs(inventory, &args.filter())?.into(),
-        Args::Config(args) => parameter_listing(inventory, &session.config_target(&args.of)?)?,
+        Args::Config(args) => parameter_listing(inventory, &session.config_target(&args.of)?, added.get()?)?,
     })
 }
 
@@ -261,7 +287,11 @@ async fn instance_listing(session: &mut Session, args: &InstanceFilterArgs) -> R
 }
 
 /// Lists every parameter with its value and where that value was set.
-fn parameter_listing(inventory: &Inventory, target: &ConfigTarget) -> Result<Listing, CommandError> {
+fn parameter_listing(
+    inventory: &Inventory,
+    target: &ConfigTarget,
+    only: ParameterFilter,
+) -> Result<Listing, CommandError> {
     let resolved = match target {
         ConfigTarget::Config(name) => {
             show::check_config(inventory, name)?;
@@ -274,6 +304,9 @@ fn parameter_listing(inventory: &Inventory, target: &ConfigTarget) -> Result<Lis
     };
     let mut listing = Listing::new(&["parameter", "value", "origin", "unit", "allowed", "change", "meaning"]);
     for ResolvedParameter { parameter, value, origin } in resolved {
+        if !only.keys.is_empty() && !only.keys.contains(&parameter.name) {
+            continue;
+        }
         let document = serde_json::json!({
             "parameter": parameter.name,
             "value": value,

@@ -171,7 +171,7 @@ impl Filler<'_> {
             }
             return words.into_iter().try_for_each(|word| self.take_remaining(plain_mention(word)));
         }
-        if !is_text {
+        if !is_text || self.outline.is(Mark::AnswersNoun) {
             // In `restart on $HOST`, the last word shows that a name is missing.
             let last = words.pop();
             words.retain(|word| !has(FILLERS, word) || resolver.is_name(word));

@@ -34,7 +34,8 @@ use std::cell::Cell;
 
 pub use self::fill::is_final;
 pub use self::tree::root;
-use crate::cli::{parse_line, with_line_parser};
+use crate::arguments::Added;
+use crate::cli::{Line, parse_line, parse_whole_line, with_line_parser};
 use crate::error::{CommandError, codes};
 use crate::spellings::has;
 pub use crate::syntax::{Context, Words};
@@ -52,6 +53,13 @@ pub struct Reading {
 impl From<Words> for Reading {
     fn from(line: Words) -> Reading {
         Reading { lines: vec![line], ..Reading::default() }
+    }
+}
+
+impl Reading {
+    /// Returns the typed commands, each with its full form. An error is a request for a help page.
+    pub fn commands(&self) -> impl Iterator<Item = (&Words, Result<(Line, Added), clap::Error>)> {
+        self.lines.iter().map(|words| (words, parse_whole_line(words)))
     }
 }
 

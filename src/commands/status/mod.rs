@@ -7,6 +7,7 @@ mod draw;
 mod drift;
 mod refusals;
 mod since;
+mod wait;
 mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,12 +29,12 @@ pub(crate) use self::clients::{client_address, is_host_only};
 use self::workers::NodeWorkers;
 use super::shared_forms;
 use super::top;
-use crate::arguments::{ClusterNameFilter, Noun, OptionalCluster};
+use crate::arguments::{Added, ClusterNameFilter, Noun, OptionalCluster};
 use crate::error::{CommandError, Exit};
 use crate::observe::{DOWN_TIMEOUT, OnView, Scope};
 use crate::operation;
 use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
+use crate::syntax::{Context, Mark, Owner, Syntax};
 use crate::target::{Resolver, SelectorMatches};
 use crate::ui::{Format, Listing, numbers};
 
@@ -58,9 +59,10 @@ const LEADERS_SPREAD_MAX: Duration = Duration::from_secs(20);
 /// printed again at each refresh.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  status\n  status cluster --short\n  status cluster -n c0 --long\n  status slave --id 0\n  status cluster -n c0 --watch=2s\n  status --short --watch=10s\n  status --since 3h\n  status --drift\n  status cluster -n c0 --drift --exit-code"
+    after_help = "EXAMPLES\n  status\n  status cluster --short\n  status cluster -n c0 --long\n  status slave --id 0\n  status cluster -n c0 --watch=2s\n  status --short --watch=10s\n  status --short --wait=2m\n  status --since 3h\n  status --drift\n  status cluster -n c0 --drift --exit-code"
 )]
 #[command(add = syntax())]
+#[command(args = Added::arguments::<wait::Args>())]
 pub struct Args {
     /// host, cluster or slave (default: clusters and slaves)
     #[arg(value_name = "NOUN")]
@@ -101,9 +103,12 @@ pub struct Args {
 fn syntax() -> Syntax {
     Syntax::new()
         .verbs("ps health info state stat stats overview whoami")
+        .verbs("wait")
+        .adding("--wait")
+        .prepare(wait::with_time)
         .nouns("status")
         .implied_options("all a A")
-        .shares("info", shared_forms::redis_without_target)
+        .shares("info wait", owner)
         .cannot("compact vacuum defrag", "compact on request; servers reclaim space automatically")
         .mark(Mark::AnswersName)
         .mark(Mark::Table)
@@ -149,7 +154,7 @@ impl StatusScope {
     }
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
     let StatusScope { clusters, slaves, joined, hosts, .. } = requested_scope(&session.inventory()?, &args)?;
     let is_unfiltered = args.selectors.is_empty() && args.of.name.is_none();
     if clusters.is_empty()
@@ -160,6 +165,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     {
         let noun = if is_unfiltered { args.noun.map_or("cluster", Noun::word) } else { "such node" };
         return Err(session.nothing_to_check("status", noun));
+    }
+    if let Some(limit) = added.get::<wait::Args>()?.wait {
+        return wait::run(session, args, limit).await;
     }
     if args.drift {
         return drift::run(session, &args).await;
@@ -524,4 +532,12 @@ fn show_hosts(session: &Session, observed: &ObservedState, wanted: &StatusScope)
         }
     }
     session.show(Format::Table, &listing);
+}
+
+/// Redis's `WAIT` takes two numbers.
+fn owner(name: &str, arguments: &[String], context: &Context) -> Owner {
+    match name {
+        "wait" => Owner::redis_if(matches!(arguments, [replicas, _] if replicas.parse::<i64>().is_ok())),
+        _ => shared_forms::redis_without_target(name, arguments, context),
+    }
 }

@@ -1,0 +1,73 @@
+//! `status --wait` waits until the selected nodes are healthy, and then reports as usual.
+
+use std::time::{Duration, Instant};
+
+use super::report_once;
+use crate::arguments::parse_duration;
+use crate::error::CommandError;
+use crate::session::Session;
+use crate::spellings::has;
+use crate::syntax::{Context, Outline};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// First wait up to TIME (default: 5m) until all is healthy; the exit status is that of --quiet
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, num_args = 0..=1, require_equals = true,
+        default_missing_value = "5m", conflicts_with_all = ["drift", "since", "watch"])]
+    pub wait: Option<Duration>,
+}
+
+/// Reads `wait c0 healthy 2m` and `status --wait 2m`.
+pub fn with_time(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    let Some(at) =
+        outline.options.iter().position(|(arg, values)| arg.get_id() == "wait" && values.is_empty())
+    else {
+        return Ok(vec![outline]);
+    };
+    let is_free = |word: &str| context.resolver().meanings(word).is_empty();
+    let is_goal = |word: &str| has("until healthy ready running", word) && is_free(word);
+    outline.bare.retain(|word| !is_goal(word));
+    outline.unknown.retain(|(name, value)| match value {
+        Some(value) => !(has("--for --until", name) && is_goal(value)),
+        None => !is_goal(name.trim_start_matches('-')),
+    });
+    let is_time = |word: &mut String| {
+        word.ends_with(char::is_alphabetic) && parse_duration(word).is_ok() && is_free(word)
+    };
+    let time = outline.bare.extract_if(.., is_time).next();
+    // Other tools call the limit of a wait its timeout.
+    let timeout = outline.options.iter().position(|(arg, _)| arg.get_id() == "timeout");
+    match (time, timeout) {
+        (Some(time), _) => outline.options[at].1.push(time),
+        (None, Some(timeout)) => {
+            outline.options[at].1 = outline.options[timeout].1.clone();
+            outline.options.remove(timeout);
+        }
+        (None, None) => {}
+    }
+    Ok(vec![outline])
+}
+
+pub async fn run(session: &mut Session, mut args: super::Args, limit: Duration) -> Result<(), CommandError> {
+    let (start, is_quiet) = (Instant::now(), std::mem::replace(&mut args.quiet, true));
+    let is_unhealthy =
+        |result: &Result<(), CommandError>| result.as_ref().is_err_and(|error| error.is_silent);
+    let mut health = report_once(session, &args).await;
+    let time = humantime::format_duration(limit);
+    if is_unhealthy(&health) && !is_quiet {
+        session.ui.say(&format!("waiting up to {time} until all is healthy"));
+    }
+    while is_unhealthy(&health) && start.elapsed() < limit {
+        tokio::time::sleep(POLL_INTERVAL.min(limit.saturating_sub(start.elapsed()))).await;
+        health = report_once(session, &args).await;
+    }
+    if !is_quiet {
+        report_once(session, &super::Args { quiet: false, ..args }).await?;
+        if is_unhealthy(&health) {
+            session.ui.say(&format!("still not healthy after {time}"));
+        }
+    }
+    health
+}
