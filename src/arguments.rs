@@ -69,6 +69,7 @@ impl Added {
 
 /// Flags that any command accepts, from the OS shell and at the prompt.
 #[derive(Debug, Clone, Default, Args)]
+#[command(args = Added::arguments::<AddedSettings>())]
 pub struct Settings {
     /// Output format: table, yaml, json or jsonl (default: depends on the command)
     #[arg(short = 'o', long = "output", global = true, value_name = "FORMAT", hide_possible_values = true,
@@ -92,6 +93,23 @@ pub struct Settings {
     /// Timeout per host reply, such as 5s or 500ms
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = GLOBAL_OPTIONS_HEADING)]
     pub timeout: Option<Duration>,
+}
+
+// The global flags that the released `Settings` lacks.
+#[derive(Debug, Args)]
+pub(crate) struct AddedSettings {
+    /// Refuse a change that lacks its target or is not in full form, like DKC_STRICT=1
+    #[arg(long, global = true, help_heading = GLOBAL_OPTIONS_HEADING)]
+    pub strict: bool,
+}
+
+/// Parses a switch in its usual spellings, such as `on`, `true`, `1` and `no`.
+pub fn parse_switch(word: &str) -> Result<bool, String> {
+    match word.to_lowercase().as_str() {
+        "on" | "true" | "yes" | "1" => Ok(true),
+        "off" | "false" | "no" | "0" => Ok(false),
+        _ => Err("expected on or off".into()),
+    }
 }
 
 impl Settings {

@@ -162,6 +162,17 @@ pub fn asked_output(words: &[String]) -> Option<Format> {
         .find_map(|name| Format::from_str(name, false).ok())
 }
 
+/// Returns whether the line has `--strict`, which applies before the line is read.
+pub(crate) fn asks_for_strict(words: &[String]) -> bool {
+    words.iter().take_while(|word| *word != "--").any(|word| word == "--strict")
+}
+
+/// Returns whether `DKC_STRICT` is on. A value that is neither on nor off counts as on, which is safer.
+pub(crate) fn is_strict_by_variable() -> bool {
+    let value = std::env::var_os("DKC_STRICT").filter(|value| !value.is_empty());
+    value.is_some_and(|value| crate::arguments::parse_switch(&value.to_string_lossy()) != Ok(false))
+}
+
 /// Returns the directory given with `--inventory`, even if the line is invalid.
 pub fn asked_inventory(words: &[String]) -> Option<&str> {
     option_values(words, "--inventory", None).pop()

@@ -146,7 +146,8 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         // The error may be a help page.
         parsed = cli::parse_program_with(&mut cli::program(), arguments.clone());
     }
-    let is_final = grammar::is_final(&mut parser, &arguments);
+    ui.set_strict(cli::asks_for_strict(&args) || cli::is_strict_by_variable());
+    let is_final = !ui.is_strict() && grammar::is_final(&mut parser, &arguments);
     let rewritten = if is_final { Ok(None) } else { rewrite_to_full_form(&args, &parsed, &ui) };
     match rewritten {
         Ok(None) => {}
@@ -203,7 +204,13 @@ fn rewrite_to_full_form(
         complete::use_directory(dir.into());
     }
     let inventory = complete::inventory().unwrap_or_default();
-    let context = grammar::Context { inventory, is_terminal: ui.screen().is_some(), ..Default::default() };
+    let context = grammar::Context {
+        inventory,
+        is_terminal: ui.screen().is_some(),
+        is_script: !ui.is_terminal(),
+        is_strict: ui.is_strict(),
+        ..Default::default()
+    };
     let reading = grammar::interpret(&line, &context)?;
     runner::print_remarks(ui, &reading);
     let mut lines = reading.lines;
@@ -225,6 +232,7 @@ fn start(
     complete::use_directory(store.dir().to_owned());
     let mode = Mode::from_command_line(&program)?;
     let is_interactive = matches!(mode, Mode::Prompt | Mode::Single) && ui.is_terminal();
+    ui.set_dry_run_only(program.settings.dry_run);
     let mut session = Session::new(store, ui, program.settings, interrupt, is_interactive, command_loop);
     let exit = runtime.block_on(async {
         runner::listen_to_signals(session.interrupt.clone());

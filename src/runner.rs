@@ -62,6 +62,7 @@ pub async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit
 
 /// Prints what the operator should know about the way in which a line was read.
 pub fn print_remarks(ui: &Ui, reading: &grammar::Reading) {
+    reading.warnings.iter().for_each(|warning| ui.warn(warning));
     reading.notes.iter().for_each(|note| ui.say(&format!("note: {note}")));
 }
 

@@ -138,7 +138,7 @@ verbs! {
     Resume(resume::Args) => resume::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
     Use(r#use::Args) => r#use::run, |_| Read(DryRun), &[Unknown];
-    Set(set::Args) => set::run, |_| Read(DryRun), &[];
+    Set(set::Args) + added => set::run, |_| Read(DryRun), &[];
     #[command(subcommand)]
     Audit(audit::Args) => audit::run, |_| Paged, &[];
     #[command(subcommand)]

@@ -1,5 +1,8 @@
 //! `set` shows or changes the settings of this session. They are not saved.
 
+use dkc_inventory::names::{is_one_edit, nearest};
+
+use crate::arguments::{Added, parse_switch};
 use crate::error::CommandError;
 use crate::session::Session;
 use crate::spellings::{self, has};
@@ -9,14 +12,65 @@ use serde::Serialize;
 
 /// Change a setting for this session, or show all
 #[derive(Debug, clap::Args)]
-#[command(after_help = "EXAMPLES\n  set\n  set output json\n  set output default\n  set timeout 10s")]
+#[command(
+    after_help = "EXAMPLES\n  set\n  set output json\n  set output default\n  set timeout 10s\n  set strict on\n  set dry-run on"
+)]
 #[command(add = Syntax::new().shares("set", owner))]
-pub struct Args {
+struct Change {
     /// Setting (default: show all)
-    #[arg(requires = "value")]
-    pub key: Option<Key>,
+    #[arg(requires = "value", ignore_case = true)]
+    key: Option<Name>,
     /// Value; default resets it
+    value: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Name {
+    /// Output format: table, yaml, json, jsonl
+    Output,
+    /// Timeout per host reply
+    Timeout,
+    /// Whether a change needs its target and its full form: on, off
+    Strict,
+    /// Whether every command is a dry run: on, off
+    #[value(aliases = ["dry_run", "dryrun"])]
+    DryRun,
+}
+
+/// The released form of the arguments. It is empty for a setting that [`Key`] lacks.
+#[derive(Debug)]
+pub struct Args {
+    pub key: Option<Key>,
     pub value: Option<String>,
+}
+
+impl clap::Args for Args {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        Change::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        Change::augment_args_for_update(command)
+    }
+}
+
+impl clap::FromArgMatches for Args {
+    fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Args, clap::Error> {
+        let Change { key, value } = Change::from_arg_matches(matches)?;
+        Ok(match key {
+            Some(Name::Output) => Args { key: Some(Key::Output), value },
+            Some(Name::Timeout) => Args { key: Some(Key::Timeout), value },
+            Some(Name::Strict | Name::DryRun) | None => Args { key: None, value: None },
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &clap::ArgMatches) -> Result<(), clap::Error> {
+        let newer = Args::from_arg_matches(matches)?;
+        if newer.key.is_some() {
+            *self = newer;
+        }
+        Ok(())
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -33,21 +87,26 @@ struct Setting {
     value: String,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let (Some(key), Some(value)) = (args.key, args.value) else {
+pub(crate) async fn run(session: &mut Session, _: Args, added: &Added) -> Result<(), CommandError> {
+    let Change { key: Some(key), value: Some(value) } = added.get()? else {
         show(session);
         return Ok(());
     };
     let bad = |cause: String| CommandError::usage(format!("invalid value '{value}'")).cause(cause);
     match (key, value.as_str()) {
-        (Key::Output, "default") => session.defaults.output = None,
-        (Key::Timeout, "default") => session.defaults.timeout = None,
-        (Key::Output, word) => {
+        (Name::Output, "default") => session.defaults.output = None,
+        (Name::Timeout, "default") => session.defaults.timeout = None,
+        (Name::Output, word) => {
             let format = <crate::ui::Format as clap::ValueEnum>::from_str(word, false)
                 .map_err(|_| bad("expected table, yaml, json, jsonl or default".into()))?;
             session.defaults.output = Some(format);
         }
-        (Key::Timeout, word) => {
+        (Name::Strict, word) => session.ui.set_strict(word != "default" && parse_switch(word).map_err(bad)?),
+        (Name::DryRun, word) => {
+            let is_on = word != "default" && parse_switch(word).map_err(bad)?;
+            session.defaults.dry_run = is_on || session.ui.is_dry_run_only();
+        }
+        (Name::Timeout, word) => {
             session.defaults.timeout = Some(crate::arguments::parse_duration(word).map_err(bad)?)
         }
     }
@@ -60,8 +119,11 @@ fn show(session: &Session) {
     });
     let output = output.unwrap_or_else(|| "default".into());
     let timeout = format!("{:?}", session.defaults.timeout.unwrap_or(crate::session::TIMEOUT_DEFAULT));
-    let settings =
-        [("output", output), ("timeout", timeout)].map(|(setting, value)| Setting { setting, value });
+    // Scripts of earlier releases expect two rows.
+    let switches = [("strict", session.ui.is_strict()), ("dry-run", session.defaults.dry_run)];
+    let switches = switches.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| (name, "on".to_owned()));
+    let settings = [("output", output), ("timeout", timeout)].into_iter().chain(switches);
+    let settings = settings.map(|(setting, value)| Setting { setting, value });
     let listing = Listing::of(&["setting", "value"], settings);
     match session.settings.output {
         Some(format) => session.ui.show(format, &listing),
@@ -74,14 +136,15 @@ fn show(session: &Session) {
 /// Decides by the first word alone whether the line changes a setting or stores a key.
 fn owner(_: &str, arguments: &[String], context: &Context) -> Owner {
     let [first, _, ..] = arguments else { return Owner::Dkc };
-    let is_setting =
-        !dkc_inventory::names::nearest(first, ["output", "timeout"].map(String::from)).is_empty();
+    let lower = first.to_lowercase();
+    let is_setting = !nearest(first, ["output", "timeout"].map(String::from)).is_empty()
+        || ["strict", "dry-run"].iter().any(|name| is_one_edit(&lower, name));
     let is_option = first == "-c";
     match spellings::noun(first) {
         _ if is_setting || is_option || is_parameter(first) || context.resolver().is_full_name(first) => {
             Owner::Dkc
         }
-        Some("namespace") if !has("namespace ns", &first.to_lowercase()) => Owner::Unclear,
+        Some("namespace") if !has("namespace ns", &lower) => Owner::Unclear,
         Some("cluster" | "namespace" | "config") => Owner::Dkc,
         _ => Owner::Redis,
     }

@@ -72,7 +72,7 @@ fn is_registered_host(word: &str, context: &Context) -> bool {
     word.parse::<HostAddress>().is_ok_and(|address| context.inventory.host(&address).is_some())
 }
 
-/// Returns whether the line is valid and cannot have a misplaced name. Unlike [`has_misplaced_name`], this
+/// Returns whether the line is valid and needs no further check. Unlike [`has_misplaced_name`], this
 /// does not build the whole command tree, which would take much of the time of a short command.
 pub fn is_final(parser: &mut Command, words: &[impl AsRef<OsStr>]) -> bool {
     fn has_bare_word(command: &Command, matches: &ArgMatches) -> bool {
@@ -88,7 +88,9 @@ pub fn is_final(parser: &mut Command, words: &[impl AsRef<OsStr>]) -> bool {
         return true;
     };
     let Syntax { misplaced, marks, .. } = Syntax::of(verb);
-    misplaced.is_none() && (LITERAL.iter().any(|mark| marks.contains(mark)) || !has_bare_word(parser, &line))
+    misplaced.is_none()
+        && !marks.contains(&Mark::Disruptive)
+        && (LITERAL.iter().any(|mark| marks.contains(mark)) || !has_bare_word(parser, &line))
 }
 
 /// Returns the line with every bare word in its place.

@@ -26,6 +26,7 @@ mod misspelling;
 mod mistake;
 mod path;
 mod redis;
+mod strict;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -48,6 +49,7 @@ pub struct Reading {
     pub lines: Vec<Words>,
     /// Remarks for the operator, such as another possible meaning.
     pub notes: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 impl From<Words> for Reading {
@@ -63,9 +65,10 @@ impl Reading {
     }
 }
 
-/// Reads a line that is about to run.
+/// Reads a line that is about to run, and applies the rules for scripts.
 pub fn interpret(words: &[String], context: &Context) -> Result<Reading, CommandError> {
-    rewrite(words, context).map_err(|error| advice::complete_advice(error, words, context))
+    let reading = rewrite(words, context).and_then(|reading| strict::check(reading, words, context));
+    reading.map_err(|error| advice::complete_advice(error, words, context))
 }
 
 /// Returns only the full form of a line.

@@ -16,6 +16,10 @@ pub struct Context {
     pub is_terminal: bool,
     /// Whether a Redis transaction is open, so that `set` and `exec` belong to it.
     pub is_in_transaction: bool,
+    /// Whether nobody reads a plan before it runs.
+    pub is_script: bool,
+    /// Whether a change needs its target and its full form.
+    pub is_strict: bool,
 }
 
 impl Context {
@@ -26,6 +30,8 @@ impl Context {
             cluster: session.current_cluster.clone(),
             is_terminal: session.is_interactive && session.ui.columns().is_some(),
             is_in_transaction: session.console.is_in_transaction,
+            is_script: !session.is_interactive && !session.ui.is_remote(),
+            is_strict: session.ui.is_strict(),
         }
     }
 

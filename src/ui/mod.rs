@@ -54,6 +54,8 @@ struct Inner {
     has_color: bool,
     stdout_failure: Mutex<Option<std::io::Error>>,
     is_paging: AtomicBool,
+    is_strict: AtomicBool,
+    is_dry_run_only: AtomicBool,
     /// Whether the running command has changed anything, if it has said so.
     change: Mutex<Option<bool>>,
     questions: ask::Questions,
@@ -88,6 +90,24 @@ impl Ui {
 
     fn is_stdout_terminal(&self) -> bool {
         self.inner.is_stdout_terminal.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this interface takes a change only in full form and with its target.
+    pub(crate) fn is_strict(&self) -> bool {
+        self.inner.is_strict.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the program was started with `--dry-run`, which no line can turn off.
+    pub(crate) fn is_dry_run_only(&self) -> bool {
+        self.inner.is_dry_run_only.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_dry_run_only(&self, is_dry_run: bool) {
+        self.inner.is_dry_run_only.store(is_dry_run, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_strict(&self, is_strict: bool) {
+        self.inner.is_strict.store(is_strict, Ordering::Relaxed);
     }
 
     /// Sets whether [`Ui::data`] may show long text in a pager.
