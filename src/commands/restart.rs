@@ -1,7 +1,10 @@
 //! `restart` stops and starts nodes. With `--rolling`, it restarts one server at a time while the cluster
 //! keeps serving.
 
-use dkc_inventory::plan::{self, RestartRequest, Target};
+use dkc_inventory::model::Inventory;
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::plan::{self, Plan, RestartRequest, Target};
+use dkc_inventory::status::ClusterReport;
 
 use super::shared_forms;
 use crate::arguments::{ClusterTarget, SlaveTarget};
@@ -13,7 +16,8 @@ use crate::syntax::{Mark, Syntax};
 /// Restart a cluster or slaves
 ///
 /// With --rolling, restarts one server at a time and waits until it serves again. Ctrl-C pauses it, and
-/// resume goes on.
+/// resume goes on. A restart that names neither a cluster nor a server does the same, if the cluster
+/// tolerates the failure of a server.
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  restart cluster -n c0 --rolling\n  restart cluster -n c0 --no 2\n  restart slave --id 0"
@@ -55,6 +59,7 @@ pub struct ClusterArgs {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let is_bare = matches!(&args, Args::Cluster(args) if args.target.of.name.is_none() && args.target.no.is_empty() && !args.allow_no_quorum);
     let (target, rolling, at_once, allow_no_quorum) = match args {
         Args::Cluster(args) => {
             (super::start::servers(session, &args.target)?, args.rolling, args.at_once, args.allow_no_quorum)
@@ -66,6 +71,22 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let at_once = at_once.map_or(1, usize::from);
     let request =
         RestartRequest { operation: operation::begin(session), target, rolling, at_once, allow_no_quorum };
-    let plan = plan::restart(&inventory, &observed, &request).map_err(operation::refused("restart"))?;
+    let rolling_plan =
+        (is_bare && !rolling).then(|| server_by_server(&inventory, &observed, &request)).flatten();
+    let plan = rolling_plan
+        .map_or_else(|| plan::restart(&inventory, &observed, &request), Ok)
+        .map_err(operation::refused("restart"))?;
     operation::carry_out(session, plan, InventoryChanges::default()).await
+}
+
+/// Returns the plan of a rolling restart, if that can keep the cluster serving.
+fn server_by_server(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &RestartRequest,
+) -> Option<Plan> {
+    let Target::Servers { cluster, .. } = &request.target else { return None };
+    ClusterReport::of(inventory, observed, cluster)
+        .filter(|report| report.tolerates.is_some_and(|failures| failures > 0))?;
+    plan::restart(inventory, observed, &RestartRequest { rolling: true, ..request.clone() }).ok()
 }
