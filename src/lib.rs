@@ -65,6 +65,7 @@ mod commands;
 mod complete;
 pub mod error;
 mod grammar;
+mod host_range;
 pub mod interrupt;
 mod legacy_commands;
 pub mod moment;

@@ -9,7 +9,7 @@
 //! | host | `h2.example.org`, `h2`, its alias in `~/.ssh/config` |
 //! | group | `@rack1`, `rack1` |
 //!
-//! Commas separate several words, and `all` means every host.
+//! Commas separate several words, `h[1-3]` is a range of hosts, and `all` means every host.
 //!
 //! *Invariant:* the operator's names come before dkc's forms. Among them, the order is cluster, host, group
 //! and short host name.
@@ -23,6 +23,7 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::names::{nearest, suggestion};
 
 use crate::error::{CommandError, codes};
+use crate::host_range::HostRange;
 use crate::spellings;
 
 /// The command that lists the nodes with their hosts.
@@ -206,11 +207,20 @@ impl<'a> Resolver<'a> {
     /// Returns whether the word is a registered name. A bare number is not, because it may be any value.
     pub fn is_name(&self, word: &str) -> bool {
         word.parse::<u32>().is_err() && word.split(',').any(|part| !self.meanings(part).is_empty())
+            || self.hosts_in_range(word).is_some()
+    }
+
+    /// Expands a range whose first host is registered.
+    fn hosts_in_range(&self, word: &str) -> Option<Vec<String>> {
+        let hosts = HostRange::parse(word)?.hosts().ok()?;
+        matches!(self.meanings(&hosts[0])[..], [Entity::Host(_), ..]).then_some(hosts)
     }
 
     /// Like [`Resolver::is_name`], without short host names. Such a name is often also a key or a new name.
     pub fn is_full_name(&self, word: &str) -> bool {
-        self.is_name(word) && (self.registered(word).is_some() || self.hosts_with_short_name(word).is_empty())
+        self.is_name(word)
+            && HostRange::parse(word).is_none()
+            && (self.registered(word).is_some() || self.hosts_with_short_name(word).is_empty())
     }
 
     fn cluster_named(&self, word: &str) -> Option<&'a ClusterName> {
@@ -267,6 +277,9 @@ impl<'a> Resolver<'a> {
         let (mut found, mut resolver, mut unused) = (Vec::new(), *self, kind);
         let (mut is_after_cluster, mut typed_noun) = (false, None);
         let parts = |word: &'_ String| {
+            if let Some(hosts) = self.hosts_in_range(word) {
+                return hosts;
+            }
             let is_list = self.is_name(word) || word.split(',').all(|item| item.parse::<u32>().is_ok());
             let parts = word.split(|c| is_list && c == ',').filter(|part| !is_list || !part.is_empty());
             parts.map(str::to_owned).collect::<Vec<_>>()

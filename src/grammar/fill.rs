@@ -11,6 +11,7 @@ use dkc_inventory::model::NodeName;
 
 use super::{Context, Words, mistake, tree};
 use crate::error::CommandError;
+use crate::host_range::HostRange;
 use crate::spellings::{self, FILLERS, READ_ONLY_VERBS, has};
 use crate::syntax::{Mark, Outline, Positional, Shape, Slots, Syntax, slots};
 use crate::target::{self, Entity, Kind, Mention, Resolver};
@@ -64,7 +65,8 @@ pub fn has_misplaced_name(outline: &Outline, context: &Context) -> bool {
         (Positional::Text(_), [Entity::Cluster(_)]) => outline.is(Mark::ClusterBeforeText) && takes_cluster,
         _ => false,
     };
-    Syntax::of(outline.commands[0]).misplaced.is_some_and(|check| check(outline, context))
+    outline.has_host_range()
+        || Syntax::of(outline.commands[0]).misplaced.is_some_and(|check| check(outline, context))
         || !LITERAL.iter().any(|mark| outline.is(*mark)) && outline.bare.iter().enumerate().any(is_misplaced)
 }
 
@@ -82,6 +84,9 @@ pub fn is_final(parser: &mut Command, words: &[impl AsRef<OsStr>]) -> bool {
             matches.subcommand().and_then(|(name, below)| Some((command.find_subcommand(name)?, below)));
         command.get_positionals().any(is_typed)
             || below.is_some_and(|(command, below)| has_bare_word(command, below))
+    }
+    if words.iter().any(|word| word.as_ref().to_str().and_then(HostRange::parse).is_some()) {
+        return false;
     }
     let Ok(line) = parser.try_get_matches_from_mut(words) else { return false };
     let Some(verb) = line.subcommand_name().and_then(|name| parser.find_subcommand(name)) else {

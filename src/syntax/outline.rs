@@ -6,6 +6,7 @@ use super::flag::{Flag, is_option};
 use super::slots::{self, Slots};
 use super::{Context, Mark, Syntax, Words};
 use crate::error::{CommandError, codes};
+use crate::host_range::{self, HostRange};
 use crate::spellings::{TARGET_OPTIONS, has, rows};
 use crate::target::{Entity, Kind};
 use crate::ui::Format;
@@ -147,8 +148,26 @@ impl Outline {
         self.syntaxes().any(|syntax| syntax.marks.contains(&mark))
     }
 
-    /// Applies the command's own forms, and returns the commands that the line stands for.
-    pub fn prepared(self, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    fn takes_bare_hosts(&self) -> bool {
+        self.command().get_positionals().any(slots::takes_hosts)
+    }
+
+    /// Returns whether a range stands where the command takes hosts.
+    pub fn has_host_range(&self) -> bool {
+        let values =
+            self.options.iter().filter(|(arg, _)| slots::takes_hosts(arg)).flat_map(|(_, values)| values);
+        let bare = if self.takes_bare_hosts() { &self.bare[..] } else { &[] };
+        values.chain(bare).any(|word| HostRange::parse(word).is_some())
+    }
+
+    /// Expands ranges and applies the command's own forms. Returns the commands that the line stands for.
+    pub fn prepared(mut self, context: &Context) -> Result<Vec<Outline>, CommandError> {
+        if self.takes_bare_hosts() {
+            self.bare = host_range::expand(&self.bare)?;
+        }
+        for (_, values) in self.options.iter_mut().filter(|(arg, _)| slots::takes_hosts(arg)) {
+            *values = host_range::expand(values)?;
+        }
         let prepare = self.syntaxes().find_map(|syntax| syntax.prepare);
         match prepare {
             Some(prepare) => prepare(self, context),
