@@ -60,7 +60,6 @@ impl Typed {
 }
 
 /// Returns the help for a setting of Redis or memcached, or `None` if the name is not one.
-#[allow(dead_code)]
 pub(crate) fn explanation(name: &str) -> Option<String> {
     let typed = [Typed::find(name, "")?];
     let inventory = &crate::complete::inventory().unwrap_or_default();

@@ -5,7 +5,7 @@ mod search;
 
 use dkc_cluster::config::Parameter;
 
-pub use self::search::is_mentioned;
+pub use self::search::{best_matches, is_declared, is_mentioned};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::spellings::has;
@@ -174,6 +174,8 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
                     Parameter::named(&word.to_lowercase()).filter(|_| at == 0).map(parameter_help);
                 shown = parameter.or_else(|| value_help(&args.topic[..at], &page, word));
                 shown = shown.or_else(|| topic_help(word).filter(|_| at == 0));
+                let foreign =
+                    super::foreign_settings::explanation(word).filter(|_| at == 0 && shown.is_none());
                 let is_below_data = at == 1 && page.get_name() == "data";
                 let redis = redis_help(&args.topic[at..]).filter(|_| at == 0 || is_below_data);
                 let found = search::results(&root, &args.topic).filter(|_| {
@@ -183,7 +185,7 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
                     crate::legacy_commands::advice_for(&args.topic, crate::complete::inventory())
                         .map(|legacy_advice| format!("here: {legacy_advice}\n"))
                 });
-                let parts: Vec<String> = [shown, redis, found].into_iter().flatten().collect();
+                let parts: Vec<String> = [shown, foreign, redis, found].into_iter().flatten().collect();
                 shown = (!parts.is_empty()).then(|| parts.join("\n"));
                 shown.is_some().then_some(()).ok_or_else(|| {
                     // A search finds only pages that have all its words.

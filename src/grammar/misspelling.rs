@@ -10,9 +10,11 @@ use super::guess::{self, is_harmless};
 use super::tree::{self, message};
 use super::{Context, Words, join_words, read_suggested_line, split};
 use crate::cli::parse_line;
+use crate::commands::help;
 use crate::error::{CommandError, codes};
-use crate::spellings::has;
+use crate::spellings::{FILLERS, has};
 use crate::syntax::{Mark, Syntax};
+use crate::target::Kind;
 
 /// Returns the known words that are most similar to a misspelt one.
 pub fn similar(word: &str, known: impl IntoIterator<Item = String>) -> Words {
@@ -49,10 +51,11 @@ pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> Comman
     let word = &line[at];
     if let Some((what, closest)) = tree::unsupported(&word.to_lowercase()) {
         let error = CommandError::new(&codes::UNKNOWN_COMMAND, format!("dkc cannot {what}"));
-        return error.next(format!("help {closest}"));
+        let lines = [vec![format!("help {closest}")], related_help(&line[at + 1..], &[], context)].concat();
+        return error.next(lines.join("\n"));
     }
     if tree::is_any_verb(&word.to_lowercase()) {
-        let mut helps: Words = Vec::new();
+        let mut helps = related_help(&line[at + 1..], &line[at..=at], context);
         for (_, command) in tree::forms().filter(|(form, _)| has(form.verbs, &word.to_lowercase())) {
             let help = format!("help {}", command.split(" --").next().unwrap_or(command));
             helps.extend(Some(help).filter(|help| !helps.contains(help)));
@@ -72,16 +75,44 @@ pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> Comman
         let reading = dkc_resp::COMMANDS.iter().filter(|row| !row.is_write && row.name.len() > 3);
         similar_words = similar(word, reading.map(|row| row.name.to_owned()));
     }
-    let mut lines = corrections(line, at, &similar_words, "", context);
-    if lines.is_empty() {
-        let is_found = crate::commands::help::is_mentioned(tree::root(), word);
-        lines.push(if is_found { format!("help {word}") } else { "help     (lists all commands)".into() });
+    let corrected = corrections(line, at, &similar_words, "", context);
+    let mut lines = Vec::new();
+    if corrected.is_empty() || help::is_declared(tree::root(), word) {
+        lines = related_help(&line[at..=at], &[&line[..at], &line[at + 1..]].concat(), context);
     }
-    CommandError::new(&codes::UNKNOWN_COMMAND, format!("unknown command '{word}'")).next(lines.join("\n"))
+    lines.extend(corrected);
+    let mut error = CommandError::new(&codes::UNKNOWN_COMMAND, format!("unknown command '{word}'"));
+    if lines.is_empty() {
+        error = error.cause("dkc cannot do that under this name, and no help page has the word");
+        lines = related_help(&line[at + 1..], &[], context);
+        lines.push("help     (lists all commands)".into());
+    }
+    error.next(lines.join("\n"))
+}
+
+/// Returns advice with the help pages that best match the English words among `wanted`, and then `others`.
+pub fn related_help(wanted: &[String], others: &[String], context: &Context) -> Words {
+    let english = |words: &[String]| -> Words {
+        let words = words.iter().filter(|word| is_english(word) && !context.is_subject(word));
+        words.flat_map(|word| word.split('-')).filter(|part| !part.is_empty()).map(str::to_owned).collect()
+    };
+    help::best_matches(tree::root(), &english(wanted), &english(others))
+}
+
+/// Returns whether the word has no digits or punctuation, which most names and values have.
+pub fn is_english(word: &str) -> bool {
+    !word.is_empty() && word.chars().all(|c| c.is_ascii_alphabetic() || c == '-' || c == '_')
+}
+
+/// Returns whether the word is a misspelling of a cluster, a host or a noun.
+pub fn resembles_target(word: &str, context: &Context) -> bool {
+    let names = [Kind::Cluster, Kind::Host].into_iter().flat_map(|kind| context.resolver().all_of_kind(kind));
+    let nouns = Kind::ALL.map(|kind| kind.noun().to_owned());
+    !nearest(word, names.map(|entity| entity.to_string()).chain(nouns)).is_empty()
 }
 
 /// Returns the error for a word in the place of a subcommand. It is `None` if the command has a default and
-/// the word resembles no subcommand, because the word may then be a name.
+/// the word may be an argument of that.
 pub fn unknown_subcommand(
     commands: &[&'static Command],
     word: &str,
@@ -95,7 +126,17 @@ pub fn unknown_subcommand(
     let is_new_name =
         Syntax::of(command).marks.iter().any(|mark| matches!(mark, Mark::Registers | Mark::NewCluster))
             && word.len() < 4;
-    if has_default && (similar_words.is_empty() || is_new_name) {
+    let may_be_argument = !tree::has_actions(command)
+        || !Syntax::of(command).main.is_empty()
+        || !is_english(word)
+        || has(FILLERS, word)
+        || word == "all"
+        || Kind::from_noun(word).is_some()
+        || resembles_target(word, context)
+        || line.iter().any(|word| {
+            word.contains('/') || context.inventory.clusters.keys().any(|name| name.as_str() == word)
+        }) && Syntax::of(command).implies.is_some();
+    if has_default && (similar_words.is_empty() && may_be_argument || is_new_name) {
         return None;
     }
     let above = commands.iter().map(|command| command.get_name()).collect::<Vec<_>>().join(" ");
@@ -112,7 +153,14 @@ pub fn unknown_subcommand(
         let for_new_name = Syntax::of(command).instead.iter().filter(|(kinds, _)| kinds.is_empty());
         let with_word = |line: &str| split(line).iter().map(|part| part.replace("{}", word)).collect();
         lines.extend(for_new_name.filter_map(|(_, line)| guess::as_dry_run(with_word(line), context)));
-        lines.push(format!("help {above}"));
+        let page = format!("help {above}");
+        let related = related_help(&line[at..=at], &split(&above), context);
+        lines.push(page.clone());
+        // The subcommands say more than a page that merely mentions the word.
+        let is_useful = |other: &String| {
+            !other.starts_with(&format!("{page}  ")) && help::is_declared(tree::root(), word)
+        };
+        lines.extend(related.into_iter().filter(is_useful));
     }
     Some(error.next(lines.join("\n")))
 }

@@ -5,7 +5,7 @@ use clap::Arg;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::guess::{self, is_harmless};
-use super::misspelling::similar;
+use super::misspelling::{is_english, related_help, resembles_target, similar};
 use super::tree::{self, message};
 use super::{Context, Words, join_words, path, read_suggested_line, split};
 use crate::error::{CommandError, codes};
@@ -87,6 +87,15 @@ pub fn unexpected_word(outline: &Outline, mention: &Mention, context: &Context) 
         |slot: Option<&Arg>| slot.is_some_and(|arg| slots::is_repeatable(arg) || !outline.has_option(arg));
     let takes_name = [slots.cluster, slots.server, slots.slave].into_iter().any(open)
         || slots.positional == Positional::Selectors;
+    if takes_name
+        && mention.kind.is_none()
+        && is_english(word)
+        && !outline.is(Mark::TakesText)
+        && !resembles_target(word, context)
+        && let Some(error) = unknown_english_word(outline, word, context)
+    {
+        return error;
+    }
     if takes_name && !outline.is(Mark::TakesText) && !word.contains('=') {
         return context.resolver().unknown(mention);
     }
@@ -94,6 +103,27 @@ pub fn unexpected_word(outline: &Outline, mention: &Mention, context: &Context) 
     let is_data = outline.is(Mark::TakesText) && !outline.bare.is_empty();
     let error = if is_data { error.cause("put a value that contains spaces in quotes") } else { error };
     error.next(examples_advice(outline, context))
+}
+
+/// Returns the error for a word that was probably meant as a command, as in `upgrade status`. It is `None` if
+/// no help page has the word and the command has no choices to list.
+fn unknown_english_word(outline: &Outline, word: &str, context: &Context) -> Option<CommandError> {
+    let named = outline.path()[..outline.named].join(" ");
+    let subcommands =
+        crate::complete::subcommand_names(outline.commands[outline.named - 1]).map(str::to_owned);
+    let keywords = outline.slots().keyword.into_iter().flat_map(Arg::get_possible_values);
+    let choices: Words = subcommands.chain(keywords.map(|value| value.get_name().to_owned())).collect();
+    let mut lines = related_help(&[word.to_owned()], &split(&named), context);
+    if lines.is_empty() && outline.syntax().default.is_none() {
+        return None;
+    }
+    let page = format!("help {named}");
+    if !lines.iter().any(|line| line.starts_with(&format!("{page}  "))) {
+        lines.push(page);
+    }
+    let message = format!("'{word}' is neither a word of {named} nor a registered name");
+    let cause = (!choices.is_empty()).then(|| format!("{named} has {}", choices.join(", ")));
+    Some(CommandError::unchanged(&codes::UNKNOWN_NAME, message).causes(cause).next(lines.join("\n")))
 }
 
 /// Returns the error for a target that the command cannot act on.

@@ -3,11 +3,16 @@
 use clap::Command;
 use dkc_cluster::config::Parameter;
 
-use crate::spellings::{self, has};
+use crate::spellings::{self, FILLERS, has};
 use crate::syntax::{self, Syntax};
 
 /// The most results, which then still fit on a screen.
 const RESULTS_MAX: usize = 20;
+/// The most pages that an error recommends, and the most words of its line that are searched for.
+const MATCHES_MAX: usize = 3;
+const WORDS_MAX: usize = 4;
+const RANK_OF_MISSING_WORD: usize = 8;
+const REMARK_COLUMNS: usize = 48;
 const NAME_COLUMNS: usize = 32;
 const LINE_COLUMNS: usize = 79;
 
@@ -57,18 +62,16 @@ fn commands_for_spelling(root: &Command, word: &str) -> Vec<String> {
         let forms = syntax.forms.iter().filter(|form| has(form.verbs, word));
         found.extend(forms.map(|form| format!("{name} {}", form.adds).trim_end().to_owned()));
         let is_search_word = has(syntax.search, word) || has(syntax.search, word.trim_end_matches('s'));
-        if is_search_word
-            || has(syntax.synonyms, word)
-            || spellings::noun(word).is_some_and(|noun| has(syntax.nouns, noun))
-        {
+        if is_search_word || spellings::noun(word).is_some_and(|noun| has(syntax.nouns, noun)) {
             found.push(name);
         }
     }
     found
 }
 
-/// Returns the entries that have all the words, best first: in the name, in the summary, and in the details.
-fn find(root: &Command, words: &[String]) -> Vec<Entry> {
+/// Returns every entry with its rank for each word, which is `None` if it lacks the word. A lower rank is
+/// better: declared by the command, in the name, in the summary, and in the details.
+fn ranked(root: &Command, words: &[String]) -> Vec<(Vec<Option<usize>>, Entry)> {
     let mut all = Vec::new();
     collect_entries(root, "", &mut all);
     all.extend(Parameter::all().map(|parameter| Entry {
@@ -94,12 +97,67 @@ fn find(root: &Command, words: &[String]) -> Vec<Entry> {
             let place = texts.iter().position(starts_word).map(|place| 1 + 2 * place + is_option);
             commands.contains(&entry.name).then_some(0).or(place)
         };
-        words.iter().map(of_word).sum::<Option<usize>>()
+        words.iter().map(of_word).collect()
     };
-    let mut found: Vec<(usize, Entry)> =
-        all.into_iter().filter_map(|entry| Some((rank(&entry)?, entry))).collect();
+    all.into_iter().map(|entry| (rank(&entry), entry)).collect()
+}
+
+/// Returns the entries that have all the words, best first.
+fn find(root: &Command, words: &[String]) -> Vec<Entry> {
+    let total = |(ranks, entry): (Vec<Option<usize>>, Entry)| {
+        Some((ranks.into_iter().sum::<Option<usize>>()?, entry))
+    };
+    let mut found: Vec<(usize, Entry)> = ranked(root, words).into_iter().filter_map(total).collect();
     found.sort_by_key(|(rank, _)| *rank);
     found.into_iter().map(|(_, entry)| entry).collect()
+}
+
+/// Returns whether some command declares the word, as a synonym or for searches.
+pub fn is_declared(root: &Command, word: &str) -> bool {
+    !commands_for_spelling(root, &word.to_lowercase()).is_empty()
+}
+
+/// Returns lines of advice for the pages that best match the words of a line that missed. A page must have
+/// one of the `wanted` words, and the `others` only improve its rank.
+pub fn best_matches(root: &Command, wanted: &[String], others: &[String]) -> Vec<String> {
+    let is_searched = |word: &&String| word.len() > 2 && !has(FILLERS, word) || is_declared(root, word);
+    let wanted: Vec<String> = wanted.iter().take(WORDS_MAX).filter(is_searched).cloned().collect();
+    let words: Vec<String> =
+        wanted.iter().chain(others.iter().take(WORDS_MAX).filter(is_searched)).cloned().collect();
+    let mut found = if wanted.is_empty() { Vec::new() } else { ranked(root, &words) };
+    let rank_of = |ranks: &[Option<usize>]| ranks[..wanted.len()].iter().flatten().copied().min();
+    // Beside a command that declares the word, only a page that has all the words is worth reading.
+    let is_declared = found.iter().any(|(ranks, _)| rank_of(ranks) == Some(0));
+    found.retain(|(ranks, _)| {
+        rank_of(ranks).is_some_and(|rank| {
+            rank == 0 || !is_declared || ranks.len() > 1 && ranks.iter().all(Option::is_some)
+        })
+    });
+    found.sort_by_key(|(ranks, _)| {
+        let weighted = |(at, rank): (usize, &Option<usize>)| {
+            rank.unwrap_or(RANK_OF_MISSING_WORD) * if at < wanted.len() { 3 } else { 1 }
+        };
+        ranks.iter().enumerate().map(weighted).sum::<usize>()
+    });
+    let mut pages = std::collections::BTreeSet::new();
+    let advice = found.iter().filter_map(|(_, Entry { name, summary, .. })| {
+        let (page, remark) = match name.split_once(" --") {
+            Some((page, option)) => (page, format!("--{option}: {summary}")),
+            None => (name.as_str(), summary.clone()),
+        };
+        pages.insert(page).then(|| format!("help {page}     ({})", shortened(&remark, REMARK_COLUMNS)))
+    });
+    advice.take(MATCHES_MAX).collect()
+}
+
+/// Returns the first line of a text, cut after a word if it is too wide.
+fn shortened(text: &str, columns: usize) -> String {
+    let mut line = text.lines().next().unwrap_or_default().to_owned();
+    if line.len() > columns {
+        let end = line[..line.floor_char_boundary(columns - 1)].rfind(' ').unwrap_or(0);
+        line.replace_range(end.., " …");
+    }
+    line
 }
 
 /// Returns whether a search for the word finds anything.
@@ -112,12 +170,7 @@ pub fn results(root: &Command, words: &[String]) -> Option<String> {
     let found = Some(find(root, words)).filter(|found| !found.is_empty())?;
     let mut text = format!("Help that mentions {}:\n", words.join(" "));
     for Entry { name, summary, .. } in found.iter().take(RESULTS_MAX) {
-        let mut line = format!("  {name:<NAME_COLUMNS$} {}", summary.lines().next().unwrap_or_default());
-        if line.len() > LINE_COLUMNS {
-            let end = line[..line.floor_char_boundary(LINE_COLUMNS - 1)].rfind(' ').unwrap_or(0);
-            line.replace_range(end.., " …");
-        }
-        text += &(line + "\n");
+        text += &(shortened(&format!("  {name:<NAME_COLUMNS$} {summary}"), LINE_COLUMNS) + "\n");
     }
     if found.len() > RESULTS_MAX {
         text += &format!("  and {} more; add a word to narrow the search\n", found.len() - RESULTS_MAX);
