@@ -291,13 +291,6 @@ pub fn completion_script(shell: Shell) -> std::io::Result<String> {
     String::from_utf8(script).map_err(std::io::Error::other)
 }
 
-/// Answers an OS shell's request for completions. Returns false if this invocation is not such a request.
-pub fn answer_os_shell(program: fn() -> clap::Command) -> bool {
-    let completing = clap_complete::CompleteEnv::with_factory(program).var(COMPLETE_VARIABLE);
-    let current_dir = std::env::current_dir().ok();
-    completing.try_complete(std::env::args_os(), current_dir.as_deref()).unwrap_or(true)
-}
-
 /// A candidate for the last word of a line, with its description.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Suggestion {

@@ -75,6 +75,7 @@ mod passphrase;
 mod repl;
 mod runner;
 pub mod session;
+mod shell_completion;
 mod spellings;
 pub mod store;
 mod syntax;
@@ -116,7 +117,7 @@ pub fn main() -> ExitCode {
             None => dkcd::main_from(rest),
         };
     }
-    if complete::answer_os_shell(cli::program) {
+    if shell_completion::answer() {
         return ExitCode::SUCCESS;
     }
     run(arguments)
