@@ -20,6 +20,8 @@
 
 pub mod advice;
 pub mod assist;
+#[cfg(test)]
+mod bounds;
 mod fill;
 mod guess;
 mod misspelling;

@@ -14,7 +14,7 @@ use crate::syntax::{Positional, Slots};
 
 /// Returns an inventory with the cluster c0 on h1 to h3, its slave 0 on h4, and h5 to h7 in the group
 /// `spare`. h2 is also the group `rack2`. `more` adds the cluster c1 on h6, and the slave 1 on h2.
-fn context(more: bool) -> Context {
+pub(super) fn context(more: bool) -> Context {
     let mut inventory = Inventory::empty();
     for (hosts, group) in [("h1 h3 h4", ""), ("h2", "rack2"), ("h5 h6 h7", "spare")] {
         let hosts = hosts.split(' ').map(|host| host.parse().unwrap()).collect();

@@ -1,5 +1,8 @@
 //! Separates a line into its command, its options and its bare words.
 
+use std::iter::Peekable;
+use std::vec::IntoIter;
+
 use clap::{Arg, Command, ValueEnum as _};
 
 use super::flag::{Flag, is_option};
@@ -61,6 +64,7 @@ impl Outline {
                 if takes_program { &mut outline.program } else { &mut outline.bare }.extend(words.by_ref());
             } else if is_option(&word) {
                 outline.take_option(&word, &mut words);
+                outline.refuse_password(&word, &mut words, context);
             } else if takes_program
                 && !has_separator
                 && outline.bare.last().is_some_and(|before| !is_target(before, &word, words.peek()))
@@ -74,7 +78,26 @@ impl Outline {
         outline
     }
 
-    fn take_option(&mut self, word: &str, words: &mut std::iter::Peekable<std::vec::IntoIter<String>>) {
+    /// A flag such as `--sudo-password` takes no value. A word after it may be the password, and must not
+    /// become one more host, which the audit log would record.
+    fn refuse_password(&mut self, flag: &str, words: &mut Peekable<IntoIter<String>>, context: &Context) {
+        let is_switch = self
+            .options
+            .last()
+            .is_some_and(|(arg, _)| arg.get_long() == flag.strip_prefix("--") && !slots::takes_value(arg));
+        let has_hosts = self.bare.len() > usize::from(self.is(Mark::NewCluster) && !self.has("name"));
+        let is_unknown = |word: &String| !is_option(word) && !context.resolver().is_name(word);
+        if flag.ends_with("password")
+            && is_switch
+            && has_hosts
+            && self.takes_bare_hosts()
+            && words.next_if(is_unknown).is_some()
+        {
+            self.unknown.push((format!("{flag} VALUE"), None));
+        }
+    }
+
+    fn take_option(&mut self, word: &str, words: &mut Peekable<IntoIter<String>>) {
         let command = self.command();
         let Some(mut flag) = Flag::parse(word) else { return self.unknown.push((word.to_owned(), None)) };
         if word.len() > 2 && slots::option(command, &word[1..]).is_some() {

@@ -4,6 +4,7 @@
 use std::io::Write;
 use std::process::{Output, Stdio};
 
+use crate::loopback::Loopback;
 use crate::transcripts::Stage;
 
 /// Runs the program with arguments and standard input.
@@ -276,6 +277,105 @@ fn completion_in_a_shell_knows_the_inventory() {
         .output()
         .expect("the program runs");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "10.0.0.1\n10.0.0.2\n10.0.0.3");
+}
+
+#[test]
+fn every_os_shell_completes_the_short_forms_of_the_prompt() {
+    let stage = registered();
+    for (line, want) in [
+        ("stop c0/s", "c0/slave0"),
+        ("restart c0 --ro", "--rolling"),
+        ("-o json shrink c0 No.2", "No.2"),
+        ("modify c0 log_level = deb", "debug"),
+        ("drai", "drain"),
+        ("hgeta", "hgetall"),
+        ("status --inv", "--inventory"),
+        ("--inventory missing stop c0/s", ""),
+    ] {
+        for shell in ["bash", "zsh", "fish"] {
+            let mut program = stage.program();
+            program.env("DKC_COMPLETE", shell).args(["--", "dkc"]).args(line.split(' '));
+            if shell != "fish" {
+                program.env("_CLAP_COMPLETE_INDEX", line.split(' ').count().to_string());
+            }
+            let text = String::from_utf8(program.output().expect("it runs").stdout).expect("text");
+            let words: Vec<&str> = text.lines().filter_map(|line| line.split(['\t', ':']).next()).collect();
+            assert_eq!(words.join(" "), want, "{shell}: {line}");
+        }
+    }
+}
+
+#[test]
+fn a_strict_script_needs_the_target_and_the_full_form_of_a_change() {
+    let stage = registered();
+    for (line, want) in [
+        ("restart --yes", 2),
+        ("stop cluster --yes", 2),
+        ("exec host -- uname", 2),
+        ("modify c0 log_level=debug", 2),
+        ("modify config log_level=debug", 2),
+        ("modify config -c c0 log_level=debug", 0),
+        ("show c0", 0),
+    ] {
+        let words: Vec<&str> = line.split(' ').collect();
+        for output in [
+            run(&stage, &[&["--strict"], &words[..]].concat(), b""),
+            run(&stage, &["--strict", "-c", line], b""),
+            run(&stage, &[], format!("set strict on\n{line}\n").as_bytes()),
+            stage.program().env("DKC_STRICT", "1").args(&words).output().expect("it runs"),
+        ] {
+            let text = String::from_utf8_lossy(&output.stderr);
+            assert_eq!(
+                (output.status.code(), text.contains("strict mode")),
+                (Some(want), want != 0),
+                "{line}: {text}"
+            );
+        }
+    }
+    check_exit(&stage, "--strict -c 'use cluster c0; modify config log_level=info'", 0);
+    check_exit(&stage, "--strict -c 'set strict off; modify c0 log_level=warn'", 0);
+}
+
+#[test]
+fn the_setting_dry_run_applies_to_later_lines_and_cannot_undo_the_flag() {
+    let stage = Stage::empty();
+    check_exit(&stage, "-c 'set dry-run true; register host h1; set dry-run off; register host h2'", 0);
+    check_exit(&stage, "--dry-run -c 'set dry-run off; register host h3'", 0);
+    assert_eq!(run(&stage, &["list", "host"], b"").stdout, b"h2\n");
+}
+
+#[test]
+fn show_config_can_be_limited_to_one_parameter() {
+    let output = run(&registered(), &["config", "get", "log_level", "-o", "jsonl"], b"");
+    let document: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one document");
+    assert_eq!(document["parameter"], "log_level");
+}
+
+#[test]
+fn a_bare_restart_keeps_serving_and_a_script_can_wait_for_health() {
+    let (loopback, _) = Loopback::bootstrapped();
+    loopback.ok("status cluster -n c0 --wait=2m");
+    let steps = |line: &str| {
+        let output = loopback.run(&format!("{line} --dry-run -o json"));
+        let plan: serde_json::Value = serde_json::from_slice(&output.stdout).expect("a plan");
+        plan["steps"].as_array().expect("steps").len()
+    };
+    assert_eq!(steps("restart"), steps("restart c0 --rolling"));
+    assert_ne!(steps("restart"), steps("restart c0"));
+    let is_warned =
+        |line: &str| loopback.run(line).stderr.starts_with(b"warning: restart cluster names no target");
+    assert!(is_warned("restart cluster --dry-run") && !is_warned("restart c0 --dry-run"));
+    loopback.ok("stop c0/2 --yes");
+    let output = loopback.run("status cluster -n c0 --short --wait=1s");
+    assert!(
+        !output.status.success() && output.stderr.ends_with(b"still not healthy after 1s\n"),
+        "{output:?}"
+    );
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| loopback.ok("status cluster -n c0 --short --wait=2m"));
+        loopback.ok("start c0/2 --yes");
+        assert!(waiting.join().expect("the wait ends").contains("c0: running"));
+    });
 }
 
 #[test]
