@@ -18,11 +18,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, NodeAddress, SlaveId};
-use dkc_base::text::join;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::names::{nearest, suggestion};
+use dkc_inventory::names::nearest;
 
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::host_range::HostRange;
 use crate::spellings;
 
@@ -396,11 +395,11 @@ impl<'a> Resolver<'a> {
         if let [noun] = &nearest(word, nouns)[..] {
             let error =
                 CommandError::new(&codes::UNKNOWN_NAME, format!("'{word}' is not a noun or registered name"));
-            return error.now("nothing changed").next(format!("did you mean {noun}?"));
+            return error.now("nothing changed").next(remedy::replace(word, [noun]));
         }
         let (message, more) = if is_open { ("host or cluster", "\nlist cluster") } else { (message, "") };
         CommandError::unchanged(&codes::UNKNOWN_NAME, format!("{message} {name} is not registered"))
-            .next(suggestion(word, known, noun).join("\n") + more)
+            .next(remedy::similar_names(word, known, noun) + more)
     }
 }
 
@@ -411,8 +410,7 @@ pub fn ambiguous(word: &str, meanings: &[Entity]) -> CommandError {
         other => format!("{} {other}", other.kind().noun()),
     });
     let message = format!("'{word}' is ambiguous: {}", descriptions.collect::<Vec<_>>().join(", "));
-    CommandError::unchanged(&codes::AMBIGUOUS, message)
-        .next(format!("did you mean {}?", join(meanings, ", ")))
+    CommandError::unchanged(&codes::AMBIGUOUS, message).next(remedy::replace(word, meanings))
 }
 
 /// The hosts and nodes that a list of words names. `nodes` does not include the nodes of a selected host.

@@ -6,7 +6,7 @@ mod search;
 use dkc_cluster::config::Parameter;
 
 pub use self::search::{best_matches, is_declared, is_mentioned};
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, Exit, codes, remedy};
 use crate::session::Session;
 use crate::spellings::has;
 use crate::syntax::{Mark, Syntax};
@@ -252,7 +252,7 @@ fn unknown_topic(word: &str, within: &clap::Command) -> CommandError {
     let similar_words = crate::complete::similar_subcommands(within, word);
     CommandError::new(&codes::UNKNOWN_COMMAND, format!("no help for '{word}'")).next(
         match similar_words.is_empty() {
-            false => format!("did you mean {}?", similar_words.join(", ")),
+            false => remedy::replace(word, &similar_words),
             true if topics.is_empty() || topics.len() > TOPICS_LISTED_MAX => "help".into(),
             true => format!("one of {}", topics.join(", ")),
         },

@@ -8,7 +8,7 @@ use super::guess::{self, is_harmless};
 use super::misspelling::{is_english, related_help, resembles_target, similar};
 use super::tree::{self, message};
 use super::{Context, Words, join_words, path, read_suggested_line, split};
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::legacy_commands;
 use crate::spellings::has;
 use crate::syntax::{Mark, Outline, Positional, slots};
@@ -63,7 +63,7 @@ pub fn misspelt_keyword(arg: &Arg, words: &[String], context: &Context) -> Optio
     let similar_words =
         similar(word, arg.get_possible_values().iter().map(|value| value.get_name().to_owned()));
     let error = CommandError::usage(format!("unknown word '{word}'"));
-    (!similar_words.is_empty()).then(|| error.next(format!("did you mean {}?", similar_words.join(", "))))
+    (!similar_words.is_empty()).then(|| error.next(remedy::replace(word, &similar_words)))
 }
 
 /// Returns the error for a noun without a name, as in `stop server`.
@@ -181,8 +181,10 @@ pub fn parser_error(error: &clap::Error, outline: &Outline, context: &Context) -
         ErrorKind::MissingRequiredArgument => missing_arguments(error, outline, context),
         _ => {
             let answer = CommandError::usage(message(error));
-            match error.get(ContextKind::SuggestedValue) {
-                Some(ContextValue::String(value)) => answer.next(format!("did you mean {value}?")),
+            match (error.get(ContextKind::InvalidValue), error.get(ContextKind::SuggestedValue)) {
+                (Some(ContextValue::String(word)), Some(ContextValue::String(value))) => {
+                    answer.next(remedy::replace(word, [value]))
+                }
                 _ => answer.next(examples_advice(outline, context)),
             }
         }
