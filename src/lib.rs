@@ -63,6 +63,7 @@ mod behaviour;
 pub mod cli;
 mod commands;
 mod complete;
+mod environment;
 pub mod error;
 mod grammar;
 mod host_range;
@@ -106,6 +107,7 @@ use ui::Ui;
 /// is invoked as `dkcd` or as `dkc daemon`. It also runs as a helper for ssh and for the tab completion of
 /// the OS shell.
 pub fn main() -> ExitCode {
+    environment::trim_variables();
     dkc_platform::names::keep_to_files();
     let arguments: Vec<OsString> = std::env::args_os().collect();
     if let Some(status) = world::askpass::run_if_helper(&arguments) {
