@@ -55,6 +55,7 @@ pub fn has_misplaced_name(outline: &Outline, context: &Context) -> bool {
     let is_misplaced = |(at, word): (usize, &String)| match (slots.positional, &resolver.meanings(word)[..]) {
         (Positional::Hosts | Positional::Addresses, _) if is_registered_host(word, context) => false,
         (Positional::Hosts | Positional::Addresses, [Entity::Cluster(_)]) => takes_cluster,
+        (_, [Entity::Node(_), ..]) if may_be_new_host(outline, word) => false,
         (Positional::Hosts | Positional::Addresses, [Entity::Node(_), ..]) => !word.contains(':'),
         (Positional::Hosts, [Entity::Group(_)]) => !outline.is(Mark::AnyHosts),
         (Positional::Hosts | Positional::Addresses, [Entity::Host(_), ..]) => true,
@@ -68,6 +69,13 @@ pub fn has_misplaced_name(outline: &Outline, context: &Context) -> bool {
     outline.has_host_range()
         || Syntax::of(outline.commands[0]).misplaced.is_some_and(|check| check(outline, context))
         || !LITERAL.iter().any(|mark| outline.is(*mark)) && outline.bare.iter().enumerate().any(is_misplaced)
+}
+
+/// Returns whether a word such as `node1` is a new host, because the command has no place for a node.
+fn may_be_new_host(outline: &Outline, word: &str) -> bool {
+    let slots = outline.slots();
+    let prefix = word.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
+    slots.positional == Positional::Addresses && slots.server.is_none() && Kind::from_noun(prefix).is_some()
 }
 
 fn is_registered_host(word: &str, context: &Context) -> bool {
@@ -224,6 +232,9 @@ impl Filler<'_> {
 
     fn take(&mut self, mut mention: Mention) -> Result<(), CommandError> {
         let Slots { server, slave, positional, .. } = self.slots;
+        if may_be_new_host(&self.outline, &mention.word) {
+            mention.meanings.retain(|entity| !matches!(entity, Entity::Node(_)));
+        }
         let has_cluster = self.slots.cluster.is_none_or(|arg| self.outline.has_option(arg));
         if has_cluster
             && let Some(host) = self
@@ -270,7 +281,9 @@ impl Filler<'_> {
     }
 
     fn requires_slave(&self) -> bool {
-        self.slots.slave.is_some_and(Arg::is_required_set)
+        self.slots.slave.is_some_and(|arg| {
+            arg.is_required_set() && (slots::is_repeatable(arg) || !self.outline.has_option(arg))
+        })
     }
 
     /// Places a target that is not the command's cluster.

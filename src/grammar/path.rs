@@ -108,6 +108,11 @@ fn with_dkc_verb_first(mut words: Words, context: &Context) -> Option<(Words, Op
         // `list backups`, `rotate certs`
         if let Some((object, command)) = tree::manager(noun).filter(|(object, _)| *object != verb) {
             match subcommand(command, &verb) {
+                // In `where key`, the noun is the key.
+                Some(own)
+                    if words.len() == 2
+                        && own.get_positionals().any(clap::Arg::is_required_set)
+                        && tree::form(&verb, None).is_some_and(|form| form.starts_with(object)) => {}
                 Some(own) => return Some((line(&format!("{object} {}", own.get_name()), 2), None)),
                 None if has(READ_ONLY_VERBS, &verb) => return Some((line(object, 2), None)),
                 None => {}
