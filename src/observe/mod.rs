@@ -94,6 +94,16 @@ impl Scope {
 
 /// Observes every host of the scope. The result has exactly those hosts.
 pub async fn observe(world: &World, inventory: &Inventory, scope: &Scope) -> ObservedState {
+    observe_awaiting(world, inventory, scope, &BTreeSet::new()).await
+}
+
+/// Like [`observe`], but the `awaited` hosts get the normal timeouts even if their servers are DOWN.
+pub(crate) async fn observe_awaiting(
+    world: &World,
+    inventory: &Inventory,
+    scope: &Scope,
+    awaited: &BTreeSet<HostAddress>,
+) -> ObservedState {
     let known: Vec<_> = scope.hosts.iter().filter_map(|a| Some((a, inventory.hosts.get(a)?))).collect();
     world.expect(known.iter().copied());
     world.meet(known.into_iter()).await;
@@ -108,7 +118,7 @@ pub async fn observe(world: &World, inventory: &Inventory, scope: &Scope) -> Obs
             on_host.iter().filter_map(|node| roll_views.remove_entry(node)).collect();
         async move {
             let query = ask_host(world, inventory, scope, address, daemons, roll_views);
-            let view = match lost {
+            let view = match lost.as_ref().filter(|_| !awaited.contains(address)) {
                 None => query.await,
                 Some(lost) => {
                     let entry =

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dkc_base::ids::ClusterName;
+use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::forecast::{Leave, Recheck, Turn};
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::Execution;
 use super::host::{StepError, pause};
 use super::leave::LeaveAnswer;
-use crate::observe::{DOWN_TIMEOUT, Scope, observe};
+use crate::observe::{DOWN_TIMEOUT, Scope, observe_awaiting};
 use crate::session::Session;
 
 /// How long an observation counts as the present state.
@@ -40,6 +40,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(400);
 pub struct Guard<'a> {
     recheck: Recheck<'a>,
     scope: Scope,
+    /// The hosts of the steps. One with a hung server answers late, and must still be able to stop it.
+    awaited: BTreeSet<HostAddress>,
     /// It stays locked during a check, so the hosts of a turn share that check.
     state: tokio::sync::Mutex<GuardState>,
     /// The leaves that the plan holds or may hold.
@@ -69,7 +71,13 @@ impl GuardState {
 
 impl<'a> Guard<'a> {
     pub(super) fn new(recheck: Recheck<'a>, scope: Scope) -> Guard<'a> {
-        Guard { recheck, scope, state: Default::default(), leaves: Mutex::default() }
+        Guard {
+            recheck,
+            scope,
+            awaited: BTreeSet::new(),
+            state: Default::default(),
+            leaves: Mutex::default(),
+        }
     }
 
     /// Checks the steps that are not in `done`. Call it after the operator has confirmed them.
@@ -90,17 +98,18 @@ impl<'a> Guard<'a> {
         if guard.scope.hosts.is_empty() {
             return Ok(guard);
         }
+        guard.awaited = plan.steps.iter().map(|step| step.host.clone()).collect();
         let mut retry = Retry::within(START_WAIT_MAX, POLL_INTERVAL);
         let observed = loop {
-            let observed = Box::pin(observe(&session.world, inventory, &guard.scope)).await;
+            let observed =
+                Box::pin(observe_awaiting(&session.world, inventory, &guard.scope, &guard.awaited)).await;
             match guard.recheck.check_start(inventory, &observed, done) {
                 Err(_) if retry.pause().await => {}
                 checked => break checked.map(|()| observed)?,
             }
         };
         // A silent host would delay every check by a timeout, and the other servers report on its servers.
-        let has_steps = |host: &_| plan.steps.iter().any(|step| step.host == *host);
-        guard.scope.hosts.retain(|host| observed.facts(host).is_some() || has_steps(host));
+        guard.scope.hosts.retain(|host| observed.facts(host).is_some() || guard.awaited.contains(host));
         guard.state.get_mut().note(observed);
         Ok(guard)
     }
@@ -184,7 +193,9 @@ impl Execution<'_> {
                     pause(wait, self.interrupt, 1).await?;
                 }
             }
-            state.note(observe(self.world, self.inventory, &self.guard.scope).await);
+            state.note(
+                observe_awaiting(self.world, self.inventory, &self.guard.scope, &self.guard.awaited).await,
+            );
             is_current = true;
         }
         Err(StepError::Interrupted)
