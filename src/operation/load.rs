@@ -13,8 +13,9 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_kv::quota::Policy;
 
 use super::loss;
-use super::observe::observe;
+use super::observe::observe_scope;
 use crate::error::{CommandError, codes};
+use crate::observe::{DOWN_TIMEOUT, Scope};
 use crate::session::Session;
 
 /// The namespaces that are about to get records, and their cluster as it was observed.
@@ -38,7 +39,8 @@ impl LoadTarget {
         let inventory = session.inventory()?;
         let servers = inventory.servers_of(cluster);
         let hosts: BTreeSet<_> = servers.iter().filter_map(|server| inventory.host_of(server)).collect();
-        let (inventory, observed) = observe(session, hosts).await?;
+        let scope = Scope { down_limit: Some(DOWN_TIMEOUT), ..Scope::of(hosts, session.timeout()) };
+        let (inventory, observed) = observe_scope(session, scope).await?;
         let Some(quotas) = reported_quotas(&inventory, &observed, cluster, &namespaces) else {
             let message = format!("{verb}: no server of {cluster} reports its quotas");
             return Err(CommandError::unchanged(&codes::NO_SERVER, message)
