@@ -12,7 +12,7 @@
 //! Commas separate several words, `h[1-3]` is a range of hosts, and `all` means every host.
 //!
 //! *Invariant:* the operator's names come before dkc's forms. Among them, the order is cluster, host, group
-//! and short host name.
+//! and short host name. The one exception is a group whose name is the number of a node.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -165,7 +165,9 @@ impl<'a> Resolver<'a> {
             return self.group(group);
         }
         let cluster = self.cluster_named(word).cloned().map(Entity::Cluster);
-        cluster.or_else(|| self.host(word)).or_else(|| self.group(word))
+        // A number must not widen a command from one server to a group, which `@2` names.
+        let is_node = || word.parse::<u32>().is_ok() && !self.nodes_named(word).is_empty();
+        cluster.or_else(|| self.host(word)).or_else(|| self.group(word).filter(|_| !is_node()))
     }
 
     /// Returns the hosts whose domain name begins with the word, as `h2.example.org` does with `h2`.

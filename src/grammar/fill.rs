@@ -75,7 +75,14 @@ pub fn has_misplaced_name(outline: &Outline, context: &Context) -> bool {
 fn may_be_new_host(outline: &Outline, word: &str) -> bool {
     let slots = outline.slots();
     let prefix = word.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
-    slots.positional == Positional::Addresses && slots.server.is_none() && Kind::from_noun(prefix).is_some()
+    // `grow -n db db-2`
+    let is_after_cluster = slots
+        .cluster
+        .and_then(|arg| outline.value(arg))
+        .is_some_and(|cluster| word.starts_with(&format!("{cluster}-")));
+    slots.positional == Positional::Addresses
+        && slots.server.is_none()
+        && (Kind::from_noun(prefix).is_some() || is_after_cluster)
 }
 
 fn is_registered_host(word: &str, context: &Context) -> bool {
@@ -150,7 +157,8 @@ fn take_keyword(arg: &Arg, words: &mut Words, resolver: Resolver<'_>) -> Option<
         let mut values = arg.get_possible_values().into_iter();
         values.find(|value| value.matches(word, true) || value.matches(noun, true))
     };
-    let (at, value) = words.iter().enumerate().find_map(|(at, word)| Some((at, value_of(word)?)))?;
+    let mut candidates = words.iter().enumerate().filter(|(at, word)| *at == 0 || !resolver.is_name(word));
+    let (at, value) = candidates.find_map(|(at, word)| Some((at, value_of(word)?)))?;
     // A noun also says what the names after it are.
     if Kind::from_noun(&words[at]).is_none() || resolver.is_name(&words[at]) {
         words.remove(at);
