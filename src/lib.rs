@@ -235,6 +235,9 @@ fn start(
     let store = Store::choose(program.inventory.clone())?;
     complete::use_directory(store.dir().to_owned());
     let mode = Mode::from_command_line(&program)?;
+    if matches!((&mode, &program.command), (Mode::Single, Some(Command::Set(_)))) {
+        commands::set::check_lasts(&added)?;
+    }
     let is_interactive = matches!(mode, Mode::Prompt | Mode::Single) && ui.is_terminal();
     ui.set_dry_run_only(program.settings.dry_run);
     let mut session = Session::new(store, ui, program.settings, interrupt, is_interactive, command_loop);

@@ -91,7 +91,7 @@ async fn run_and_report(session: &mut Session, (command, added): (Command, Added
     let before = if is_recorded { inventory_generation(session) } else { Generation::NONE };
     session.ui.take_change();
     let result = if session.settings.dry_run && !command.has_dry_run() {
-        Err(no_dry_run())
+        Err(no_dry_run(session))
     } else {
         run_interruptible(session, kind, command, &added).await
     };
@@ -128,9 +128,10 @@ fn report_change(session: &Session) {
     }
 }
 
-fn no_dry_run() -> CommandError {
+fn no_dry_run(session: &Session) -> CommandError {
+    let is_setting = session.defaults.dry_run && !session.ui.is_dry_run_only();
     CommandError::unchanged(&codes::NO_DRY_RUN, "this command has no dry run: it would act at once")
-        .next("omit --dry-run")
+        .next(if is_setting { "set dry-run off" } else { "omit --dry-run" })
 }
 
 /// Runs the command until it finishes or Ctrl-C ends it. A read-only command ends at the first press. Any

@@ -113,6 +113,17 @@ pub(crate) async fn run(session: &mut Session, _: Args, added: &Added) -> Result
     Ok(())
 }
 
+/// Refuses a safety switch as the program's only command, because it would protect no later command.
+pub(crate) fn check_lasts(added: &Added) -> Result<(), CommandError> {
+    let option = match added.get::<Change>()?.key {
+        Some(Name::Strict) => "--strict",
+        Some(Name::DryRun) => "--dry-run",
+        Some(Name::Output | Name::Timeout) | None => return Ok(()),
+    };
+    let error = CommandError::usage("a setting lasts only for one prompt or batch");
+    Err(error.cause(format!("a single command takes {option} instead")).next("help set"))
+}
+
 fn show(session: &Session) {
     let output = session.defaults.output.and_then(|format| {
         clap::ValueEnum::to_possible_value(&format).map(|value| value.get_name().to_owned())

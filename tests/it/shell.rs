@@ -340,6 +340,7 @@ fn a_strict_script_needs_the_target_and_the_full_form_of_a_change() {
 fn the_setting_dry_run_applies_to_later_lines_and_cannot_undo_the_flag() {
     let stage = Stage::empty();
     check_exit(&stage, "-c 'set dry-run true; register host h1; set dry-run off; register host h2'", 0);
+    check_exit(&stage, "set dry-run on", 2);
     check_exit(&stage, "--dry-run -c 'set dry-run off; register host h3'", 0);
     assert_eq!(run(&stage, &["list", "host"], b"").stdout, b"h2\n");
 }
