@@ -367,7 +367,7 @@ fn a_bare_restart_keeps_serving_and_a_script_can_wait_for_health() {
         |line: &str| loopback.run(line).stderr.starts_with(b"warning: restart cluster names no target");
     assert!(is_warned("restart cluster --dry-run") && !is_warned("restart c0 --dry-run"));
     loopback.ok("stop c0/2 --yes");
-    let output = loopback.run("status cluster -n c0 --short --wait=1s");
+    let output = loopback.run("status cluster -n c0 --short --wait --timeout 1s");
     assert!(
         !output.status.success() && output.stderr.ends_with(b"still not healthy after 1s\n"),
         "{output:?}"

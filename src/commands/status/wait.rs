@@ -9,14 +9,15 @@ use crate::session::Session;
 use crate::spellings::has;
 use crate::syntax::{Context, Outline};
 
+const LIMIT_DEFAULT: Duration = Duration::from_secs(5 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// First wait up to TIME (default: 5m) until all is healthy; the exit status is that of --quiet
     #[arg(long, value_name = "TIME", value_parser = parse_duration, num_args = 0..=1, require_equals = true,
-        default_missing_value = "5m", conflicts_with_all = ["drift", "since", "watch"])]
-    pub wait: Option<Duration>,
+        conflicts_with_all = ["drift", "since", "watch"])]
+    pub wait: Option<Option<Duration>>,
 }
 
 /// Reads `wait c0 healthy 2m` and `status --wait 2m`.
@@ -50,7 +51,14 @@ pub fn with_time(mut outline: Outline, context: &Context) -> Result<Vec<Outline>
     Ok(vec![outline])
 }
 
-pub async fn run(session: &mut Session, mut args: super::Args, limit: Duration) -> Result<(), CommandError> {
+pub async fn run(
+    session: &mut Session,
+    mut args: super::Args,
+    limit: Option<Duration>,
+) -> Result<(), CommandError> {
+    // A session's own timeout is meant for hosts, and not for this wait.
+    let timeout = session.settings.timeout.filter(|_| session.line.contains("--timeout"));
+    let limit = limit.or(timeout).unwrap_or(LIMIT_DEFAULT);
     let (start, is_quiet) = (Instant::now(), std::mem::replace(&mut args.quiet, true));
     let is_unhealthy =
         |result: &Result<(), CommandError>| result.as_ref().is_err_and(|error| error.is_silent);
