@@ -85,7 +85,8 @@ async fn set(
     let added = password.as_ref().map(|password| format!(">{}", password.0));
     let rules =
         rules.iter().map(|rules| &**rules).chain(added.as_deref()).flat_map(|rules| rules.split_whitespace());
-    let user = User::of_text(&String::from_utf8_lossy(&before)).with(rules).map_err(refused)?;
+    let invalid = |reason| if wants_password { misplaced_password() } else { refused(reason) };
+    let user = User::of_text(&String::from_utf8_lossy(&before)).with(rules).map_err(invalid)?;
     let write = resp_args(&["HSET", USERS, name, &user.to_string()]);
     match server.run_transaction(vec![write], vec![(Bytes::from(USERS), version)]).await?.as_deref() {
         Some([Value::Integer(_)]) => {
@@ -99,6 +100,13 @@ async fn set(
     }
     password.into_iter().for_each(|password| print_password(session, &password.0));
     Ok(())
+}
+
+/// Returns the error for an invalid rule beside `--password`. It omits the rule, which may be a password.
+fn misplaced_password() -> CommandError {
+    refused("one of the rules is invalid")
+        .cause("--password takes no value, and generates a password; set your own with the rule '>PASSWORD'")
+        .next("help data user set")
 }
 
 async fn list(session: &Session, server: &mut Server) -> Result<(), CommandError> {
