@@ -91,6 +91,7 @@ fn scripts_keep_their_namespace_and_need_confirmation(loopback: &Loopback, port:
     assert_eq!(ran.stderr.matches(note).count(), 1, "{}", ran.stderr);
     loopback.dkc("data set flag raised").ok().says(note);
     loopback.dkc("-c 'get k --namespace default; use namespace default; get k'").ok().never_says("note:");
+    loopback.dkc("dbsize").says("data run dbsize --namespace '{default}'");
     loopback.dkc("data user set bob --password hunter2").says("takes no value").never_says("hunter2");
     loopback.dkc("llen l -o json").ok().says("\"reply\": 2");
     loopback.dkc("flushdb --namespace {default} --yes").exits(5).says("--confirm c0");

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::reply::{Parser, Reply};
 use crate::commands::data::server;
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, Exit, codes, remedy};
 use crate::operation;
 use crate::session::{KeptConnection, RedisConsole, Session};
 use crate::world::ControlClient;
@@ -232,6 +232,10 @@ pub fn no_pair(
             format!("status slave\nupgrade -n {cluster} --dry-run")
         }
         // In another namespace, a command that writes would change other data.
+        (Some(pair), _) if !is_changing && !session.is_at_prompt => {
+            let text = format!("add --namespace {}", server::word(pair.namespace.as_str()));
+            remedy::set("--namespace", &pair.namespace, text)
+        }
         (Some(pair), _) if !is_changing => format!("use namespace {}", server::word(pair.namespace.as_str())),
         (_, Some((id, _))) => format!(
             "register pair --id {id} --protocol redis --namespace {}{}     (then deploy)",
