@@ -8,7 +8,15 @@ use crate::target::{Entity, Kind, Mention};
 
 /// Splits a command whose targets are both servers and slaves, or servers of several clusters. The servers
 /// come first, because only their plan can be refused.
-pub fn by_cluster(outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+pub fn by_cluster(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    // Slaves have no `--rolling`, so the target after such a flag was taken for its value.
+    let servers = outline.commands[0].find_subcommand("cluster");
+    for (name, value) in &mut outline.unknown {
+        let option = servers.and_then(|command| slots::option(command, name.trim_start_matches('-')));
+        if option.is_some_and(|option| !slots::takes_value(option)) {
+            outline.bare.extend(value.take());
+        }
+    }
     let (inventory, resolver) = (&context.inventory, context.resolver());
     let (mentions, last_noun) = resolver.mentions(&outline.bare, outline.kind);
     let entities: Vec<&Entity> =
