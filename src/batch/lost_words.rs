@@ -10,7 +10,7 @@ use crate::runner::redact;
 /// The number of spaces between a command on data and its remark in the advice of an error.
 const ADVICE_GAP: usize = 5;
 
-/// What a command on data would do with further words.
+/// The role that additional words would have in a `data` command.
 #[derive(PartialEq)]
 enum Use {
     /// It would store them, as values or as the rules of a user.

@@ -84,7 +84,7 @@ pub fn similar_names(word: &str, known: impl IntoIterator<Item = String>, noun: 
     declare(unknown_name_advice(word, known, noun))
 }
 
-/// Returns a command that helps with any error of this kind. `command` is the name of the one that failed.
+/// Returns a command that helps with any error of this kind. `command` names the failed command.
 pub fn fallback(error: &CommandError, command: Option<String>, cluster: Option<&ClusterName>) -> String {
     match (command, cluster) {
         (Some(_), Some(cluster)) if error.code == &codes::NO_CLUSTER_NAMED => {

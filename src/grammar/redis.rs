@@ -25,7 +25,7 @@ pub struct Call {
     place: Place,
 }
 
-/// What precedes the name of the Redis command.
+/// The position of the Redis command's name in the line.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Start,

@@ -1,4 +1,4 @@
-//! Keeps one built copy of the command tree, and finds commands by what they declare.
+//! Keeps one built copy of the command tree, and finds commands by their synonyms, nouns and marks.
 
 use std::sync::LazyLock;
 

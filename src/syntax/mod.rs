@@ -34,7 +34,7 @@ pub type Prepare = fn(Outline, &Context) -> Result<Vec<Outline>, CommandError>;
 /// It may look at their number, the first one and keywords, but never at a value.
 pub type Arbiter = fn(&str, &[String], &Context) -> Owner;
 
-/// What a command declares. The methods of the same names explain the fields.
+/// A command's synonyms, short forms and search words. The builder methods document the fields.
 #[derive(Debug, Clone, Default)]
 pub struct Syntax {
     pub forms: Vec<Form>,
@@ -123,7 +123,7 @@ pub enum Shape {
     Name,
 }
 
-/// What a line without a subcommand says about the intended one. It has no values of ordinary options.
+/// The words from which a missing subcommand is inferred. The values of ordinary options are left out.
 #[derive(Debug, Default)]
 pub struct Clues {
     pub bare: Words,

@@ -92,7 +92,7 @@ fn choose_cluster(
     let is_meant = |name: &ClusterName| named.is_none_or(|named| named == name) && Some(name) != target;
     let registered = inventory.clusters.iter().filter(|(name, _)| is_meant(name));
     let registered: Vec<ClusterId> = registered.map(|(_, cluster)| cluster.id).collect();
-    // Names decide only if the inventory has no id to go by, for example because it was lost.
+    // Match by name only if the cluster's id is unknown, as after the loss of the inventory.
     let fitting = stored
         .iter()
         .filter(|(id, name)| if registered.is_empty() { is_meant(name) } else { registered.contains(id) });

@@ -1,6 +1,6 @@
 //! Says where the applications of a cluster connect.
 //!
-//! *Invariant:* an address for TLS clients is one that the slave's certificate covers, and never `0.0.0.0`.
+//! *Invariant:* the slave's certificate covers every address shown for TLS clients. None is `0.0.0.0`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -336,7 +336,7 @@ fn a_running_follower_survives_destroy_and_recover_and_each_history_stays_restor
     assert!(loopback.ok("backup delete c0.changes --confirm c0.changes").contains("of other clusters"));
     assert!(loopback.exits("restore -n c0 --into-live --at latest --yes", 3).contains(&old_id));
     assert!(loopback.exits("restore -n c0 --into-live --at latest --of c0 --yes", 3).contains(&old_id));
-    // `--yes` accepts the history from before a recovery, but not that of a cluster in another inventory.
+    // `--yes` accepts the history from before a recovery, but not another inventory's cluster.
     let place = loopback.stage.inventory().join("backups");
     let unattended = format!("restore -n c0 --at {end} --from {} --yes", place.display());
     assert!(loopback.exits(&unattended, 4).contains("c0 is not empty"));

@@ -36,7 +36,7 @@ pub struct Leave {
     pub id: OperationId,
     /// The lock's text.
     pub what: String,
-    /// The servers to ask. Those that keep running come first.
+    /// The servers to ask for the leave, beginning with the servers that keep running.
     pub endpoints: Vec<Endpoint>,
 }
 

@@ -1,5 +1,5 @@
-//! Remembers the last migration that has finished in a namespace. A repetition can then tell a source that
-//! has lost the copied keys from one that the operator wants to replace other keys with.
+//! Remembers the last migration that has finished in a namespace. A repeated migration uses this record to
+//! detect that its source has lost the copied keys, and then keeps the copy.
 //!
 //! The record has its own file, because earlier releases take any state file for an interrupted migration.
 

@@ -44,7 +44,7 @@ pub fn outline(migration: &mut Migration<'_>) -> Result<Outline, MigrateError> {
     })
 }
 
-/// Reads every key that would move, and notes in the target those that cannot.
+/// Measures the keys to migrate. The migration's target records each key that cannot be migrated.
 pub fn measure(migration: &mut Migration<'_>) -> Result<(Vec<DatabaseToMigrate>, Growth), MigrateError> {
     let (options, shell) = (migration.options, migration.shell);
     let (databases, total) = migration.moving_databases()?;
