@@ -1,10 +1,14 @@
 # Alert rules for Prometheus. They expect the labels that `dkc prometheus` writes into the scrape configuration:
 # job is dkc-server or dkc-slave, and cluster is the cluster's name. One copy serves all clusters.
+#
+# A node in maintenance raises no alert for one day. After that it counts as down, in case it was forgotten.
 groups:
   - name: dkc
     rules:
       - alert: DkcServerDown
-        expr: up{job="dkc-server"} == 0
+        expr: >-
+          up{job="dkc-server"} == 0
+          unless (max without (uuid) (max_over_time(dkc_info[1d]) and on (cluster, uuid) dkc_maintenance == 1))
         for: 1m
         labels:
           severity: critical
@@ -12,7 +16,9 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           description: "A cluster of three servers serves without one of them and tolerates no other failure. See: dkc status cluster"
       - alert: DkcSlaveDown
-        expr: up{job="dkc-slave"} == 0
+        expr: >-
+          up{job="dkc-slave"} == 0
+          unless (max without (uuid) (max_over_time(dkc_slave_info[1d]) and on (cluster, uuid) dkc_maintenance == 1))
         for: 1m
         labels:
           severity: critical
@@ -28,7 +34,7 @@ groups:
           summary: "a Raft group of {{ $labels.cluster }} has no leader"
           description: "Its keys can be neither read nor written. See: dkc status cluster --long"
       - alert: DkcReplicasMissing
-        expr: min by (cluster) (dkc_tablets_missing_replicas) > 0
+        expr: min by (cluster) (dkc_tablets_missing_replicas) > 0 unless on (cluster) dkc_maintenance{server!=""} == 1
         for: 5m
         labels:
           severity: warning
@@ -162,7 +168,7 @@ groups:
           summary: "{{ $value | humanizePercentage }} of packets from {{ $labels.instance }} to server {{ $labels.server }} are lost"
           description: "Check the network between them. See: dkc status cluster"
       - alert: DkcServersApart
-        expr: dkc_peer_unanswered_seconds > 10
+        expr: dkc_peer_unanswered_seconds > 10 unless on (cluster, server) dkc_maintenance == 1
         for: 30s
         labels:
           severity: warning
@@ -194,7 +200,7 @@ groups:
           summary: "{{ $labels.instance }} uses more memory than memory_bytes allows"
           description: "See: dkc status cluster --long"
       - alert: DkcSlaveLacksServer
-        expr: dkc_slave_server_up == 0
+        expr: dkc_slave_server_up == 0 unless on (cluster, server) dkc_maintenance == 1
         for: 1m
         labels:
           severity: warning

@@ -43,3 +43,37 @@ tests:
           - { labels: '{alertname="DkcFollowerBehind",cluster="bad"}', value: 1 }
           - { labels: '{alertname="DkcNoLeader",cluster="bad"}', value: 1 }
           - { labels: '{alertname="DkcStandbyBehind",cluster="bad"}', value: 1 }
+  # Server 1 and slave a are in maintenance. Server 2 and slave b have failed, and so has server 1 of "bad".
+  - interval: 5m
+    input_series:
+      - { series: 'dkc_maintenance{cluster="c0",instance="0",uuid="1",server="1"}', values: 1+0x340 }
+      - { series: 'dkc_maintenance{cluster="c0",instance="0",uuid="a"}', values: 1+0x340 }
+      - { series: 'dkc_maintenance{cluster="bad",instance="0",uuid="0",server="0"}', values: 0+0x340 }
+      - { series: 'up{cluster="c0",job="dkc-server",instance="1"}', values: 1 0+0x340 }
+      - { series: 'dkc_info{cluster="c0",job="dkc-server",instance="1",uuid="1"}', values: 1 stale }
+      - { series: 'up{cluster="c0",job="dkc-server",instance="2"}', values: 1 0+0x340 }
+      - { series: 'dkc_info{cluster="c0",job="dkc-server",instance="2",uuid="2"}', values: 1 stale }
+      - { series: 'up{cluster="c0",job="dkc-slave",instance="a"}', values: 1 0+0x340 }
+      - { series: 'dkc_slave_info{cluster="c0",job="dkc-slave",instance="a",uuid="a"}', values: 1 stale }
+      - { series: 'up{cluster="c0",job="dkc-slave",instance="b"}', values: 1 0+0x340 }
+      - { series: 'dkc_slave_info{cluster="c0",job="dkc-slave",instance="b",uuid="b"}', values: 1 stale }
+      - { series: 'dkc_tablets_missing_replicas{cluster="c0"}', values: 3+0x340 }
+      - { series: 'dkc_peer_unanswered_seconds{cluster="c0",server="1"}', values: 99+0x340 }
+      - { series: 'dkc_slave_server_up{cluster="c0",server="1"}', values: 0+0x340 }
+      - { series: 'dkc_tablets_missing_replicas{cluster="bad"}', values: 3+0x340 }
+      - { series: 'dkc_peer_unanswered_seconds{cluster="bad",server="1"}', values: 99+0x340 }
+      - { series: 'dkc_slave_server_up{cluster="bad",server="1"}', values: 0+0x340 }
+    promql_expr_test:
+      - expr: count by (alertname, cluster, instance) (ALERTS{alertstate="firing"})
+        eval_time: 1h
+        exp_samples:
+          - { labels: '{alertname="DkcServerDown",cluster="c0",instance="2"}', value: 1 }
+          - { labels: '{alertname="DkcSlaveDown",cluster="c0",instance="b"}', value: 1 }
+          - { labels: '{alertname="DkcReplicasMissing",cluster="bad"}', value: 1 }
+          - { labels: '{alertname="DkcServersApart",cluster="bad"}', value: 1 }
+          - { labels: '{alertname="DkcSlaveLacksServer",cluster="bad"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing",cluster="c0"})
+        eval_time: 25h
+        exp_samples:
+          - { labels: '{alertname="DkcServerDown"}', value: 2 }
+          - { labels: '{alertname="DkcSlaveDown"}', value: 2 }

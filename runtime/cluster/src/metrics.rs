@@ -83,6 +83,8 @@ metrics! {
     CERTIFICATE_EXPIRY = "dkc_certificate_expiry_timestamp_seconds", Gauge, "Time at which a certificate expires: that of the node, of a server's issuer, or of the authority. Slaves report it too.";
     RECENT_ELECTIONS = "dkc_recent_elections", Gauge, "Elections in the last minute that replaced a leader that was still connected, in the group of this server that had the most.";
     COMPARISONS = "dkc_replica_comparisons_total", Counter, "Comparisons of a tablet's replicas that this server has completed as the leader.";
+    INFO = "dkc_info", Gauge, "Always 1. The label uuid identifies this server.";
+    MAINTENANCE = "dkc_maintenance", Gauge, "1 for each node in maintenance, by uuid and, for a server, by number. 0 for this server while it is in service.";
 }
 
 metrics! {
@@ -98,6 +100,7 @@ metrics! {
     SLAVE_REFUSALS = "dkc_slave_refusals_total", Counter, "Redis commands that were refused because of a limit or of keys in different slots, by reason.";
     SLAVE_LAST_REFUSAL = "dkc_slave_refusal_timestamp_seconds", Gauge, "Time of the latest such refusal, by reason. 0 if there was none.";
     SLAVE_BATCH_LATENCY = "dkc_slave_batch_seconds", Histogram, "Latency of a batch of application requests, from its last byte to its last reply.";
+    SLAVE_INFO = "dkc_slave_info", Gauge, "Always 1. The label uuid identifies this slave.";
 }
 
 metrics! {

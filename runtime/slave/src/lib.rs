@@ -275,6 +275,7 @@ impl Slave {
             (&metrics::SLAVE_OLD_LOGINS, old_logins),
         ];
         gauges.into_iter().for_each(|(metric, value)| text.sample(metric, "", value));
+        text.sample(&metrics::SLAVE_INFO, &format!("{{uuid=\"{}\"}}", self.config.node_uuid), 1);
         directory_metrics::write_certificates(&mut text, &self.directory, &self.certificates);
         let links = self.router.links();
         let label = |link: &ServerLink| format!("{{server=\"{}\"}}", link.number);

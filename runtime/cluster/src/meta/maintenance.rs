@@ -21,6 +21,12 @@ impl MetaState {
         self.maintenance.is_some()
     }
 
+    /// Returns the nodes in maintenance, without removed servers and revoked slaves.
+    pub fn nodes_in_maintenance(&self) -> Vec<NodeUuid> {
+        let recorded = self.maintenance.iter().flatten().copied();
+        recorded.filter(|&node| self.removed(node).is_none() && self.revoked(node).is_none()).collect()
+    }
+
     pub(super) fn is_in_maintenance(&self, node: NodeUuid) -> bool {
         self.maintenance.as_ref().is_some_and(|nodes| nodes.contains(&node))
     }

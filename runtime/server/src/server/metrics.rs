@@ -49,6 +49,7 @@ impl Server {
         values.into_iter().for_each(|(metric, value)| text.sample(metric, "", value));
         text.seconds(&metrics::STATE_WAITED, state.waited_ms);
         self.risk_metrics(&mut text);
+        self.maintenance_metrics(&mut text);
         self.health_metrics(&mut text);
         self.quota_metrics(&mut text);
         self.feed_metrics(&mut text);
@@ -87,6 +88,22 @@ impl Server {
             value.into_iter().for_each(|value| text.sample(metric, "", value));
         }
         directory_metrics::write_certificates(text, directory, &self.certificates);
+    }
+
+    /// Adds the nodes in maintenance. A stopped node cannot report its own state, so the alert rules match
+    /// these UUIDs with the UUID that each target last reported.
+    fn maintenance_metrics(&self, text: &mut Text) {
+        let (state, own) = (self.meta.state(), self.local.config().node_uuid);
+        text.sample(&metrics::INFO, &format!("{{uuid=\"{own}\"}}"), 1);
+        let absent = state.nodes_in_maintenance();
+        let in_service = (!absent.contains(&own)).then_some((own, 0));
+        for (uuid, value) in absent.into_iter().map(|uuid| (uuid, 1)).chain(in_service) {
+            let labels = match state.node_of_uuid(uuid) {
+                Some(node) => format!("{{uuid=\"{uuid}\",server=\"{}\"}}", node.number),
+                None => format!("{{uuid=\"{uuid}\"}}"),
+            };
+            text.sample(&metrics::MAINTENANCE, &labels, value);
+        }
     }
 
     fn quota_metrics(&self, text: &mut Text) {
