@@ -1,4 +1,4 @@
-//! Tests that the gate's build makes the checks of `tests/lint`.
+//! Tests the scripts that prepare and build the gate.
 
 use std::process::Command;
 
@@ -29,4 +29,18 @@ fn a_warning_of_the_compiler_of_clippy_or_of_rustdoc_fails_the_build() {
         compile("pub fn one() {}", kind).ok();
         assert_ne!(compile(source, kind).says(message).status, 0);
     }
+}
+
+#[test]
+fn installing_packages_keeps_the_service_policy_of_the_machine() {
+    // An empty /usr/sbin hides the real policy, and holds an apt-get that only asks the policy.
+    let script = r#"mount -t tmpfs tmpfs /usr/sbin; lab=$PWD/tests/lab/lab; cd /usr/sbin; PATH=$PWD:$PATH
+        echo 'case $* in *install*) policy-rc.d; echo $?; exit $RESULT ;; esac' > apt-get; chmod +x apt-get
+        ln -s /bin/false dpkg-query
+        RESULT=0 "$lab" packages; test ! -e policy-rc.d
+        echo own > policy-rc.d
+        RESULT=0 "$lab" packages; cat policy-rc.d*
+        RESULT=1 "$lab" packages || cat policy-rc.d*"#;
+    let output = Command::new("unshare").args(["--mount", "sh", "-ec", script]).output().unwrap();
+    Ran::of("lab packages".into(), &output).ok().prints("101\n101\nown\n101\nown");
 }
