@@ -44,3 +44,11 @@ fn installing_packages_keeps_the_service_policy_of_the_machine() {
     let output = Command::new("unshare").args(["--mount", "sh", "-ec", script]).output().unwrap();
     Ran::of("lab packages".into(), &output).ok().prints("101\n101\nown\n101\nown");
 }
+
+#[test]
+fn the_trial_on_a_bare_system_finds_the_two_commands_of_the_readme() {
+    let output = Command::new("tests/bare").arg("commands").output().unwrap();
+    Ran::of("tests/bare commands".into(), &output)
+        .ok()
+        .prints("cargo run --profile quick -- playground\ntests/run");
+}
