@@ -64,6 +64,13 @@ impl Lab {
         Lab::up_with(count, &["--in-memory", "--systemd", &systemd.join(",")])
     }
 
+    /// Starts `count` hosts that the admin host reaches only as `cloud-user`, with SSH to a translated
+    /// address. `ssh h1` works there. The hosts reach each other only at their private addresses.
+    #[track_caller]
+    pub fn up_strict_cloud(count: usize) -> Lab {
+        Lab::up_with(count, &["--in-memory", "--strict-cloud"])
+    }
+
     /// Starts `count` hosts whose pid 1 never reaps a process that has exited.
     #[track_caller]
     pub fn up_careless(count: usize) -> Lab {
@@ -212,7 +219,7 @@ impl Drop for Lab {
         if std::thread::panicking() {
             eprintln!("--- the lab at the time of the failure\n{}", self.run(&["list"]).stdout);
             for host in ["h1", "h2", "h3", "h4"] {
-                let tail = self.sh(host, "tail -n 15 /var/lib/dkc/*/log/dkcd.log /home/dkc/.local/share/dkc/*/log/dkcd.log 2>/dev/null");
+                let tail = self.sh(host, "tail -n 15 /var/lib/dkc/*/log/dkcd.log /home/*/.local/share/dkc/*/log/dkcd.log 2>/dev/null");
                 if !tail.stdout.is_empty() {
                     eprintln!("--- {host}\n{}", tail.stdout);
                 }
