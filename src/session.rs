@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_base::ids::{ClusterName, ConfigName, Namespace};
+use dkc_base::ids::{ClusterName, ConfigName, HostAddress, Namespace};
 use dkc_base::text::join;
 use dkc_cluster::config::{Pair, Protocol};
 use dkc_inventory::edit::{EditError, EditOutcome};
@@ -19,7 +19,7 @@ use crate::interrupt::Interrupt;
 use crate::store::{InventoryGuard, Store};
 use crate::target::Resolver;
 use crate::ui::{Answer, Format, Listing, Ui};
-use crate::world::World;
+use crate::world::{HostDetails, World};
 
 /// Default of `--timeout`. A host that does not reply within this time is shown as `unknown`.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
@@ -128,8 +128,20 @@ impl Session {
     pub fn inventory(&self) -> Result<Inventory, CommandError> {
         let inventory = self.store.load()?;
         self.world.know_jump_hosts(inventory.jump_pins());
+        self.world.know_hosts(self.store.host_details()?);
         self.world.set_inventory_id(self.store.id());
         Ok(inventory)
+    }
+
+    /// Returns a host's details as of the last load of the inventory, or as they were noted since.
+    pub(crate) fn host_details(&self, address: &HostAddress) -> HostDetails {
+        self.world.details_of(address)
+    }
+
+    /// Uses these details from now on. They are kept if the command saves an inventory that has the host.
+    pub(crate) fn note_host(&self, address: &HostAddress, details: HostDetails) {
+        self.store.note_host(address, details.clone());
+        self.world.know_host(address, details);
     }
 
     /// Locks the inventory for a change. Other operators can see who holds the lock.

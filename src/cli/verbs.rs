@@ -31,6 +31,7 @@ macro_rules! verbs {
 
         impl Command {
             pub(crate) async fn run(self, session: &mut Session, added: &Added) -> Result<(), CommandError> {
+                session.store.forget_noted_hosts();
                 match self {
                     $(Command::$verb(args) => {
                         $(let $added = added;)?

@@ -52,8 +52,10 @@ impl DownHostDetector {
     /// Completes once the host has failed to answer within the limit and all reports about it say DOWN. Never
     /// completes for a responsive host.
     pub async fn given_up(&self, world: &World, address: &HostAddress, host: &model::Host) -> HostView {
+        let details = world.details_of(address).valid_for(host);
+        let ssh_address = details.ssh_address.as_ref().unwrap_or(address);
         let door =
-            if host.local { SshPortState::Speaks } else { knock(address, host.port, self.limit).await };
+            if host.local { SshPortState::Speaks } else { knock(ssh_address, host.port, self.limit).await };
         if door == SshPortState::Speaks {
             std::future::pending::<()>().await;
         }

@@ -78,6 +78,7 @@ impl InventoryGuard {
         if let Some(present) = &present {
             self.store.check_unclaimed(present, inventory, self.claims.as_deref())?;
         }
+        self.save_host_details(inventory)?;
         let text = match files::read(&path)? {
             Some(before) => {
                 self.store.keep(&before)?;

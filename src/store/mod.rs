@@ -10,18 +10,21 @@ pub mod audit;
 mod claims;
 mod files;
 mod generations;
+mod host_details;
 mod lock;
 mod owner;
 mod staged;
 mod state;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 pub(crate) use claims::{Claim, HeldClaims};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::yaml;
 pub use generations::GENERATIONS_MAX;
 pub use lock::{InventoryGuard, check_readable};
+use parking_lot::Mutex;
 pub use staged::StagedChange;
 pub use state::{history_file, holder, now_text};
 
@@ -39,11 +42,12 @@ pub const INVENTORY_FILE: &str = "inventory.yaml";
 #[derive(Debug, Clone)]
 pub struct Store {
     dir: PathBuf,
+    noted_hosts: Arc<Mutex<host_details::DetailsByHost>>,
 }
 
 impl Store {
     pub fn at(dir: PathBuf) -> Store {
-        Store { dir }
+        Store { dir, noted_hosts: Arc::default() }
     }
 
     /// Uses the given directory, or else `dkc` in the user's configuration directory.

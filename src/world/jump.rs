@@ -23,8 +23,10 @@ pub const JUMP_KEY_ARGUMENT: &str = "jump-key";
 /// The operator's ssh configuration for one destination, as `ssh -G` prints it.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct SshConfig {
-    hostname: String,
-    port: u16,
+    /// The name for which ssh was asked.
+    pub(super) destination: String,
+    pub(crate) hostname: String,
+    pub(crate) port: u16,
     proxy_jump: Option<String>,
     /// The operator configured a `ProxyCommand`.
     pub has_proxy_command: bool,
@@ -53,10 +55,10 @@ impl SshConfig {
         command.arg("-G").args(destination_options(user, port)).arg("--").arg(host);
         command.stdin(std::process::Stdio::null()).kill_on_drop(true);
         let Ok(Ok(output)) = tokio::time::timeout(MASTER_TIMEOUT, command.output()).await else {
-            return SshConfig::default();
+            return SshConfig { destination: host.into(), ..SshConfig::default() };
         };
         let own = SshConfig::parse(&String::from_utf8_lossy(&output.stdout));
-        SshConfig { revoked: own.known_keys(true).await, ..own }
+        SshConfig { destination: host.into(), revoked: own.known_keys(true).await, ..own }
     }
 
     /// Returns this host's fingerprints from the operator's known_hosts files. `are_revoked` selects the

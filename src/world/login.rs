@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedMutexGuard};
 use zeroize::Zeroizing;
 
+use super::details::HostDetails;
 use super::jump::Hop;
 
 /// A password. It is never printed and is overwritten on drop.
@@ -66,6 +67,7 @@ pub struct LoginPrompts {
     /// Held from the time a question is asked until its answer has been accepted or refused.
     prompt_lock: Arc<tokio::sync::Mutex<()>>,
     known: Mutex<LoginCache>,
+    pub(super) details: Mutex<BTreeMap<HostAddress, HostDetails>>,
 }
 
 #[derive(Default)]
@@ -97,7 +99,16 @@ struct LoginCache {
 
 impl LoginPrompts {
     pub fn new(asker: Arc<dyn Asker>) -> Self {
-        LoginPrompts { asker, prompt_lock: Arc::default(), known: Mutex::default() }
+        LoginPrompts {
+            asker,
+            prompt_lock: Arc::default(),
+            known: Mutex::default(),
+            details: Mutex::default(),
+        }
+    }
+
+    pub(super) fn details_of(&self, address: &HostAddress) -> HostDetails {
+        self.details.lock().get(address).cloned().unwrap_or_default()
     }
 
     pub fn expect(&self, hosts: impl Iterator<Item = (HostAddress, String)>) {
@@ -218,6 +229,7 @@ pub struct Login {
     pub user: String,
     /// The name whose settings in `~/.ssh/config` apply, if that is not the address.
     pub(super) alias: Option<HostAddress>,
+    pub(super) details: HostDetails,
     pins: Vec<String>,
     accept_new: bool,
     /// Whether to stop after the host has presented its key, without logging in.
@@ -298,6 +310,7 @@ impl Login {
         let pins =
             if host.host_key.is_empty() { accepted.into_iter().collect() } else { host.host_key.clone() };
         Login {
+            details: prompts.details_of(&address).valid_for(host),
             address,
             user: host.user.clone(),
             alias: host.ssh_alias.clone(),

@@ -74,8 +74,7 @@ pub async fn look_at_key(
 /// - The host refused a password.
 /// - A busy sshd dropped the connection (`MaxStartups`).
 pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
-    let name = login.alias.as_ref().unwrap_or(&login.address);
-    let own = SshConfig::of(name.as_str(), Some(&login.user), non_default_port(port)).await;
+    let own = configuration(login, port).await;
     login.set_way(jump::route_to(&own).await, own.revoked.clone());
     let _turn = if own.has_jump_host() { JUMP_LOGIN_PERMITS.acquire().await.ok() } else { None };
     let mut passwords = 1..PASSWORDS_MAX;
@@ -97,6 +96,20 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
             LoginStage::Nobody if is_dropped && retry.pause().await => {}
             _ => return Err(error),
         }
+    }
+}
+
+/// Reads the operator's configuration for the host. A recorded SSH address gives way to an alias that the
+/// configuration defines, because the operator updates the alias when a public address changes.
+async fn configuration(login: &Login, port: u16) -> SshConfig {
+    let (user, port) = (Some(login.user.as_str()), non_default_port(port));
+    let name = login.alias.as_ref().unwrap_or(&login.address);
+    let own = SshConfig::of(name.as_str(), user, port).await;
+    match &login.details.ssh_address {
+        Some(address) if address != name && own.hostname == name.as_str() => {
+            SshConfig::of(address.as_str(), user, port).await
+        }
+        _ => own,
     }
 }
 
@@ -203,11 +216,19 @@ fn master_command(
     command.env(askpass::SOCKET_VARIABLE, askpass_socket).env_remove("DISPLAY");
     // Set this even without a terminal. The ssh of a jump host ignores BatchMode and would prompt directly.
     command.env("SSH_ASKPASS", &program).env("SSH_ASKPASS_REQUIRE", "force");
-    // The inventory's address applies even if the alias has changed or is unknown on this machine.
-    if login.alias.is_some() {
-        command.args(["-o", &format!("HostName={}", login.address)]);
+    if let Some(file) = &login.details.identity_file {
+        command.arg("-i").arg(file);
     }
-    command.arg("--").arg(login.alias.as_ref().unwrap_or(&login.address).as_str());
+    let destination = match (&login.details.ssh_address, &login.alias) {
+        (Some(_), _) => own.destination.as_str(),
+        (None, Some(alias)) => {
+            // The inventory's address applies even if the alias has changed or is unknown on this machine.
+            command.args(["-o", &format!("HostName={}", login.address)]);
+            alias.as_str()
+        }
+        (None, None) => login.address.as_str(),
+    };
+    command.args(["--", destination]);
     Ok(command)
 }
 
@@ -310,7 +331,11 @@ fn login_error(login: &Login, stderr: &str, has_jump_host: bool) -> WorldError {
     let (kind, message) = classify_failure(stderr, login.gave_password() || login.password_was_refused());
     // ssh does not pass on messages of a jump host's ssh once it has started a master.
     let message = if has_jump_host && kind == Silence::Unreachable {
-        format!("{message}; connected via jump host, try: ssh {}@{}", login.user, login.address)
+        format!(
+            "{message}; connected via jump host, try: ssh {}@{}",
+            login.user,
+            login.alias.as_ref().unwrap_or(&login.address)
+        )
     } else {
         message
     };

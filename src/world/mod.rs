@@ -11,6 +11,7 @@ mod command_line;
 pub mod control;
 mod control_line;
 pub mod copy;
+mod details;
 pub mod digest;
 pub mod files;
 mod first_contact;
@@ -38,6 +39,7 @@ use std::time::Duration;
 
 pub use control::ControlClient;
 pub use control_line::no_daemon;
+pub(crate) use details::HostDetails;
 use dkc_base::ids::HostAddress;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model;
@@ -322,6 +324,19 @@ impl World {
     /// Registers the pinned keys of all hosts that may serve as jump hosts.
     pub fn know_jump_hosts(&self, pins: BTreeMap<String, Vec<String>>) {
         self.prompts.know_jump_hosts(pins);
+    }
+
+    /// Replaces the details of all hosts.
+    pub(crate) fn know_hosts(&self, details: BTreeMap<HostAddress, HostDetails>) {
+        *self.prompts.details.lock() = details;
+    }
+
+    pub(crate) fn know_host(&self, address: &HostAddress, details: HostDetails) {
+        self.prompts.details.lock().insert(address.clone(), details);
+    }
+
+    pub(crate) fn details_of(&self, address: &HostAddress) -> HostDetails {
+        self.prompts.details_of(address)
     }
 
     /// Sets the id under which hosts record the files that this session writes.
