@@ -15,4 +15,4 @@ else
   loginctl enable-linger
 fi
 manage daemon-reload
-sync
+sync -f "$dir" 2>/dev/null || sync

@@ -11,7 +11,8 @@
 set -eu
 umask 077
 as_maker() { if [ "$owner" = - ]; then "$@"; else as_root "$@"; fi; }
-owner=$4
+flush() { sync -f "$parent" 2>/dev/null || sync; }
+owner=$4 parent=${1%/*}
 if [ ! -e "$1" ]; then
   for left in "$1.part-$3".*; do
     if [ -e "$left" ] && [ ! -e "/proc/${left##*.}" ] && mv "$left" "$1.gone-$3.$$" 2>/dev/null; then
@@ -28,8 +29,8 @@ if [ ! -e "$1" ]; then
     # Files that are created in these directories later inherit the group.
     as_root chmod 2750 "$part" "$part/tls" "$part/run" "$part/log" "$part/data"
   fi
-  sync
-  if [ ! -e "$1" ] && mv "$part" "$1" && [ ! -e "$1/${part##*/}" ]; then sync; exit 0; fi
+  flush
+  if [ ! -e "$1" ] && mv "$part" "$1" && [ ! -e "$1/${part##*/}" ]; then flush; exit 0; fi
   # A concurrent run of this step was faster. Our temporary directory may have been moved into its result.
   as_maker rm -rf "$part" "$1/${part##*/}"
 fi
@@ -37,8 +38,8 @@ marker=$(tr -d '\0' 2>/dev/null < "$1/.dkc-node" | head -n 1)
 if [ -f "$1/.dkc-node" ] && [ -z "$marker" ]; then
   echo "$2" > "$1/.dkc-node.part-$3"
   chmod 640 "$1/.dkc-node.part-$3"
-  sync
+  flush
   mv -f "$1/.dkc-node.part-$3" "$1/.dkc-node"
 elif [ "$marker" != "$2" ]; then echo "it has a different marker" >&2; exit 69; fi
 mkdir -p "$1/tls" "$1/run" "$1/log"
-sync
+flush

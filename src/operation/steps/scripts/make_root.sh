@@ -9,4 +9,4 @@ esac
 mkdir -p "$1" 2>/dev/null || as_root install -d -m 755 -o "$(id -u)" -g "$(id -g)" "$1"
 [ -e "$1/.dkc-root" ] || echo "managed by dkc" > "$1/.dkc-root"
 mkdir -p "$1/bin" "$1/receipts"
-sync
+sync -f "$1" 2>/dev/null || sync

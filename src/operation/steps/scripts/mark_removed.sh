@@ -4,4 +4,4 @@ set -eu
 [ "$(head -n 1 "$1/.dkc-node" 2>/dev/null)" = "$2" ] || { echo "it has a different marker" >&2; exit 69; }
 umask 022
 echo "removed from its cluster by $3; it can never return, and this directory is no longer needed" > "$1/REMOVED"
-sync
+sync -f "$1" 2>/dev/null || sync

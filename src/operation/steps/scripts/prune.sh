@@ -36,4 +36,4 @@ ls -t "$1/bin" | while read -r program; do
   left=$((left - 1))
   [ "$left" -ge 0 ] || rm -rf "${1:?}/bin/${program:?}"
 done
-sync
+sync -f "$1" 2>/dev/null || sync

@@ -6,6 +6,6 @@ set -eu
 case $(ls -ld "$1" | awk '{print $3}') in dkc-*) as_remover=as_root;; *) as_remover=;; esac
 $as_remover rm -rf "$1/data" "$1/run" "$1/log" "$1/tls"
 # Remove the marker last, even across a power cut, because files without it could never be removed.
-sync
+sync -f "${1%/*}" 2>/dev/null || sync
 $as_remover rm -rf "$1"
-sync
+sync -f "${1%/*}" 2>/dev/null || sync

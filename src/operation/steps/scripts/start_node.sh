@@ -21,7 +21,7 @@ case $manager in
   *)
     manage reset-failed "$2" 2>/dev/null
     attempt manage enable "$2"
-    sync
+    sync -f "$(unit_dir)" 2>/dev/null || sync
     # If the unit is waiting to restart, a plain start would wait for that delay to end.
     case $(seen show -p SubState --value "$2") in
       auto-restart*) manage restart --no-block "$2" || exit;;
