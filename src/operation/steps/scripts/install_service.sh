@@ -3,9 +3,16 @@
 # shellcheck disable=SC2154 # systemd.sh sets $manager.
 set -eu
 umask 022
-part=$(mktemp "${TMPDIR:-/tmp}/dkc-unit-$2.XXXXXX")
+# The full stop keeps the last newline.
+text=$(cat; echo .) part=
 trap 'rm -f "$part"' EXIT
-cat > "$part"
+# A temporary directory may be missing, read-only or full.
+for place in "${TMPDIR:-/tmp}" /var/tmp /dev/shm; do
+  part=$(mktemp "$place/dkc-unit-$2.XXXXXX") || continue
+  if printf %s "${text%.}" > "$part"; then break; fi
+  rm -f "$part"; part=
+done
+[ -n "$part" ] || exit 1
 [ "$(digest < "$part")" = "$3" ] || { echo "digest mismatch after transfer" >&2; exit 65; }
 dir=$(unit_dir)
 if [ "$manager" = system ]; then as_root install -m 644 "$part" "$dir/$1"
