@@ -40,6 +40,40 @@ fn transactions_across_servers_work_with_other_commands_quotas_and_a_grow() {
     });
 }
 
+/// Runs transactions across tablets that only read, while other clients keep changing their keys.
+fn assert_reads_start_no_format(loopback: &Loopback, port: &str) {
+    let [one, other] = key_of_each_tablet::<2>();
+    let run = |lines: String| {
+        let lines = format!("{lines};quit;").replace(';', "\r\n");
+        crate::support::exchange(port.parse().expect("a port"), &lines)
+    };
+    run(format!("set {one} 0;set {other} 0;xgroup create jobs workers 0 mkstream"));
+    let read = format!("multi;get {one};get {other};xpending jobs workers - + 1;exec");
+    let unchanged = run(format!("watch {one} {other} absent;{read}"));
+    assert!(unchanged.contains("*3\r\n$1\r\n0\r\n$1\r\n0\r\n*0\r\n"), "{unchanged}");
+    for change in [format!("set {other} 0"), "set absent 1;del absent".into()] {
+        let aborted = run(format!("watch {one} {other} absent;{change};{read}"));
+        assert!(aborted.contains("*-1\r\n"), "{aborted}");
+    }
+    std::thread::scope(|scope| {
+        // The many commands make each attempt long enough to meet a write.
+        let long_read = format!("multi;{}exec", format!("get {one};get {other};").repeat(500));
+        let reader = scope.spawn(move || (0..10).map(|_| run(long_read.clone())).collect::<Vec<_>>());
+        while !reader.is_finished() {
+            for key in [&one, &other] {
+                assert!(run(format!("incr {key}")).starts_with(':'));
+            }
+        }
+        for reply in reader.join().expect("the replies") {
+            let values: Vec<u64> = reply.lines().filter_map(|line| line.parse().ok()).collect();
+            assert_eq!(values.len(), 1000, "{}", reply.replace("+QUEUED\r\n", ""));
+            assert!([values[1], values[1] + 1].contains(&values[0]), "{:?}", &values[..2]);
+        }
+    });
+    let disk = loopback.ask(0, r#"{"do":"status"}"#)["status"]["program"]["disk"].clone();
+    assert!(disk["state"].as_u64().expect("a format") <= 9, "{disk}");
+}
+
 #[test]
 fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
     let loopback = Loopback::registered(1);
@@ -51,8 +85,7 @@ fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
     let refused = run();
     assert!(refused.contains("hold_formats=off"), "{refused}");
     assert_eq!(ask(&port, &format!("exists {one}")), "0");
-    let disk = loopback.ask(0, r#"{"do":"status"}"#)["status"]["program"]["disk"].clone();
-    assert!(disk["state"].as_u64().expect("a format") <= 9, "{disk}");
+    assert_reads_start_no_format(&loopback, &port);
     assert!(loopback.ok("status").contains("the disk formats of 0.2.0 are held"));
     loopback.ok("status --drift --exit-code");
 
@@ -60,6 +93,7 @@ fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
     loopback.ok("modify config -n c0 hold_formats=off");
     loopback.ok("apply config -c c0 --yes");
     assert_eq!(loopback.pid(0), pid, "a reload ends the hold");
+    assert_reads_start_no_format(&loopback, &port);
     let committed = run();
     assert!(committed.contains("*2\r\n+OK\r\n+OK"), "{committed}");
 

@@ -248,7 +248,11 @@ impl Requests {
         let (until, responds) = (request_deadline(timeout_ms), responds(items.len()));
         let queued = |(item, respond)| QueuedWrite { item, epoch, until, reply_is_bounded: false, respond };
         if let Some((_, group)) = target {
-            group.write_run(items.into_iter().zip(responds).map(queued));
+            let run = items.into_iter().zip(responds).map(queued);
+            if self.coordinator.pauses.has_any() {
+                return self.coordinator.pauses.write_after_pauses(group, run.collect());
+            }
+            group.write_run(run);
         }
     }
 
@@ -363,7 +367,11 @@ impl Requests {
                 let Request { session, sequence, answered_below, is_retry, epoch, reply_is_bounded, .. } =
                     request;
                 let item = Item { session, sequence, answered_below, is_retry, write };
-                group.write(QueuedWrite { item, epoch, until, reply_is_bounded, respond });
+                let write = QueuedWrite { item, epoch, until, reply_is_bounded, respond };
+                if self.coordinator.pauses.has_any() {
+                    return self.coordinator.pauses.write_after_pauses(group, vec![write]);
+                }
+                group.write(write);
             }
         }
     }

@@ -180,8 +180,8 @@ impl Server {
             replicas: replicas.clone(),
             transport: transport.clone(),
         };
-        let coordinator =
-            Coordinator::new(transport.clone(), local.config().parameters.value_max_bytes as usize);
+        let value_max_bytes = local.config().parameters.value_max_bytes as usize;
+        let coordinator = Coordinator::new(transport.clone(), replicas.clone(), value_max_bytes);
         let requests =
             Requests::new(local.clone(), ring.clone(), replicas.clone(), disk.clone(), coordinator);
         let relays = Relays::new(ring.clone(), replicas.clone(), transport.clone());

@@ -21,6 +21,9 @@ impl Server {
         if let Some(answer) = at_once.or_else(|| self.gossip.answer(body)) {
             return answer;
         }
+        if let Some(answer) = self.coordinator().pauses.answer(body) {
+            return answer;
+        }
         if let Some(answer) = self.snapshots.answer(body).await {
             return answer;
         }

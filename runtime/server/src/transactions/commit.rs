@@ -16,26 +16,23 @@ use dkc_kv::{Fault, Key, Operations, Reply, Value, Write};
 use dkc_platform::retry::Retry;
 use dkc_platform::{random, task};
 use dkc_raft::{Group, QueuedWrite, ReplySender};
-use dkc_router::{RouteError, Router};
+use dkc_router::Router;
 use dkc_tablet::evaluation::LOGGED_MAX_BYTES;
 use dkc_tablet::transactions::{Transactions, claims_of_operations, merge_answers};
 use dkc_tablet::{Item, KEPT_VALUE_MAX_BYTES, abort_text};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::answer_room::AnswerMemory;
 use super::parts::{Part, divide};
 use super::preparation::{Obstacle, Preparation};
-use super::read_only::read_twice;
 use super::steps::{inquire, resolve};
 
-/// A read-only transaction takes locks after this many attempts without them.
-const UNLOCKED_READS_MAX: u32 = 2;
 /// How long an attempt holds locks while it waits for another tablet. It then releases them, so that an
 /// unavailable tablet does not block healthy ones. The time doubles whenever it runs out.
-const LOCK_HOLD_TIMEOUT: Duration = Duration::from_millis(500);
+pub const LOCK_HOLD_TIMEOUT: Duration = Duration::from_millis(500);
 /// The first restart is immediate. The pause before later ones doubles from the first to the second value.
-const RESTART_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
+pub const RESTART_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 /// The deadline for deleting a commit record. After a failure, the recovery deletes it.
 const FORGET_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -88,37 +85,16 @@ async fn propose(group: &Group, step: Operations, ticket: Ticket, epoch: u32, un
 }
 
 impl Transaction {
-    fn too_large(&self) -> Value {
+    pub fn too_large(&self) -> Value {
         Value::error(abort_text(&self.operations, &Value::Fault(Fault::AnswerTooLarge)))
     }
 
-    async fn parts(&self) -> Option<(Part, Vec<Part>)> {
+    pub async fn parts(&self) -> Option<(Part, Vec<Part>)> {
         if self.router.placement().is_none() {
             self.router.tablets().await.ok()?;
         }
         let placement = self.router.placement()?;
         Some(divide(&self.operations, |key| placement.tablet_of(key)))
-    }
-
-    /// Runs a transaction that neither writes nor watches.
-    pub async fn read(&self) -> Answer {
-        for _ in 0..UNLOCKED_READS_MAX {
-            let Some((own, mut parts)) = self.parts().await else { return Answer::Busy };
-            parts.push(own);
-            let count = parts.len();
-            match timeout_at(self.until, read_twice(&self.router, &self.room, parts)).await {
-                Ok(Ok(None)) => {}
-                Ok(Ok(Some(all))) if all.bytes > self.answer_max_bytes => {
-                    return Answer::Reply(Reply::Value(self.too_large()));
-                }
-                Ok(Ok(Some(all))) => return Answer::Reply(Reply::Value(Value::Array(all.in_order()))),
-                Ok(Err(RouteError::NoRoom { bytes })) => self.room.reserve(bytes * count, self.until).await,
-                Ok(Err(RouteError::Refused(reason))) => return Answer::Refused(reason),
-                Ok(Err(_)) | Err(_) => return Answer::Busy,
-            }
-        }
-        // A standby takes no locks, so the slave must try again.
-        if self.group.machine.mode() == Mode::Primary { self.commit().await } else { Answer::Busy }
     }
 
     /// Runs a transaction with locks.

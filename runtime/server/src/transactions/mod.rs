@@ -11,6 +11,7 @@
 mod answer_room;
 mod commit;
 mod parts;
+mod pauses;
 mod preparation;
 mod read_only;
 mod recovery;
@@ -25,7 +26,9 @@ use answer_room::{AnswerMemory, LARGE_ANSWERS_MAX_BYTES};
 use commit::{RunningAttempts, Ticket, Transaction};
 use dkc_cluster::control::LockedKeys;
 use dkc_cluster::wire::{Answer, Request};
+use dkc_kv::operation::Act;
 use dkc_kv::operation::transaction::TransactionStep;
+use dkc_kv::standby::Mode;
 use dkc_kv::{Command, Fault, Feature, NOT_EVERYWHERE, Read, Reply, Value, Write};
 use dkc_platform::blocking::run_off_runtime_if_large;
 use dkc_raft::respond::limit_answer_size;
@@ -33,6 +36,7 @@ use dkc_raft::{Group, ReplySender, Transport};
 use dkc_router::Router;
 use dkc_tablet::answer_max_bytes;
 use parking_lot::Mutex;
+use pauses::WritePauses;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -53,6 +57,7 @@ const OVERTIME_MAX: Duration = Duration::from_secs(60);
 /// The coordinator of all transactions whose deciding tablet this server leads.
 pub struct Coordinator {
     transport: Arc<Transport>,
+    pub pauses: Arc<WritePauses>,
     /// It is set after the node port has opened.
     router: OnceLock<Router>,
     memory: Arc<Semaphore>,
@@ -63,11 +68,21 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    pub fn new(transport: Arc<Transport>, value_max_bytes: usize) -> Coordinator {
+    pub fn new(transport: Arc<Transport>, replicas: Arc<Replicas>, value_max_bytes: usize) -> Coordinator {
         let (router, running, locked_keys) = Default::default();
         let memory = Arc::new(Semaphore::new(RUNNING_MAX_BYTES));
         let large_answers = Arc::new(Semaphore::new(LARGE_ANSWERS_MAX_BYTES));
-        Coordinator { transport, router, memory, large_answers, running, value_max_bytes, locked_keys }
+        let pauses = Arc::new(WritePauses::new(transport.clone(), replicas));
+        Coordinator {
+            transport,
+            pauses,
+            router,
+            memory,
+            large_answers,
+            running,
+            value_max_bytes,
+            locked_keys,
+        }
     }
 
     /// Starts to accept transactions, and recovers the transactions of failed coordinators.
@@ -105,9 +120,14 @@ impl Coordinator {
         if !is_supported || !parts::is_divisible(&operations) {
             return respond.send(Answer::Reply(Reply::Value(Value::Fault(Fault::CrossSlot))));
         }
-        // Even a transaction that only reads may take locks, which start the format.
-        let is_cleanup = operations.step().is_some_and(TransactionStep::is_cleanup);
-        if !is_cleanup && let Some(hold) = self.transport.hold_against(Feature::Transactions.state_format()) {
+        // A transaction that changes no data is still a write if it watches keys or needs the log's clock.
+        let machine = &group.machine;
+        let avoids_locks = !is_write
+            || (!machine.uses_transactions()
+                && machine.mode() == Mode::Primary
+                && !operations.has(Act::changes_data));
+        let hold = self.transport.hold_against(Feature::Transactions.state_format());
+        if !avoids_locks && let Some(hold) = hold {
             return respond.send(Answer::Refused(hold.refusal()));
         }
         let payload_bytes = operations.payload_bytes();
@@ -130,9 +150,14 @@ impl Coordinator {
             router: router.clone(),
             running: self.running.clone(),
         };
+        let pauses = self.pauses.clone();
         dkc_platform::task::spawn(run_off_runtime_if_large(payload_bytes, move || async move {
-            let answer =
-                if is_write { transaction.commit().await } else { Box::pin(transaction.read()).await };
+            let read = if avoids_locks { Box::pin(transaction.read(&pauses)).await } else { None };
+            let answer = match (read, hold) {
+                (Some(answer), _) => answer,
+                (None, Some(hold)) => Answer::Refused(hold.refusal()),
+                (None, None) => transaction.commit().await,
+            };
             respond.send(limit_answer_size(answer, reply_is_bounded));
             drop(memory);
         }));
