@@ -6,7 +6,6 @@
 //!
 //! *Invariant:* every wait has a time limit. Stopping the node ends the wait at once and kills the command.
 
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -145,10 +144,8 @@ fn report_wait(directory: &Path, message: &str) {
     tracing::info!("waiting for {message}");
     notify(NotifyState::Status(&format!("waiting for {message}")));
     let path = directory.join(layout::WAITING);
-    // Errors are ignored, because a full disk must not keep the node from starting. The mode is set
-    // explicitly, because the unit's umask would hide the file from the operator.
-    let written = durable_file::replace(&path, format!("{message}\n").as_bytes(), 0o644);
-    let _ = written.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o644)));
+    // Errors are ignored, because a full disk must not keep the node from starting.
+    let _ = durable_file::replace_public(&path, format!("{message}\n").as_bytes());
 }
 
 /// Returns whether `pid` is a running process. `EPERM` means that it runs as another user.

@@ -177,7 +177,7 @@ impl Supervisor<'_> {
         self.restarts += 1;
         let path = self.directory.join(layout::RESTARTS);
         let text = format!("{} {reason}\n", self.restarts);
-        let _ = durable_file::replace(&path, text.as_bytes(), 0o644);
+        let _ = durable_file::replace_public(&path, text.as_bytes());
     }
 
     /// Waits for the daemon to exit. Forwards a stop request, and kills a daemon that ignores it.

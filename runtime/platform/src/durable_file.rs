@@ -4,7 +4,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// The mode of a file that only its owner may read.
@@ -19,6 +19,13 @@ pub const PUBLIC_MODE: u32 = 0o644;
 pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     write_and_rename(path, content, mode)?;
     sync_directory_of(path)
+}
+
+/// Like `replace`, for a node's file that the operator reads as another user. The file gets `PUBLIC_MODE`
+/// despite the umask of the systemd unit.
+pub fn replace_public(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace(path, content, PUBLIC_MODE)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(PUBLIC_MODE))
 }
 
 /// Like `replace`, for a file of a backup. See `sync_backup_directory`.

@@ -23,9 +23,6 @@ pub const EXIT_CONFIG: i32 = 78;
 pub const HOW_TO_SERVE_AGAIN: &str =
     "for this host to serve again, register it with `dkc grow`, which gives it a new data directory";
 
-/// The mode of marker files. They are readable by all, because the shell may run as another user.
-const MARK_MODE: u32 = 0o644;
-
 struct ThisNode {
     name: String,
     directory: PathBuf,
@@ -80,7 +77,7 @@ fn write_mark(directory: &Path, name: &str, message: &str) -> io::Result<()> {
     if path.exists() {
         return Ok(());
     }
-    durable_file::replace(&path, message.as_bytes(), MARK_MODE)
+    durable_file::replace_public(&path, message.as_bytes())
 }
 
 /// Exits because this node's data was rolled back to an older copy. A marker file is written first, so that
@@ -97,8 +94,7 @@ pub fn put_back(message: &dyn Display) -> ! {
 /// not block the next start, because the operator may have restored an image of the data.
 pub fn mark_damaged(directory: &Path, reason: &dyn Display) {
     let message = reason.to_string().replace('\n', " ") + "\n";
-    if let Err(error) = durable_file::replace(&directory.join(layout::DAMAGED), message.as_bytes(), MARK_MODE)
-    {
+    if let Err(error) = durable_file::replace_public(&directory.join(layout::DAMAGED), message.as_bytes()) {
         tracing::warn!(%error, "mark not written");
     }
 }

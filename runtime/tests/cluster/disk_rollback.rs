@@ -2,6 +2,7 @@
 //! servers are down. A cluster that is rolled back as a whole keeps working.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use dkc_cluster::config::layout;
@@ -124,8 +125,11 @@ fn an_empty_data_directory_with_the_same_identity_is_refused() {
     fs::remove_dir_all(data_of(server)).expect("removed");
     let (status, text) = server.dkcd(&["init", "--uuid", &server.entry.node_uuid.to_string()]);
     assert_eq!((status, text.trim()), (0, "made"));
-    server.start();
+    // The systemd unit has this umask, and the operator reads the reason as another user.
+    server.start_under(&["sh", "-c", "umask 077; exec \"$@\"", "sh"]);
     is_refused(server);
+    let mark = fs::metadata(server.directory.join(layout::PUT_BACK)).expect("a mark");
+    assert_eq!(mark.permissions().mode() & 0o777, 0o644);
 }
 
 #[test]

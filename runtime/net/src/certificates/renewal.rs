@@ -1,7 +1,5 @@
 //! Renews this node's certificate. It generates a new key, gets it signed and replaces the certificate file.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeId, RingVersion};
@@ -9,7 +7,7 @@ use dkc_cluster::certificate::shown;
 use dkc_cluster::config::layout;
 use dkc_cluster::wire::{CertifyOutcome, Kind};
 use dkc_platform::clock;
-use dkc_platform::durable_file::{self, PRIVATE_MODE, PUBLIC_MODE};
+use dkc_platform::durable_file::{self, PRIVATE_MODE};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 
 use super::Certificates;
@@ -129,10 +127,7 @@ impl Certificates {
     /// depends on the copy, so a failure is only logged.
     fn write_public_chain(&self, chain: &str) {
         let path = self.directory.join(layout::TLS_CERT_SHOWN);
-        // Set the mode explicitly, because the process's umask removes the permissions of other users.
-        let shown = durable_file::replace(&path, shown(chain).as_bytes(), PUBLIC_MODE)
-            .and_then(|()| std::fs::set_permissions(&path, Permissions::from_mode(PUBLIC_MODE)));
-        if let Err(error) = shown {
+        if let Err(error) = durable_file::replace_public(&path, shown(chain).as_bytes()) {
             tracing::warn!(%error, path = %path.display(), "certificate not shown");
         }
     }
