@@ -197,7 +197,8 @@ pub enum Progress {
     NotLeading = 0,
     /// The server leads, and is waiting for a majority to store log entries.
     Replicating = 1,
-    /// The server leads, and its whole log is committed. Any delay is the time that commands take to run.
+    /// The server leads, and either its whole log is committed or a majority is still storing a large entry.
+    /// Any delay is the time that commands take to run or to transfer.
     Executing = 2,
 }
 
