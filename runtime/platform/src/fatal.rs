@@ -16,7 +16,7 @@ use crate::durable_file;
 pub const EXIT_BUG: i32 = 70;
 /// The exit status for a disk that failed.
 pub const EXIT_DISK: i32 = 74;
-/// The exit status for a refused configuration, and for a node that was removed or rolled back.
+/// The exit status for a refused configuration, and for a node that was removed, rolled back or cloned.
 pub const EXIT_CONFIG: i32 = 78;
 
 /// The advice that is shown to the operator of a removed node.
@@ -87,6 +87,12 @@ pub fn put_back(message: &dyn Display) -> ! {
     if let Some(Err(error)) = NODE.get().map(mark) {
         tracing::warn!(%error, "mark not written");
     }
+    end(EXIT_CONFIG, &message.to_string())
+}
+
+/// Exits because this node is a copy of a server that still runs. No marker file is written, because the
+/// operator may stop the original and move the server here.
+pub fn cloned(message: &dyn Display) -> ! {
     end(EXIT_CONFIG, &message.to_string())
 }
 

@@ -126,6 +126,7 @@
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "a simulation has no certificates or files"))]
 
 mod clocks;
+mod clone_check;
 mod consistent_snapshot;
 mod control;
 mod disk;

@@ -4,7 +4,7 @@
 //! log end that they have recorded (`dkc_cluster::lineage`). In a small ring it asks all servers. It does not
 //! vote, campaign or acknowledge entries until all have answered or `ANSWER_TIMEOUT` has passed. If one has
 //! recorded a run or log entry that this disk lacks, this server exits. While it runs, it keeps reporting the
-//! end of its log to the same servers.
+//! end of its log to the same servers. The clone check precedes the first report (`clone_check.rs`).
 //!
 //! *Invariant (D4):* a rolled-back server exits as soon as it gets an answer from a server that has recorded
 //! a later state of it. If that answer arrives within `ANSWER_TIMEOUT` of the start, it never participates in
@@ -27,6 +27,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::clocks::Clocks;
+use crate::clone_check::CloneCheck;
 use crate::disk::Disk;
 use crate::state::known_ring::KnownRing;
 use crate::state::local_node::LocalNode;
@@ -64,6 +65,7 @@ pub struct RollbackCheck {
     ring: Arc<KnownRing>,
     transport: Arc<Transport>,
     clocks: Arc<Clocks>,
+    clone_check: CloneCheck,
     takes_part: watch::Sender<bool>,
     /// The log end that was last reported to each server, and the time of that report.
     reported: Mutex<BTreeMap<NodeId, (LogEnd, Instant)>>,
@@ -79,7 +81,17 @@ impl RollbackCheck {
         clocks: Arc<Clocks>,
         takes_part: watch::Sender<bool>,
     ) -> RollbackCheck {
-        RollbackCheck { local, disk, ring, transport, clocks, takes_part, reported: Mutex::default() }
+        let clone_check = CloneCheck::new(local.clone(), disk.clone(), transport.clone());
+        RollbackCheck {
+            local,
+            disk,
+            ring,
+            transport,
+            clocks,
+            clone_check,
+            takes_part,
+            reported: Mutex::default(),
+        }
     }
 
     pub fn takes_part(&self) -> bool {
@@ -98,6 +110,10 @@ impl RollbackCheck {
 
     /// Runs the initial check, enables participation in Raft, and then keeps reporting. Never returns.
     pub async fn run(self: Arc<Self>) {
+        futures::future::join(self.check_and_report(), self.clone_check.run()).await;
+    }
+
+    async fn check_and_report(&self) {
         if !mutant::is_active(Mutant::TakesPartUntold) {
             self.query_all().await;
         }
@@ -165,11 +181,20 @@ impl RollbackCheck {
     /// Reports this server's runs (starts) and log end to `node`. Ends the process if the reply shows that
     /// this server was rolled back. Returns whether `node` answered.
     async fn report_to(&self, node: NodeId, timeout: Duration) -> bool {
+        if !self.clone_check.wait_before_report(node, timeout).await {
+            return false;
+        }
         let (end, at) = (self.disk.log().synced_end(), Instant::now());
-        let body: Bytes = [REQUEST_PREFIX, &self.disk.lineage().tell(end).encode()].concat().into();
+        // A report without runs changes no record, but the reply still reveals a rollback.
+        let is_withheld = self.clone_check.withholds_run();
+        let report =
+            if is_withheld { LineageReport { runs: Vec::new(), end } } else { self.disk.lineage().tell(end) };
+        let body: Bytes = [REQUEST_PREFIX, &report.encode()].concat().into();
         let pending = self.transport.ask_control(node, body, timeout);
         let Ok(Ok(answer)) = tokio::time::timeout(timeout, pending).await else { return false };
-        self.reported.lock().insert(node, (end, at));
+        if !is_withheld {
+            self.reported.lock().insert(node, (end, at));
+        }
         let remembered = answer.strip_prefix(REPLY_PREFIX).map(RunMark::decode_answer);
         match remembered {
             Some(Ok(Some(mark))) => self.compare(node, &mark),
@@ -198,7 +223,9 @@ impl RollbackCheck {
     /// Records another server's report of its runs and log end. The reply is the record that was stored for
     /// that server before, so that it can detect its own rollback. Returns `None` for other messages.
     pub async fn answer(&self, from: NodeUuid, body: &[u8]) -> Option<Bytes> {
-        let body = body.strip_prefix(REQUEST_PREFIX)?;
+        let Some(body) = body.strip_prefix(REQUEST_PREFIX) else {
+            return self.clone_check.answer(from, body).await;
+        };
         let remembered = match LineageReport::decode(body) {
             Ok(report) => self.disk.lineage().hear(from, &report).await,
             Err(error) => {

@@ -117,6 +117,28 @@ fn a_server_with_an_older_copy_of_its_data_is_refused_and_replaced() {
 }
 
 #[test]
+fn a_clone_stops_and_its_original_keeps_serving() {
+    let mut lab = Lab::bootstrapped(3, 1, |_| {});
+    let mut clone = lab.twin_of(2);
+    lab.servers[2].pause();
+    copy(&data_of(&lab.servers[2]), &data_of(&clone));
+    lab.servers[2].signal(nix::sys::signal::Signal::SIGCONT);
+    clone.start();
+    wait_for("the clone ends", || clone.has_ended() == Some(78));
+    assert!(clone.log().contains("this is a clone of server No.3 of c0"), "{}", clone.log());
+    for peer in &lab.servers[..2] {
+        let lineage = fs::read_to_string(peer.directory.join(layout::LINEAGE)).expect("readable");
+        assert!(!lineage.contains(" run 2 "), "the clone's run was recorded: {lineage}");
+    }
+    // A quorum now needs the original.
+    lab.servers[0].kill();
+    wait_for("a write succeeds", || {
+        matches!(lab.servers[2].set("key", "value"), ControlReply::Data(Reply::Stored { .. }))
+    });
+    assert_eq!(lab.servers[2].has_ended(), None);
+}
+
+#[test]
 fn an_empty_data_directory_with_the_same_identity_is_refused() {
     let mut lab = Lab::bootstrapped(3, 1, |_| {});
     write(&lab.servers[0], "before");

@@ -119,6 +119,17 @@ impl Lab {
         new
     }
 
+    /// Creates a second directory for server `at`, without its data. It listens on another port, as a clone
+    /// of the server's machine listens on another address.
+    pub fn twin_of(&self, at: usize) -> Server {
+        let (original, directory) = (&self.servers[at], self.root.path().join("twin"));
+        self.authority.write(&directory, NodeRole::Server, original.entry.node_uuid, &[]);
+        fs::copy(original.directory.join(layout::CONFIG), directory.join(layout::CONFIG)).expect("copied");
+        let twin = Server { directory, entry: original.entry.clone(), process: None };
+        twin.listen_at(&entry(0).address);
+        twin
+    }
+
     /// Starts a slave of the cluster, and returns it with its memcached address.
     pub fn slave(&self, change: impl Fn(&mut Parameters)) -> (Server, String) {
         self.slave_with(change, None)
