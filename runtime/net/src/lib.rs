@@ -72,6 +72,8 @@ pub mod quality;
 pub mod redis_client;
 mod script_sources;
 #[cfg(not(feature = "simulation"))]
+mod socket;
+#[cfg(not(feature = "simulation"))]
 mod stream;
 #[cfg(feature = "simulation")]
 #[path = "simulated_stream.rs"]

@@ -106,6 +106,15 @@ impl Listener {
         S: Fn(Connection) -> F + Clone + Send + Sync + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
+        futures::future::join(self.accept_all(admit, serve), self.socket.follow()).await;
+    }
+
+    async fn accept_all<A, S, F>(&self, admit: Arc<A>, serve: S)
+    where
+        A: Admit,
+        S: Fn(Connection) -> F + Clone + Send + Sync + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
         let (handshakes, downloads) = (Handshakes::default(), Downloads::default());
         let mut acceptor = accept::Acceptor::new("node port", accept::PAUSE);
         loop {

@@ -287,6 +287,9 @@ impl Socket {
         Ok(Socket { incoming: tokio::sync::Mutex::new(incoming), address: address_of(address) })
     }
 
+    /// A simulated host keeps its address.
+    pub async fn follow(&self) {}
+
     pub fn local_address(&self) -> std::io::Result<SocketAddr> {
         Ok(self.address)
     }

@@ -10,11 +10,12 @@ use dkc_platform::names;
 use rustls::pki_types::CertificateDer;
 use rustls::server::Acceptor;
 use tokio::io::BufReader;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsStream};
 
 use crate::identity::Identity;
 pub(super) use crate::packets::PacketCounts;
+pub(super) use crate::socket::Socket;
 use crate::target::Target;
 use crate::tls::{Alpn, Caller, ClientKind, DOWNLOAD_ALPN, ENROL_ALPN, Tls, TlsError, explain, server_name};
 
@@ -53,29 +54,6 @@ pub(super) fn packet_counts(stream: &Stream) -> PacketCounts {
 /// Returns the certificates that the peer has presented, starting with its own.
 pub(super) fn peer_chain(stream: &Stream) -> Vec<CertificateDer<'static>> {
     stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec()
-}
-
-/// A listening socket.
-pub(super) struct Socket(TcpListener);
-
-impl Socket {
-    pub async fn bind(address: &NodeAddress) -> std::io::Result<Socket> {
-        let mut addresses = names::addresses(address.host.as_str(), address.port).await?;
-        // Debian's installer maps the host's own name to 127.0.1.1, which other hosts cannot reach. Listen on
-        // all addresses instead.
-        if address.host.ip().is_none() && addresses == [([127, 0, 1, 1], address.port).into()] {
-            addresses[0].set_ip(std::net::Ipv4Addr::UNSPECIFIED.into());
-        }
-        Ok(Socket(TcpListener::bind(addresses.as_slice()).await?))
-    }
-
-    pub fn local_address(&self) -> std::io::Result<SocketAddr> {
-        self.0.local_addr()
-    }
-
-    pub async fn accept(&self) -> std::io::Result<(IncomingStream, SocketAddr)> {
-        self.0.accept().await
-    }
 }
 
 /// Returns the IP addresses of a host name, or an empty list if it cannot be resolved.
