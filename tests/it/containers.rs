@@ -294,8 +294,14 @@ fn transactions_work_in_a_recreated_cluster(sidecar: &Foreground<'_>) {
         assert_eq!(BufReader::new(&client).lines().next().unwrap().unwrap(), "+OK");
         (client, again)
     });
+    // No message was published, so the subscriber's position is valid in both clusters.
+    let mut subscriber = TcpStream::connect(format!("127.0.0.1:{}", sidecar.redis)).unwrap();
+    subscriber.set_read_timeout(Some(LIMIT)).unwrap();
+    subscriber.write_all(b"subscribe news\r\n").unwrap();
+    assert!(BufReader::new(&subscriber).lines().any(|line| line.unwrap() == ":1"));
     recreate(loopback);
     assert_eq!(ask(&sidecar.redis, "set watched new"), "OK");
+    subscriber.read_to_end(&mut Vec::new()).expect("the subscriber is disconnected");
     for (mut client, (request, reply)) in watchers {
         let requests = format!("{request}multi\r\nset watched stale\r\nexec\r\nquit\r\n");
         client.write_all(requests.as_bytes()).unwrap();

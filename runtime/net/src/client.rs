@@ -186,6 +186,7 @@ struct Shared {
     pending: Mutex<OutstandingRequests>,
     peer: Identity,
     hello: Hello,
+    incarnation: u64,
     address: SocketAddr,
     /// True if nothing has arrived for `SILENT_TICKS` ticks, not even the reply to a Ping.
     is_silent: AtomicBool,
@@ -371,6 +372,10 @@ impl Client {
         self.shared.peer
     }
 
+    pub(crate) fn incarnation(&self) -> u64 {
+        self.shared.incarnation
+    }
+
     /// Returns the server's Hello.
     pub fn hello(&self) -> &Hello {
         &self.shared.hello
@@ -415,7 +420,7 @@ async fn connect(
             _ => at(format!("node {} answered, expected node {wanted}", peer.node)),
         });
     }
-    let peer_hello = greeted.map_err(|error| match error {
+    let (peer_hello, incarnation) = greeted.map_err(|error| match error {
         NetError::Refused(refusal) => NetError::Refused(refusal),
         other => at(other.to_string()),
     })?;
@@ -425,6 +430,7 @@ async fn connect(
         pending: Default::default(),
         peer,
         hello: peer_hello,
+        incarnation,
         address,
         is_silent: AtomicBool::new(false),
         quality: quality.clone(),
@@ -436,12 +442,13 @@ async fn connect(
     Ok(Client { shared, _guard: Arc::new(CloseOnDrop(sender)) })
 }
 
+/// Returns the server's Hello and its incarnation.
 async fn exchange_hello(
     frames: &mut FrameReader,
     sender: &Sender,
     hello: &Hello,
     peer: Identity,
-) -> Result<Hello, NetError> {
+) -> Result<(Hello, u64), NetError> {
     sender.send(Kind::Hello, 0, GroupId::META, &hello.encode())?;
     let answer = match frames.next_frame().await {
         Ok(frame) => frame,
@@ -449,7 +456,7 @@ async fn exchange_hello(
         Err(HelloError::Frame(error)) => return Err(NetError::not_sent(error)),
     };
     match answer.kind {
-        Kind::HelloAccepted => parse_accepted(&answer.body, peer),
+        Kind::HelloAccepted => Ok((parse_accepted(&answer.body, peer)?, answer.id)),
         Kind::Refused => {
             let refusal = Refusal::decode(&answer.body);
             Err(NetError::Refused(

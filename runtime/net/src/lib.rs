@@ -60,6 +60,7 @@ pub mod enrol;
 mod handshakes;
 pub mod http;
 pub mod identity;
+mod incarnations;
 mod large_frames;
 pub mod listener;
 mod newcomer;

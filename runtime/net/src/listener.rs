@@ -37,6 +37,11 @@ pub trait Admit: Send + Sync + 'static {
     /// Returns this node's Hello to admit the peer, or the refusal to send.
     fn admit(&self, peer: &Peer, alpn: Alpn, hello: &Hello) -> Result<Hello, Refusal>;
 
+    /// Returns a number that changes when this node's data directory is created again, or 0 if it is unknown.
+    fn incarnation(&self) -> u64 {
+        0
+    }
+
     /// Answers the enrolment request of a peer that has no certificate yet. The default refuses it.
     fn enrol(&self, _: EnrolRequest) -> BoxFuture<'_, EnrolAnswer> {
         Box::pin(async { EnrolAnswer::Refused("this node cannot enrol".into()) })
@@ -243,7 +248,7 @@ impl Handshake {
         }
         let place = self.slots.take(peer, alpn, address.ip(), sender).map_err(refused)?;
         let own_hello = admit.admit(peer, alpn, &hello).map_err(refused)?;
-        let sent = sender.send(Kind::HelloAccepted, 0, GroupId::META, &own_hello.encode());
+        let sent = sender.send(Kind::HelloAccepted, admit.incarnation(), GroupId::META, &own_hello.encode());
         sent.map_err(|error: NetError| TlsError::Handshake(error.to_string()))?;
         Ok(place)
     }

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::client::{Client, PushReceiver};
+use crate::incarnations::Incarnations;
 use crate::quality::{LinkMeasurements, Quality};
 use crate::target::Target;
 use crate::tls::{Alpn, Tls};
@@ -49,6 +50,7 @@ struct Shared {
     hello: MakeHello,
     unrequested: Option<Arc<dyn PushReceiver>>,
     moved: Mutex<MovedAddresses>,
+    incarnations: Incarnations,
 }
 
 /// This node's links to servers for one ALPN protocol.
@@ -70,7 +72,14 @@ impl Peers {
         unrequested: Option<Arc<dyn PushReceiver>>,
     ) -> Peers {
         Peers {
-            shared: Arc::new(Shared { tls, alpn, hello, unrequested, moved: Mutex::default() }),
+            shared: Arc::new(Shared {
+                tls,
+                alpn,
+                hello,
+                unrequested,
+                moved: Mutex::default(),
+                incarnations: Incarnations::default(),
+            }),
             links: Mutex::default(),
         }
     }
@@ -79,6 +88,11 @@ impl Peers {
     /// address, and the certificate shows which one is right.
     pub fn set_moved(&self, moved: &MovedAddresses) {
         self.shared.moved.lock().clone_from(moved);
+    }
+
+    /// Returns a number that changes when a connection shows that the cluster was created again.
+    pub fn incarnation(&self) -> u32 {
+        self.shared.incarnations.changes()
     }
 
     /// Returns the link to a server, and creates it if necessary. The link connects on first use.
@@ -381,6 +395,7 @@ impl Link {
         let connect =
             |target| Box::pin(Client::connect_measured(tls, alpn, target, &hello, self.quality.clone()));
         let (client, _) = select_ok([&self.target].into_iter().chain(&moved).map(connect)).await?;
+        self.shared.incarnations.note(client.peer().node, client.incarnation());
         self.shared.unrequested.iter().for_each(|unrequested| client.listen(unrequested.clone()));
         self.replace_when_outdated(&client, trust);
         Ok(client)

@@ -36,6 +36,13 @@ impl Shared {
 }
 
 impl Router {
+    /// Returns a number that changes when the router finds that its cluster was created again. Unlike
+    /// [`Router::connected_since`], it outlasts a restart of all servers, but it needs servers of 0.4.0.
+    #[doc(hidden)]
+    pub fn incarnation(&self) -> u32 {
+        self.current().peers.incarnation()
+    }
+
     /// Returns since when the router has been connected to the cluster that takes its commands, or `None` if
     /// it has no connection. If two calls return the same time, the cluster was not replaced between them.
     ///

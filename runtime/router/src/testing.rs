@@ -2,7 +2,7 @@
 //! connections, but no Raft.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -13,11 +13,11 @@ use dkc_cluster::ring::{
     ActionProgress, MemberAction, Node, RingMap, ServiceState, TabletPlace, tablet_ranges,
 };
 use dkc_cluster::wire::{
-    Answer, CertifyOutcome, Frame, Kind, Progress, ReadAny, Reads, Relay, Request, Run, decode_ring_watch,
-    encode_answers, encode_invalidate,
+    Answer, CertifyOutcome, Frame, Hello, Kind, Progress, ReadAny, Reads, Refusal, Relay, Request, Run,
+    decode_ring_watch, encode_answers, encode_invalidate,
 };
 use dkc_net::testing::{AdmitAll, Authority, free_address};
-use dkc_net::{Connection, Listener, NodeRole, Sender, Tls};
+use dkc_net::{Admit, Alpn, Connection, Listener, NodeRole, Peer, Sender, Tls};
 use dkc_tablet::transactions::spans_slots;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -60,6 +60,19 @@ struct Stop {
     /// The answer to queries for progress. Without one, they are ignored.
     progress: Mutex<Option<Progress>>,
     role: Mutex<RoleView>,
+    recreations: AtomicU64,
+}
+
+struct Admission(AdmitAll, Arc<Stop>);
+
+impl Admit for Admission {
+    fn admit(&self, peer: &Peer, alpn: Alpn, hello: &Hello) -> Result<Hello, Refusal> {
+        self.0.admit(peer, alpn, hello)
+    }
+
+    fn incarnation(&self) -> u64 {
+        1 + self.1.recreations.load(Ordering::SeqCst)
+    }
 }
 
 /// The frame kinds with which ring watches were answered.
@@ -98,7 +111,8 @@ impl Cluster {
         let listener = Listener::bind(&address, tls.clone(), 100).await.unwrap();
         let stop = Arc::new(Stop::default());
         let (ring, stopped, relayed) = (self.ring.clone(), stop.clone(), self.relayed.clone());
-        tokio::spawn(listener.run(Arc::new(AdmitAll(tls.identity())), move |connection| {
+        let admission = Arc::new(Admission(AdmitAll(tls.identity()), stop.clone()));
+        tokio::spawn(listener.run(admission, move |connection| {
             stopped.senders.lock().push(connection.sender.clone());
             serve(connection, node_id, script.clone(), ring.subscribe(), stopped.clone(), relayed.clone())
         }));
@@ -131,6 +145,14 @@ impl Cluster {
         stop.is_down.store(is_down, Ordering::SeqCst);
         if is_down {
             stop.senders.lock().drain(..).for_each(|sender| sender.close("down"));
+        }
+    }
+
+    /// Gives every node a new incarnation, and closes its connections.
+    pub fn recreate(&self) {
+        for stop in &self.stops {
+            stop.recreations.fetch_add(1, Ordering::SeqCst);
+            stop.senders.lock().drain(..).for_each(|sender| sender.close("destroyed"));
         }
     }
 

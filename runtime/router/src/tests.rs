@@ -107,6 +107,26 @@ async fn a_lost_answer_causes_a_retry_on_another_server() {
 }
 
 #[tokio::test]
+async fn a_write_is_not_retried_in_a_cluster_that_was_created_again() {
+    let (arrivals, mut arrived) = tokio::sync::mpsc::unbounded_channel();
+    // The servers are silent until the test closes the channel.
+    let cluster =
+        Cluster::start(1, 1, move |_, _, _| arrivals.send(()).map_or_else(|_| stored(), |()| Act::Silence))
+            .await;
+    let router = cluster.router(LONG);
+    let (outcome, ()) = tokio::join!(router.execute(set("old")), async {
+        arrived.recv().await;
+        cluster.recreate();
+        arrived.close();
+    });
+    assert!(
+        matches!(&outcome, Err(RouteError::Unknown { why, .. }) if why.contains("created again")),
+        "{outcome:?}"
+    );
+    assert_eq!(router.execute(set("new")).await.unwrap(), Reply::Stored { version: 1 });
+}
+
+#[tokio::test]
 async fn a_silent_leader_with_an_open_connection_is_abandoned_before_the_deadline() {
     check(LONG, |node, _| if node == 1 { Act::Silence } else { stored() }, "Stored", "1:1 2:1!").await;
     // For a while, node 2 still believes that node 1 leads.

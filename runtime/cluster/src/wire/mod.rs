@@ -117,7 +117,8 @@ pub fn first_version_with(feature: Feature) -> u8 {
 pub enum Kind {
     /// The first frame from the connecting node. The body is a [`Hello`].
     Hello = 1,
-    /// The accepting node's own [`Hello`]. After this frame, [`FRAME_MAX_BYTES`] applies.
+    /// The accepting node's own [`Hello`]. After this frame, [`FRAME_MAX_BYTES`] applies. The frame's id is
+    /// the incarnation of the node's data directory. Releases before 0.4.0 send 0 and ignore the id.
     HelloAccepted = 2,
     /// The connection is refused and will be closed: the body is a `Refusal`.
     Refused = 3,

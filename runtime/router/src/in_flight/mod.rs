@@ -55,6 +55,7 @@ const CONNECTING_FAILURES_MAX: u32 = 4;
 
 /// The start of a server's refusal of a command that it cannot decode. Released servers send this text.
 const UNDECODABLE: &str = "bad bytes in command ";
+const CREATED_AGAIN: &str = "the cluster was destroyed and created again";
 
 /// Returns the error for a server's refusal. A router sends only valid commands, so a server that cannot
 /// decode one runs an older release.
@@ -108,6 +109,8 @@ pub(super) struct InFlightCommand {
     late_reply: Option<LateReply>,
     /// An attempt got no definite reply, so the write may have been applied.
     is_ambiguous: bool,
+    /// The cluster's incarnation when the command began.
+    incarnation: u32,
     last_error: LastError,
     batch: Arc<ReplyBatch>,
     /// The position of this command in `batch`.
@@ -186,6 +189,7 @@ impl InFlightCommand {
             is_leader_slow: false,
             late_reply: None,
             is_ambiguous: false,
+            incarnation: shared.peers.incarnation(),
             last_error: LastError::None,
             batch,
             index,
@@ -270,6 +274,9 @@ impl InFlightCommand {
         };
         let group = route.place.tablet.group();
         if let Some(client) = self.find_relay(view, link, voters) {
+            if self.is_for_destroyed_cluster() {
+                return self.give_up(CREATED_AGAIN.into());
+            }
             self.relay = Some(client.peer().node);
             self.set_tracking_flag(None);
             return client.submit_held(Kind::Relay, group, until, self, |held, out| {
@@ -278,6 +285,7 @@ impl InFlightCommand {
         }
         self.relay = None;
         match link.current() {
+            Ok(_) if self.is_for_destroyed_cluster() => self.give_up(CREATED_AGAIN.into()),
             Ok(client) => {
                 self.set_tracking_flag(Some(&client));
                 if let count @ 1.. = self.sendable_later_commands(&client, view, route.place.tablet) {
@@ -453,6 +461,12 @@ impl InFlightCommand {
             || self.followers.all.iter().any(|follower| follower.is_ambiguous)
     }
 
+    /// Returns whether an earlier incarnation of the cluster may have applied the write, so that a retry
+    /// could apply it a second time. Call it after choosing the connection, which may reveal the change.
+    fn is_for_destroyed_cluster(&self) -> bool {
+        self.incarnation != self.shared.peers.incarnation() && self.may_have_arrived()
+    }
+
     /// Starts this command and the rest of its run afresh, in the cluster that is the primary now.
     fn move_to(&mut self, successor: &Arc<Shared>) {
         self.end_session();
@@ -460,6 +474,7 @@ impl InFlightCommand {
         (self.shared, self.state, self.late_reply) = (successor.clone(), None, None);
         (self.started, self.failures, self.redirections) = (Instant::now(), 0, 0);
         (self.is_ambiguous, self.last_error) = (false, LastError::None);
+        self.incarnation = successor.peers.incarnation();
     }
 
     fn end_session(&mut self) {

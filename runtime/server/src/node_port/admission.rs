@@ -2,10 +2,13 @@
 //! the ring map or the configuration lists, and unknown servers that have a newer ring map than this one. It
 //! refuses any of these whose access was withdrawn, for example by a removal.
 
+use std::path::Path;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
+use dkc_cluster::config::layout;
 use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Hello, Refusal};
 use dkc_net::certificates::Certificates;
 use dkc_net::{Admit, Alpn, Download, NodeRole, Peer, revocation};
@@ -22,9 +25,17 @@ pub struct Admission {
     pub meta: Arc<MetaGroup>,
     pub certificates: Arc<Certificates>,
     pub program: Arc<OwnProgram>,
+    pub incarnation: u64,
 }
 
 impl Admission {
+    /// Returns the incarnation of a node's data, which is the time at which `dkcd init` wrote its identity.
+    /// The directories of all releases have it. Peers compare it only for equality.
+    pub fn incarnation_of(directory: &Path) -> u64 {
+        let written = directory.join(layout::IDENTITY).metadata().and_then(|file| file.modified());
+        written.ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok()).map_or(0, |at| at.as_millis() as u64)
+    }
+
     /// Returns a refusal if the peer's certificate is valid but its access was withdrawn, and otherwise
     /// `None`. Access is withdrawn if the peer was removed or revoked, if its certificate allows a namespace
     /// that it has lost, or if the server that signed its certificate was removed.
@@ -60,6 +71,10 @@ impl Admission {
 }
 
 impl Admit for Admission {
+    fn incarnation(&self) -> u64 {
+        self.incarnation
+    }
+
     fn enrol(&self, request: EnrolRequest) -> BoxFuture<'_, EnrolAnswer> {
         Box::pin(self.answer_enrolment(request))
     }

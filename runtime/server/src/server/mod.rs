@@ -269,6 +269,7 @@ impl Server {
             meta: self.meta.clone(),
             certificates: self.certificates.clone(),
             program: self.program.clone(),
+            incarnation: Admission::incarnation_of(&self.home.directory),
         });
         let server = self.clone();
         let port = Arc::new(NodePort {

@@ -137,6 +137,7 @@ async fn listen(router: &Router, namespace: &Namespace, listen: Listen) -> Resul
 
 async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedReceiver<Change>) {
     let mut hub = Hub { listener: random::unique_u64(), ..Hub::default() };
+    let mut incarnation = router.incarnation();
     loop {
         while let Ok(change) = changes.try_recv() {
             hub.take(change);
@@ -164,10 +165,13 @@ async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedR
                 else => return,
             }
         };
+        let is_new_cluster = matches!(delivery, Ok(Delivery::Messages { .. }))
+            && std::mem::replace(&mut incarnation, router.incarnation()) != incarnation;
         match delivery {
             // A cluster that was created again does not know the hub, and numbers messages from the start.
+            // Servers before 0.4.0 name no incarnation, so only a lower position reveals them.
             Ok(Delivery::Messages { now, .. })
-                if hub.known == 0 && hub.reached.is_some_and(|reached| now < reached) =>
+                if hub.reached.is_some_and(|reached| is_new_cluster || (hub.known == 0 && now < reached)) =>
             {
                 hub.fail(&namespace, RouteError::Refused("the cluster was replaced".into()))
             }
