@@ -233,6 +233,26 @@ fn a_revoked_slave_is_disconnected_by_every_server_and_stays_out() {
     application.check("get k\r\n", "SERVER_ERROR no server executed it: the identity of slave ");
 }
 
+#[test]
+fn a_slave_that_is_revoked_before_the_bootstrap_reaches_no_server() {
+    let mut lab = Lab::new(2, 1, |_| {});
+    lab.start_all();
+    let (revoked, other) = (lab.foreign_slave_tls(), lab.foreign_slave_tls());
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let early = runtime.block_on(connect(&lab.servers[1], &revoked));
+    let revoke =
+        ControlRequest::RevokeSlave { uuid: revoked.identity().node, id: SlaveId(7), by: "ann".into() };
+    let not_founded = dkc_cluster::meta::MetaRefusal::NotFounded.to_string();
+    assert_eq!(lab.servers[0].ask(&revoke), ControlReply::refusal(not_founded));
+    lab.found();
+    wait_for("its connection is closed", || !early.is_open());
+    for server in &lab.servers {
+        let Err(error) = runtime.block_on(try_connect(server, &revoked)) else { panic!("it was admitted") };
+        assert!(error.to_string().contains("was revoked before"), "{error}");
+        runtime.block_on(connect(server, &other));
+    }
+}
+
 /// The slave has since received another certificate.
 #[test]
 fn a_certificate_with_revoked_access_is_refused_and_cannot_be_renewed() {

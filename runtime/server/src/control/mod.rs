@@ -14,7 +14,7 @@ use std::sync::Arc;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest};
 use dkc_cluster::feed::FeedRequest;
 use dkc_cluster::member::{ControlWord, status_text};
-use dkc_cluster::meta::MemberChange;
+use dkc_cluster::meta::{MemberChange, MetaRefusal};
 use dkc_node::config;
 use dkc_node::control::{Handler, reloaded};
 use dkc_router::Router;
@@ -102,6 +102,10 @@ impl Handler for ServerControl {
                 }
                 ControlRequest::EndOperation { id } => self.server.meta().end_operation(id).await,
                 ControlRequest::RevokeSlave { uuid, id, by } => {
+                    if self.server.bootstrapper().bar(uuid) {
+                        // The revocation is not durable, so the shell must repeat it after the bootstrap.
+                        return ControlReply::refusal(MetaRefusal::NotFounded.to_string());
+                    }
                     self.server.meta().revoke_slave(uuid, id, by).await
                 }
                 ControlRequest::IssueToken { token } => self.server.meta().issue_token(token).await,

@@ -1,17 +1,24 @@
 //! Bootstraps a cluster from its configured initial members. The code calls this *founding*, and the members
 //! *founders*. Any initial member can run the bootstrap, and repeating it is harmless. It completes once
 //! every tablet has elected its first leader.
+//!
+//! *Invariant:* before the ring exists, every founder refuses the slaves whose revocation the bootstrapping
+//! server has received. A cluster that is created again thus never serves them while the shell is still
+//! storing their revocations.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_base::ids::NodeId;
+use dkc_base::ids::{NodeId, NodeUuid};
 use dkc_base::text::join;
-use dkc_cluster::meta::{InitialMember, MetaCommand, MetaReply, first_nodes};
+use dkc_cluster::meta::{InitialMember, MetaCommand, MetaReply, REVOKED_MAX, first_nodes};
 use dkc_cluster::ring::{RingMap, voters_of_meta};
+use dkc_kv::codec::{pack, unpack};
 use dkc_platform::retry::Retry;
 use dkc_raft::Transport;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::state::local_node::LocalNode;
@@ -22,12 +29,14 @@ use crate::state::replicas::Replicas;
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval at which progress is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// The timeout for asking another member to initialise the meta group.
+/// The timeout for asking another member to initialise the meta group or to bar slaves.
 const INITIALISE_META_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The body of a `PeerControl` that asks the receiver to initialise the meta group if it is one of its
 /// voters.
 pub const BEGIN_META: &[u8] = b"\x01begin-meta";
+/// The prefix of a `PeerControl` that lists identities and access ids for the receiver to refuse.
+const BAR_PREFIX: &[u8] = b"\x01barred";
 
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
@@ -47,6 +56,8 @@ pub struct Bootstrapper {
     pub(crate) meta: Arc<MetaGroup>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) transport: Arc<Transport>,
+    /// The identities and access ids that were revoked before the meta group could store them.
+    pub(crate) barred: Arc<Mutex<BTreeSet<NodeUuid>>>,
 }
 
 impl Bootstrapper {
@@ -56,9 +67,51 @@ impl Bootstrapper {
         let mut retry = Retry::within(BOOTSTRAP_TIMEOUT, POLL_INTERVAL);
         if self.meta.state().ring().is_none() {
             self.initialise_meta(&self.first_voters()?, &mut retry).await?;
+            self.share_barred(&mut retry).await?;
             self.make_ring(&self.bootstrap_command(), until).await?;
         }
         self.wait_for_tablets(&mut retry).await
+    }
+
+    /// Refuses a slave until this process ends, if this server is a founder that has no ring yet. Returns
+    /// whether that is the case.
+    pub(crate) fn bar(&self, slave: NodeUuid) -> bool {
+        let is_early = self.local.role().is_founder && self.meta.state().ring().is_none();
+        let mut barred = self.barred.lock();
+        if is_early && barred.len() < REVOKED_MAX {
+            barred.insert(slave);
+        }
+        is_early
+    }
+
+    /// Takes over the bootstrapping server's barred slaves. Returns false for other messages.
+    pub(crate) fn hear_barred(&self, body: &[u8]) -> bool {
+        let slaves = body.strip_prefix(BAR_PREFIX).map(|list| unpack::<Vec<NodeUuid>>(list, "barred slaves"));
+        let Some(Ok(slaves)) = slaves else { return false };
+        for slave in slaves {
+            self.bar(slave);
+        }
+        true
+    }
+
+    async fn share_barred(&self, retry: &mut Retry) -> Result<(), BootstrapError> {
+        let barred = self.barred.lock().clone();
+        if barred.is_empty() {
+            return Ok(());
+        }
+        let request = Bytes::from([BAR_PREFIX, &pack(&barred)].concat());
+        for node in self.transport.others() {
+            while let Err(error) =
+                self.transport.ask_control(node, request.clone(), INITIALISE_META_TIMEOUT).await
+            {
+                if !retry.pause().await {
+                    return Err(BootstrapError::Slow {
+                        missing: format!("a server lacks the revocations ({error})"),
+                    });
+                }
+            }
+        }
+        Ok(())
     }
 
     fn initial_members(&self) -> Vec<InitialMember> {

@@ -2,10 +2,12 @@
 //! the ring map or the configuration lists, and unknown servers that have a newer ring map than this one. It
 //! refuses any of these whose access was withdrawn, for example by a removal.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use dkc_base::ids::NodeUuid;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::config::layout;
@@ -13,6 +15,7 @@ use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Hello, Refusal};
 use dkc_net::certificates::Certificates;
 use dkc_net::{Admit, Alpn, Download, NodeRole, Peer, revocation};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::own_program::OwnProgram;
 use crate::state::known_ring::KnownRing;
@@ -25,6 +28,8 @@ pub struct Admission {
     pub meta: Arc<MetaGroup>,
     pub certificates: Arc<Certificates>,
     pub program: Arc<OwnProgram>,
+    /// The identities and access ids that were revoked before the bootstrap.
+    pub barred: Arc<Mutex<BTreeSet<NodeUuid>>>,
     pub incarnation: u64,
 }
 
@@ -56,6 +61,14 @@ impl Admission {
             // This refusal is temporary. The slave has a newer certificate, or will load it within seconds.
             let message = format!("its certificate was replaced by one for fewer namespaces ({})", taken.by);
             return Some(Refusal::Other(message));
+        }
+        let is_barred = |id: NodeUuid| self.barred.lock().contains(&id);
+        if peer.identity.role == NodeRole::Slave
+            && (is_barred(peer.identity.node) || peer.access().is_some_and(is_barred))
+        {
+            return Some(Refusal::Other(
+                "its access was revoked before the cluster was created again".into(),
+            ));
         }
         let issuer = meta.removed(peer.issuer?)?;
         let message = format!(

@@ -175,6 +175,7 @@ impl Server {
             beats: Default::default(),
         };
         let bootstrapper = Bootstrapper {
+            barred: Arc::default(),
             local: local.clone(),
             meta: meta.clone(),
             replicas: replicas.clone(),
@@ -269,6 +270,7 @@ impl Server {
             meta: self.meta.clone(),
             certificates: self.certificates.clone(),
             program: self.program.clone(),
+            barred: self.bootstrapper.barred.clone(),
             incarnation: Admission::incarnation_of(&self.home.directory),
         });
         let server = self.clone();

@@ -40,7 +40,10 @@ impl Server {
             if let Err(error) = self.bootstrapper.begin_meta_if_voter().await {
                 tracing::warn!(%error, "founding the meta group failed");
             }
-        } else if !self.liveness.hear_declined(body) && !self.loads.record(body) {
+        } else if !self.liveness.hear_declined(body)
+            && !self.loads.record(body)
+            && !self.bootstrapper.hear_barred(body)
+        {
             tracing::debug!("unknown control message ignored");
         }
         Bytes::from_static(DONE)
