@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::config::layout;
-use dkc_cluster::control::ControlReply;
-use dkc_cluster::meta::MemberChange;
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::meta::{LEAVE_TEXT, MemberChange, OperationId};
 use dkc_cluster::wire::WIRE_VERSION_ZONES;
 use dkc_kv::Reply;
 
@@ -203,4 +203,25 @@ fn zones_change_only_after_the_last_server_is_upgraded() {
     lab.servers[0].wait_until_responsive();
     lab.wait_for_leaders();
     wait_for("the zone in every ring map", || lab.servers.iter().all(|it| it.meta().ring.has_zones(&zones)));
+}
+
+#[test]
+fn the_servers_end_only_a_leave_whose_holder_is_silent() {
+    let id = OperationId::of_speaking_holder(uuid::Uuid::new_v4());
+    let locked = |servers, what: &str| {
+        let lab = Lab::bootstrapped(servers, 1, |_| {});
+        let begin = ControlRequest::BeginOperation { id, holder: "ann".into(), what: what.into() };
+        assert_eq!(lab.servers[0].ask(&begin), ControlReply::Ok);
+        lab
+    };
+    let is_locked = |lab: &Lab| lab.servers[0].try_meta().expect("a ring").operation.is_some();
+    // The silent leave is the youngest, so the other locks would end before it.
+    let (growing, held, silent) = (locked(1, "grow"), locked(2, LEAVE_TEXT), locked(2, LEAVE_TEXT));
+    wait_for("the silent leave ends", || {
+        // The first server has bootstrapped the meta group, so this one is usually a follower.
+        held.servers[1].ask(&ControlRequest::HoldOperation { id });
+        std::thread::sleep(Duration::from_millis(500));
+        !is_locked(&silent)
+    });
+    assert!(is_locked(&growing) && is_locked(&held));
 }

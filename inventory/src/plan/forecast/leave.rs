@@ -4,12 +4,12 @@
 //! holds it from before its last check until the servers have stopped. The next holder's check therefore
 //! counts these servers as down.
 //!
-//! Unlike a membership operation, a leave has no work to continue or undo. Any shell ends it once its
-//! holder's heartbeats have stopped.
+//! Unlike a membership operation, a leave has no work to continue or undo. The meta group's leader or any
+//! shell ends it once its holder's heartbeats have stopped.
 
 use dkc_base::ids::ClusterName;
 use dkc_base::text::join;
-use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation, OperationId};
+use dkc_cluster::meta::{HOLDER_SILENT_MS, LEAVE_TEXT, MembershipOperation, OperationId};
 use uuid::Uuid;
 
 use crate::error_ids;
@@ -18,12 +18,9 @@ use crate::plan::{Endpoint, Plan, Refusal};
 use crate::problem::ProblemKind;
 use crate::ring_facts::RingFacts;
 
-/// The start of the lock's text. Other releases compare it, so it must not change.
-const LOCK_TEXT: &str = "a stop of the servers ";
-
 /// Returns whether a lock's text, or a server's refusal that quotes it, describes a leave.
 pub fn names_leave(text: &str) -> bool {
-    text.contains(LOCK_TEXT)
+    text.contains(LEAVE_TEXT)
 }
 
 /// A request for leave to stop some servers of a cluster.
@@ -47,7 +44,7 @@ impl Leave {
         Leave {
             cluster: servers[0].cluster().clone(),
             id: OperationId::of_speaking_holder(Uuid::from_u128(number)),
-            what: format!("{LOCK_TEXT}{}", join(servers, " ")),
+            what: format!("{LEAVE_TEXT}{}", join(servers, " ")),
             endpoints,
         }
     }

@@ -23,6 +23,9 @@ pub const HOLDER_SPEAKS_MS: u64 = 5_000;
 /// If no server has received a heartbeat for this long, the lock's holder counts as gone. Another operator
 /// may then continue or abort the operation.
 pub const HOLDER_SILENT_MS: u64 = 30_000;
+/// The start of the lock's text if the lock is a leave to stop servers. Other releases compare it, so it must
+/// not change.
+pub const LEAVE_TEXT: &str = "a stop of the servers ";
 /// The version number of custom UUIDs (RFC 9562).
 const CUSTOM_UUID: usize = 8;
 

@@ -52,8 +52,8 @@ mod zones;
 pub use bootstrap::first_nodes;
 pub use codec::{BadBytes, META_FORMAT_VERSION, META_ROW, META_STATE_NEWEST};
 pub use command::{
-    HOLDER_SILENT_MS, HOLDER_SPEAKS_MS, InitialMember, MemberChange, MetaCommand, MetaRefusal, MetaReply,
-    OperationId,
+    HOLDER_SILENT_MS, HOLDER_SPEAKS_MS, InitialMember, LEAVE_TEXT, MemberChange, MetaCommand, MetaRefusal,
+    MetaReply, OperationId,
 };
 pub use enrolled::{ENROLLED_MAX, EnrolledSlave, PAGE_SLAVES};
 pub use merge::{Merge, MergeStep, Move, MoveState};

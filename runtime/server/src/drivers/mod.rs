@@ -1,6 +1,7 @@
 //! Contains the background workers of a server (`dkc_platform::worker`). In each round, a worker compares the
 //! current [`state`](crate::state) with the desired one and takes the next step.
 
+pub mod abandoned_leave;
 pub mod address;
 mod apply_waits;
 pub mod bootstrap;

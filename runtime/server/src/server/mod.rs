@@ -28,6 +28,7 @@ use tokio::time::Instant;
 use crate::clocks::Clocks;
 use crate::consistent_snapshot::ConsistentSnapshots;
 use crate::disk::Disk;
+use crate::drivers::abandoned_leave::LeaveWatcher;
 use crate::drivers::address::announce_address;
 use crate::drivers::bootstrap::Bootstrapper;
 use crate::drivers::disk_space::watch_disk;
@@ -111,7 +112,8 @@ pub struct Server {
     health_monitor: Arc<HealthMonitor>,
     connections: PortConnections,
     program: Arc<OwnProgram>,
-    lock_heartbeats: LockHeartbeats,
+    lock_heartbeats: Arc<LockHeartbeats>,
+    leave_watcher: Arc<LeaveWatcher>,
     home: NodeHome,
     workers: Workers,
 }
@@ -208,6 +210,12 @@ impl Server {
         let loads = Arc::new(ServerLoads::new(local.id(), transport.clone(), liveness.clone()));
         let gossip = Arc::new(Gossip::new(local.id(), liveness.clone(), loads.clone(), transport.clone()));
         let program = Arc::new(OwnProgram::new(meta.clone(), &directory));
+        let leave_watcher = Arc::new(LeaveWatcher {
+            local: local.clone(),
+            meta: meta.clone(),
+            transport: transport.clone(),
+            heartbeats: Arc::default(),
+        });
         let server = Server {
             local,
             certificates,
@@ -233,7 +241,8 @@ impl Server {
             health_monitor: Arc::new(health_monitor),
             connections: PortConnections::of(&listener),
             program,
-            lock_heartbeats: LockHeartbeats::default(),
+            lock_heartbeats: leave_watcher.heartbeats.clone(),
+            leave_watcher,
             home: NodeHome { directory, has_failed_before },
             workers: Workers::default(),
         };
@@ -346,6 +355,7 @@ impl Server {
             workers.spawn(tasks, "replica-reports", replica_checks.clone().keep_reporting());
             workers.spawn(tasks, "replica-rebuilds", replica_checks.clone().rebuild_unreadable());
             workers.spawn(tasks, "replica-comparisons", replica_checks.clone().keep_comparing());
+            workers.spawn(tasks, "abandoned-leave", self.leave_watcher.clone().run());
             workers.spawn(tasks, "memory", memory::keep_within(local.config().parameters.memory_bytes));
         }
         workers.spawn(tasks, "token-expiry", keep_tokens_swept(meta.clone()));

@@ -18,7 +18,9 @@ impl Server {
             return answer;
         }
         let at_once = self.clocks.answer(body).or_else(|| self.hibernator.answer(body));
-        if let Some(answer) = at_once.or_else(|| self.gossip.answer(body)) {
+        if let Some(answer) =
+            at_once.or_else(|| self.gossip.answer(body)).or_else(|| self.leave_watcher.answer(body))
+        {
             return answer;
         }
         if let Some(answer) = self.coordinator().pauses.answer(body) {
