@@ -285,7 +285,9 @@ pub fn unit_text(
     } else {
         UNPRIVILEGED_OPTIONS.to_owned()
     };
-    let start = if has_selinux && manager == ServiceManager::SystemdSystem {
+    let (program, dir) = (unit_word(&format!("{dir}/{}", layout::PROGRAM_LINK)), unit_word(dir));
+    // systemd refuses a program whose path has a quote or a backslash, but accepts it as an argument.
+    let start = if (has_selinux && manager == ServiceManager::SystemdSystem) || program.starts_with('"') {
         START_WITH_SELINUX
     } else {
         "ExecStart="
@@ -302,7 +304,7 @@ pub fn unit_text(
          Type=notify\n\
          NotifyAccess=main\n\
          {run_as}\
-         {start}{dir}/{link} run --dir {dir}\n\
+         {start}{program} run --dir {dir}\n\
          Restart=on-failure\n\
          RestartSec={restart_pause_s}\n\
          # A refused configuration does not get better by trying again, nor does a node that was removed.\n\
@@ -315,11 +317,18 @@ pub fn unit_text(
          [Install]\n\
          WantedBy={install}\n",
         node.spoken(),
-        link = layout::PROGRAM_LINK,
         restart_pause_s = parameters.restart_pause_s,
         stop_max_s = parameters.stop_max_s,
     );
     Some(format!("{UNIT_HEAD}{}\n{body}", short_digest(&body)))
+}
+
+/// Quotes a path for a unit if necessary. A home directory may be named after a user such as `CORP\rita`.
+fn unit_word(path: &str) -> String {
+    if !path.contains([' ', '\\', '\'', '"', '%']) {
+        return path.to_owned();
+    }
+    format!("\"{}\"", path.replace('\\', r"\\").replace('"', "\\\"").replace('%', "%%"))
 }
 
 /// The start of a unit's first line. A digest of the remaining lines follows, so manual changes can be
@@ -353,7 +362,8 @@ fn writable_paths(dir: &str, pairs: &[Pair], awaited: Option<&str>) -> String {
         .any(|parent| parent.starts_with("/tmp") || parent.starts_with("/var/tmp"));
     let private_tmp = if needs_tmp { "no" } else { "yes" };
     // The `-` prefix tells systemd that the directory may be missing.
-    let paths: Vec<&str> = [dir].into_iter().chain(parents).collect();
+    let dir = unit_word(dir);
+    let paths: Vec<&str> = [dir.as_str()].into_iter().chain(parents).collect();
     format!("PrivateTmp={private_tmp}\nReadWritePaths={}\n", paths.join(" -"))
 }
 

@@ -21,10 +21,13 @@ fn require(is_valid: bool, subject: &str, word: &str, rule: &str) -> Result<(), 
     if is_valid { Ok(()) } else { Err(invalid_value_error(subject, word, rule)) }
 }
 
+/// Validates a login name. Directories have names such as `CORP\rita` and `joe e@corp`, and SSH gateways put
+/// the target into the name, as in `rita:db1`.
 pub fn check_user(user: &str) -> Result<(), EditError> {
-    let begins_well = user.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
-    let is_well_formed = user.chars().all(|c| c.is_ascii_alphanumeric() || "_.-$@".contains(c));
-    let rule = "letters, digits and _ . - @ $, starting with a letter, digit or _";
+    let begins_well = user.starts_with(|c: char| c.is_alphanumeric() || c == '_');
+    let is_well_formed = user.chars().all(|c| c.is_alphanumeric() || r"_.-$@\+:#/= ".contains(c))
+        && !user.ends_with([' ', '\\']);
+    let rule = r"letters, digits, inner spaces and _ . - @ $ \ + : # / =, starting with a letter, digit or _";
     require(begins_well && is_well_formed && user.len() <= WORD_MAX_BYTES, "user", user, rule)
 }
 
@@ -79,5 +82,20 @@ pub fn check_listen(pair: &Pair) -> Result<(), EditError> {
         Ok(())
     } else {
         Err(EditError::NotLoopback { listen: listen.into() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check_user;
+
+    #[test]
+    fn login_names_of_directories_and_gateways_are_valid() {
+        for user in [r"CORP\rita", "CORP+rita", "joe e@corp.example", "rita:db1", "rené"] {
+            assert!(check_user(user).is_ok(), "{user}");
+        }
+        for user in ["", "-oX=y", "a ", "a\\", "a\nb", "a;b", "a'b", "a$(b)", "a%h"] {
+            assert!(check_user(user).is_err(), "{user}");
+        }
     }
 }

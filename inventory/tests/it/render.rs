@@ -223,3 +223,18 @@ fn a_unit_depends_on_nothing_that_the_oldest_systemd_lacks() {
         assert!(text.contains("\nSystemCallErrorNumber=ENOSYS\n"), "{text}");
     }
 }
+
+#[test]
+fn a_unit_quotes_the_home_directory_of_a_domain_user() {
+    let inventory = three_servers();
+    let node = inventory.slave_node(SlaveId(0)).unwrap();
+    let config = render::node_config(&inventory, &node).unwrap();
+    let host = crate::lab::unit_host((ServiceManager::SystemdUser, true));
+    let text = render::unit_text(&node, r"/home/CORP\joe e", "joe", host, &config).unwrap();
+    for part in [
+        r#"ExecStart=/usr/bin/env "/home/CORP\\joe e/dkcd" run --dir "/home/CORP\\joe e""#,
+        r#"ReadWritePaths="/home/CORP\\joe e""#,
+    ] {
+        assert!(text.contains(part), "{part} is not in\n{text}");
+    }
+}

@@ -141,7 +141,7 @@ fn tabs_in_json_are_not_blamed_for_a_typo() {
 fn an_error_after_parsing_is_traced_to_its_line() {
     for (rest, line) in [
         ("tablets: 2\nreplicas: 9\nslaves: [{host: b, pairs: [{}]}]", 4),
-        ("hosts:\n  a: {zone: x}\n  b: {user: 'two words'}\n  c: {zone: y}", 5),
+        ("hosts:\n  a: {zone: x}\n  b: {user: 'no*such'}\n  c: {zone: y}", 5),
         ("slaves:\n- host: b\n  pairs:\n  - listen: 7001\n  - listen: '0.0.0.0:7002'\n  - listen: 7003", 7),
         ("slaves:\n- host: b\n  pairs:\n  - listen: 7001\n  - listen: 7002\n  - listen: 7001", 8),
     ] {
