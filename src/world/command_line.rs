@@ -13,26 +13,51 @@ pub const OUTPUT_MARKER: &str = "dkc-output-begins";
 /// Length at which a new word begins. The original csh accepts at most 1,024 bytes per word.
 const WORD_BYTES: usize = 900;
 
-const TIMEOUT_SCRIPT: &str = include_str!("scripts/under_limit.sh");
+/// Maximum length of a command line. Dropbear closes the connection if a command has more than 9,000 bytes.
+const LINE_MAX_BYTES: usize = 8000;
 
-pub fn command_line(text: &str, arguments: &[&str], limit: Duration) -> String {
+const ENVIRONMENT_SCRIPT: &str = include_str!("scripts/environment.sh");
+const TIMEOUT_SCRIPT: &str = include_str!("scripts/under_limit.sh");
+const RUN_ARGUMENTS: &str = r#"exec /bin/sh -c 'eval "$(printf %b "$@")"' dkc"#;
+/// `read` leaves the further input to the script, and fails if the line is incomplete.
+const RUN_FIRST_LINE: &str = r#"exec /bin/sh -c 'IFS= read -r code && eval "$(printf %b "${code#?}")"' dkc"#;
+
+/// An encoded script.
+pub struct RemoteCommand {
+    pub line: String,
+    /// The text to send before the script's own input. It holds a script that is too long for the line.
+    pub preamble: String,
+}
+
+pub fn command_line(text: &str, arguments: &[&str], limit: Duration) -> RemoteCommand {
     let args: Vec<String> = [text].iter().chain(arguments).map(|word| quote(word)).collect();
     let (limit_s, args) = (limit.as_secs().max(1), args.join(" "));
-    let program =
-        format!("echo {OUTPUT_MARKER}; echo {OUTPUT_MARKER} >&2; set -- {limit_s} {args}\n{TIMEOUT_SCRIPT}");
-    let mut line = r#"exec sh -c 'eval "$(printf %b "$@")"' dkc '"#.to_owned();
-    let mut word_begins = line.len();
+    let words = encode(&format!(
+        "echo {OUTPUT_MARKER}; echo {OUTPUT_MARKER} >&2; set -- {limit_s} {args}\n\
+         {ENVIRONMENT_SCRIPT}{TIMEOUT_SCRIPT}"
+    ));
+    let line = format!("{RUN_ARGUMENTS} '{}'", words.join("' '"));
+    if line.len() <= LINE_MAX_BYTES {
+        return RemoteCommand { line, preamble: String::new() };
+    }
+    // A profile may start another shell, which then reads the input. That shell sees only a comment.
+    RemoteCommand { line: RUN_FIRST_LINE.into(), preamble: format!("#{}\n", words.concat()) }
+}
+
+/// Splits a program into arguments for `printf %b`.
+fn encode(program: &str) -> Vec<String> {
+    let (mut words, mut word) = (Vec::new(), String::new());
     for byte in program.bytes() {
-        if line.len() - word_begins > WORD_BYTES {
-            line += "' '";
-            word_begins = line.len();
+        if word.len() > WORD_BYTES {
+            words.push(std::mem::take(&mut word));
         }
         match byte {
-            b' '..=b'~' if !br"'!\".contains(&byte) => line.push(byte.into()),
-            _ => line += &format!(r"\0{byte:03o}"),
+            b' '..=b'~' if !br"'!\".contains(&byte) => word.push(byte.into()),
+            _ => word += &format!(r"\0{byte:03o}"),
         }
     }
-    line + "'"
+    words.push(word);
+    words
 }
 
 /// Quotes a word for a POSIX shell. Inside single quotes, only the quote itself is special.
@@ -52,17 +77,46 @@ pub fn drop_greeting(output: &mut Vec<u8>) -> bool {
 mod tests {
     use super::*;
 
+    const LIMIT: Duration = Duration::from_secs(60);
+
+    fn run(shell: &str, line: &str, input: &str) -> std::process::Output {
+        let piped = ["-c", r#"printf %s "$2" | $0 -c "$1""#, shell, line, input];
+        std::process::Command::new("sh").args(piped).output().unwrap()
+    }
+
     #[test]
     fn values_reach_the_script_as_single_words_through_every_login_shell() {
-        let (every, long): (String, _) = (('\u{1}'..='\u{17f}').collect(), "it's\\\n1".repeat(900));
-        let values = ["", "two words", "$(echo no)", "!!", r"\c\\", "end\n", OUTPUT_MARKER, &every, &long];
-        let line = command_line("printf '%s\\0' \"$@\"\nexit 3", &values, Duration::from_secs(60));
-        for shell in ["dash", "bash", "zsh", "tcsh", "bsd-csh", "fish"] {
-            let greeted = format!("printf Welcome; {line}");
-            let mut ran = std::process::Command::new(shell).args(["-c", &greeted]).output().expect(shell);
-            assert!(drop_greeting(&mut ran.stdout), "{shell}: {ran:?}");
-            assert!(ran.stdout == (values.join("\0") + "\0").as_bytes(), "{shell}");
-            assert_eq!(ran.status.code(), Some(3), "{shell}");
+        let every: String = ('\u{1}'..='\u{17f}').collect();
+        for (repeats, fits) in [(50, true), (900, false)] {
+            let long = "it's\\\n1".repeat(repeats);
+            let values =
+                ["", "two words", "$(echo no)", "!!", r"\c\\", "end\n", OUTPUT_MARKER, &every, &long];
+            let RemoteCommand { line, preamble } =
+                command_line("printf '%s\\0' \"$@\"\ncat\nexit 3", &values, LIMIT);
+            assert!(line.len() <= LINE_MAX_BYTES);
+            assert_eq!(preamble.is_empty(), fits);
+            let logins = ["dash", "bash", "zsh", "tcsh", "bsd-csh", "fish"].map(|shell| (shell, "/bin/sh"));
+            for (shell, sh) in logins.into_iter().chain([("sh", "bash"), ("sh", "busybox sh")]) {
+                let greeted = format!("printf Welcome; {}", line.replacen("/bin/sh", sh, 1));
+                let mut ran = run(shell, &greeted, &format!("{preamble}input"));
+                assert!(drop_greeting(&mut ran.stdout), "{shell}, {sh}: {ran:?}");
+                assert!(ran.stdout == (values.join("\0") + "\0input").as_bytes(), "{shell}, {sh}");
+                assert_eq!(ran.status.code(), Some(3), "{shell}, {sh}");
+            }
         }
+    }
+
+    #[test]
+    fn a_long_script_does_not_run_if_it_is_truncated_or_read_by_another_shell() {
+        let command = command_line(&"echo ran; ".repeat(LINE_MAX_BYTES / 8), &[], LIMIT);
+        assert_eq!(run("sh", &command.line, command.preamble.trim_end()).stdout, b"");
+        assert_eq!(run("sh", "exec bash", &command.preamble).stdout, b"");
+    }
+
+    #[test]
+    fn a_script_finds_the_standard_tools_whatever_the_login_has_exported() {
+        let line = command_line("ls -d /", &[], LIMIT).line;
+        let ran = run("sh", &format!("export PATH=/nowhere QUOTING_STYLE=c; {line}"), "");
+        assert_eq!(ran.stdout, format!("{OUTPUT_MARKER}\n/\n").as_bytes());
     }
 }

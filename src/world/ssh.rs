@@ -15,7 +15,7 @@ use tokio::net::UnixStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use super::command_line::{OUTPUT_MARKER, command_line, drop_greeting};
+use super::command_line::{OUTPUT_MARKER, RemoteCommand, command_line, drop_greeting};
 use super::control_line::{self, no_daemon};
 use super::follow::{OnLine, read_lines};
 use super::login::{Login, Secret};
@@ -34,6 +34,9 @@ const UPLOAD_PIECE_BYTES: usize = 256 * 1024;
 /// A script that runs `dkcd ctl` on a host whose sshd does not forward sockets. It reads the request from
 /// standard input, which keeps values out of the process list.
 const REMOTE_CTL: &str = r#"exec "$1/dkcd" ctl --dir "$1" -"#;
+/// The usual causes of a login that succeeds without running its command.
+const IGNORED_COMMAND_HINT: &str =
+    "; look for a forced command in authorized_keys, or for a line in ~/.bashrc that starts another shell";
 
 pub struct SshHost {
     pub address: HostAddress,
@@ -111,11 +114,9 @@ impl SshHost {
         Err(if output_text.contains("Password change required") {
             silent(&self.login, Silence::Login, "the password has expired: log in once by hand".into())
         } else {
-            silent(
-                &self.login,
-                Silence::Other,
-                format!("the login cannot run commands{}", super::output_tail(&output_text)),
-            )
+            let hint = if output.status == 0 { IGNORED_COMMAND_HINT } else { "" };
+            let message = format!("the login cannot run commands{}{hint}", super::output_tail(&output_text));
+            silent(&self.login, Silence::Other, message)
         })
     }
 
@@ -131,7 +132,7 @@ impl SshHost {
         password: Option<Secret>,
     ) -> Result<(RemoteChild<'_>, SemaphorePermit<'_>, Instant), WorldError> {
         let text = [if password.is_some() { WITH_PASSWORD } else { "" }, script.text].concat();
-        let line = command_line(&text, script.arguments, script.limit);
+        let RemoteCommand { line, preamble } = command_line(&text, script.arguments, script.limit);
         let mut retry = Retry::times(CHANNEL_ATTEMPTS_MAX, CHANNEL_PAUSE).with_backoff(|pause| pause * 2);
         loop {
             let channel = self.channels.acquire().await.expect("never closed");
@@ -141,9 +142,12 @@ impl SshHost {
                 command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
             match tokio::time::timeout_at(until, spawning).await.map_err(|_| self.timeout_error(script))? {
                 Ok(mut child) => {
-                    if let (Some(password), Some(input)) = (password, child.stdin()) {
-                        // If the script has already ended, its output will explain why.
-                        let _ = input.write_all(password.line().as_bytes()).await;
+                    if let Some(input) = child.stdin() {
+                        let password = password.as_ref().map(Secret::line).unwrap_or_default();
+                        for text in [preamble.as_str(), password.as_str()] {
+                            // If the script has already ended, its output will explain why.
+                            let _ = tokio::time::timeout_at(until, input.write_all(text.as_bytes())).await;
+                        }
                     }
                     return Ok((child, channel, until));
                 }
