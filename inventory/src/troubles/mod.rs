@@ -8,6 +8,7 @@ mod cluster;
 mod continuous_backup;
 mod distance;
 mod feed;
+mod leader_zone;
 mod locked_keys;
 mod maintenance;
 mod node;
@@ -198,6 +199,7 @@ pub fn troubles_of(
     };
     found.extend(slave::unknown_slave_problems(&context));
     found.extend(quotas::misnamed_quotas(&context));
+    found.extend(leader_zone::unmatched_leader_zone(&context));
     // Skip a measured problem if the same server already has a problem of equal or higher severity.
     let is_reported = |slow: &HealthProblem| {
         found.iter().any(|known| known.subject == slow.subject && known.severity <= slow.severity)

@@ -107,6 +107,17 @@ fn write_files(stage: &mut Stage, zone: Option<&str>, author: Option<&str>) {
 }
 
 #[test]
+fn a_leader_zone_that_matches_no_server_is_reported() {
+    let mut stage = edited();
+    let cluster = stage.inventory.clusters.get_mut(&c0()).unwrap();
+    cluster.parameters.insert("leader_zone".into(), serde_yaml::from_str("a").unwrap());
+    let line = "leader_zone a matches no server (their zones: b) → modify config -c c0 leader_zone=b,";
+    assert!(problems(&stage).contains(line), "{}", problems(&stage));
+    set_zone(&mut stage.inventory, Some("a"));
+    assert!(!problems(&stage).contains("matches no server"));
+}
+
+#[test]
 fn an_edited_zone_is_reported_until_a_plan_sets_it_in_the_ring() {
     let want = "has not yet moved No.2 from no zone to zone b → apply config -c c0";
     assert!(problems(&edited()).contains(want), "{}", problems(&edited()));
