@@ -101,6 +101,10 @@ pub(crate) struct AddedSettings {
     /// Refuse a change that lacks its target or is not in full form, like DKC_STRICT=1
     #[arg(long, global = true, help_heading = GLOBAL_OPTIONS_HEADING)]
     pub strict: bool,
+    /// Install nodes although the checks of their hosts and network fail
+    // Any plan may install a node. The refusal names this option, so the help pages do not repeat it.
+    #[arg(long, global = true, hide = true, help_heading = GLOBAL_OPTIONS_HEADING)]
+    pub skip_checks: bool,
 }
 
 /// Parses a switch in its usual spellings, such as `on`, `true`, `1` and `no`.

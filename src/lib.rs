@@ -73,6 +73,7 @@ pub mod moment;
 pub mod observe;
 pub mod operation;
 mod passphrase;
+mod preflight;
 mod repl;
 mod runner;
 pub mod session;
@@ -241,7 +242,7 @@ fn start(
     let is_interactive = matches!(mode, Mode::Prompt | Mode::Single) && ui.is_terminal();
     ui.set_dry_run_only(program.settings.dry_run);
     let mut session = Session::new(store, ui, program.settings, interrupt, is_interactive, command_loop);
-    let exit = runtime.block_on(async {
+    let exit = runtime.block_on(preflight::with_options(&added.clone(), async {
         runner::listen_to_signals(session.interrupt.clone());
         let mut exit = match mode {
             Mode::Single => match program.command {
@@ -258,7 +259,7 @@ fn start(
         }
         session.close().await;
         exit
-    });
+    }));
     // A blocking task may still be reading the terminal; do not wait for it.
     runtime.shutdown_background();
     Ok(exit)

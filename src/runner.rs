@@ -20,6 +20,7 @@ use crate::cli::Command;
 use crate::error::{CommandError, Exit, changes, codes};
 use crate::grammar::{self, Context};
 use crate::interrupt::Interrupt;
+use crate::preflight;
 use crate::session::Session;
 use crate::ui::{Format, Ui};
 
@@ -93,7 +94,7 @@ async fn run_and_report(session: &mut Session, (command, added): (Command, Added
     let result = if session.settings.dry_run && !command.has_dry_run() {
         Err(no_dry_run(session))
     } else {
-        run_interruptible(session, kind, command, &added).await
+        preflight::with_options(&added, run_interruptible(session, kind, command, &added)).await
     };
     session.ui.set_paging(false);
     if session.interrupt.is_requested() {

@@ -21,6 +21,7 @@ use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::observe::{self, Scope};
 use crate::operation::{self, InventoryChanges};
+use crate::preflight;
 use crate::session::Session;
 use crate::syntax::{Mark, Syntax};
 use crate::target::{Resolver, SelectorMatches};
@@ -125,6 +126,7 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
     let is_selected = |name: &ClusterName| args.selects(&inventory, name.as_str());
     let mut findings =
         check::check_selected_clusters(&inventory, &observed, &hosts, &deploy::own_program()?, &is_selected);
+    preflight::complete_findings(&session.world, &inventory, &observed, &is_selected, &mut findings).await;
     new.adjust(&mut findings, &observed);
     for finding in unresolved_names(session, &new, &inventory, &observed).await {
         let last = findings.iter().rposition(|other| other.host == finding.host);

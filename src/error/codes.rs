@@ -236,6 +236,9 @@ codes! {
     UNRESOLVED_NAME = 485, Refused,
         "A host of the cluster cannot resolve the name of a server, so the nodes could not connect to it. An alias in your SSH configuration is known only to your own machine. Register the server under an address that every host can resolve, or add the name to DNS or to /etc/hosts on every host.",
         "クラスタのホストがサーバの名前を解決できないため、ノードが接続できません。SSH 設定の別名は手元のマシンでしか使えません。すべてのホストが解決できるアドレスでサーバを登録するか、DNS または各ホストの /etc/hosts に名前を追加してください。";
+    HOST_CHECK = 488, Refused,
+        "A new node would not work on its host: a firewall blocks a server's port, large packets are lost, a server's address does not lead to its host, or two hosts are the same machine. Correct that and run the command again. If the check is wrong, add `--skip-checks`.",
+        "新しいノードがそのホストでは正しく動作しません。ファイアウォールがサーバのポートを遮断している、大きなパケットが失われる、サーバのアドレスでそのホストに到達できない、または 2 つのホストが同じマシンです。修正してから再実行してください。検査が誤っている場合は `--skip-checks` を付けてください。";
     NOT_INSTALLED = inventory, Refused,
         "The node is not installed on its host yet. `deploy` installs it.",
         "ノードがホストに配置されていません。`deploy` で配置してください。";

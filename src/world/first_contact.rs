@@ -9,8 +9,8 @@ use dkc_base::ids::HostAddress;
 use dkc_inventory::model;
 use futures::StreamExt;
 
-use super::World;
 use super::login::KeyVerdict;
+use super::{Host, World};
 
 /// Number of hosts whose keys are fetched concurrently.
 const CONCURRENT_HOSTS_MAX: usize = 16;
@@ -18,6 +18,13 @@ const CONCURRENT_HOSTS_MAX: usize = 16;
 const COMBINED_QUESTION_KEYS_MIN: usize = 2;
 
 impl World {
+    /// Returns the connection to a host if the first contact has been made. It never logs in.
+    pub(crate) async fn connected(&self, address: &HostAddress) -> Option<Host> {
+        let slot = self.hosts.lock().get(address)?.clone();
+        let host = slot.lock().await.clone()?;
+        host.is_alive().await.then_some(host)
+    }
+
     /// Asks about all new keys of these hosts in one question. Declined keys are not asked about again during
     /// this command.
     pub async fn meet(&self, hosts: impl Iterator<Item = (&HostAddress, &model::Host)>) {

@@ -76,7 +76,8 @@ struct Operator<'a> {
 }
 
 impl Operator<'_> {
-    /// Chooses a group of related shell commands.
+    /// Chooses a group of related shell commands. They skip the checks of the network, because
+    /// servers must also join during its faults.
     fn draw(&mut self) -> Vec<String> {
         let members = self.members();
         let is_free = |host: &&&str| members.iter().all(|member| member.host != **host);
@@ -94,9 +95,11 @@ impl Operator<'_> {
                 format!("ring servicein -n c0 --no {victim}"),
             ],
             (1, Some(spare)) => {
-                vec![format!("replace -n c0 --no {victim} --address {}:8020", address(spare))]
+                vec![format!("replace -n c0 --no {victim} --address {}:8020 --skip-checks", address(spare))]
             }
-            (_, Some(spare)) if !is_large => vec![format!("grow -n c0 {}:8020", address(spare))],
+            (_, Some(spare)) if !is_large => {
+                vec![format!("grow -n c0 {}:8020 --skip-checks", address(spare))]
+            }
             _ => vec![format!("shrink -n c0 --no {victim}")],
         }
     }

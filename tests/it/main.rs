@@ -67,6 +67,7 @@ mod output_masks;
 mod package;
 mod password_rotation;
 mod power_cuts;
+mod preflight;
 mod procedures;
 mod prometheus;
 mod prompt;

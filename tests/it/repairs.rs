@@ -86,7 +86,7 @@ fn grow_is_killed(lab: &Lab, node: &str) {
         lab.run(&["cut", "h5", host]).ok();
     }
     let line = format!(
-        "{} grow -n c0 10.77.0.15:8020 --yes </dev/null >/tmp/grow.log 2>&1 & echo $!",
+        "{} grow -n c0 10.77.0.15:8020 --skip-checks --yes </dev/null >/tmp/grow.log 2>&1 & echo $!",
         lab.dkc_line()
     );
     let shell = lab.sh("admin", &line).ok().stdout.trim().to_owned();

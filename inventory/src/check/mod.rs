@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 pub use certificates::joined;
 use dkc_base::ids::{ClusterName, HostAddress};
-pub use network::wanted_reaches;
+pub use network::{open_port_command, wanted_reaches};
 use serde::Serialize;
 pub use text::{brief_text, documents, table, text};
 pub use values::value_limit;

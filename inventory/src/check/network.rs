@@ -128,8 +128,12 @@ pub(super) fn mesh(
     findings
 }
 
-/// Returns the command that opens a server's port, if its host runs a known firewall.
-fn open_port_command(observed: &ObservedState, NodeAddress { host, port }: &NodeAddress) -> Option<String> {
+/// Returns the end of a line of advice: the command that opens a server's port, if its host runs a known
+/// firewall.
+pub fn open_port_command(
+    observed: &ObservedState,
+    NodeAddress { host, port }: &NodeAddress,
+) -> Option<String> {
     let command = observed.facts(host)?.obstacles.iter().find_map(|obstacle| match obstacle {
         Obstacle::Firewall(Firewall::Firewalld) => {
             Some(format!("firewall-cmd --permanent --add-port={port}/tcp && firewall-cmd --reload"))

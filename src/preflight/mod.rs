@@ -1,0 +1,22 @@
+//! Checks the machines of a cluster and the network between them, for `check` and for every plan that
+//! installs a node.
+//!
+//! `links` chooses the paths to test, `survey` tests them on the hosts, and `faults` judges the results.
+//! `plans` turns the faults into a refusal, and `findings` turns them into lines of `check`.
+//!
+//! *Invariant:* an unknown result is never a fault. A host may lack a tool, or may not answer.
+//!
+//! *Invariant:* the checks use only connections that the command has already opened. So they ask no question,
+//! and do not wait again for a host that is down.
+
+mod faults;
+mod findings;
+mod links;
+mod machine;
+#[allow(dead_code)]
+mod plans;
+mod survey;
+
+pub(crate) use findings::complete_findings;
+#[allow(unused_imports)]
+pub(crate) use plans::{check_plan, with_options};
