@@ -224,6 +224,11 @@ impl<'a> Resolver<'a> {
             && (self.registered(word).is_some() || self.hosts_with_short_name(word).is_empty())
     }
 
+    /// Returns whether the word is the name of a registered cluster.
+    pub(crate) fn is_cluster(&self, word: &str) -> bool {
+        self.cluster_named(word).is_some()
+    }
+
     fn cluster_named(&self, word: &str) -> Option<&'a ClusterName> {
         self.inventory.clusters.keys().find(|name| name.as_str() == word)
     }

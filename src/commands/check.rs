@@ -89,7 +89,7 @@ impl Args {
     fn selects(&self, inventory: &Inventory, cluster: &str) -> bool {
         let mut words: Vec<&str> = self.selectors.iter().map(String::as_str).collect();
         words.extend(self.of.name.iter().map(|name| name.as_str()));
-        let is_cluster = |word: &&str| inventory.clusters.keys().any(|name| name.as_str() == *word);
+        let is_cluster = |word: &&str| crate::target::Resolver::new(inventory, None).is_cluster(word);
         let is_for_hosts = matches!(self.noun, Some(Noun::Host)) || !self.group.is_empty();
         is_for_hosts || words.is_empty() || !words.iter().all(is_cluster) || words.contains(&cluster)
     }

@@ -133,9 +133,8 @@ pub fn unknown_subcommand(
         || word == "all"
         || Kind::from_noun(word).is_some()
         || resembles_target(word, context)
-        || line.iter().any(|word| {
-            word.contains('/') || context.inventory.clusters.keys().any(|name| name.as_str() == word)
-        }) && Syntax::of(command).implies.is_some();
+        || line.iter().any(|word| word.contains('/') || context.resolver().is_cluster(word))
+            && Syntax::of(command).implies.is_some();
     if has_default && (similar_words.is_empty() && may_be_argument || is_new_name) {
         return None;
     }

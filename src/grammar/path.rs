@@ -140,7 +140,7 @@ fn clues(candidates: &[&'static Command], words: &[String], context: &Context) -
             clues.bare.push(word.clone());
             clues.targets.push(word.clone());
             if is_parameter(word) && !word.contains('=') && !context.resolver().is_name(word) {
-                words.next_if(|value| Flag::parse(value).is_none() && !is_cluster(value, context));
+                words.next_if(|value| Flag::parse(value).is_none() && !context.resolver().is_cluster(value));
             }
             continue;
         };
@@ -161,17 +161,13 @@ fn clues(candidates: &[&'static Command], words: &[String], context: &Context) -
         }
     }
     // `show --group spare` is about hosts, but `add h8 --group spare` is not about the group.
-    if clues.bare.iter().all(|word| is_cluster(word, context)) {
+    if clues.bare.iter().all(|word| context.resolver().is_cluster(word)) {
         clues.targets.extend(filters);
     }
     let (mentions, _) = context.resolver().mentions(&clues.targets, None);
     // A number that names both a server and a slave is reported as ambiguous later.
     clues.kind = mentions.iter().filter_map(|mention| mention.meanings.first().map(Entity::kind)).max();
     clues
-}
-
-fn is_cluster(word: &str, context: &Context) -> bool {
-    matches!(context.resolver().meanings(word)[..], [Entity::Cluster(_)])
 }
 
 /// Returns the noun that the targets imply for a verb such as `add` or `remove`.
@@ -233,7 +229,8 @@ impl Path {
         // A cluster may precede the subcommand, as in `backup c0 list`.
         let mut positions = bare_positions(command, &self.rest);
         let first = positions.find(|at| {
-            command.find_subcommand(&self.rest[*at]).is_some() || !is_cluster(&self.rest[*at], context)
+            command.find_subcommand(&self.rest[*at]).is_some()
+                || !context.resolver().is_cluster(&self.rest[*at])
         });
         drop(positions);
         let is_free = |word: &str| command.find_subcommand(word).is_some() || !resolver.is_name(word);

@@ -18,7 +18,7 @@ pub fn owner_of_set(_: &str, arguments: &[String], _: &Context) -> Owner {
 /// `data keys` takes a cluster and a prefix. Only Redis's commands take other patterns, or a cursor.
 pub fn owner_of_keys(name: &str, arguments: &[String], context: &Context) -> Owner {
     Owner::redis_if(match (name, arguments) {
-        ("keys", [pattern]) => prefix_of(pattern).is_none() && !is_cluster(pattern, context),
+        ("keys", [pattern]) => prefix_of(pattern).is_none() && !context.resolver().is_cluster(pattern),
         ("scan", [cursor, ..]) => cursor.parse::<u64>().is_ok(),
         _ => false,
     })
@@ -36,7 +36,9 @@ pub fn owner_of_bare_keys(name: &str, arguments: &[String], context: &Context) -
 
 /// `data watch` takes no keys.
 pub fn owner_of_watch(_: &str, arguments: &[String], context: &Context) -> Owner {
-    Owner::redis_if(arguments.first().is_some_and(|word| arguments.len() > 1 || !is_cluster(word, context)))
+    Owner::redis_if(
+        arguments.first().is_some_and(|word| arguments.len() > 1 || !context.resolver().is_cluster(word)),
+    )
 }
 
 /// Reads `data keys user:*` as a prefix.
@@ -50,8 +52,4 @@ pub fn with_prefix(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, Co
 
 fn prefix_of(pattern: &str) -> Option<&str> {
     pattern.strip_suffix('*').filter(|prefix| !prefix.contains(['*', '?', '[', '\\']))
-}
-
-fn is_cluster(word: &str, context: &Context) -> bool {
-    context.inventory.clusters.keys().any(|name| name.as_str() == word)
 }

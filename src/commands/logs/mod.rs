@@ -157,9 +157,7 @@ pub async fn read(
 /// Returns whether the line is `logs -n 100`, as for journalctl and tail.
 fn has_line_count(outline: &Outline, context: &Context) -> bool {
     let cluster = outline.slots().cluster.and_then(|arg| outline.value(arg));
-    let is_count = |word: &String| {
-        word.parse::<u32>().is_ok() && !context.inventory.clusters.keys().any(|name| name.as_str() == word)
-    };
+    let is_count = |word: &String| word.parse::<u32>().is_ok() && !context.resolver().is_cluster(word);
     cluster.is_some_and(is_count)
 }
 

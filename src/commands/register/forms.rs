@@ -9,10 +9,9 @@ use crate::target::Kind;
 const MEMCACHED_PORT: u16 = 11211;
 
 pub fn implied_noun(clues: &Clues, context: &Context) -> Implied {
-    let is_cluster = |word: &String| context.inventory.clusters.keys().any(|name| name.as_str() == word);
     if clues.has_option("listen protocol") {
         Implied::Subcommand("pair")
-    } else if matches!(&clues.bare[..], [name, _, ..] if is_cluster(name)) {
+    } else if matches!(&clues.bare[..], [name, _, ..] if context.resolver().is_cluster(name)) {
         Implied::Subcommand("cluster")
     } else if clues.kind == Some(Kind::Cluster) || !clues.has_unknown {
         Implied::NoSubcommand
