@@ -112,7 +112,7 @@ pub(crate) fn with_line_parser<T>(action: impl FnOnce(&mut clap::Command) -> T) 
 
 /// Parses the words of one line.
 pub fn parse_line(words: &[String]) -> Result<Line, clap::Error> {
-    parse_whole_line(words).map(|(line, _)| line)
+    Line::from_arg_matches_mut(&mut with_line_parser(|parser| parser.try_get_matches_from_mut(words))?)
 }
 
 /// Like [`parse_line`], with the arguments that the released types cannot hold.
