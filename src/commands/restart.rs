@@ -59,7 +59,12 @@ pub struct ClusterArgs {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let is_bare = matches!(&args, Args::Cluster(args) if args.target.of.name.is_none() && args.target.no.is_empty() && !args.allow_no_quorum);
+    let is_bare = match &args {
+        Args::Cluster(ClusterArgs { target, allow_no_quorum, .. }) => {
+            target.of.name.is_none() && target.no.is_empty() && !allow_no_quorum
+        }
+        Args::Slave(_) => false,
+    };
     let (target, rolling, at_once, allow_no_quorum) = match args {
         Args::Cluster(args) => {
             (super::start::servers(session, &args.target)?, args.rolling, args.at_once, args.allow_no_quorum)
