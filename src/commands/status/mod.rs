@@ -167,7 +167,7 @@ pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Res
         return Err(session.nothing_to_check("status", noun));
     }
     if let Some(limit) = added.get::<wait::Args>()?.wait {
-        return wait::run(session, args, limit).await;
+        return wait::run(session, args, limit, added).await;
     }
     if args.drift {
         return drift::run(session, &args).await;

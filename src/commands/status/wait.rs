@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::report_once;
-use crate::arguments::parse_duration;
+use crate::arguments::{Added, Settings, parse_duration};
 use crate::error::CommandError;
 use crate::session::Session;
 use crate::spellings::has;
@@ -14,7 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// First wait up to TIME (default: 5m) until all is healthy; the exit status is that of --quiet
+    /// First wait up to TIME (default: --timeout, or 5m) until all is healthy; exit as with --quiet
     #[arg(long, value_name = "TIME", value_parser = parse_duration, num_args = 0..=1, require_equals = true,
         conflicts_with_all = ["drift", "since", "watch"])]
     pub wait: Option<Option<Duration>>,
@@ -28,7 +28,9 @@ pub fn with_time(mut outline: Outline, context: &Context) -> Result<Vec<Outline>
         return Ok(vec![outline]);
     };
     let is_free = |word: &str| context.resolver().meanings(word).is_empty();
-    let is_goal = |word: &str| has("until healthy ready running", word) && is_free(word);
+    let is_goal = |word: &str| {
+        has("until healthy ready running condition=ready", &word.to_lowercase()) && is_free(word)
+    };
     outline.bare.retain(|word| !is_goal(word));
     outline.unknown.retain(|(name, value)| match value {
         Some(value) => !(has("--for --until", name) && is_goal(value)),
@@ -38,27 +40,21 @@ pub fn with_time(mut outline: Outline, context: &Context) -> Result<Vec<Outline>
         word.ends_with(char::is_alphabetic) && parse_duration(word).is_ok() && is_free(word)
     };
     let time = outline.bare.extract_if(.., is_time).next();
-    // Other tools call the limit of a wait its timeout.
-    let timeout = outline.options.iter().position(|(arg, _)| arg.get_id() == "timeout");
-    match (time, timeout) {
-        (Some(time), _) => outline.options[at].1.push(time),
-        (None, Some(timeout)) => {
-            outline.options[at].1 = outline.options[timeout].1.clone();
-            outline.options.remove(timeout);
-        }
-        (None, None) => {}
-    }
+    outline.options[at].1.extend(time);
     Ok(vec![outline])
 }
 
 pub async fn run(
     session: &mut Session,
     mut args: super::Args,
-    limit: Option<Duration>,
+    mut limit: Option<Duration>,
+    added: &Added,
 ) -> Result<(), CommandError> {
-    // A session's own timeout is meant for hosts, and not for this wait.
-    let timeout = session.settings.timeout.filter(|_| session.line.contains("--timeout"));
-    let limit = limit.or(timeout).unwrap_or(LIMIT_DEFAULT);
+    // Other tools call the limit of a wait its timeout. A session's own timeout is meant for hosts.
+    if limit.is_none() && added.get::<Settings>()?.timeout.is_some() {
+        limit = session.settings.timeout.take();
+    }
+    let limit = limit.unwrap_or(LIMIT_DEFAULT);
     let (start, is_quiet) = (Instant::now(), std::mem::replace(&mut args.quiet, true));
     let is_unhealthy =
         |result: &Result<(), CommandError>| result.as_ref().is_err_and(|error| error.is_silent);
