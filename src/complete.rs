@@ -9,7 +9,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap_complete::engine::{ArgValueCandidates, ArgValueCompleter, CompletionCandidate};
-use clap_complete::env::{Bash, EnvCompleter, Fish, Zsh};
+use clap_complete::env::{Bash, EnvCompleter, Fish};
 use dkc_cluster::config::{Parameter, Range};
 use dkc_inventory::model::Inventory;
 
@@ -284,7 +284,7 @@ pub fn completion_script(shell: Shell) -> std::io::Result<String> {
     let mut script = Vec::new();
     let completer: &dyn EnvCompleter = match shell {
         Shell::Bash => &Bash,
-        Shell::Zsh => &Zsh,
+        Shell::Zsh => return Ok(include_str!("complete.zsh").into()),
         Shell::Fish => &Fish,
     };
     completer.write_registration(COMPLETE_VARIABLE, "dkc", "dkc", "dkc", &mut script)?;

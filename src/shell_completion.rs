@@ -17,17 +17,27 @@ const BASH_BREAKS: [&str; 2] = ["=", ":"];
 
 /// Returns false if this invocation is not a request for completions.
 pub fn answer() -> bool {
-    let completing = clap_complete::CompleteEnv::with_factory(command_with_candidates).var(COMPLETE_VARIABLE);
+    // `clap_complete` removes the variable before it asks for the command.
+    let shell = std::env::var(COMPLETE_VARIABLE).unwrap_or_default();
+    let completing =
+        clap_complete::CompleteEnv::with_factory(|| command_with_candidates(&shell)).var(COMPLETE_VARIABLE);
     completing.try_complete(std::env::args_os(), None).unwrap_or(true)
 }
 
 /// Returns a command that takes any words, and offers the candidates of this request for each.
-fn command_with_candidates() -> clap::Command {
+fn command_with_candidates(shell: &str) -> clap::Command {
     let arguments = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let mut words: Words = arguments.skip_while(|word| word != "--").skip(2).collect();
     if let Some(index) = std::env::var(INDEX_VARIABLE).ok().and_then(|index| index.parse::<usize>().ok()) {
         words.resize(index.min(words.len() + 1), String::new());
     }
+    // zsh passes all words with their quotes, and fish the last one. Both quote the candidates themselves.
+    let quoted = match shell {
+        "zsh" => words.len(),
+        "fish" => 1,
+        _ => 0,
+    };
+    words.iter_mut().rev().take(quoted).for_each(|word| *word = unquoted(word));
     let found = candidates(words);
     let completer = ArgValueCompleter::new(move |_: &OsStr| {
         let help = |text: &String| (!text.is_empty()).then(|| text.into());
@@ -40,12 +50,19 @@ fn command_with_candidates() -> clap::Command {
     clap::Command::new("dkc").disable_help_flag(true).arg(words.add(completer))
 }
 
+/// Removes the shell's quoting from a word, whose last quote may still be open.
+fn unquoted(word: &str) -> String {
+    let closed = ["", "'", "\""].iter().find_map(|quote| shlex::split(&format!("{word}{quote}"))?.pop());
+    closed.unwrap_or_else(|| word.to_owned())
+}
+
 /// Returns the candidates for the last word.
 fn candidates(typed: Words) -> Vec<Suggestion> {
     let mut words = rejoined(&typed);
     let Some(last) = words.pop() else { return Vec::new() };
     if let Some(dir) = cli::asked_inventory(&words) {
-        complete::use_directory(dir.into());
+        let in_home = dir.strip_prefix("~/").and_then(|rest| Some(std::env::home_dir()?.join(rest)));
+        complete::use_directory(in_home.unwrap_or_else(|| dir.into()));
     }
     let context = Context { inventory: complete::inventory().unwrap_or_default(), ..Context::default() };
     let is_for_program = words.last().is_some_and(|word| word == "--inventory")
@@ -90,4 +107,15 @@ fn candidates_of_program(words: &[String], last: &str) -> Vec<Suggestion> {
         engine::complete(&mut cli::program(), all, words.len() + 1, dir.as_deref()).unwrap_or_default();
     let help = |item: &CompletionCandidate| item.get_help().map(ToString::to_string).unwrap_or_default();
     found.iter().map(|item| Suggestion::new(item.get_value().to_string_lossy(), &help(item))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_word_loses_its_quotes_even_if_they_are_open() {
+        for (typed, word) in [("my\\ f", "my f"), ("'my f", "my f"), ("\"c0\"", "c0"), ("\"h", "h"), ("", "")]
+        {
+            assert_eq!(super::unquoted(typed), word);
+        }
+    }
 }
