@@ -304,11 +304,14 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     // `dkc data` opens a prompt too, so it gets the prompt's default.
     session.is_at_prompt |= args.command.is_none() && session.is_interactive;
     let default_namespace = session.default_namespace(&session.inventory()?, &cluster);
+    if let (None, Some(DataCommand::Run(call))) = (&args.namespace, &args.command) {
+        args.namespace = redis::namespace_with_pair(session, &cluster, call)?;
+    }
     if args.namespace.is_none() && args.command.is_some() {
         namespaces::note_script_default(session, &cluster)?;
     }

@@ -50,7 +50,8 @@ fn redis_commands_at_the_prompt_see_the_applications_data() {
     check("set j {\"a\":1}", "try:   set j '{\"a\":1}'");
     check("reset", "RESET");
     check("use namespace default; get a", "(nil)");
-    check("dbsize", "try:   use namespace '{default}'");
+    check("dbsize", "(integer) 0");
+    check("randomkey", "try:   use namespace '{default}'");
     check("use none; flushall", "deletes all keys");
     assert!(redis("DBSIZE").starts_with(":0"));
 
@@ -91,7 +92,15 @@ fn scripts_keep_their_namespace_and_need_confirmation(loopback: &Loopback, port:
     assert_eq!(ran.stderr.matches(note).count(), 1, "{}", ran.stderr);
     loopback.dkc("data set flag raised").ok().says(note);
     loopback.dkc("-c 'get k --namespace default; use namespace default; get k'").ok().never_says("note:");
-    loopback.dkc("dbsize").says("data run dbsize --namespace '{default}'");
+    loopback.dkc("randomkey").says("data run randomkey --namespace '{default}'");
+    // A script's command without keys uses the pair, and its keys all stay in one namespace.
+    loopback.dkc("ping").ok().says("PONG");
+    loopback.dkc("ping --namespace default").says("needs a running slave");
+    loopback.dkc("set scripted 1").ok();
+    loopback.dkc("keys s?ripted").ok().says("scripted");
+    loopback.dkc("scan 0 match *ripted").ok().says("0\nscripted");
+    loopback.dkc("dbsize").ok();
+    loopback.dkc("del scripted").ok();
     loopback.dkc("data user set bob --password hunter2").says("takes no value").never_says("hunter2");
     loopback.dkc("llen l -o json").ok().says("\"reply\": 2");
     loopback.dkc("flushdb --namespace {default} --yes").exits(5).says("--confirm c0");

@@ -75,17 +75,12 @@ pub async fn rename(
     print_done(session, new, "renamed", None)
 }
 
-pub async fn list(
-    session: &Session,
-    server: &mut Server,
-    prefix: Option<String>,
-    limit: u32,
-) -> Result<(), CommandError> {
+/// Returns the keys with a prefix. It stops once it has `limit` of them.
+pub async fn with_prefix(server: &mut Server, prefix: Bytes, limit: u32) -> Result<Vec<Bytes>, CommandError> {
     let mut found = Vec::new();
-    // Fetch one extra key to find out whether there are more.
-    let (mut cursor, mut left) = (None, limit.saturating_add(1));
+    let (mut cursor, mut left) = (None, limit);
     while left > 0 {
-        let (namespace, prefix) = (server.namespace.clone(), prefix.clone().unwrap_or_default().into());
+        let (namespace, prefix) = (server.namespace.clone(), prefix.clone());
         let request =
             DataRequest::Keys { namespace, prefix, cursor: cursor.take(), limit: left.min(KEYS_PAGE) };
         let Reply::Keys { keys, next } = server.request(request).await? else {
@@ -98,6 +93,17 @@ pub async fn list(
             None => break,
         }
     }
+    Ok(found)
+}
+
+pub async fn list(
+    session: &Session,
+    server: &mut Server,
+    prefix: Option<String>,
+    limit: u32,
+) -> Result<(), CommandError> {
+    // Fetch one extra key to find out whether there are more.
+    let mut found = with_prefix(server, prefix.unwrap_or_default().into(), limit.saturating_add(1)).await?;
     server.has_missed = found.is_empty();
     let is_truncated = found.len() > limit as usize;
     found.truncate(limit as usize);

@@ -140,6 +140,18 @@ pub async fn warn_of_empty_export(session: &Session, server: &mut Server, prefix
     session.ui.warn(&format!("the export is empty, because the namespace {searched} has {keys}{others}"));
 }
 
+/// Returns the namespace that the session would use at the prompt.
+pub(super) fn prompt_default(
+    session: &mut Session,
+    inventory: &Inventory,
+    cluster: &ClusterName,
+) -> Namespace {
+    let was_at_prompt = std::mem::replace(&mut session.is_at_prompt, true);
+    let namespace = session.default_namespace(inventory, cluster);
+    session.is_at_prompt = was_at_prompt;
+    namespace
+}
+
 /// Tells a script that has chosen no namespace if the prompt would use another one. It does so once for each
 /// cluster, because a batch may have thousands of lines.
 pub fn note_script_default(session: &mut Session, cluster: &ClusterName) -> Result<(), CommandError> {
@@ -149,9 +161,7 @@ pub fn note_script_default(session: &mut Session, cluster: &ClusterName) -> Resu
     }
     let inventory = session.inventory()?;
     let own = session.default_namespace(&inventory, cluster);
-    session.is_at_prompt = true;
-    let other = session.default_namespace(&inventory, cluster);
-    session.is_at_prompt = false;
+    let other = prompt_default(session, &inventory, cluster);
     if let Some(pair) = inventory.pairs_of(cluster).find(|pair| pair.namespace == other && other != own) {
         NOTED.lock().insert(cluster.clone());
         session.ui.say(&format!(

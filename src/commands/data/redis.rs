@@ -8,14 +8,14 @@
 mod console;
 mod reply;
 mod syntax;
+mod without_pair;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::control::DataRequest;
 use dkc_resp::Request;
 
 use self::console::{Connection, Replies};
-use self::reply::{Parser, Reply};
+use self::reply::Reply;
 pub use self::syntax::{remaining_syntax, syntax, syntax_error};
 use super::server::Server;
 use crate::arguments::{ConfigTarget, Secret};
@@ -44,6 +44,10 @@ const ADMINISTRATIVE: [&str; 6] =
 /// The commands that may write no key, but whose arguments may be passwords or values.
 const PRIVATE_ARGUMENTS: [&str; 9] =
     ["auth", "hello", "acl|dryrun", "eval", "eval_ro", "evalsha", "evalsha_ro", "fcall", "fcall_ro"];
+
+/// The commands that ask a pair about itself, and leave no state that a later command on keys would need.
+const ABOUT_PAIR: &str = "acl client cluster command config echo info lastsave latency lolwut memory \
+                          module monitor ping role slowlog time";
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -89,6 +93,32 @@ pub fn secrets(arguments: &[String]) -> Vec<&str> {
     arguments.iter().skip(1 + usize::from(is_first_public)).map(String::as_str).collect()
 }
 
+/// Returns the prompt's namespace for a script's command without keys, if the script's own has no Redis pair.
+/// A command on keys never moves, because the other lines of the script would not see its keys.
+pub fn namespace_with_pair(
+    session: &mut Session,
+    cluster: &ClusterName,
+    args: &Args,
+) -> Result<Option<Namespace>, CommandError> {
+    let name = args.name().split('|').next().unwrap_or_default();
+    let has_no_keys = crate::spellings::has(ABOUT_PAIR, name)
+        && dkc_resp::request(&args.bytes(), 0).is_ok_and(|request| request.operation().is_none());
+    if !has_no_keys {
+        return Ok(None);
+    }
+    let inventory = session.inventory()?;
+    let own = session.default_namespace(&inventory, cluster);
+    let other = super::namespaces::prompt_default(session, &inventory, cluster);
+    if console::has_pair(&inventory, cluster, &own) || !console::has_pair(&inventory, cluster, &other) {
+        return Ok(None);
+    }
+    // Users and settings belong to a namespace.
+    if args.is_changing() || name == "acl" {
+        session.ui.say(&format!("note: this uses the Redis pair for {other}, because {own} has none"));
+    }
+    Ok(Some(other))
+}
+
 pub async fn run(
     session: &mut Session,
     cluster: &ClusterName,
@@ -123,7 +153,7 @@ async fn send(
     let (cluster, namespace) =
         open.map_or((cluster.clone(), namespace), |item| (item.slave.cluster().clone(), item.namespace));
     let cluster = &cluster;
-    if request.operation().is_none() && !console::has_pair(&session.inventory()?, cluster, &namespace) {
+    if !without_pair::can_run(&request) && !console::has_pair(&session.inventory()?, cluster, &namespace) {
         return Err(console::no_pair(session, cluster, &namespace, args));
     }
     confirm(session, cluster, &namespace, name)?;
@@ -142,7 +172,10 @@ async fn send(
                 .request(session, &arguments, replies, &|session, reply| print(session, name, reply))
                 .await?
         }
-        None if request.operation().is_some() => ask_server(session, cluster, namespace, arguments).await?,
+        None if without_pair::can_run(&request) => {
+            let mut server = Server::find(session, cluster.clone(), namespace).await?;
+            without_pair::run(&mut server, &request, arguments).await?
+        }
         None => return Err(console::no_pair(session, cluster, &namespace, args)),
     };
     if let Reply::Error(text) = reply {
@@ -192,29 +225,6 @@ fn confirm(
     } else {
         Ok(())
     }
-}
-
-async fn ask_server(
-    session: &Session,
-    cluster: &ClusterName,
-    namespace: Namespace,
-    args: Vec<Bytes>,
-) -> Result<Reply, CommandError> {
-    let mut server = Server::find(session, cluster.clone(), namespace.clone()).await?;
-    let value =
-        match server.request(DataRequest::Run { namespace, commands: vec![args], watched: None }).await? {
-            dkc_kv::Reply::Value(value) => value,
-            dkc_kv::Reply::TooLarge => {
-                return Ok(Reply::Error("TOOLARGE the value is longer than value_max_bytes".into()));
-            }
-            other => return Err(CommandError::bug(format!("unexpected reply to a command: {other:?}"))),
-        };
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let mut encoded = BytesMut::new();
-    dkc_resp::write_value(&mut encoded, &value, dkc_resp::Version::default(), now.as_millis() as u64);
-    let mut parser = Parser::default();
-    parser.push(&encoded);
-    parser.next().ok().flatten().ok_or_else(|| CommandError::bug("a value has no valid encoding"))
 }
 
 fn print(session: &Session, name: &str, reply: &Reply) {
