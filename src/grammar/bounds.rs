@@ -141,6 +141,13 @@ proptest! {
 }
 
 #[test]
+fn a_name_that_is_also_a_noun_is_not_dropped() {
+    let context = context_with("db", &split("db h2 h3 cluster h5"));
+    assert_eq!(read(&split("cluster status h2"), &context), Ok(vec![split("status host cluster h2")]));
+    assert_eq!(read(&split("remove db slaves h5"), &context).unwrap_err().what, "h5 has no slave");
+}
+
+#[test]
 fn a_value_never_decides_which_command_runs() {
     let forms = "set k V; set k V ex 5; data set k V; put k V; hset k f V; rpush k V; stop --timeout V; stop c0 --confirm V; \
                  restart c0 --rolling --at-once V; modify h2 --zone V; modify c0 --replicas V; add h8 --group V; \

@@ -128,7 +128,8 @@ pub fn fill(mut outline: Outline, context: &Context) -> Result<Outline, CommandE
         let values = outline.options.extract_if(.., is_name).flat_map(|(_, values)| values);
         words.extend(values.flat_map(|value| [noun.to_owned(), value]));
     }
-    let keyword = slots.keyword.and_then(|arg| take_keyword(arg, &mut words, resolver));
+    let keyword =
+        slots.keyword.and_then(|arg| take_keyword(arg, &mut words, outline.begins_with_name, resolver));
     if let Some(error) = slots
         .keyword
         .filter(|_| keyword.is_none())
@@ -151,13 +152,21 @@ pub fn fill(mut outline: Outline, context: &Context) -> Result<Outline, CommandE
 }
 
 /// Removes the word that is one of the argument's fixed values, and returns that value.
-fn take_keyword(arg: &Arg, words: &mut Words, resolver: Resolver<'_>) -> Option<String> {
+fn take_keyword(
+    arg: &Arg,
+    words: &mut Words,
+    begins_with_name: bool,
+    resolver: Resolver<'_>,
+) -> Option<String> {
     let value_of = |word: &String| {
         let noun = spellings::noun(word).filter(|_| !resolver.is_name(word)).unwrap_or(word);
         let mut values = arg.get_possible_values().into_iter();
         values.find(|value| value.matches(word, true) || value.matches(noun, true))
     };
-    let mut candidates = words.iter().enumerate().filter(|(at, word)| *at == 0 || !resolver.is_name(word));
+    let mut candidates = words
+        .iter()
+        .enumerate()
+        .filter(|(at, word)| *at == 0 && !begins_with_name || !resolver.is_name(word));
     let (at, value) = candidates.find_map(|(at, word)| Some((at, value_of(word)?)))?;
     // A noun also says what the names after it are.
     if Kind::from_noun(&words[at]).is_none() || resolver.is_name(&words[at]) {
@@ -302,6 +311,9 @@ impl Filler<'_> {
         let is_place = entity.is_place();
         let hosts = || entity.hosts(inventory).into_iter().map(|host| host.to_string());
         if positional == Positional::Hosts {
+            if mention.kind == Some(Kind::Slave) && entity.nodes(inventory).iter().all(NodeName::is_server) {
+                return Err(mistake::no_slave(&mention.word));
+            }
             self.outline.bare.extend(hosts());
             return Ok(());
         }

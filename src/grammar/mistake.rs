@@ -161,6 +161,10 @@ pub fn whole_cluster_only(outline: &Outline, kind: Kind) -> CommandError {
     CommandError::usage(message).next(format!("help {}", outline.verb()))
 }
 
+pub fn no_slave(target: &str) -> CommandError {
+    CommandError::unchanged(&codes::UNKNOWN_NAME, format!("{target} has no slave")).next(LIST_NODES)
+}
+
 pub fn no_free_host(group: &str) -> CommandError {
     CommandError::unchanged(&codes::UNKNOWN_NAME, format!("{group} has no free host"))
         .next(format!("{LIST_NODES} {group}"))

@@ -216,7 +216,14 @@ impl Path {
         let Path { commands, named, kind, rest } = self;
         let is_plural =
             words.iter().any(|item| item.ends_with('s') && Kind::from_noun(item) == Some(Kind::Server));
-        Outline { named, kind, is_plural, ..Outline::from_arguments(commands, rest, context) }
+        let begins_with_name = !is_any_verb(&words[0]) && context.resolver().is_name(&words[0]);
+        Outline {
+            named,
+            kind,
+            is_plural,
+            begins_with_name,
+            ..Outline::from_arguments(commands, rest, context)
+        }
     }
 
     /// Adds the next subcommand, and returns false if there is none.

@@ -25,6 +25,8 @@ pub struct Outline {
     pub kind: Option<Kind>,
     /// Whether the line says `servers` or the like, which means all of them if no name follows.
     pub is_plural: bool,
+    /// Whether a name precedes the verb. It is then a target, even if it equals a keyword.
+    pub begins_with_name: bool,
     pub options: Vec<(&'static Arg, Words)>,
     /// The options that the command does not have, each with the word after it unless that is an option.
     pub unknown: Vec<(String, Option<String>)>,
