@@ -59,7 +59,7 @@ pub const OPTIONS: &[(&str, &str)] = &[
     ("binary program path file dir directory dest destination out output-file", "to from"),
     ("count nodes size", "servers"),
     ("follow watch w f", "follow watch"),
-    ("format", "output"),
+    ("format write-out", "output"),
     ("wide verbose v l details", "long"),
     ("ssh-user login username", "user"),
     ("ssh-port", "port"),
@@ -92,6 +92,33 @@ pub const DANGEROUS_OPTIONS: &str = "--yes --confirm --force --forget --keep-non
 /// Words that join the others into a sentence, as in `replace h2 with h5`.
 pub const FILLERS: &str = "with by to on in of from for and into";
 
+/// Words that add nothing between a verb and its noun, as in `add a new server`.
+pub const ARTICLES: &str = "the a an my new another";
+
+/// The words of a question that say nothing about its topic, besides [`READ_ONLY_VERBS`] and [`FILLERS`].
+pub const QUESTION_WORDS: &str = "who what whats which when why how is are was were has have do does did many much \
+    the a an my me i we it there any all every each per current currently now please tell check test verify count \
+    number total usage use used using state stats statistics summary details health system";
+
+/// Programs whose name people type before a command out of habit.
+pub const OTHER_TOOLS: &str = "kubectl etcdctl docker tiup systemctl";
+
+/// Returns whether the word is among the known ones. `#server` stands for every spelling of that noun, and
+/// `#show`, `#add` and `#remove` for the common verbs.
+pub fn is_one_of<'k>(mut known: impl Iterator<Item = &'k str>, word: &str) -> bool {
+    known.any(|known| match known.strip_prefix('#') {
+        Some("show") => has(READ_ONLY_VERBS, word),
+        Some("add") => has(ADD_VERBS, word),
+        Some("remove") => has(REMOVE_VERBS, word),
+        Some(name) => NOUNS.iter().any(|row| row.split(' ').next() == Some(name) && is_spelling(row, word)),
+        None => !word.is_empty() && known == word,
+    })
+}
+
+fn is_spelling(spellings: &str, word: &str) -> bool {
+    has(spellings, word) || word.strip_suffix('s').is_some_and(|singular| has(spellings, singular))
+}
+
 /// Returns whether `word` is one of the alternatives.
 pub fn has(alternatives: &str, word: &str) -> bool {
     !word.is_empty() && alternatives.split(' ').any(|alternative| alternative == word)
@@ -105,8 +132,5 @@ pub fn rows<'t>(table: &'t [(&str, &'t str)], word: &str) -> impl Iterator<Item 
 /// Returns dkc's own spelling of a noun.
 pub fn noun(word: &str) -> Option<&'static str> {
     let word = word.to_lowercase();
-    let is_match = |spellings: &&&str| {
-        has(spellings, &word) || word.strip_suffix('s').is_some_and(|singular| has(spellings, singular))
-    };
-    NOUNS.iter().find(is_match)?.split(' ').next()
+    NOUNS.iter().find(|spellings| is_spelling(spellings, &word))?.split(' ').next()
 }

@@ -60,6 +60,9 @@ fn syntax() -> Syntax {
         .misplaced(|outline, _| outline.named < outline.commands.len())
         .implied_options("rolling")
         .search("sync reconcile manifest")
+        .idiom("daemon-reload", "config")
+        .idiom("create -f FILE", "FILE")
+        .idiom("diff -f FILE", "FILE --dry-run")
 }
 
 #[derive(Debug, clap::Subcommand)]

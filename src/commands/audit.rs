@@ -9,7 +9,7 @@ use crate::ui::{Format, Listing, numbers};
 /// Show the audit log and verify that it is intact
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = "EXAMPLES\n  audit list\n  audit list --last 100 -o jsonl\n  audit verify")]
-#[command(add = Syntax::new().nouns("audit").by_default("list").search("who blame"))]
+#[command(add = syntax())]
 pub enum Args {
     /// List entries: who ran what, and the result
     #[command(add = Syntax::new().main("last", Shape::Any).redirect("--since", "audit list --last 100"))]
@@ -20,6 +20,14 @@ pub enum Args {
     },
     /// Verify the hash chain
     Verify,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .nouns("audit")
+        .by_default("list")
+        .search("who blame")
+        .idiom("#show? audit log|logs|trail", "list")
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -133,6 +133,12 @@ fn syntax() -> Syntax {
         .instead(&[], "backup create --name {}")
         .listing("BACKUP", "backup list")
         .mark(Mark::AllClusters)
+        .idiom("back up ...", "create")
+        .idiom("bgsave", "create")
+        .idiom("#backup status|history", "list")
+        .topic("#backup", "last latest recent", "list")
+        .topic("timer", "", "schedule list")
+        .idiom("#remove|clean old #backup", "prune")
 }
 
 #[derive(Debug, clap::Args)]

@@ -72,12 +72,40 @@ pub struct Args {
 }
 
 fn verb_syntax() -> Syntax {
+    const BY_PREFIX: &str = "dkc cannot delete by prefix; list the keys, and pass them to data rm";
     Syntax::new()
         .verbs("cli")
         .nouns("key")
         .shares("keys", forms::owner_of_bare_keys)
         .mark(Mark::TakesText)
         .search("shell repl query")
+        .idiom("get KEY --prefix", "export --prefix KEY")
+        .idiom("get --prefix KEY", "export --prefix KEY")
+        .idiom("get KEY --prefix --keys-only", "keys --prefix KEY")
+        .idiom("get --prefix KEY --keys-only", "keys --prefix KEY")
+        .idiom("get --prefix --keys-only KEY", "keys --prefix KEY")
+        .idiom("get KEY --print-value-only", "print KEY --raw")
+        .idiom("watch KEY --prefix?", "watch --prefix KEY")
+        .idiom("watch --prefix|key KEY", "watch --prefix KEY")
+        .refuse("#remove KEY --prefix", BY_PREFIX, "data keys --prefix KEY\nhelp data rm")
+        .refuse("#remove --prefix KEY", BY_PREFIX, "data keys --prefix KEY\nhelp data rm")
+        .idiom("delete|rm KEY", "rm KEY")
+        .at_prompt()
+        .idiom("read|lookup key? KEY", "print KEY")
+        .idiom("write|store key? KEY VALUE", "set KEY VALUE")
+        .refuse("set key KEY VALUE", "set takes only a key and a value", "data set KEY VALUE")
+        .idiom("show|view|display keys", "keys")
+        .idiom("#show all keys", "keys")
+        .idiom("redis-cli? scan|--scan", "keys")
+        .idiom("how many keys|records", "count")
+        .topic("#key record", "stored", "count")
+        .idiom("where is key? KEY", "locate KEY")
+        .idiom("which #server|#tablet has|holds|owns key? KEY", "locate KEY")
+        .idiom("export|dump all? keys|data to FILE", "export --to FILE")
+        .idiom("export|dump CLUSTER to FILE", "export -n CLUSTER --to FILE")
+        .idiom("import keys|data? from FILE", "import FILE")
+        .refuse("lease ...", "dkc has no leases; give each key a time to live", "help EXPIRE")
+        .refuse("txn|begin|transaction", "a transaction begins with MULTI and ends with EXEC", "help MULTI")
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -250,7 +278,22 @@ pub enum DataCommand {
 }
 
 fn run_syntax() -> Syntax {
-    Syntax::new().verbs("redis redis-cli").mark(Mark::TakesRedisCommand).search("flush truncate")
+    Syntax::new()
+        .verbs("redis redis-cli")
+        .mark(Mark::TakesRedisCommand)
+        .search("flush truncate")
+        .idiom("#show? connected? clients|connections", "client list")
+        .idiom("who is connected", "client list")
+        .idiom("#show? slowlog", "slowlog get")
+        .idiom("#show? slow log|queries|commands|requests", "slowlog get")
+        .idiom("find|search keys? KEY", "keys KEY")
+        .idiom("#remove|flush|clear|wipe all keys|data", "flushdb")
+        .idiom("flush db?", "flushdb")
+        .idiom("flush all", "flushall")
+        .idiom("auth whoami", "acl whoami")
+        .at_prompt()
+        .idiom("user get|show|describe|info KEY", "acl getuser KEY")
+        .idiom("get|show|describe user KEY", "acl getuser KEY")
 }
 
 fn import_syntax() -> Syntax {

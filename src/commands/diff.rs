@@ -20,10 +20,19 @@ use crate::ui::{Format, Listing};
 #[command(
     after_help = "EXAMPLES\n  diff config -n prod\n  diff config -c c0 --exit-code\n  diff config -n prod -o json"
 )]
-#[command(add = Syntax::new().by_default("config").search("pending compare"))]
+#[command(add = syntax())]
 pub enum Args {
     /// Compare the nodes of a configuration group's clusters, or of one cluster
     Config(ConfigOrCluster),
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .by_default("config")
+        .search("pending compare")
+        .idiom("#config validate|check|verify|test", "config")
+        .idiom("validate|check|verify #config", "config")
+        .topic("drift pending", "#config change", "config")
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

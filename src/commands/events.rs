@@ -19,7 +19,7 @@ const TIME_STEPS: u64 = 24 * 60;
 /// Nodes keep the events of at least a day. The commands come from this machine's audit log.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  events\n  events c0 --since 30m\n  events 10.0.0.11 --last 10")]
-#[command(add = Syntax::new().nouns("event").implied_options("all a A").search("timeline incident"))]
+#[command(add = syntax())]
 pub struct Args {
     /// Only these clusters, servers, slaves, hosts or groups
     #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
@@ -30,6 +30,14 @@ pub struct Args {
     /// List at most the newest COUNT events
     #[arg(long, value_name = "COUNT", default_value_t = 50)]
     pub last: usize,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new().nouns("event").implied_options("all a A").search("timeline incident").topic(
+        "#event happened timeline incident error warning",
+        "recent recently last latest",
+        "",
+    )
 }
 
 #[derive(Serialize)]

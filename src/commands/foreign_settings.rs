@@ -69,6 +69,20 @@ pub(crate) fn explanation(name: &str) -> Option<String> {
     Some(format!("{}: {}.\n\n  {line}\n", typed[0].name, typed[0].sentence))
 }
 
+/// Returns whether a Redis pair accepts the setting in `CONFIG SET`.
+pub(crate) fn is_forwarded(name: &str) -> bool {
+    Typed::find(name, "").is_some_and(|typed| matches!(typed.equivalent, Equivalent::Forwarded(_)))
+}
+
+/// Returns dkc's `KEY=VALUE` for a setting, if one parameter does the same and accepts the value.
+pub(crate) fn as_parameter(name: &str, value: &str) -> Option<String> {
+    let Equivalent::Parameter(name, _, translate) = Typed::find(name, value)?.equivalent else { return None };
+    let parameter = Parameter::named(name).expect("the table names only parameters");
+    let value =
+        translate(&value.to_lowercase())?.parse().ok().filter(|value| parameter.check(value).is_ok())?;
+    Some(format!("{name}={}", parameter.spell(&parameter.normalized(value))))
+}
+
 impl Subject<'_> {
     /// Fails if one of the `KEY=VALUE` words, or a word without a value, is a setting of Redis or memcached.
     pub fn check_parameters(&self, words: &[String]) -> Result<(), CommandError> {
@@ -100,16 +114,10 @@ impl Subject<'_> {
     fn line(&self, typed: &Typed, all: &[Typed]) -> String {
         let value = typed.value.to_lowercase();
         match typed.equivalent {
-            Equivalent::Parameter(name, example, translate) => {
-                let parameter = Parameter::named(name).expect("the table names only parameters");
-                let value = translate(&value).and_then(|value| value.parse().ok());
-                let value = value.filter(|value| parameter.check(value).is_ok());
-                let value = value.map(|value| parameter.spell(&parameter.normalized(value)));
-                self.parameter_line(
-                    &format!("{name}={}", value.as_deref().unwrap_or(example)),
-                    value.is_none(),
-                )
-            }
+            Equivalent::Parameter(name, example, _) => match as_parameter(&typed.name, &value) {
+                Some(assignment) => self.parameter_line(&assignment, false),
+                None => self.parameter_line(&format!("{name}={example}"), true),
+            },
             Equivalent::Quota(protocol) => self.quota_line(protocol, all),
             Equivalent::Pair(protocol, options) => match self.pair(protocol) {
                 Some((id, Pair { listen, .. })) => {

@@ -24,7 +24,14 @@ pub struct Args {
 }
 
 fn syntax() -> Syntax {
-    Syntax::new().verbs("man").mark(Mark::TakesText).mark(Mark::TakesCommands).search("doc manual apropos")
+    Syntax::new()
+        .verbs("man")
+        .mark(Mark::TakesText)
+        .mark(Mark::TakesCommands)
+        .search("doc manual apropos")
+        .idiom("commands|api-resources", "")
+        .idiom("explain cluster|clusters|server|servers|slave|slaves|host|hosts", "targets")
+        .refuse("clear|cls", "press Ctrl-L to clear the screen", "help")
 }
 
 /// Maximum number of topics that an error message lists. With more, it refers to `help`.

@@ -12,8 +12,16 @@ use crate::ui::{Format, Listing};
 /// List the inventory's generations, newest last
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  history\n  history -o json")]
-#[command(add = Syntax::new().nouns("history"))]
+#[command(add = syntax())]
 pub struct Args {}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .nouns("history")
+        .mark(crate::syntax::Mark::AllClusters)
+        .idiom("rollout|#config history CLUSTER?", "CLUSTER")
+        .topic("changed changes revision generation", "recent last", "")
+}
 
 #[derive(Serialize)]
 struct Row {

@@ -21,7 +21,7 @@ use crate::ui::{Format, Listing, numbers};
 #[command(
     after_help = "EXAMPLES\n  plan list\n  plan show -n c0\n  plan apply 3 -n c0\n  plan discard -n c0"
 )]
-#[command(add = Syntax::new().nouns("plan").by_default("show").listing("VERSION", "plan show"))]
+#[command(add = syntax())]
 pub enum Args {
     /// Show the ring before and after the change, and what the change costs
     Show {
@@ -48,6 +48,19 @@ pub enum Args {
     /// List clusters with staged changes
     #[command(add = Syntax::new().search("job task operation progress"))]
     List,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .nouns("plan")
+        .by_default("show")
+        .listing("VERSION", "plan show")
+        .topic("job task operation progress", "running pending", "list")
+        .refuse(
+            "cancel|abort",
+            "dkc cannot tell what to cancel: staged changes, or a change of the ring",
+            "plan list\nplan discard --dry-run\nring abortmerge --dry-run",
+        )
 }
 
 #[derive(Debug, Clone, clap::Args)]

@@ -41,6 +41,12 @@ fn syntax() -> Syntax {
         .implied_options("all a A wait graceful")
         .mark(Mark::Disruptive)
         .search("bounce")
+        .idiom("rollout|rolling|graceful restart", "--rolling")
+        .idiom("restart TARGET? rolling|gracefully", "TARGET --rolling")
+        .idiom("bounce TARGET", "TARGET")
+        .idiom("restart all #server", "cluster")
+        .idiom("restart all #slave", "slave")
+        .idiom("restart everything", "all")
 }
 
 #[derive(Debug, clap::Args)]

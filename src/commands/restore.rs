@@ -106,6 +106,7 @@ fn syntax() -> Syntax {
         .cannot("rename", "rename a cluster; restore its backup under a new name")
         .mark(Mark::Dangerous)
         .search("clone pitr undelete")
+        .idiom("#backup restore ...", "")
 }
 
 pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {

@@ -71,6 +71,16 @@ fn syntax() -> Syntax {
         .prepare(with_tablet)
         .shares("dump", owner_of_dump)
         .search("reshard balance partition distribution raft")
+        .topic(
+            "#tablet #ring master primary leadership partition distribution region raft",
+            "data key",
+            "tablets",
+        )
+        .idiom("which #server is leader|master|primary", "tablets")
+        .idiom("where is the? leader|master|primary", "tablets")
+        .idiom("which #server is the leader|master|primary", "tablets")
+        .idiom("--version|-V|-v", "version")
+        .idiom("balance|reshard", "merge")
 }
 
 impl Args {

@@ -90,16 +90,25 @@ pub fn with_login(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, Com
     Ok(vec![outline])
 }
 
-/// Reads `log_level debug` as `log_level=debug`. A setting of Redis is joined too, so that the command can
-/// name its equivalent.
+/// Reads `log_level debug` as `log_level=debug`. A setting of Redis becomes the parameter that does the
+/// same. If there is none, the command names the closest equivalent.
 pub fn with_parameters(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     let is_foreign = |word: &str| super::foreign_settings::explanation(word).is_some();
     let takes_foreign = !outline.is(Mark::Registers);
     outline.join_settings(|word| {
-        (is_parameter(word) || takes_foreign && is_foreign(word))
+        (is_parameter(&word.replace('-', "_")) || takes_foreign && is_foreign(word))
             && !context.resolver().is_full_name(word)
             && !context.is_config(word)
     });
+    for word in &mut outline.bare {
+        let Some((name, value)) = word.split_once('=') else { continue };
+        let own = name.replace('-', "_");
+        if is_parameter(&own) {
+            *word = format!("{own}={value}");
+        } else if let Some(assignment) = super::foreign_settings::as_parameter(name, value) {
+            *word = assignment;
+        }
+    }
     Ok(vec![outline])
 }
 

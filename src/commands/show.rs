@@ -62,6 +62,41 @@ fn syntax() -> Syntax {
         .shares("get config", owner)
         .mark(Mark::AnswersNoun)
         .search("inventory")
+        .idiom("#show all|of #server", "instance")
+        .idiom("#show all #slave", "slave")
+        .idiom("#show of #host", "host")
+        .idiom("get|describe pod|pods|po", "instance")
+        .at_prompt()
+        .idiom("get svc|services", "pair")
+        .at_prompt()
+        .idiom("get deployments|statefulsets|sts", "cluster")
+        .at_prompt()
+        .idiom("config get loglevel|log-level", "config log_level")
+        .at_prompt()
+        .idiom("config dump|export", "config")
+        .idiom("export #config", "config")
+        .at_prompt()
+        .idiom("config get-contexts", "cluster")
+        .topic(
+            "#server pod container unit process processes service image version",
+            "#cluster running",
+            "instance",
+        )
+        .topic("#slave", "#cluster", "slave")
+        .topic("#host zone label", "#cluster", "host")
+        .topic("#cluster context inventory", "", "cluster")
+        .topic(
+            "#pair port url uri address addresses dsn string svc",
+            "connection redis listen listening",
+            "pair",
+        )
+        .topic("#config option variable", "", "config")
+        .topic("loglevel level", "log", "config log_level")
+        .topic("#namespace du keyspace size", "data", "namespace")
+        .idiom("upgrade status|progress", "instance")
+        .idiom("get version", "instance")
+        .idiom("auth status", "pair")
+        .at_prompt()
 }
 
 #[derive(Debug, clap::Args)]
@@ -329,6 +364,7 @@ fn owner(name: &str, arguments: &[String], context: &Context) -> Owner {
     Owner::redis_if(match (name, arguments) {
         ("get", [key]) => !is_name(key) && !is_own_noun(key),
         ("config", [action]) => has("resetstat rewrite", &action.to_lowercase()),
+        ("config", [action, first, _]) if action == "set" => super::foreign_settings::is_forwarded(first),
         ("config", [action, first, ..]) if action.eq_ignore_ascii_case("get") => {
             !(is_parameter(first)
                 || is_name(first)

@@ -40,6 +40,14 @@ fn syntax() -> Syntax {
         .mark(Mark::OnlyClusterByDefault)
         .mark(Mark::Dangerous)
         .search("retire leave")
+        .idiom("scale in|down ...", "")
+        .idiom("retire TARGET", "TARGET")
+        .idiom("cluster forget NUMBER", "server NUMBER")
+        .refuse(
+            "#remove pod TARGET",
+            "dkc has no pods; restart the node, or remove it for good",
+            "restart TARGET --dry-run\nhelp shrink",
+        )
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -39,6 +39,14 @@ fn syntax() -> Syntax {
         .implied_options("all a A wait graceful")
         .cannot("enable disable", "change the start at boot alone; start enables it and stop disables it")
         .search("boot autostart")
+        .idiom("start all #server", "cluster")
+        .idiom("start all #slave", "slave")
+        .idiom("start everything", "all")
+        .idiom("bring|start up", "")
+        .idiom("bring TARGET back? up|online|back", "TARGET")
+        .idiom("unpause TARGET", "TARGET")
+        .idiom("enable --now", "")
+        .refuse("is-enabled", "start enables the start at boot, and stop disables it", "status\nhelp start")
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

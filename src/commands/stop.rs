@@ -33,6 +33,13 @@ fn syntax() -> Syntax {
         .cannot("kill", "kill a node; stop also ends one that hangs")
         .mark(Mark::Disruptive)
         .search("pause suspend terminate")
+        .idiom("stop all #server", "cluster")
+        .idiom("stop all #slave", "slave")
+        .idiom("stop everything", "all")
+        .idiom("shut|bring|take down", "")
+        .idiom("shut|bring|take TARGET down|offline", "TARGET")
+        .idiom("kill|pause TARGET", "TARGET")
+        .idiom("disable --now", "")
 }
 
 #[derive(Debug, clap::Args)]

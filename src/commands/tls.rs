@@ -64,7 +64,16 @@ pub enum Args {
 }
 
 fn syntax() -> Syntax {
-    Syntax::new().nouns("tls").by_default("show").mark(Mark::ClusterOfSlave).search("ssl encryption")
+    const ALWAYS_ON: &str =
+        "TLS is always on between nodes, and for applications if their pair has a password";
+    Syntax::new()
+        .nouns("tls")
+        .by_default("show")
+        .mark(Mark::ClusterOfSlave)
+        .search("ssl encryption")
+        .topic("#tls ssl", "expiry expire expiration check-expiration valid enabled", "show")
+        .refuse("enable|disable #tls|ssl|encryption ...", ALWAYS_ON, "tls show\nhelp modify pair")
+        .refuse("#tls|ssl CLUSTER? enable|disable|on|off", ALWAYS_ON, "tls show\nhelp modify pair")
 }
 
 impl Args {

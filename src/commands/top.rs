@@ -50,6 +50,14 @@ fn syntax() -> Syntax {
         .verbs("watch")
         .shares("watch", owner_of_watch)
         .search("hotkeys bigkeys hot slow client connection qps throughput traffic cpu htop")
+        .topic(
+            "hotkey hot hottest bigkey big biggest largest cpu qps ops throughput traffic latency \
+             performance htop busy load",
+            "key request",
+            "",
+        )
+        .idiom("top keys|commands|clients|pods", "")
+        .idiom("redis-cli? --bigkeys|--hotkeys|--stat|--latency", "")
 }
 
 /// The cluster being watched, and the time at which watching began.

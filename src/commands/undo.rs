@@ -15,7 +15,7 @@ use crate::syntax::{Shape, Syntax};
 /// Hosts do not change until the next deploy.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  undo\n  undo --to 12\n  undo --broken")]
-#[command(add = Syntax::new().verbs("revert").main("to", Shape::Any))]
+#[command(add = syntax())]
 pub struct Args {
     /// Generation to restore (default: the previous one)
     #[arg(long, value_name = "GENERATION")]
@@ -23,6 +23,10 @@ pub struct Args {
     /// Replace an unreadable inventory file with the last one that dkc saved; the broken file is kept
     #[arg(long)]
     pub broken: bool,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new().verbs("revert").main("to", Shape::Any).idiom("undo|revert last change?", "")
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

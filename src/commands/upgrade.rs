@@ -58,6 +58,18 @@ fn syntax() -> Syntax {
         .mark(Mark::OnlyClusterByDefault)
         .mark(Mark::Disruptive)
         .search("downgrade release")
+        .idiom("rollout undo", "--rollback")
+        .idiom("rollback|undo|revert upgrade", "--rollback")
+        .idiom("roll back upgrade", "--rollback")
+        .idiom("upgrade CLUSTER? rollback|undo", "CLUSTER --rollback")
+        .idiom("downgrade", "--rollback")
+        .idiom("rolling upgrade|update", "")
+        .idiom("upgrade check|plan", "--dry-run")
+        .refuse(
+            "rollback|roll back? CLUSTER?",
+            "dkc cannot tell what to roll back: a program, the inventory or data",
+            "upgrade CLUSTER --rollback --dry-run\nundo --dry-run\nhelp restore",
+        )
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -36,6 +36,17 @@ fn syntax() -> Syntax {
         .by_default("cluster")
         .shares("select", owner_of_select)
         .search("context cd")
+        .idiom("config? use-context CLUSTER", "cluster CLUSTER")
+        .refuse(
+            "#add namespace|ns|database KEY",
+            "a namespace exists as soon as it has a key",
+            "use namespace KEY\nhelp register pair",
+        )
+        .refuse(
+            "#remove namespace|ns|database KEY",
+            "a namespace disappears with its last key",
+            "data count --namespace KEY\nhelp FLUSHDB",
+        )
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -340,8 +340,10 @@ pub fn roles(words: &[String], context: &Context) -> Vec<Role> {
     };
     let mut rest = std::collections::HashMap::<&str, usize>::new();
     after_name.iter().for_each(|word| *rest.entry(word).or_default() += 1);
-    let is_known =
-        call.is_some() || outline.is_some() || words.first().is_some_and(|item| tree::is_any_verb(item));
+    let is_known = call.is_some()
+        || outline.is_some()
+        || super::everyday::recognises(words, context)
+        || words.first().is_some_and(|item| tree::is_any_verb(item));
     let arguments = outline.as_ref().map_or(0, |outline| outline.program.len());
     let role = |(at, word): (usize, &String)| {
         let is_unknown =

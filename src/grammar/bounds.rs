@@ -205,6 +205,38 @@ fn every_declaration_fits_its_command() {
     }
 }
 
+#[test]
+fn every_idiom_keeps_its_values_and_every_topic_only_reads() {
+    let context = context(false);
+    for (name, command) in tree::commands() {
+        for idiom in Syntax::of(command).idioms.iter().filter(|idiom| idiom.refusal.is_none()) {
+            let parts = idiom.pattern.split(' ').map(|part| part.trim_end_matches('?'));
+            for part in parts.filter(|part| crate::syntax::idiom::is_placeholder(part)) {
+                assert!(has(idiom.template, part), "{idiom:?}");
+            }
+            assert!(
+                !["--yes", "--confirm", "--allow", "--force"].iter().any(|it| idiom.template.contains(it))
+            );
+        }
+        for topic in &Syntax::of(command).topics {
+            assert!(
+                only_reads(&split(&format!("{name} {}", topic.arguments)), &context),
+                "{name}: {topic:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn no_idiom_takes_a_redis_command_from_a_script() {
+    let context = Context { is_script: true, ..context(false) };
+    for line in ["get pods", "set loglevel debug", "auth enable", "watch k", "del a key", "set the host"] {
+        let reading = interpret(&split(line), &context).unwrap();
+        assert_eq!((reading.lines, reading.notes), (vec![split(&format!("data run {line}"))], Vec::new()));
+    }
+    assert!(read(&split("status disk"), &context).is_err());
+}
+
 /// `help` is the exception, because every error may recommend it.
 #[test]
 fn the_grammar_names_no_verb() {

@@ -12,7 +12,7 @@ use super::{Context, Words, join_words, read_suggested_line, split};
 use crate::cli::parse_line;
 use crate::commands::help;
 use crate::error::{CommandError, codes};
-use crate::spellings::{FILLERS, has};
+use crate::spellings::{self, FILLERS, OTHER_TOOLS, QUESTION_WORDS, has};
 use crate::syntax::{Mark, Syntax};
 use crate::target::Kind;
 
@@ -44,8 +44,21 @@ pub fn no_command(line: &[String]) -> CommandError {
 }
 
 pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> CommandError {
+    let is_question = line.len() > at + 1 && has(QUESTION_WORDS, &line[at]);
+    let is_passed = |word: &str| {
+        context.is_subject(word)
+            || !tree::is_any_verb(word) && (spellings::noun(word).is_some() || has(OTHER_TOOLS, word))
+    };
+    if is_question {
+        let topic: Words = line[at..].iter().filter(|word| !has(QUESTION_WORDS, word)).cloned().collect();
+        let mut lines = Vec::from_iter(guess::as_dry_run(topic.clone(), context));
+        lines.extend(related_help(&topic, &[], context));
+        lines.push("help     (lists all commands)".into());
+        return CommandError::new(&codes::UNKNOWN_COMMAND, "dkc does not understand this question")
+            .next(lines.join("\n"));
+    }
     // In `cluster stpo c0`, the noun is right.
-    while at + 1 < line.len() && context.is_subject(&line[at]) {
+    while at + 1 < line.len() && is_passed(&line[at]) {
         at += 1;
     }
     let word = &line[at];
@@ -84,7 +97,7 @@ pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> Comman
     let mut error = CommandError::new(&codes::UNKNOWN_COMMAND, format!("unknown command '{word}'"));
     if lines.is_empty() {
         error = error.cause("dkc cannot do that under this name, and no help page has the word");
-        lines = related_help(&line[at + 1..], &[], context);
+        lines = related_help(&[&line[..at], &line[at + 1..]].concat(), &[], context);
         lines.push("help     (lists all commands)".into());
     }
     error.next(lines.join("\n"))

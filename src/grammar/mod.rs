@@ -2,8 +2,8 @@
 //! example, `replace h2 h5` becomes `replace -n c0 --no 1 --address h5`.
 //!
 //! ```text
-//! words ─▶ redis ─▶ path ─▶ outline ─▶ fill ─▶ full lines
-//!          owner    verb    options    targets and remaining words
+//! words ─▶ everyday ─▶ redis ─▶ path ─▶ outline ─▶ fill ─▶ full lines
+//!          idioms      owner    verb    options    targets and remaining words
 //! ```
 //!
 //! The stages name no command. They follow the command tree and what each command declares (see `syntax`),
@@ -22,6 +22,7 @@ pub mod advice;
 pub mod assist;
 #[cfg(test)]
 mod bounds;
+mod everyday;
 mod fill;
 mod guess;
 mod misspelling;
@@ -120,7 +121,11 @@ pub fn has_no_verb(line: &[String]) -> bool {
 pub fn has_command(words: &[String], context: &Context) -> bool {
     let is_complete =
         |outline: Outline| outline.named == outline.commands.len() || rewrite(words, context).is_ok();
-    path::find(words, context).is_ok_and(is_complete) || redis::Call::parse(words).is_some()
+    let is_noun = |word: &String| !tree::is_verb(word) && crate::spellings::noun(word).is_some();
+    path::find(words, context).is_ok_and(is_complete)
+        || redis::Call::parse(words).is_some()
+        || words.first().is_some_and(is_noun)
+        || everyday::recognises(words, context)
 }
 
 /// Returns whether the line begins with a Redis command whose name dkc does not use in the same way.
@@ -150,13 +155,17 @@ fn read_suggested_line(words: &[String], context: &Context) -> Option<Vec<Words>
     if IS_IN_TRIAL.replace(true) {
         return None;
     }
-    let lines = rewrite(words, context).ok().map(|reading| reading.lines);
+    let lines = read_literally(without_decoration(words), context).ok().map(|reading| reading.lines);
     IS_IN_TRIAL.set(false);
     lines
 }
 
 fn rewrite(words: &[String], context: &Context) -> Result<Reading, CommandError> {
-    let words = without_decoration(words);
+    everyday::read(without_decoration(words), context)
+}
+
+/// Reads a line that is in the words of dkc or Redis.
+fn read_literally(words: &[String], context: &Context) -> Result<Reading, CommandError> {
     let parsed = parse_line(words).map(drop);
     let call = (parsed.is_err() || context.is_in_transaction).then(|| redis::Call::parse(words)).flatten();
     let Some(call) = call else { return read_own_command(words, &parsed, context) };

@@ -100,6 +100,10 @@ impl Call {
         dkc_resp::request(&words, 0).err().map(|reason| reason.into_owned())
     }
 
+    pub fn is_valid(&self) -> bool {
+        self.refusal().is_none()
+    }
+
     /// Returns whether the line would be Redis's if a transaction were open.
     pub fn fits_transaction(&self, is_full_form: bool) -> bool {
         self.refusal().is_none() && (!is_full_form || self.place == Place::AfterVerb)

@@ -13,6 +13,7 @@
 
 mod context;
 pub mod flag;
+pub mod idiom;
 mod outline;
 pub mod slots;
 
@@ -21,6 +22,7 @@ use std::sync::LazyLock;
 use clap::Command;
 
 pub use self::context::Context;
+use self::idiom::Idiom;
 pub use self::outline::Outline;
 pub use self::slots::{Positional, Slots};
 use crate::error::CommandError;
@@ -38,6 +40,8 @@ pub type Arbiter = fn(&str, &[String], &Context) -> Owner;
 #[derive(Debug, Clone, Default)]
 pub struct Syntax {
     pub forms: Vec<Form>,
+    pub idioms: Vec<Idiom>,
+    pub topics: Vec<Topic>,
     pub nouns: &'static str,
     pub synonyms: &'static str,
     pub search: &'static str,
@@ -64,6 +68,16 @@ pub struct Form {
     pub noun: Option<&'static str>,
     /// The words that this form adds after the command's name.
     pub adds: &'static str,
+}
+
+/// Something that a command shows, and that people ask about in their own words.
+#[derive(Debug, Clone, Copy)]
+pub struct Topic {
+    /// A question needs one of these words.
+    pub subjects: &'static str,
+    /// It may also have these.
+    pub details: &'static str,
+    pub arguments: &'static str,
 }
 
 /// A property of a command and of all its subcommands.
@@ -194,6 +208,30 @@ impl Syntax {
     /// Makes the preceding verbs or phrase add words to the command, such as `--rolling`.
     pub fn adding(mut self, words: &'static str) -> Syntax {
         self.forms.last_mut().expect("a form precedes its words").adds = words;
+        self
+    }
+
+    /// Adds a wording of several words that stands for the command with these arguments (see [`idiom`]).
+    pub fn idiom(mut self, pattern: &'static str, arguments: &'static str) -> Syntax {
+        self.idioms.push(Idiom { pattern, template: arguments, refusal: None, is_for_prompt: false });
+        self
+    }
+
+    /// Adds a wording that has no exact equivalent, with the error's message and its lines of advice.
+    pub fn refuse(mut self, pattern: &'static str, message: &'static str, advice: &'static str) -> Syntax {
+        self.idioms.push(Idiom { pattern, template: advice, refusal: Some(message), is_for_prompt: false });
+        self
+    }
+
+    /// Limits the preceding wording to the prompt, where it then comes before a Redis command in lower case.
+    pub fn at_prompt(mut self) -> Syntax {
+        self.idioms.last_mut().expect("a wording precedes").is_for_prompt = true;
+        self
+    }
+
+    /// Lets a command that only reads answer questions such as `who is the leader` (see [`Topic`]).
+    pub fn topic(mut self, subjects: &'static str, details: &'static str, arguments: &'static str) -> Syntax {
+        self.topics.push(Topic { subjects, details, arguments });
         self
     }
 

@@ -105,6 +105,10 @@ impl Outline {
         if word.len() > 2 && slots::option(command, &word[1..]).is_some() {
             flag = Flag { name: &word[1..], value: None, is_long: true };
         }
+        // etcdctl chooses the format with `-w`.
+        if word == "-w" && words.peek().is_some_and(|next| Format::from_str(next, false).is_ok()) {
+            flag.name = "output";
+        }
         let (name, mut value) = (flag.name, flag.value.map(str::to_owned));
         if let Some(arg) = flag.find(command) {
             if !arg.get_action().takes_values() && !flag.is_long {
@@ -118,6 +122,10 @@ impl Outline {
                 let is_value = |word: &String| !is_option(word) || arg.is_allow_hyphen_values_set();
                 values.extend(std::iter::from_fn(|| words.next_if(is_value)).take(most));
                 self.awaited = Some(arg).filter(|_| values.is_empty() && words.peek().is_none());
+            }
+            if arg.get_long() == Some("output") && values == ["wide"] {
+                values = vec!["table".into()];
+                self.options.extend(slots::option(command, "long").map(|long| (long, Vec::new())));
             }
             self.options.push((arg, values));
         } else if value.is_none() && Format::from_str(name, false).is_ok() {

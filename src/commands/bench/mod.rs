@@ -34,7 +34,7 @@ use crate::ui::{Format, Listing};
 #[command(
     after_help = "EXAMPLES\n  bench -n c0\n  bench -n c0 --clients 64 --pipeline 16 --reads 90 --seconds 10\n  bench -n c0 --own-slave\n  bench --address 127.0.0.1:11211\n  bench --address redis://127.0.0.1:6379      # a peer, with the same loader"
 )]
-#[command(add = Syntax::new().verbs("benchmark").mark(Mark::ExactTarget).search("perf performance stress"))]
+#[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
@@ -84,6 +84,18 @@ pub struct Args {
     /// How long to run, in seconds or as a time such as 2m
     #[arg(long, default_value_t = 10, value_parser = parse_run_time)]
     pub seconds: u64,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .verbs("benchmark")
+        .mark(Mark::ExactTarget)
+        .search("perf performance stress")
+        .idiom("check perf|performance", "")
+        .idiom("run bench|benchmark", "")
+        .idiom("load|stress test", "")
+        .at_prompt()
+        .idiom("redis-benchmark", "")
 }
 
 fn parse_value_size(word: &str) -> Result<u32, String> {

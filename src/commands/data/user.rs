@@ -23,7 +23,7 @@ use crate::ui::{Format, Listing};
     EXAMPLES\n  data user set -n c0 --password shop 'on ~shop:* +@all -@dangerous'\n  data user list -n c0\n  \
     data user rm -n c0 shop"
 )]
-#[command(add = Syntax::new().nouns("user").by_default("list"))]
+#[command(add = syntax())]
 pub enum UserCommand {
     /// Make a user, or apply rules to one
     #[command(add = Syntax::new().search("passwd grant permission role useradd"))]
@@ -40,6 +40,27 @@ pub enum UserCommand {
     List,
     /// Remove a user; its connections end
     Rm { user: String },
+}
+
+fn syntax() -> Syntax {
+    const NEW_PASSWORD: &str = "data user set replaces a user's password with a generated one";
+    const RULES: &str = "dkc has no roles or grants; each user has rules, such as '+@read ~app:*'";
+    Syntax::new()
+        .nouns("user")
+        .by_default("list")
+        .idiom("disable user KEY", "set KEY off")
+        .idiom("user disable KEY", "set KEY off")
+        .idiom("enable user KEY", "set KEY on")
+        .idiom("user enable KEY", "set KEY on")
+        .topic("#user permission acl", "", "list")
+        .refuse("user? passwd|password KEY ...", NEW_PASSWORD, "data user set KEY resetpass --password")
+        .refuse(
+            "change|reset|rotate password for|of? user? KEY ...",
+            NEW_PASSWORD,
+            "data user set KEY resetpass --password",
+        )
+        .refuse("#add|#show|#remove? role|roles ...", RULES, "data user list\nhelp data user set")
+        .refuse("user? grant|grant-role|revoke-role ...", RULES, "data user list\nhelp data user set")
 }
 
 /// Returns whether the rules may add or remove a password or its digest. An invalid rule may be a password

@@ -61,7 +61,8 @@ fn commands_for_spelling(root: &Command, word: &str) -> Vec<String> {
         let syntax = Syntax::of(command);
         let forms = syntax.forms.iter().filter(|form| has(form.verbs, word));
         found.extend(forms.map(|form| format!("{name} {}", form.adds).trim_end().to_owned()));
-        let is_search_word = has(syntax.search, word) || has(syntax.search, word.trim_end_matches('s'));
+        let mut known = syntax.topics.iter().map(|topic| topic.subjects).chain([syntax.search]);
+        let is_search_word = known.any(|known| has(known, word) || has(known, word.trim_end_matches('s')));
         if is_search_word || spellings::noun(word).is_some_and(|noun| has(syntax.nouns, noun)) {
             found.push(name);
         }

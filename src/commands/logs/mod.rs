@@ -53,11 +53,17 @@ fn syntax() -> Syntax {
         .verbs("follow")
         .adding("--follow")
         .nouns("log")
-        .implied_options("all a A")
-        .redirect("--grep --filter --level", "logs | grep -i error")
+        .implied_options("all a A u unit t timestamps no-pager e xe")
+        .redirect("--grep --filter --level --priority -p", "logs | grep -i error")
         .misplaced(has_line_count)
         .prepare(with_line_count)
         .search("error warning")
+        .idiom("follow|stream #log", "--follow")
+        .idiom("watch logs", "--follow")
+        .at_prompt()
+        .idiom("#log TARGET? last|tail NUMBER lines?", "TARGET --lines NUMBER")
+        .idiom("#log TARGET? since|last TIME", "TARGET --since TIME")
+        .idiom("#log TARGET? follow", "TARGET --follow")
 }
 
 #[derive(Serialize)]

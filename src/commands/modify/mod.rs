@@ -51,10 +51,28 @@ fn config_syntax() -> Syntax {
         .adding("--reset")
         .prepare(shared_forms::with_parameters)
         .search("tune limit eviction debug")
+        .idiom("set? loglevel|log-level to? VALUE", "loglevel VALUE")
+        .at_prompt()
+        .idiom("set|change? log level to? VALUE", "loglevel VALUE")
+        .idiom("set maxmemory VALUE", "maxmemory VALUE")
+        .at_prompt()
+        .refuse("quota set|add ...", "quotas are a parameter of the cluster", "help quotas")
 }
 
 fn pair_syntax() -> Syntax {
-    Syntax::new().main("listen", Shape::Any).search("passwd auth requirepass secret credential")
+    const PER_PAIR: &str = "each pair has its own password, which modify pair --password generates";
+    Syntax::new()
+        .main("listen", Shape::Any)
+        .search("passwd auth requirepass secret credential")
+        .refuse("auth enable|disable|on|off", PER_PAIR, "show pair\nhelp modify pair")
+        .at_prompt()
+        .refuse(
+            "enable|disable|change|rotate|reset auth|authentication|password",
+            PER_PAIR,
+            "show pair\nhelp modify pair",
+        )
+        .refuse("set password|requirepass VALUE", PER_PAIR, "show pair\nhelp modify pair")
+        .at_prompt()
 }
 
 fn cluster_syntax() -> Syntax {
@@ -62,6 +80,13 @@ fn cluster_syntax() -> Syntax {
         .main("config", Shape::Any)
         .prepare(shared_forms::with_parameters)
         .search("replication factor")
+        .idiom("set replicas|replication-factor to? NUMBER", "--replicas NUMBER")
+        .at_prompt()
+        .refuse(
+            "#add replica|replicas",
+            "dkc cannot tell whether you mean another server, or more copies of each key",
+            "help grow\nhelp modify cluster",
+        )
 }
 
 fn syntax() -> Syntax {

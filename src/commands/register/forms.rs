@@ -33,6 +33,18 @@ pub fn pair(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, CommandEr
 pub fn slave_with_pair(mut slave: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     let Some(pair) = slave.commands[0].find_subcommand("pair") else { return Ok(vec![slave]) };
     let mut pair = Outline::from_arguments(vec![slave.commands[0], pair], Vec::new(), context);
+    if let Some(at) = slave.bare.windows(2).position(|two| two[0] == "port" && two[1].parse::<u16>().is_ok())
+    {
+        let port = slave.bare.drain(at..at + 2).nth(1);
+        slave.unknown.push(("--port".into(), port));
+    }
+    if let Some(port) = slave.take_unknown("--port -p --redis-port") {
+        let protocol = slave.take_unknown("--protocol");
+        let usual = if port == MEMCACHED_PORT.to_string() { "memcached" } else { "redis" };
+        let protocol =
+            protocol.as_deref().map_or(usual, |name| if name == "memcache" { "memcached" } else { name });
+        slave.unknown.push((format!("--{protocol}"), Some(port)));
+    }
     pair.unknown =
         slave.unknown.extract_if(.., |(name, _)| has("--redis --memcached --listen", name)).collect();
     if pair.unknown.is_empty() {

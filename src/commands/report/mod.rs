@@ -55,7 +55,12 @@ pub struct Args {
 }
 
 fn syntax() -> Syntax {
-    Syntax::new().verbs("diagnose diag bundle support").main("to", Shape::Any).search("debug sosreport")
+    Syntax::new()
+        .verbs("diagnose diag bundle support")
+        .main("to", Shape::Any)
+        .search("debug sosreport")
+        .idiom("support|debug bundle", "")
+        .idiom("collect logs|diagnostics", "")
 }
 
 #[derive(Serialize)]

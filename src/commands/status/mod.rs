@@ -107,12 +107,38 @@ fn syntax() -> Syntax {
         .adding("--wait")
         .prepare(wait::with_time)
         .nouns("status")
-        .implied_options("all a A")
+        .implied_options("all a A no-pager no-stream")
         .shares("info wait", owner)
         .cannot("compact vacuum defrag", "compact on request; servers reclaim space automatically")
         .mark(Mark::AnswersName)
         .mark(Mark::Table)
-        .search("df disk space free uptime quorum lag alarm alert problem")
+        .topic(
+            "#status healthy unhealthy ok okay up down alive ready running active failed degraded wrong \
+             problem issue alarm alert quorum uptime df disk space free capacity memory mem ram lag \
+             replication state summary healthz readyz",
+            "everything anything left available full size",
+            "",
+        )
+        .idiom("#pair health|status --cluster?", "")
+        .idiom("health check", "")
+        .idiom("df|free -h", "")
+        .idiom("is-active|is-failed", "--short")
+        .idiom("rollout|maintenance|rebalance|repair status|list|progress", "")
+        .idiom("#show #cluster|#server status|health", "")
+        .idiom("get all|everything", "")
+        .at_prompt()
+        .idiom("watch status|health", "--watch")
+        .at_prompt()
+        .refuse(
+            "alarm|alarms disarm|clear",
+            "a problem disappears from the status once its cause is fixed",
+            "status",
+        )
+        .refuse(
+            "compaction|defragment|gc ...",
+            "dkc cannot compact on request; servers reclaim space automatically",
+            "status",
+        )
 }
 
 /// The clusters, slaves and hosts that the arguments select.
