@@ -5,13 +5,17 @@ use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{self, MaintenanceAction, MaintenanceRequest};
+use dkc_inventory::plan::{self, MaintenanceAction, MaintenanceRequest, PlanRefusals};
+use futures::StreamExt;
 
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::syntax::{Mark, Syntax};
 use crate::target::Entity;
+
+/// The most hosts that are asked for their identity at once.
+const CONCURRENT_HOSTS_MAX: usize = 16;
 
 /// Take hosts away for maintenance, bring them back, or reboot them one by one
 ///
@@ -114,9 +118,34 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let hosts = selected_hosts(session, &inventory, &hosts.selectors)?;
     let request = MaintenanceRequest { operation: operation::begin(session), hosts, action };
     let (inventory, observed) = operation::observe(session, request.observed_hosts(&inventory)).await?;
-    let plan =
+    let mut plan =
         plan::maintenance(&inventory, &observed, &request).map_err(operation::refused("maintenance"))?;
+    if let MaintenanceAction::Rolling { reboots, .. } = request.action
+        && let Some(own) = own_machine(session, &inventory, &request.hosts).await
+    {
+        if reboots {
+            let mut refusals = PlanRefusals::from(plan::refuse_own_machine(own));
+            refusals.instead.extend((request.hosts.len() > 1).then(|| "or name only the other hosts".into()));
+            return Err(operation::refused("maintenance")(refusals));
+        }
+        plan.impact.push(format!("{own} is this machine; if the program ends this shell, type resume"));
+    }
     operation::carry_out(session, plan, InventoryChanges::default()).await
+}
+
+/// Returns the host on which dkc runs. A host that does not answer is asked again before its reboot.
+async fn own_machine<'a>(
+    session: &Session,
+    inventory: &Inventory,
+    hosts: &'a BTreeSet<HostAddress>,
+) -> Option<&'a HostAddress> {
+    let asking = hosts.iter().map(|address| async move {
+        let entry = inventory.host(address)?;
+        let host = session.world.host(address, &entry).await.ok()?;
+        host.is_this_machine().await.ok()?.then_some(address)
+    });
+    let answers: Vec<_> = futures::stream::iter(asking).buffered(CONCURRENT_HOSTS_MAX).collect().await;
+    answers.into_iter().flatten().next()
 }
 
 fn selected_hosts(

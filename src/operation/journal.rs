@@ -4,7 +4,7 @@
 //! *Invariant:* every line is synced before the host's next step begins, so the journal shows which steps may
 //! have run even if the shell is killed. Only the last line can be torn, and a torn line is ignored.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -54,6 +54,20 @@ enum Line {
     PairGeneration(u64),
     /// Other changes of roles have followed the plan.
     Outdated,
+    /// Replaces the step's earlier attempt. Without an attempt, the step begins afresh.
+    Attempt {
+        number: u32,
+        attempt: Option<Attempt>,
+    },
+}
+
+/// A program or a reboot that may have begun, and that `resume` must not simply repeat.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Attempt {
+    /// The host's boot identity before the attempt.
+    pub boot: String,
+    /// The name of the job whose result is still to be collected.
+    pub job: Option<String>,
 }
 
 /// A journal that is open for appending.
@@ -113,6 +127,15 @@ impl Journal {
         Ok(())
     }
 
+    pub(super) fn note_attempt(&self, number: u32, attempt: Option<Attempt>) -> Result<(), JournalError> {
+        self.write(&Line::Attempt { number, attempt })
+    }
+
+    /// Returns the step's last attempt, from this run or an earlier one.
+    pub(super) fn attempt(&self, number: u32) -> Result<Option<Attempt>, JournalError> {
+        Ok(attempts(&self.path)?.remove(&number).flatten())
+    }
+
     /// Watches the steps that are completed from now on.
     pub fn watch_completed(&self) -> watch::Receiver<BTreeSet<u32>> {
         self.completed.subscribe()
@@ -154,6 +177,16 @@ pub fn read(dir: &Path, operation: &str) -> Result<JournalContent, JournalError>
     Ok(recorded)
 }
 
+/// Returns the last attempt of each step that has made one.
+fn attempts(path: &Path) -> Result<BTreeMap<u32, Option<Attempt>>, JournalError> {
+    let text = std::fs::read_to_string(path).map_err(cannot("read", path))?;
+    let attempts = text.lines().skip(1).filter_map(|line| match serde_json::from_str(line) {
+        Ok(Line::Attempt { number, attempt }) => Some((number, attempt)),
+        _ => None,
+    });
+    Ok(attempts.collect())
+}
+
 /// Returns the operations of all readable journals, newest first.
 pub fn past(dir: &Path) -> Vec<PastPlan> {
     let read = newest_first(dir).into_iter().filter_map(|name| read(dir, &name).ok());
@@ -178,9 +211,15 @@ pub fn last_bootstrap(dir: &Path, cluster: &ClusterName) -> Option<Bootstrap> {
 
 impl JournalContent {
     /// Returns the id of the newest unfinished operation that can be resumed. That requires an unchanged
-    /// inventory. An operation that ended without completing any step does not count.
+    /// inventory. An operation that ended without completing or attempting any step does not count.
     pub fn last_open(dir: &Path, now: Generation) -> Option<String> {
-        let is_open = |name: &String| read(dir, name).is_ok_and(|recorded| recorded.is_open(now));
+        let has_attempt =
+            |name: &str| path_of(dir, name).and_then(|path| attempts(&path)).is_ok_and(|all| !all.is_empty());
+        let is_open = |name: &String| {
+            read(dir, name).is_ok_and(|recorded| {
+                recorded.is_unfinished(now) && (!recorded.was_refused() || has_attempt(name))
+            })
+        };
         newest_first(dir).into_iter().find(|name| is_open(name) && pair_generation(dir, name).is_some())
     }
 
@@ -189,15 +228,15 @@ impl JournalContent {
     pub fn newest_if_open(dir: &Path, now: Generation, matches_plan: impl Fn(&Plan) -> bool) -> Option<Plan> {
         let mut recorded = newest_first(dir).into_iter().filter_map(|name| read(dir, &name).ok());
         let newest = recorded.find(|recorded| !recorded.was_refused() && matches_plan(&recorded.plan))?;
-        newest.is_open(now).then_some(newest.plan)
+        newest.is_unfinished(now).then_some(newest.plan)
     }
 
     fn was_refused(&self) -> bool {
         self.has_ended && self.done.is_empty()
     }
 
-    fn is_open(&self, now: Generation) -> bool {
-        !self.is_complete && !self.was_refused() && self.plan.check_resumable(now).is_ok()
+    fn is_unfinished(&self, now: Generation) -> bool {
+        !self.is_complete && self.plan.check_resumable(now).is_ok()
     }
 
     /// Returns the id of the operation to resume, if `result` says that a command was only partly applied.
@@ -216,7 +255,7 @@ pub fn pair_generation(dir: &Path, operation: &str) -> Option<u64> {
         match line {
             Line::PairGeneration(recorded) => generation = recorded,
             Line::Outdated => return None,
-            Line::Plan(_) | Line::Step { .. } | Line::End { .. } => {}
+            Line::Plan(_) | Line::Step { .. } | Line::End { .. } | Line::Attempt { .. } => {}
         }
     }
     Some(generation)

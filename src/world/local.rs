@@ -52,6 +52,31 @@ impl LocalHost {
     }
 }
 
+const KERNEL_IDENTITY: &str = include_str!("scripts/kernel_identity.sh");
+/// The process namespace outside all containers. Linux gives it a fixed number.
+const INITIAL_NAMESPACE: &str = "pid:[4026531836]";
+
+impl super::Host {
+    /// Returns whether dkc runs on this host, even if it reaches the host over SSH. The machine id cannot
+    /// decide this, because clones share it.
+    pub(crate) async fn is_this_machine(&self) -> Result<bool, WorldError> {
+        let script = || Script::new("identifying the machine", KERNEL_IDENTITY, &[], super::STEP_LIMIT);
+        let own = LocalHost::new(self.address().clone()).run(script()).await?;
+        Ok(runs_on(&own.text(), &self.must(script()).await?.text()))
+    }
+}
+
+/// Compares two outputs of [`KERNEL_IDENTITY`]. Containers share their kernel, and count as separate
+/// machines if they have separate networks. But they all depend on the machine around them.
+fn runs_on(own: &str, host: &str) -> bool {
+    match (&Vec::from_iter(own.lines())[..], &Vec::from_iter(host.lines())[..]) {
+        (&[own_boot, own_network, _], &[boot, network, processes]) => {
+            !boot.is_empty() && boot == own_boot && (network == own_network || processes == INITIAL_NAMESPACE)
+        }
+        _ => false,
+    }
+}
+
 /// Runs the script in its own process group, so that Ctrl-C reaches only dkc and does not interrupt a step.
 async fn run_in_process_group(script: Script<'_>) -> std::io::Result<Output> {
     let mut command = tokio::process::Command::new("sh");
@@ -66,4 +91,21 @@ async fn run_in_process_group(script: Script<'_>) -> std::io::Result<Output> {
         sent?;
     }
     Ok(Output { status, stdout, stderr })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::world::Host;
+
+    #[tokio::test]
+    async fn this_machine_is_recognised_by_its_kernel_and_namespaces() {
+        let host = Host::Local(LocalHost::new("h1".parse().unwrap()).into());
+        assert!(host.is_this_machine().await.unwrap());
+        let (machine, container) = (format!("a\nnet:[1]\n{INITIAL_NAMESPACE}\n"), "a\nnet:[2]\npid:[2]\n");
+        assert!(runs_on(container, &machine));
+        assert!(!runs_on(&machine, container));
+        assert!(!runs_on(&machine, &machine.replace('a', "b")), "a clone has another boot id");
+        assert!(!runs_on("\n\n\n", "\n\n\n"));
+    }
 }

@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::support::cluster::{PACE, preinstall_on};
-use crate::support::lab::Lab;
+use crate::support::lab::{Lab, PASSWORD};
+use crate::support::wait_for_slowly;
 use crate::support::writer::{
     acknowledged, assert_acknowledged_writes_present, end_writer, start_writer, wait_until_acknowledged,
 };
@@ -129,4 +130,91 @@ fn all_hosts_reboot(lab: &Lab) {
     });
     ran.ok();
     assert_eq!(rebooted, SERVERS);
+}
+
+/// A program that counts its runs, and prints until the test lets it end.
+const PATCH: &str =
+    "echo ran >> ran; until rm go 2>/dev/null; do echo patching; sleep 0.3; done; echo patched";
+
+#[test]
+fn programs_and_reboots_survive_interruptions_and_are_not_repeated() {
+    let lab = Lab::up(1, &[1]);
+    let setup = format!(
+        "printf '#!/bin/sh\\necho reboot >> ~dkc/ran\\n' > /usr/local/sbin/reboot; chmod 755 /usr/local/sbin/reboot
+        echo '{PATCH}; exit $1' > ~dkc/patch
+        echo 'dkc ALL=(root) NOPASSWD: ALL' > /etc/sudoers.d/dkc
+        printf '[Login]\\nKillUserProcesses=yes\\n' > /etc/systemd/logind.conf; systemctl restart systemd-logind"
+    );
+    lab.sh("h1", &setup).ok();
+    lab.dkc("register host --user dkc --accept-new h1").ok();
+    lab.dkc("maintenance run h1 --yes -- sh -c 'sleep 86400 &'").ok();
+    for line in ["maintenance run h1 --limit 1s --yes -- sh -c 'sleep 86400 & wait'", "resume --yes"] {
+        lab.dkc(line).exits(1).says("did not end within 1 s");
+    }
+
+    let begin = |words: &str| {
+        let line = format!("maintenance run h1 --yes {words}");
+        let mut shell = lab.terminal(&Vec::from_iter(line.split(' ')));
+        shell.expect("patching");
+        shell
+    };
+    let end_logins = || {
+        lab.sh(
+            "h1",
+            "loginctl list-sessions --no-legend | while read -r id _; do loginctl kill-session $id; done",
+        );
+    };
+    let end_patch = || {
+        lab.sh("h1", "touch ~dkc/go").ok();
+        wait_for_slowly("the program has survived", Duration::from_secs(60), || {
+            (lab.sh("h1", "test -e ~dkc/go").status != 0).then_some(())
+        });
+    };
+    let has_run = |want: &str| _ = lab.sh("h1", "cat ~dkc/ran && rm ~dkc/ran").ok().prints(want);
+    let power_cycle = || ["kill", "boot"].into_iter().for_each(|verb| _ = lab.run(&[verb, "h1"]).ok());
+
+    // The shell reconnects.
+    let mut shell = begin("-- sh patch 0");
+    end_logins();
+    end_patch();
+    assert_eq!(shell.ends(), 0, "{}", shell.text());
+    has_run("ran");
+
+    // Without sudo, the user's systemd keeps the program. It fails while the shell is away.
+    lab.sh("h1", "mv /etc/sudoers.d/dkc /etc/sudoers.d/dkc.off; loginctl enable-linger dkc").ok();
+    let interrupted = format!(
+        "{} maintenance run h1 --yes -o jsonl -- sh patch 3 > /root/log 2>&1 &
+        timeout 90 sh -c 'until grep -q patching /root/log; do sleep 0.3; done'; kill $!; wait; cat /root/log",
+        lab.dkc_line()
+    );
+    let text = lab.sh("admin", &interrupted).stdout;
+    let operation = &text[text.find("op-").expect("an operation")..][..11];
+    end_logins();
+    lab.dkc("maintenance run h1 --yes -- true").exits(1).says(&format!("to wait for it: resume {operation}"));
+    end_patch();
+    lab.dkc(&format!("resume {operation} --yes")).exits(1).says("failed with status 3").says("patched");
+    has_run("ran");
+
+    // The host reboots during the program.
+    lab.sh("h1", "mv /etc/sudoers.d/dkc.off /etc/sudoers.d/dkc").ok();
+    let mut shell = begin("--reboot -- sh patch 0");
+    power_cycle();
+    assert_eq!(shell.expect("left no result before a reboot").ends(), 8);
+    lab.dkc("resume --yes").ok();
+    has_run("ran");
+
+    // sudo wants a password, and the host reboots only after the limit.
+    lab.sh("h1", "echo 'dkc ALL=(root) ALL' > /etc/sudoers.d/dkc").ok();
+    lab.dkc("modify host h1 --sudo-password").ok();
+    let with_password = |line: &str, status: i32| {
+        let mut shell = lab.terminal(&Vec::from_iter(line.split(' ')));
+        shell.expect("sudo password for 'dkc':").line(PASSWORD);
+        assert_eq!(shell.ends(), status, "{}", shell.text());
+    };
+    with_password("maintenance run h1 --yes -- sudo touch /etc/patched", 0);
+    lab.sh("h1", &format!("test -e /etc/patched && ! grep -r {PASSWORD} ~dkc/.local/state")).ok();
+    with_password("maintenance reboot h1 --limit 1s --yes", 8);
+    power_cycle();
+    lab.dkc("resume --yes").ok();
+    has_run("reboot");
 }

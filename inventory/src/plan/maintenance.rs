@@ -320,7 +320,8 @@ fn refuse_no_ring(cluster: &ClusterName) -> Refusal {
         .advise([format!("start cluster -n {cluster}")])
 }
 
-fn refuse_own_machine(host: &HostAddress) -> Refusal {
+/// Refuses to reboot the machine on which the shell runs.
+pub fn refuse_own_machine(host: &HostAddress) -> Refusal {
     Refusal::new(error_ids::BAD_VALUE, format!("{host} is this machine, and dkc cannot reboot it"))
         .advise([format!("maintenance enter {host}     (then reboot it yourself)")])
 }

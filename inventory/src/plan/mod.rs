@@ -112,7 +112,7 @@ pub use header::Operation;
 pub use join::{JoinRequest, inventory_of, join, join_with};
 pub use launch::{LaunchRequest, launch, launch_with_size_check};
 #[doc(hidden)]
-pub use maintenance::{MaintenanceAction, MaintenanceRequest, maintenance};
+pub use maintenance::{MaintenanceAction, MaintenanceRequest, maintenance, refuse_own_machine};
 pub use membership_lock::{HolderState, MembershipChange, operation_words};
 pub use membership_resume::as_begun;
 #[doc(hidden)]

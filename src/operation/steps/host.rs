@@ -16,7 +16,7 @@ use dkc_inventory::render;
 use dkc_inventory::ring_facts::leaderless;
 use dkc_platform::retry::Retry;
 
-use super::super::journal::JournalError;
+use super::super::journal::{Journal, JournalError};
 use super::feed_wait::wait_for_consumers;
 use super::servers::ANSWER_TIMEOUT;
 use super::{handover, service};
@@ -121,6 +121,7 @@ pub struct HostStep<'a> {
     /// The host action of `step`.
     pub action: &'a HostAction,
     pub plan: &'a Plan,
+    pub journal: &'a Journal,
     pub inventory: &'a Inventory,
     pub authority_dir: &'a Path,
     pub interrupt: &'a Interrupt,
@@ -217,8 +218,11 @@ impl HostStep<'_> {
     /// Leaves a receipt for this step on the host. For a configuration file, it also records the author, so
     /// that other operators can tell the change from an edit by hand.
     pub async fn leave_receipt(&self, plan_digest: &str, inventory: String) -> Result<(), StepError> {
-        // After a reboot, this step's connection is gone.
-        if matches!(self.action, HostAction::RemoveRoot { .. } | HostAction::Reboot { .. }) {
+        // After a program or a reboot, this step's connection may be gone.
+        if matches!(
+            self.action,
+            HostAction::RemoveRoot { .. } | HostAction::RunProgram { .. } | HostAction::Reboot { .. }
+        ) {
             return Ok(());
         }
         let name = format!("{}-{}", self.plan.operation, self.step.number);

@@ -18,6 +18,7 @@ mod feed_wait;
 mod guard;
 mod handover;
 mod host;
+mod job;
 mod joined_servers;
 mod leave;
 mod live_restore;
@@ -158,12 +159,12 @@ impl Execution<'_> {
     async fn guarded_step(&self, step: &Step, before: u64, state: &State) -> Result<(), StepError> {
         let on_progress = |text: &str| self.progress.advance(step.host.as_str(), before, text);
         self.admit(step, || state.report.lock().done.clone(), &on_progress).await?;
-        self.step(step, before, &state.plan_digest).await?;
+        self.step(step, before, state).await?;
         self.note_completed(step).await;
         Ok(())
     }
 
-    async fn step(&self, step: &Step, before: u64, plan_digest: &str) -> Result<(), StepError> {
+    async fn step(&self, step: &Step, before: u64, state: &State) -> Result<(), StepError> {
         let on_progress = |text: &str| self.progress.advance(step.host.as_str(), before, text);
         let action = match &step.action {
             Action::Host(action) => action,
@@ -180,6 +181,7 @@ impl Execution<'_> {
             step,
             action,
             plan: self.plan,
+            journal: &state.journal,
             inventory: self.inventory,
             authority_dir: self.authority_dir,
             interrupt: self.interrupt,
@@ -191,7 +193,7 @@ impl Execution<'_> {
             let servers = Servers { on_progress: &on_progress, ..self.servers(&endpoints) };
             servers.restore_revocations(node.cluster()).await?;
         }
-        doing.leave_receipt(plan_digest, self.world.inventory_id()).await
+        doing.leave_receipt(&state.plan_digest, self.world.inventory_id()).await
     }
 
     /// Returns the context for requests to these servers. It reports no progress.
