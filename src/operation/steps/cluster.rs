@@ -18,14 +18,12 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_platform::retry::Retry;
 
 use super::host::{StepError, pause};
-use super::servers::Servers;
+use super::servers::{CHANGE_ANSWER_TIMEOUT, Servers};
 use crate::interrupt::Interrupt;
 
 /// The timeout for one change, including all retries. It allows for several elections and a host that times
 /// out.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The timeout for the reply to one change. A server waits up to 10 s for the meta group to have a leader.
-const CHANGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// A merge or split that makes no progress for this long counts as stuck, usually on a member that is down.
 const MERGE_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a health check waits for leaders to settle and followers to catch up.

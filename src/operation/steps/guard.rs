@@ -52,6 +52,9 @@ pub struct Guard<'a> {
 struct GuardState {
     observed: ObservedState,
     observed_at: Option<Instant>,
+    /// The hosts that have not answered since the start. Each would delay every check by a timeout, and the
+    /// other servers report on their servers. So they are asked again only after a refusal.
+    silent: BTreeSet<HostAddress>,
     /// The turn that has last passed its check.
     cleared: Option<Turn>,
     /// The steps of a turn that has begun, as far as they still have to stop or delete a server.
@@ -61,6 +64,7 @@ struct GuardState {
 
 impl GuardState {
     fn note(&mut self, observed: ObservedState) {
+        self.silent.retain(|host| observed.facts(host).is_none());
         (self.observed, self.observed_at) = (observed, Some(Instant::now()));
     }
 
@@ -108,8 +112,8 @@ impl<'a> Guard<'a> {
                 checked => break checked.map(|()| observed)?,
             }
         };
-        // A silent host would delay every check by a timeout, and the other servers report on its servers.
-        guard.scope.hosts.retain(|host| observed.facts(host).is_some() || guard.awaited.contains(host));
+        // `note` removes the hosts that have answered.
+        guard.state.get_mut().silent = &guard.scope.hosts - &guard.awaited;
         guard.state.get_mut().note(observed);
         Ok(guard)
     }
@@ -175,7 +179,7 @@ impl Execution<'_> {
                         }
                         LeaveAnswer::Denied(_) => {
                             on_progress(&format!(
-                                "waiting: another operator holds the lock of {}",
+                                "waiting: another operator is stopping a server of {}",
                                 leave.cluster
                             ));
                             pause(&mut leave_wait, self.interrupt, 1).await?;
@@ -193,9 +197,10 @@ impl Execution<'_> {
                     pause(wait, self.interrupt, 1).await?;
                 }
             }
-            state.note(
-                observe_awaiting(self.world, self.inventory, &self.guard.scope, &self.guard.awaited).await,
-            );
+            let all = &self.guard.scope;
+            let hosts = if turn_wait.is_some() { all.hosts.clone() } else { &all.hosts - &state.silent };
+            let scope = Scope { hosts, on_view: None, ..*all };
+            state.note(observe_awaiting(self.world, self.inventory, &scope, &self.guard.awaited).await);
             is_current = true;
         }
         Err(StepError::Interrupted)
@@ -215,7 +220,7 @@ impl Execution<'_> {
     /// A leave that does not end now is retried when the plan ends. After that, it counts as abandoned.
     pub(super) async fn end_leaves(&self) {
         for leave in self.guard.leaves() {
-            if self.servers(&leave.endpoints).end_leave(leave.id).await {
+            if self.servers(&leave.endpoints).end_leave(&leave).await {
                 self.guard.leaves.lock().remove(&leave.cluster);
             }
         }

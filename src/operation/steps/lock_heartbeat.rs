@@ -55,13 +55,14 @@ impl Execution<'_> {
         let begins: Vec<_> = begins.collect();
         loop {
             tokio::time::sleep(Duration::from_millis(HOLDER_SPEAKS_MS)).await;
-            let leaves =
-                Vec::from_iter(self.guard.leaves().into_iter().map(|leave| (leave.endpoints, leave.id)));
+            let leaves = self.guard.leaves();
+            let renewals =
+                leaves.iter().map(|leave| async { self.servers(&leave.endpoints).renew_leave(leave).await });
             let beats = begins
                 .iter()
-                .chain(&leaves)
                 .map(|(endpoints, id)| async { self.servers(endpoints).send_lock_heartbeat(*id).await });
-            futures::future::join_all(beats).await;
+            futures::future::join(futures::future::join_all(beats), futures::future::join_all(renewals))
+                .await;
         }
     }
 }

@@ -12,6 +12,8 @@ use crate::world::{ControlClient, World, WorldError, no_daemon};
 
 /// The timeout for a request that a node answers at once.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for the reply to one change. A server waits up to 10 s for the meta group to have a leader.
+pub(super) const CHANGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The servers of a cluster action, with the context that its execution needs.
 pub struct Servers<'a> {

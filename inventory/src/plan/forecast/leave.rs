@@ -4,10 +4,16 @@
 //! holds it from before its last check until the servers have stopped. The next holder's check therefore
 //! counts these servers as down.
 //!
+//! A membership operation holds that lock for hours, and may need a restart to make progress. So a shell also
+//! posts a notice on the servers' hosts, and backs off if it finds another plan's. Two plans that each see a
+//! quorum share a host. Every leave has notices, because the operation may end between two plans' requests.
+//!
 //! Unlike a membership operation, a leave has no work to continue or undo. The meta group's leader or any
 //! shell ends it once its holder's heartbeats have stopped.
 
-use dkc_base::ids::ClusterName;
+use std::collections::BTreeMap;
+
+use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_base::text::join;
 use dkc_cluster::meta::{HOLDER_SILENT_MS, LEAVE_TEXT, MembershipOperation, OperationId};
 use uuid::Uuid;
@@ -35,6 +41,10 @@ pub struct Leave {
     pub what: String,
     /// The servers to ask for the leave, beginning with the servers that keep running.
     pub endpoints: Vec<Endpoint>,
+    /// False while a membership operation holds the ring's lock.
+    pub takes_lock: bool,
+    /// The hosts that get a notice, each with its root directory.
+    pub notice_roots: BTreeMap<HostAddress, String>,
 }
 
 impl Leave {
@@ -46,18 +56,20 @@ impl Leave {
             id: OperationId::of_speaking_holder(Uuid::from_u128(number)),
             what: format!("{LEAVE_TEXT}{}", join(servers, " ")),
             endpoints,
+            takes_lock: true,
+            notice_roots: BTreeMap::new(),
         }
     }
 
     /// Returns the refusal for a leave that the cluster keeps denying with this reply.
     pub fn denied(&self, reply: &str) -> Refusal {
         let name = &self.cluster;
+        let take_over = format!("or, if its owner abandoned it: ring abortmerge -n {name} --take-over");
         Refusal::new(error_ids::OPERATION_RUNS, format!("{name} grants no leave to stop a server: {reply}"))
             .of_kind(ProblemKind::Stale)
-            .advise([
-                format!("status cluster -n {name}"),
-                format!("or, if its owner abandoned it: ring abortmerge -n {name} --take-over"),
-            ])
+            .advise(
+                [format!("status cluster -n {name}")].into_iter().chain(self.takes_lock.then_some(take_over)),
+            )
     }
 }
 

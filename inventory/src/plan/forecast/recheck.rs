@@ -149,9 +149,7 @@ impl<'a> Recheck<'a> {
         // The meta group needs its quorum after the stop too, to end the leave.
         let worst = timeline.interruptions.first().map_or(&timeline.before, |moment| &moment.assessment);
         let has_meta_quorum = worst.groups_without_quorum == worst.tablets_without_quorum;
-        // A membership operation holds the lock for hours, and may need a restart to make progress.
-        let is_lock_taken = ring.view.operation.as_ref().is_some_and(|lock| !names_leave(&lock.what));
-        if stopped.is_empty() || !has_meta_quorum || is_lock_taken {
+        if stopped.is_empty() || !has_meta_quorum {
             return None;
         }
         let mut servers = inventory.servers_of(name);
@@ -160,6 +158,19 @@ impl<'a> Recheck<'a> {
             (!status.is_some_and(|status| ring.takes_writes(status.node_id)), turn.stopped.contains(node))
         });
         let endpoints = endpoints_among(inventory, observed, servers.iter(), 0);
-        (!endpoints.is_empty()).then(|| Leave::new(self.plan, &stopped, endpoints))
+        let takes_lock = ring.view.operation.as_ref().is_none_or(|lock| names_leave(&lock.what));
+        // A resumed plan must withdraw its notice from a host whose server has already stopped.
+        let stopping = stopped.iter().filter_map(|node| inventory.host_of(node));
+        let notice_roots = stopping
+            .chain(endpoints.iter().map(|endpoint| endpoint.host.clone()))
+            .filter_map(|host| observed.facts(&host).map(|facts| (host.clone(), facts.root.clone())))
+            // A host that has only answered a roll call reports no root.
+            .filter(|(_, root)| !root.is_empty())
+            .collect();
+        (!endpoints.is_empty()).then(|| Leave {
+            takes_lock,
+            notice_roots,
+            ..Leave::new(self.plan, &stopped, endpoints)
+        })
     }
 }

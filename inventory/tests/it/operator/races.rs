@@ -1,10 +1,12 @@
 //! Two operators confirm their plans at the same moment, and their shells advance in a random order.
 //! Accidents happen after the question and between steps, and a shell may die with the cluster's leave.
+//! In some races, a membership operation holds the ring's lock for a while.
 //!
 //! A plan that promised service must never take the quorum. Only an accident after its last check excuses it.
 
 use std::collections::BTreeSet;
 
+use dkc_base::ids::HostAddress;
 use dkc_cluster::control::RoleStatus;
 use dkc_cluster::meta::{MetaCommand, MetaReply, OperationId};
 use dkc_inventory::observed::{HostView, ObservedState};
@@ -29,7 +31,8 @@ enum Protection {
     None,
     AfterQuestion,
     BeforeTurns,
-    Leave,
+    Lock,
+    Notices,
 }
 
 /// A shell that carries out a confirmed plan, one request at a time.
@@ -41,6 +44,8 @@ struct Shell<'a> {
     has_started: bool,
     has_ended: bool,
     leave: Option<OperationId>,
+    /// The hosts that have a notice while the shell has its leave.
+    notices: BTreeSet<HostAddress>,
     /// Whether the next step has passed its check.
     is_admitted: bool,
     /// Whether an accident has followed the moment of the last check.
@@ -61,8 +66,8 @@ impl Shell<'_> {
         }
     }
 
-    /// Makes one move, or returns the reason why the plan ends. `other_leave` has a live holder.
-    fn advance(&mut self, world: &mut World, other_leave: Option<OperationId>) -> Result<(), String> {
+    /// Makes one move, or returns the reason why the plan ends.
+    fn advance(&mut self, world: &mut World, other: &Shell<'_>) -> Result<(), String> {
         let step = self.plan.steps.get(self.done.len()).ok_or("done")?;
         self.has_met_outage |= outages(world) > 0;
         if !std::mem::replace(&mut self.has_started, true) && self.protection >= Protection::AfterQuestion {
@@ -73,8 +78,7 @@ impl Shell<'_> {
         if let Some(turn) = turn.as_ref().filter(|it| !self.is_admitted && it.actions.is_disjoint(&self.done))
         {
             self.is_surprised = false;
-            self.is_admitted =
-                self.protection < Protection::BeforeTurns || self.check(turn, world, other_leave)?;
+            self.is_admitted = self.protection < Protection::BeforeTurns || self.check(turn, world, other)?;
             return Ok(());
         }
         self.is_admitted = false;
@@ -88,21 +92,22 @@ impl Shell<'_> {
     }
 
     /// Returns whether the turn may begin. Otherwise, it has asked for the leave.
-    fn check(
-        &mut self,
-        turn: &Turn,
-        world: &mut World,
-        other_leave: Option<OperationId>,
-    ) -> Result<bool, String> {
-        let observed = observe(world, other_leave);
+    fn check(&mut self, turn: &Turn, world: &mut World, other: &Shell<'_>) -> Result<bool, String> {
+        let observed = observe(world, other.leave);
         let leaves = self.recheck.check_turn(turn, &world.inventory, &observed, &self.done);
         let leave = leaves.map_err(|refused| format!("refused before a turn: {refused}"))?.pop();
-        let Some(leave) = leave.filter(|_| self.leave.is_none() && self.protection == Protection::Leave)
+        let Some(leave) = leave.filter(|_| self.leave.is_none() && self.protection >= Protection::Lock)
         else {
             return Ok(true);
         };
+        self.notices = leave.notice_roots.into_keys().collect();
+        let sees_notice = other.leave.is_some() && !self.notices.is_disjoint(&other.notices);
+        if sees_notice && self.protection == Protection::Notices {
+            world.history.push(format!("    {} backs off", self.plan.operation));
+            return Ok(false);
+        }
         let begin = MetaCommand::BeginOperation { id: leave.id, holder: "ann".into(), what: leave.what };
-        if world.meta.apply(&begin) == MetaReply::Done {
+        if !leave.takes_lock || world.meta.apply(&begin) == MetaReply::Done {
             self.leave = Some(leave.id);
         } else if let Some(lock) =
             RingFacts::of(&world.inventory, &observed, &name()).unwrap().abandoned_leave()
@@ -178,11 +183,24 @@ fn race(seed: u64, protection: Protection) -> Result<String, Violation> {
         has_started: false,
         has_ended: false,
         leave: None,
+        notices: BTreeSet::new(),
         is_admitted: false,
         is_surprised: false,
         has_met_outage: false,
     });
+    let grow = OperationId(uuid::Uuid::from_u128(1));
+    let grow_moves = seed.is_multiple_of(3).then(|| random.usize(..40));
+    if grow_moves.is_some() {
+        world.meta.apply(&MetaCommand::BeginOperation {
+            id: grow,
+            holder: "bob".into(),
+            what: "grow".into(),
+        });
+    }
     for index in 0..MOVES_MAX {
+        if grow_moves == Some(index) {
+            world.meta.apply(&MetaCommand::EndOperation { id: grow });
+        }
         if random.u8(..if index == 0 { 4 } else { 25 }) == 0 {
             steps::accident(world, random);
             shells.iter_mut().for_each(|shell| shell.is_surprised = true);
@@ -198,7 +216,7 @@ fn race(seed: u64, protection: Protection) -> Result<String, Violation> {
             continue;
         }
         let (before, running, had_leave) = (outages(world), world.running.len(), shell.leave.is_some());
-        if let Err(reason) = shell.advance(world, other.leave) {
+        if let Err(reason) = shell.advance(world, other) {
             world.history.push(format!("    {}: {reason}", shell.plan.operation));
             shell.has_ended = true;
             shell.end_leave(world);
@@ -208,7 +226,7 @@ fn race(seed: u64, protection: Protection) -> Result<String, Violation> {
         }
         if !shell.promises_service() || shell.has_met_outage {
             // An outage that one operator has accepted is an accident for the other.
-            other.is_surprised |= !had_leave && protection == Protection::Leave;
+            other.is_surprised |= !had_leave && protection >= Protection::Lock;
         } else if outages(world) > before && !shell.is_surprised {
             return Err(format!("seed {seed}: a stop took the quorum\n{}", world.history.join("\n")));
         }
@@ -220,10 +238,16 @@ fn race(seed: u64, protection: Protection) -> Result<String, Violation> {
 fn plans_keep_the_quorum_despite_accidents_and_a_second_operator() {
     let first = super::setting("OPERATOR_FIRST").unwrap_or(0);
     let seeds = super::setting("OPERATOR_SEEDS").unwrap_or(SEEDS);
-    let run = |seed| race(seed, Protection::Leave).unwrap_or_else(|violation| panic!("{violation}"));
+    let run = |seed| race(seed, Protection::Notices).unwrap_or_else(|violation| panic!("{violation}"));
     let histories: String = (first..first + seeds).map(run).collect();
-    let events =
-        [": done", "begin the maintenance", "after the question", "before a turn", "abandoned leave"];
+    let events = [
+        ": done",
+        "begin the maintenance",
+        "after the question",
+        "before a turn",
+        "abandoned leave",
+        "backs off",
+    ];
     for event in events.into_iter().filter(|_| seeds >= SEEDS) {
         assert!(histories.contains(event), "no race has '{event}'");
     }
@@ -231,7 +255,8 @@ fn plans_keep_the_quorum_despite_accidents_and_a_second_operator() {
 
 #[test]
 fn a_race_takes_the_quorum_without_the_rechecks_or_the_leave() {
-    for protection in [Protection::None, Protection::AfterQuestion, Protection::BeforeTurns] {
+    for protection in [Protection::None, Protection::AfterQuestion, Protection::BeforeTurns, Protection::Lock]
+    {
         let fails = |seed| race(seed, protection).is_err_and(|text| text.contains("took the quorum"));
         assert!((0..SEEDS_PER_PROTECTION_MAX).any(fails), "{protection:?} is enough");
     }
