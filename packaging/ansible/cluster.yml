@@ -7,6 +7,9 @@
   hosts: localhost
   connection: local
   gather_facts: false
+  # dkc must not guess a target or a short form.
+  environment:
+    DKC_STRICT: "1"
   tasks:
     - name: Apply the description
       ansible.builtin.command:
