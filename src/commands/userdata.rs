@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, NodeAddress};
 use dkc_base::text::join;
@@ -32,6 +33,8 @@ use crate::syntax::{Shape, Syntax};
 const SCRIPT: &str = include_str!("scripts/userdata.sh");
 /// The path to which cloud-init writes the script. It is on an in-memory file system.
 const CLOUD_PATH: &str = "/run/dkc-join.sh";
+/// A server hashes its whole program for its first reply.
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Print a script or cloud-init document that makes a bare machine a slave
 ///
@@ -148,18 +151,28 @@ async fn program_of(
     cluster: &ClusterName,
     architecture: Option<&str>,
 ) -> Result<(ProgramView, Vec<NodeAddress>), CommandError> {
-    let queries = inventory.servers_of(cluster).into_iter().map(|node| async move {
-        Some((ask_program(session, inventory, observed, &node).await?, address_of(inventory, &node)?))
-    });
+    let queries = inventory
+        .servers_of(cluster)
+        .into_iter()
+        .map(|node| async move { (ask_program(session, inventory, observed, &node).await, node) });
     let mut by_digest: BTreeMap<String, (ProgramView, Vec<NodeAddress>)> = BTreeMap::new();
-    for (program, address) in futures::future::join_all(queries).await.into_iter().flatten() {
-        by_digest.entry(program.digest.clone()).or_insert_with(|| (program, Vec::new())).1.push(address);
+    let mut causes = Vec::new();
+    for (answer, node) in futures::future::join_all(queries).await {
+        match answer {
+            Ok(program) => {
+                let (_, servers) = by_digest.entry(program.digest.clone()).or_insert((program, Vec::new()));
+                servers.extend(address_of(inventory, &node));
+            }
+            Err(reason) => causes.push(format!("{node}: {reason}")),
+        }
     }
     by_digest.retain(|_, (program, _)| architecture.is_none_or(|wanted| wanted == program.architecture));
     by_digest.into_values().max_by_key(|(_, servers)| servers.len()).ok_or_else(|| {
         let architecture_text = architecture.map(|wanted| format!(" on {wanted}")).unwrap_or_default();
         let message = format!("no server of {cluster}{architecture_text} reports its program");
-        CommandError::new(&codes::NO_SERVER, message).next(format!("status cluster -n {cluster}"))
+        CommandError::new(&codes::NO_SERVER, message)
+            .causes(causes)
+            .next(format!("status cluster -n {cluster}"))
     })
 }
 
@@ -173,15 +186,19 @@ async fn ask_program(
     inventory: &Inventory,
     observed: &ObservedState,
     node: &NodeName,
-) -> Option<ProgramView> {
-    let address = inventory.host_of(node)?;
-    let facts = observed.facts(&address)?;
-    facts.nodes.get(node)?.status.as_ref()?;
-    let host = observe::open(&session.world, inventory, &address).await.ok()?;
-    let mut control = host.control(&node_dir(&facts.root, node)).await.ok()?;
-    match control.ask(&ControlRequest::Program, session.timeout()).await.ok()? {
-        ControlReply::Program(program) => Some(program),
-        _ => None,
+) -> Result<ProgramView, String> {
+    let address = inventory.host_of(node).ok_or("it has no host")?;
+    let facts = observed.facts(&address).ok_or("its host does not answer")?;
+    facts.nodes.get(node).and_then(|view| view.status.as_ref()).ok_or("it does not answer")?;
+    let reply = async {
+        let host = observe::open(&session.world, inventory, &address).await?;
+        let limit = session.timeout().max(PROGRAM_TIMEOUT);
+        host.ask(&node_dir(&facts.root, node), &ControlRequest::Program, limit).await
+    };
+    match reply.await.map_err(|error| error.to_string())? {
+        ControlReply::Program(program) => Ok(program),
+        ControlReply::Error { message, .. } => Err(message),
+        _ => Err("its reply names no program".into()),
     }
 }
 
