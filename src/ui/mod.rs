@@ -227,6 +227,9 @@ impl Ui {
         let explained = (error.next.is_none() && !error.is_operator_abort())
             .then(|| error.clone().next(format!("explain {}", error.code)));
         let error = explained.as_ref().unwrap_or(error);
+        if let (Some(remote), Some(advice)) = (&self.inner.remote, &error.next) {
+            remote.transcript().advice.extend(advice.lines().next().map(dkc_platform::secrets::mask));
+        }
         if matches!(format, Some(Format::Json | Format::Jsonl)) {
             return self.print_message(&format!("{}\n", error.json()));
         }

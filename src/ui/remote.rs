@@ -28,6 +28,8 @@ pub struct Remote {
 #[derive(Clone, Default, Serialize)]
 pub struct Transcript {
     pub text: String,
+    /// The first advice of each error, which the page links to a form.
+    pub(super) advice: Vec<String>,
     pub question: Option<Question>,
     /// The progress of each host that is still working.
     pub progress: BTreeMap<String, Bar>,

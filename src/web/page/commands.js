@@ -15,8 +15,8 @@ export const forms = await ask("forms.json");
 const LONG_OPTIONS = { "-n": ["--name"], "-N": ["--no"], "-c": ["--cluster", "--name"] };
 /** A word of an advice that the operator must replace, such as HOST:PORT. */
 const PLACEHOLDER = /^(HOST|HOST:PORT|WRONG|RIGHT)$/;
-/** Separates the commands of an advice from each other and from the prose around them. */
-const BETWEEN_COMMANDS = /[;:] |, (?:then|or):? | +\(/;
+/** Separates the commands of an advice by punctuation. Any one word may join them after a comma. */
+const BETWEEN_COMMANDS = /[;:] |, \w+:? | +\(/;
 
 /**
  * Splits a line into words, and removes the quotes that the shell added to it.

@@ -7,8 +7,8 @@ import { card, html, link, show, table } from "./dom.js";
 import { fieldsView } from "./fields.js";
 import { say } from "./words.js";
 
-/** Matches the lines of a command's output that advise another command. */
-const ADVICE = /^  try: +(.+)|: run (.+) to apply the change$/gm;
+/** Matches the note of an edit that names the command to apply it. */
+const APPLY_NOTE = /: run (.+) to apply the change$/gm;
 
 /** @type {(cluster: string | undefined, signal: AbortSignal) => HTMLElement} */
 export const operationsView = (cluster, signal) => {
@@ -84,17 +84,17 @@ export const formView = async (command, cluster, given) => {
 
 /**
  * Returns the links below a finished job: back to its form unless it succeeded, and to the advised forms.
- * @type {(job: Job, text: string) => Content}
+ * @type {(job: Job, transcript: Transcript) => Content}
  */
-const nextSteps = ({ state, line }, text) => {
+const nextSteps = ({ state, line }, { text, advice }) => {
   if (["at work", "waits for you"].includes(state)) return;
   const own = state !== "done" && formOf(line);
-  const advice = new Set([...text.matchAll(ADVICE)].map(([, tried, run]) => tried ?? run));
+  const notes = [...text.matchAll(APPLY_NOTE)].map(([, command]) => command);
   return html(
     "nav",
     {},
     own && link(formAddress(own.form.command, own.values), say("Back to the form")),
-    [...advice].map(adviceLinks),
+    [...new Set([...notes, ...advice])].map(adviceLinks),
   );
 };
 
@@ -135,7 +135,8 @@ const choices = ({ id, state, file }, question) => {
 export const jobView = (id, signal) => {
   const [output, below] = [html("div"), html("div")];
   let offered = "";
-  follow(`job/${id}`, 400, signal, (/** @type {[Job, Transcript]} */ [job, { text, question, progress }]) => {
+  follow(`job/${id}`, 400, signal, (/** @type {[Job, Transcript]} */ [job, transcript]) => {
+    const { text, question, progress } = transcript;
     const lines = text
       .split(/^/m)
       .map((line) => (/^(  impact:|  undo:|error)/.test(line) ? html("b", {}, line) : line));
@@ -148,7 +149,7 @@ export const jobView = (id, signal) => {
         Object.entries(progress).map(([host, bar]) =>
           html("label", {}, `${host}: ${bar.text}`, html("progress", { value: bar.done, max: bar.total })),
         ),
-      nextSteps(job, text),
+      nextSteps(job, transcript),
     );
     const offer = [job.state, job.file, question?.number].join();
     if (offer !== offered) below.replaceChildren(choices(job, question));

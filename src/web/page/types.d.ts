@@ -121,6 +121,7 @@ interface Question {
 }
 interface Transcript {
   text: string;
+  advice: string[];
   question: Question | null;
   progress: Record<string, { done: number; total: number; text: string }>;
 }
