@@ -175,7 +175,7 @@ async fn run_interruptible(
 fn interrupted_error(kind: Effect) -> CommandError {
     let error = CommandError::new(&codes::INTERRUPTED, "interrupted");
     match kind {
-        Effect::Read => error.now("nothing changed"),
+        Effect::Read => error.now_unchanged(),
         Effect::Local | Effect::Nested => error,
         Effect::Remote => error
             .now("steps that were running on hosts may still complete there")

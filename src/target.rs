@@ -402,7 +402,7 @@ impl<'a> Resolver<'a> {
         if let [noun] = &nearest(word, nouns)[..] {
             let error =
                 CommandError::new(&codes::UNKNOWN_NAME, format!("'{word}' is not a noun or registered name"));
-            return error.now("nothing changed").next(remedy::replace(word, [noun]));
+            return error.now_unchanged().next(remedy::replace(word, [noun]));
         }
         let (message, more) = if is_open { ("host or cluster", "\nlist cluster") } else { (message, "") };
         CommandError::unchanged(&codes::UNKNOWN_NAME, format!("{message} {name} is not registered"))

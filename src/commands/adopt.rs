@@ -111,7 +111,7 @@ fn enrolled_uuid(
     let (cluster, NodeName::Slave(_, id)) = (node.cluster(), node) else {
         return Err(CommandError::bug("a server is not adopted"));
     };
-    let view = tokens_of(inventory, observed, cluster).map_err(|error| error.now("nothing changed"))?;
+    let view = tokens_of(inventory, observed, cluster).map_err(|error| error.now_unchanged())?;
     let found = view.enrolled.iter().find(|(_, slave)| slave.id == *id);
     found.map(|(uuid, _)| *uuid).ok_or_else(|| {
         refusal(format!("no slave {id} joined {cluster} with a token"))

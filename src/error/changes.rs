@@ -7,9 +7,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use super::CommandError;
-
-const NOTHING_CHANGED: &str = "nothing changed";
+use super::{CommandError, NOTHING_CHANGED};
 
 /// A kind of change that a command has made or begun.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -118,6 +118,10 @@ impl Exit {
     }
 }
 
+/// The state of an error whose code has changed nothing. [`CommandError`] is released and has no field for
+/// that fact, so this constant marks it. No other code may spell it out.
+pub(crate) const NOTHING_CHANGED: &str = "nothing changed";
+
 /// A command's failure. It says what failed (`what`), why (`cause`), which state things are in (`now`), and
 /// what to do (`next`).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -157,7 +161,7 @@ impl CommandError {
 
     /// Creates an error for a failure that has changed nothing.
     pub(crate) fn unchanged(code: &'static Code, message: impl Into<String>) -> CommandError {
-        CommandError::new(code, message).now("nothing changed")
+        CommandError::new(code, message).now_unchanged()
     }
 
     /// Creates an error for an invalid command line.
@@ -188,8 +192,13 @@ impl CommandError {
         self
     }
 
-    /// Sets the description of the state after the failure. "nothing changed" describes only the caller's
-    /// part. The session replaces it if the command has changed something before.
+    /// Declares that the caller has changed nothing. The session corrects that if the command has changed
+    /// something before.
+    pub(crate) fn now_unchanged(self) -> CommandError {
+        self.now(NOTHING_CHANGED)
+    }
+
+    /// Sets the description of the state after the failure.
     pub fn now(mut self, now: impl Into<String>) -> CommandError {
         self.now = Some(now.into());
         self
@@ -263,7 +272,7 @@ impl From<Problem> for CommandError {
             ProblemKind::Unreachable => Exit::Unreachable,
         };
         let error = CommandError { cause: problem.cause, exit, ..CommandError::new(code, problem.what) };
-        let error = error.now("nothing changed");
+        let error = error.now_unchanged();
         if problem.advice.is_empty() { error } else { error.next(problem.advice.join("\n")) }
     }
 }

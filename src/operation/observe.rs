@@ -116,7 +116,7 @@ fn refuse_unknown_logins(
             _ => continue,
         };
         let error = super::unreachable_error(*kind, format!("{verb}: {host}: {message}"));
-        return Err(error.now("nothing changed").next(advice));
+        return Err(error.now_unchanged().next(advice));
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 pub use staged::StagedChange;
 pub use state::{history_file, holder, now_text};
 
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, NOTHING_CHANGED, codes};
 
 /// The default directory for backups, beside the inventory.
 pub(crate) const BACKUPS_DIRECTORY: &str = "backups";
@@ -122,12 +122,14 @@ impl Store {
         let file = self.inventory_file();
         match newest {
             Some(generation) => {
-                error.now(format!("nothing changed; generation {generation} is intact")).next(format!(
+                error.now(format!("{NOTHING_CHANGED}; generation {generation} is intact")).next(format!(
                     "correct {}, or restore generation {generation}: undo --broken",
                     file.display()
                 ))
             }
-            None => error.now("nothing changed; no earlier generation is kept").next("correct the file"),
+            None => error
+                .now(format!("{NOTHING_CHANGED}; no earlier generation is kept"))
+                .next("correct the file"),
         }
     }
 }

@@ -114,7 +114,7 @@ impl Snapshot<'_> {
         let inventory = &self.inventory;
         let lost = |reason: String| {
             let error = CommandError::new(&codes::DATA_REFUSED, "the snapshot cannot be read").cause(reason);
-            error.now("nothing changed").next(remedy::repeat("run the export again"))
+            error.now_unchanged().next(remedy::repeat("run the export again"))
         };
         for SnapshotPart { tablet, node } in &self.parts {
             let mut servers = inventory.members_of(self.cluster).iter();

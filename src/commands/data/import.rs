@@ -319,7 +319,7 @@ impl Import<'_> {
 }
 
 fn unchanged_error(error: ImportError) -> CommandError {
-    command_error(error).now("nothing changed")
+    command_error(error).now_unchanged()
 }
 
 fn command_error(error: ImportError) -> CommandError {

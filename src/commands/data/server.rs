@@ -183,7 +183,7 @@ impl Server {
             // The request was sent, so it may have been executed.
             let error = unknown_outcome(&self.cluster, error.to_string());
             let is_read = matches!(request, ControlRequest::Export { .. } | ControlRequest::Namespaces);
-            if is_read { error.now("nothing changed") } else { error }
+            if is_read { error.now_unchanged() } else { error }
         })?;
         check_reply(&self.cluster, reply)
     }

@@ -154,7 +154,7 @@ async fn count_selected_keys(
         } else {
             "a key also counts as missing if its expiry time has passed by now, or that of all its hash fields"
         };
-        return Err(error.cause(hint).now("nothing changed"));
+        return Err(error.cause(hint).now_unchanged());
     }
     wanted.from.records = total;
     if backup.manifest.is_undo {

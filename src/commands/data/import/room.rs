@@ -29,7 +29,7 @@ impl RoomCheck {
                 Ok(ControlReply::Executed(replies)) => replies,
                 Ok(_) => return Err(CommandError::bug("unexpected reply to a lookup of keys")),
                 Err(error) if error.code == &codes::PROGRAM_TOO_OLD => Vec::new(),
-                Err(error) => return Err(error.now("nothing changed")),
+                Err(error) => return Err(error.now_unchanged()),
             };
             // A key of unknown size counts as new, which can only overstate the growth.
             let mut sizes = replies.into_iter().map(|reply| size_in(reply).unwrap_or(0));
