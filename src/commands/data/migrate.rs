@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 use super::server::{self, Server, word};
 use crate::arguments::{Secret, SecretText, parse_duration};
-use crate::error::{CommandError, codes, remedy};
+use crate::error::{CommandError, NOTHING_CHANGED, codes, remedy};
 use crate::interrupt::Interrupt;
 use crate::operation::load::LoadTarget;
 use crate::session::Session;
@@ -188,7 +188,7 @@ pub async fn run(session: &mut Session, server: &mut Server, args: Args) -> Resu
     let job = &Arc::new(Job { options, client_certificate, starts_over });
     if session.settings.dry_run {
         let (preview, growth) =
-            run_migration_thread(session, server, job, migrate::dry_run_with_growth).await?;
+            run_migration_thread(session, server, job, Pass::DryRun, migrate::dry_run_with_growth).await?;
         show_dry_run(session, &server.cluster, &preview)?;
         admit(session, &server.cluster, &preview.databases, &growth, keeps_existing).await?;
         return session.exit_if_pending(!preview.databases.is_empty() || !preview.at_risk.is_empty());
@@ -197,14 +197,14 @@ pub async fn run(session: &mut Session, server: &mut Server, args: Args) -> Resu
     let directory = session.store.dir().join(DIRECTORY);
     std::fs::create_dir_all(&directory).map_err(|error| file_error("create", &directory, &error))?;
     session.store.keep_out_of_git(DIRECTORY)?;
-    let report = run_migration_thread(session, server, job, migrate::run_with).await?;
+    let report = run_migration_thread(session, server, job, Pass::Copy, migrate::run_with).await?;
     finish(session, &server.namespace, report, keeps_existing)
 }
 
 /// Checks the quotas and the disks before any key is deleted. That reads every key, so it is skipped if
 /// the keys clearly fit.
 async fn check_room(session: &mut Session, server: &mut Server, job: &Arc<Job>) -> Result<(), CommandError> {
-    let outline = run_migration_thread(session, server, job, migrate::outline).await?;
+    let outline = run_migration_thread(session, server, job, Pass::Check, migrate::outline).await?;
     // A migration that resumes must reconnect before the source's backlog overflows.
     if outline.is_copied && !job.options.keeps_existing {
         return Ok(());
@@ -218,7 +218,8 @@ async fn check_room(session: &mut Session, server: &mut Server, job: &Arc<Job>) 
     if !target.has_quota() && outline.memory_bytes.is_some_and(fits) {
         return Ok(());
     }
-    let (databases, growth) = run_migration_thread(session, server, job, migrate::measure).await?;
+    let (databases, growth) =
+        run_migration_thread(session, server, job, Pass::Check, migrate::measure).await?;
     admit(session, &server.cluster, &databases, &growth, job.options.keeps_existing).await
 }
 
@@ -273,18 +274,20 @@ async fn run_migration_thread<T: Send + 'static>(
     session: &Session,
     server: &mut Server,
     job: &Arc<Job>,
+    pass: Pass,
     work: fn(&Settings<'_>, &dyn Shell) -> Result<T, MigrateError>,
 ) -> Result<T, CommandError> {
     let (calls, mut called) = mpsc::unbounded_channel();
     let channel = Channel { calls, interrupt: session.interrupt.clone() };
-    let job = job.clone();
+    let (url, job) = (&job.options.url, job.clone());
     let thread = tokio::task::spawn_blocking(move || {
         let mut settings = Settings::from(&job.options);
         (settings.client_certificate, settings.starts_over) =
             (job.client_certificate.clone(), job.starts_over);
         work(&settings, &channel)
     });
-    let mut requests = Requests { session, server, is_connected: true, has_started: false, failure: None };
+    let mut requests =
+        Requests { session, server, pass, is_connected: true, has_started: false, failure: None };
     let (progress, mut phase) = (session.ui.progress(session.settings.output), None);
     while let Some(call) = called.recv().await {
         // The thread waits for each answer, so sending it cannot fail.
@@ -308,14 +311,15 @@ async fn run_migration_thread<T: Send + 'static>(
     }
     phase.inspect(|unfinished| progress.end(unfinished, "not finished", false));
     let outcome = thread.await.map_err(|error| CommandError::bug(error.to_string()))?;
-    outcome
-        .map_err(|error| requests.failure.unwrap_or_else(|| migrate_error(error, session.settings.dry_run)))
+    let unproven = (requests.is_connected && !requests.has_started).then_some(url);
+    outcome.map_err(|error| requests.failure.unwrap_or_else(|| migrate_error(error, pass, unproven)))
 }
 
 /// Serves the thread's requests for the cluster and for the operator.
 struct Requests<'r> {
     session: &'r Session,
     server: &'r mut Server,
+    pass: Pass,
     is_connected: bool,
     has_started: bool,
     /// The error that has stopped the migration, if it arose on this side.
@@ -339,7 +343,8 @@ impl Requests<'_> {
             {
                 Err(temporary(message))
             }
-            reply => server::check_reply(&cluster, reply).map_err(|error| self.stop(error.now(UNFINISHED))),
+            reply => server::check_reply(&cluster, reply)
+                .map_err(|error| self.stop(error.now(self.pass.state_after_failure()))),
         }
     }
 
@@ -367,25 +372,49 @@ const WOULD_FAIL: &str = "the migration would fail";
 const UNFINISHED: &str =
     "the source is unchanged, and the migration is not finished; do not switch the applications";
 
-fn migrate_error(error: MigrateError, is_dry: bool) -> CommandError {
-    let next = match &error {
-        MigrateError::Temporary(reason) if reason.contains("--cert-file") => {
-            "give a client certificate that the source trusts with --cert-file and --key-file".into()
+/// The purpose of one run of the migration's thread.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    DryRun,
+    /// It only reads, before the keys are copied.
+    Check,
+    Copy,
+}
+
+impl Pass {
+    fn state_after_failure(self) -> String {
+        match self {
+            Pass::DryRun => NOTHING_CHANGED.into(),
+            Pass::Check => format!("{NOTHING_CHANGED}; do not switch the applications"),
+            Pass::Copy => UNFINISHED.into(),
         }
-        MigrateError::Temporary(reason) if reason.contains("use redis") => {
-            "check that the source runs, and that the URL starts with rediss:// for a TLS port and with redis:// for any other".into()
+    }
+}
+
+/// Returns the advice for a source whose first connection has failed.
+fn connection_advice(url: &SourceUrl) -> String {
+    let address = "check that the source runs, and that the URL starts with rediss:// for a TLS port and with redis:// for any other";
+    let certificate =
+        "if the source requires it, give a client certificate that it trusts with --cert-file and --key-file";
+    if url.has_tls { format!("{certificate}\n{}", remedy::repeat(address)) } else { remedy::repeat(address) }
+}
+
+/// `unproven` is the source's URL if no work has shown yet that it is right.
+fn migrate_error(error: MigrateError, pass: Pass, unproven: Option<&SourceUrl>) -> CommandError {
+    let next = match (&error, unproven) {
+        (MigrateError::Refused(_), _) => remedy::repeat("remove the cause, and then run the command again"),
+        _ if pass == Pass::Copy => {
+            remedy::repeat("run the same command again to resume, before any application switches")
         }
-        MigrateError::Refused(_) => remedy::repeat("remove the cause, and then run the command again"),
-        _ if is_dry => remedy::repeat("run the command again"),
-        _ => remedy::repeat("run the same command again to resume, before any application switches"),
+        (MigrateError::Temporary(_), Some(url)) => connection_advice(url),
+        _ => remedy::repeat("run the command again"),
     };
-    let (message, now) =
-        if is_dry { (WOULD_FAIL, "nothing changed") } else { ("the migration has failed", UNFINISHED) };
+    let message = if pass == Pass::DryRun { WOULD_FAIL } else { "the migration has failed" };
     let error = match error {
         MigrateError::Stopped => CommandError::new(&codes::INTERRUPTED, "interrupted"),
         other => CommandError::new(&codes::MIGRATION, message).cause(other.to_string()),
     };
-    error.now(now).next(next)
+    error.now(pass.state_after_failure()).next(next)
 }
 
 fn source_loss_error(reason: String) -> CommandError {

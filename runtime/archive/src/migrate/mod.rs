@@ -88,12 +88,13 @@ pub fn outline(options: &Settings<'_>, shell: &dyn Shell) -> Result<Outline, Mig
 }
 
 /// Reads every key of the source, and returns the databases that move and the growth of the cluster.
+/// It starts again after a temporary failure.
 #[doc(hidden)]
 pub fn measure(
     options: &Settings<'_>,
     shell: &dyn Shell,
 ) -> Result<(Vec<DatabaseToMigrate>, Growth), MigrateError> {
-    inspect(options, shell, size::measure)
+    with_retries(options, shell, StateFile::peek(options)?, size::measure)
 }
 
 /// Connects to the source for work that changes nothing.
@@ -114,7 +115,28 @@ pub fn run(options: &Options, shell: &dyn Shell) -> Result<Report, MigrateError>
 /// Like [`run`], with the settings that [`Options`] lacks.
 #[doc(hidden)]
 pub fn run_with(options: &Settings<'_>, shell: &dyn Shell) -> Result<Report, MigrateError> {
-    let (mut state, mut peers, mut retries) = (StateFile::open(options)?, Vec::new(), Retries::default());
+    with_retries(options, shell, StateFile::open(options)?, |migration| {
+        let outcome = preflight::check_read_permissions(migration).and_then(|()| {
+            if options.keeps_existing {
+                return remaining::copy(migration);
+            }
+            replicate::run(migration).map(verdict::Equal::into_report)
+        });
+        if matches!(outcome, Err(MigrateError::StartOver(_))) {
+            migration.state.change(|state| state.positions.clear())?;
+        }
+        outcome
+    })
+}
+
+/// Connects to the source, and repeats the work with a new connection after temporary failures.
+fn with_retries<T>(
+    options: &Settings<'_>,
+    shell: &dyn Shell,
+    mut state: StateFile,
+    work: impl Fn(&mut Migration<'_>) -> Result<T, MigrateError>,
+) -> Result<T, MigrateError> {
+    let (mut peers, mut retries) = (Vec::new(), Retries::default());
     // The first connection is not retried, because the address is probably wrong.
     let mut connected = Some(Source::connect(options, &[])?);
     loop {
@@ -123,21 +145,14 @@ pub fn run_with(options: &Settings<'_>, shell: &dyn Shell) -> Result<Report, Mig
         let outcome = source.and_then(|source| {
             peers.clone_from(&source.peers);
             let mut migration = Migration::new(options, shell, source, &mut state);
-            preflight::check_read_permissions(&mut migration)?;
-            if options.keeps_existing {
-                return remaining::copy(&mut migration);
-            }
-            let outcome = replicate::run(&mut migration);
+            let outcome = work(&mut migration);
             has_forked = migration.has_forked;
-            outcome.map(verdict::Equal::into_report)
+            outcome
         });
         let error = match outcome {
-            Ok(report) => return Ok(report),
+            Ok(result) => return Ok(result),
             Err(error) => error,
         };
-        if matches!(error, MigrateError::StartOver(_)) {
-            state.change(|state| state.positions.clear())?;
-        }
         let can_resume = !state.get().positions.is_empty();
         let (pause, warning) =
             retries.after(error, Attempt { duration: started.elapsed(), has_forked, can_resume })?;
