@@ -15,6 +15,7 @@ use dkc_cluster::ring::slot_of;
 use crate::applications::{LIMIT, slaves};
 use crate::host_variants::word_after;
 use crate::loopback::Loopback;
+use crate::rechecks::asked;
 use crate::support::wait_for;
 
 /// Three servers with two tablets, and a slave that speaks Redis.
@@ -147,10 +148,12 @@ fn an_entry_that_panics_stops_one_tablet_until_it_is_skipped() {
     std::fs::write(&file, "something else").unwrap();
     assert!(loopback.exits(&format!("{skip} --confirm {word}"), 1).contains("the entry was not skipped"));
     std::fs::remove_file(&file).unwrap();
+    let mut late = asked(loopback, &skip, "to continue");
     assert!(loopback.ok(&format!("{skip} --confirm {word}")).contains("no answer from No.2"));
     assert!(std::fs::read_to_string(&file).unwrap().contains("poison"));
     assert!(loopback.ok("audit list --last 1").contains("repair skip"));
     cluster.wait_until_stopped(&[0, 1], false);
+    assert_eq!(late.line(&word).expect("the replicas of tablet 0 have changed").ends(), 6);
     assert_eq!(
         [format!("incr {kept}"), format!("exists {bad}")].map(|line| cluster.ask(&line)),
         [":2", ":0"]
@@ -207,11 +210,13 @@ fn an_entry_that_panics_on_only_some_replicas_is_repaired_by_rebuilding() {
     assert_eq!(cluster.ask(&format!("append {key} ed")), ":8");
     cluster.wait_until_stopped(&[0, 1], true);
     assert!(loopback.exits("repair skip -n c0 --tablet 0 --entry 2", 4).contains("still runs on No.2"));
+    let mut late = asked(loopback, "repair rebuild -n c0 --tablet 0 --no 0", "Apply?");
     for number in [0, 1] {
         let finding = format!("No.{number}: its replica of tablet 0 has stopped at entry");
         loopback.ok(&format!("{} --yes", cluster.advice(&finding)));
     }
     cluster.ends_equal(2);
+    assert_eq!(late.line("y").expect("the replicas of tablet 0 have changed").ends(), 6);
     assert_eq!(cluster.ask(&format!("get {key}")), "poisoned");
 
     // No.2 is down while an entry is skipped, and applies it when it returns.
