@@ -75,6 +75,7 @@ mod prompt_colours;
 mod public_items;
 mod push_pull;
 mod quotas;
+mod readers;
 mod rechecks;
 mod recover;
 mod redis_commands;
