@@ -150,8 +150,10 @@ impl NodeLines {
             "restarts" => self.restarts = parse_restarts(value),
             "has_run" => self.view.has_run = true,
             "removed" => self.view.is_removed = true,
-            "put_back" => self.view.put_back = Some(value.into()),
-            "damaged" => self.view.damaged = Some(value.into()),
+            "put_back" => {
+                self.view.put_back = Some(reason_of_mark(value, "its data was restored from an older copy"))
+            }
+            "damaged" => self.view.damaged = Some(reason_of_mark(value, "see its log for the damaged file")),
             "gave_up" => self.gave_up = Some(value.into()),
             "wanted" => self.view.is_wanted = true,
             "ended_s" => self.ended_s = value.parse().ok().or(self.ended_s),
@@ -314,6 +316,12 @@ fn parse_listen_address(word: &str) -> Option<String> {
 fn parse_exposure(value: &str) -> Option<Exposure> {
     let (dir, reason) = value.split_once(' ')?;
     Some(Exposure { dir: dir.into(), why: reason.into() })
+}
+
+/// Returns the text of a node's mark. Under systemd, only the node's user can read the marks of releases
+/// before 0.4.0, and the text is then empty.
+fn reason_of_mark(text: &str, otherwise: &str) -> String {
+    if text.is_empty() { otherwise } else { text }.to_owned()
 }
 
 #[cfg(test)]
