@@ -187,11 +187,14 @@ impl Execution<'_> {
             interrupt: self.interrupt,
             on_progress: &on_progress,
         };
-        doing.run().await?;
         if let (HostAction::FoundCluster { dir }, Some(node)) = (action, &step.node) {
             let endpoints = [Endpoint { host: step.host.clone(), dir: dir.clone() }];
             let servers = Servers { on_progress: &on_progress, ..self.servers(&endpoints) };
+            servers.announce_revocations(node.cluster()).await?;
+            doing.run().await?;
             servers.restore_revocations(node.cluster()).await?;
+        } else {
+            doing.run().await?;
         }
         doing.leave_receipt(&state.plan_digest, self.world.inventory_id()).await
     }
