@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use dkc_base::ids::{ClusterName, HostAddress, NodeUuid};
 use dkc_cluster::certificate::{ISSUER_RENEW_DAYS, SERVER_NAME};
-use dkc_cluster::config::layout;
+use dkc_cluster::config::{Pair, layout};
 
 use super::grants::{namespaces, pairs};
 use super::steps::{ObservedNode, Phase, Steps};
@@ -75,7 +75,7 @@ impl<'a> Authorities<'a> {
                 authority.is_delegating && view.issuer_days.is_none_or(|days| days < ISSUER_RENEW_DAYS)
             } else {
                 let namespaces = Some(namespaces(self.inventory, place));
-                let addresses = slave_certificate_addresses(self.inventory, &place.node);
+                let addresses = certificate_names(self.inventory, place);
                 let differs =
                     |found: &CertificateView| found.namespaces != namespaces || found.addresses != addresses;
                 view.certificate.as_ref().is_none_or(differs)
@@ -144,19 +144,53 @@ pub(super) fn lacks_access(inventory: &Inventory, place: &ObservedNode<'_>) -> b
     let Some(certificate) = place.view().certificate else { return false };
     certificate.namespaces.is_some_and(|granted| {
         pairs(inventory, &place.node).iter().any(|pair| !granted.contains(&pair.namespace))
-            || !slave_certificate_addresses(inventory, &place.node).is_subset(&certificate.addresses)
+            || !required_addresses(inventory, &place.node).is_subset(&certificate.addresses)
     })
 }
 
 /// Returns the addresses under which applications reach a slave over TLS. These are the listen addresses of
 /// its password-protected pairs and the registered address of its host.
-fn slave_certificate_addresses(inventory: &Inventory, node: &NodeName) -> BTreeSet<HostAddress> {
-    let protected = || pairs(inventory, node).iter().filter(|pair| pair.password_sha256.is_some());
-    let listens = protected().filter_map(|pair| pair.listen.parse::<SocketAddr>().ok()).map(|at| at.ip());
-    let listens = listens.filter(|ip| !ip.is_unspecified()).filter_map(|ip| ip.to_string().parse().ok());
-    let host = protected().next().and_then(|_| inventory.host_of(node));
+fn required_addresses(inventory: &Inventory, node: &NodeName) -> BTreeSet<HostAddress> {
+    let pairs = pairs(inventory, node);
+    let host = inventory.host_of(node).filter(|_| pairs.iter().any(is_protected));
     // Every certificate already contains `SERVER_NAME`.
-    listens.chain(host).filter(|address: &HostAddress| address.as_str() != SERVER_NAME).collect()
+    listen_addresses(pairs).chain(host).filter(|address| address.as_str() != SERVER_NAME).collect()
+}
+
+fn is_protected(pair: &Pair) -> bool {
+    pair.password_sha256.is_some()
+}
+
+fn listen_addresses(pairs: &[Pair]) -> impl Iterator<Item = HostAddress> {
+    let protected = pairs.iter().filter(|pair| is_protected(pair));
+    let listens = protected.filter_map(|pair| pair.listen.parse::<SocketAddr>().ok()).map(|at| at.ip());
+    listens.filter(|ip| !ip.is_unspecified()).filter_map(|ip| ip.to_string().parse().ok())
+}
+
+/// Returns the names for a slave's next certificate: the required addresses, the operator's name for its
+/// host, and the names that it has now. Another operator may know the host by one of these.
+///
+/// A name is dropped with the pair that listened there, or if it belongs to another host. The present
+/// certificate comes from the slave's host, which must not obtain the name of another slave.
+fn certificate_names(inventory: &Inventory, place: &ObservedNode<'_>) -> BTreeSet<HostAddress> {
+    if !pairs(inventory, &place.node).iter().any(is_protected) {
+        return BTreeSet::new();
+    }
+    let mut names = required_addresses(inventory, &place.node);
+    names.extend(inventory.hosts.get(&place.host).and_then(|host| host.ssh_alias.clone()));
+    let view = place.view();
+    let mut kept = view.certificate.as_ref().map(|present| &present.addresses - &names).unwrap_or_default();
+    if !kept.is_empty() {
+        let written = view.written_file().map(|file| file.registered_pairs()).unwrap_or_default();
+        let mut dropped = BTreeSet::from_iter(listen_addresses(&written));
+        for (address, host) in inventory.hosts.iter().filter(|(address, _)| **address != place.host) {
+            dropped.extend(host.ssh_alias.iter().chain([address]).cloned());
+        }
+        let elsewhere = inventory.slaves.values().filter(|slave| slave.host.as_ref() != Some(&place.host));
+        dropped.extend(elsewhere.flat_map(|slave| listen_addresses(&slave.pairs)));
+        kept = &kept - &dropped;
+    }
+    names.into_iter().chain(kept).filter(|name| name.as_str() != SERVER_NAME).collect()
 }
 
 /// Returns the action that issues the node's certificate, signed by its cluster's authority.
@@ -170,7 +204,7 @@ pub(super) fn issue_certificate(
         uuid,
         is_server: place.node.is_server(),
         namespaces: namespaces(inventory, place).into_iter().collect(),
-        addresses: slave_certificate_addresses(inventory, &place.node).into_iter().collect(),
+        addresses: certificate_names(inventory, place).into_iter().collect(),
     }
 }
 

@@ -242,6 +242,35 @@ fn the_certificate_of_a_slave_with_a_password_names_its_addresses_from_the_next_
     assert_eq!(issued("[fd00::5]:11311"), "10.77.0.21 fd00::5");
 }
 
+#[test]
+fn a_certificate_keeps_its_names_until_their_pair_or_their_host_changes() {
+    let (mut inventory, mut observed) = deployed();
+    for listen in ["0.0.0.0:11311", "192.168.0.5:11312"] {
+        let password = Some(PasswordHash::of(b"secret"));
+        let pair = RegisterPair { listen: Some(listen.into()), password, ..lab::pair_request(0) };
+        inventory = edit::register_pair(&inventory, &pair).unwrap().inventory;
+    }
+    let mut names_after = |change: &dyn Fn(&mut Inventory)| {
+        change(&mut inventory);
+        let plan = plan::deploy(&inventory, &observed, &lab::deploy_request()).unwrap();
+        (observed, inventory) = (apply(&observed, &plan), record(&inventory, &plan));
+        assert!(plan::deploy(&inventory, &observed, &lab::deploy_request()).unwrap().is_empty());
+        rows(&inventory, &observed)[4].addresses.join(" ")
+    };
+    let rename = |address: &'static str, name: &'static str| {
+        move |inventory: &mut Inventory| {
+            inventory.hosts.get_mut(&lab::host(address)).unwrap().ssh_alias = Some(lab::host(name));
+        }
+    };
+    assert_eq!(names_after(&rename("10.77.0.21", "app")), "10.77.0.21 192.168.0.5 app");
+    assert_eq!(names_after(&rename("10.77.0.21", "web")), "10.77.0.21 192.168.0.5 app web");
+    assert_eq!(names_after(&rename("10.77.0.11", "app")), "10.77.0.21 192.168.0.5 web");
+    let close = |inventory: &mut Inventory| {
+        inventory.slaves.get_mut(&SlaveId(0)).unwrap().pairs.retain(|pair| !pair.listen.starts_with("192"));
+    };
+    assert_eq!(names_after(&close), "10.77.0.21 web");
+}
+
 fn rows(inventory: &Inventory, observed: &ObservedState) -> Vec<CertificateRow> {
     certificates::rows(inventory, observed, &cluster(), None, 10 * 86_400)
 }
