@@ -5,9 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use dkc_base::text::join;
+
 use super::in_place::InPlaceSteps;
 use super::text::generic_description;
-use super::{Danger, Detail, Plan};
+use super::{Danger, Detail, HostAction, Plan};
 use crate::edit::counted;
 
 /// The rows reserved for the command above the plan and the prompt below it.
@@ -63,7 +65,7 @@ impl Plan {
         let head = format!(
             "plan {}: {}\n  {steps}, {class}     (details: answer d, or --long)\n",
             self.operation, self.command
-        );
+        ) + &self.data_directories_line().map(|line| screen.truncate(&line)).unwrap_or_default();
         let foot = self.footer_text();
         let free_rows =
             screen.rows.saturating_sub(screen.rows_of(&head) + screen.rows_of(&foot) + RESERVED_ROWS);
@@ -77,6 +79,14 @@ impl Plan {
         }
         let changes: String = changes.iter().map(|line| screen.truncate(line)).collect();
         format!("{head}{tasks}\n{changes}{foot}")
+    }
+
+    /// Says where the plan installs new nodes.
+    fn data_directories_line(&self) -> Option<String> {
+        let actions = self.steps.iter().filter_map(|step| step.action.on_host());
+        let installs = actions.filter(|action| matches!(action, HostAction::MakeNode { .. }));
+        let roots: BTreeSet<&str> = installs.map(HostAction::root).collect();
+        (!roots.is_empty()).then(|| format!("  data directory: {}", join(roots, ", ")))
     }
 
     /// Returns the text or summary for the web page. It omits the hint about `--long`, because the page has

@@ -339,6 +339,7 @@ fn a_terminal_gets_a_line_for_each_host_and_the_whole_impact() {
     };
     let mut plan = Stage::three().plan("10.77.0.14", &[1]).unwrap();
     let want = [
+        "data directory: /var/lib/dkc",
         "10.77.0.14  c0-3: install, start",
         "cluster     move data to its new replicas",
         "cluster     remove No.1 from the ring permanently",
