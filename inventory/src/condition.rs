@@ -4,6 +4,7 @@ use dkc_cluster::control::NodeStatus;
 use serde::Serialize;
 
 use crate::certificate_expiry::describe_certificate;
+use crate::hidden::HiddenNode;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, NodeView, ObservedState, RunState};
 use crate::plan::CERTIFICATE_RENEW_DAYS;
@@ -76,6 +77,11 @@ impl NodeCondition {
         observed: &ObservedState,
         node: &NodeName,
     ) -> NodeCondition {
+        if let Some(hidden) = HiddenNode::find(inventory, observed, node)
+            && observed.node(node).is_none_or(|view| view.status.is_none())
+        {
+            return NodeCondition::new(State::Unknown, Some(hidden.message()));
+        }
         let view = inventory.host_of(node).and_then(|host| observed.hosts.get(&host));
         match view {
             Some(HostView::Facts(facts)) => match facts.nodes.get(node) {

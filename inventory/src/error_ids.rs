@@ -44,6 +44,7 @@ pub const FOUNDERS_MISSING: &str = "DKC-E0435";
 pub const PARAMETERS: &str = "DKC-E0436";
 pub const NO_PAIR: &str = "DKC-E0437";
 pub const SLAVES_LEFT: &str = "DKC-E0438";
+pub const HIDDEN_NODE: &str = "DKC-E0439";
 pub const RING_SILENT: &str = "DKC-E0440";
 pub const NOT_SERVING: &str = "DKC-E0441";
 pub const RING_QUORUM: &str = "DKC-E0442";

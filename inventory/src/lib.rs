@@ -73,6 +73,7 @@ pub mod edit;
 pub mod enrolled;
 pub mod error_ids;
 pub mod generation;
+mod hidden;
 mod listeners;
 pub mod live;
 pub mod liveness;

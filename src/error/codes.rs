@@ -290,6 +290,9 @@ codes! {
     EXPOSED = inventory, Refused,
         "Other users of the host can write to the data directory, or to the directory of the user's systemd socket, and could replace dkc's program. Change its owner or mode; `check` shows it.",
         "データディレクトリまたは XDG_RUNTIME_DIR に他の利用者が書き込めるため、プログラムを差し替えられる恐れがあります。所有者か権限を直してください。";
+    HIDDEN_NODE = inventory, Refused,
+        "The server still answers, but dkc does not find its data. A disk may have been mounted over the data directory, or the inventory may name another directory or login. Unmount the disk, or correct the host with `modify host`. If the data was deleted, end the server's process, and then follow the advice of `status`.",
+        "サーバは応答していますが、そのデータが見つかりません。データディレクトリの上にディスクがマウントされたか、インベントリのディレクトリまたはログインユーザが違う可能性があります。ディスクをアンマウントするか、`modify host` でホストを修正してください。データが削除された場合は、サーバのプロセスを終了してから `status` の助言に従ってください。";
     CLOSED_NODE = inventory, Refused,
         "The node runs as its cluster's system user, and only the group of the login user who deployed it can access its directory. The current login user is not in that group. Log in as the user who deployed it, or add the current user to the group.",
         "ノードはクラスタ専用のシステムユーザで動作し、そのディレクトリはデプロイしたログインユーザのグループにだけ開かれています。現在のログインユーザはそのグループに属していません。デプロイしたユーザでログインするか、グループに追加してください。";
@@ -356,6 +359,9 @@ codes! {
     SPEC_INVALID = inventory, Usage,
         "The file given to `apply` is not a valid description of a cluster. The error shows the cause. `show cluster NAME --spec` prints a valid description of a registered cluster.",
         "`apply` に指定されたファイルは、クラスタの記述として正しくありません。原因が表示されます。`show cluster 名前 --spec` で、登録済みクラスタの正しい記述を表示できます。";
+    NO_NODES = 322, Unknown,
+        "`fetch` found no node that the login user can manage. The error says where dkc looked, and as whom. Nodes belong to the user who installed them, so log in as that user: `fetch --follow USER@HOST`.",
+        "`fetch` は、ログインユーザが管理できるノードを見つけられませんでした。どのユーザでどこを探したかはエラーに表示されます。ノードはインストールしたユーザのものなので、そのユーザでログインしてください: `fetch --follow USER@HOST`。";
     NO_CLUSTERS = 321, Unknown,
         "The inventory has nothing to check, so dkc cannot say that anything is healthy. Check the path in the error: another user has another inventory. Select one with --inventory or DKC_INVENTORY, or build one with `fetch --follow HOST`.",
         "インベントリに確認する対象がないため、正常かどうかを判断できません。エラーに表示されたパスを確認してください。ユーザーが異なればインベントリも異なります。--inventory または DKC_INVENTORY で指定するか、`fetch --follow ホスト` で作成してください。";

@@ -205,7 +205,7 @@ fn node_refusal(inventory: &Inventory, request: &DeployRequest, place: &Observed
         // must be able to read it.
         let has_moved = inventory.clusters[node.cluster()].servers.iter().any(|server| server.has_moved);
         let must_read = request.config_only || (has_moved && view.is_running());
-        let lost = has_lost_data(inventory, node, &view).then(|| Refusal::lost_data(host, node));
+        let lost = has_lost_data(inventory, node, &view).then(|| Refusal::lost_data(inventory, place));
         unsupported_config_refusal(inventory, place).filter(|_| must_read).or(lost)
     })
 }

@@ -112,6 +112,10 @@ pub fn destroy(
     let mut steps = Steps::default();
     for place in &observed_nodes {
         refusals.extend(removal_steps(&mut steps, inventory, place));
+        // The inventory would forget a server that keeps running.
+        if place.node.is_server() && !place.view().exists && nodes.contains(&place.node) {
+            refusals.extend(Refusal::hidden(inventory, observed, &place.node));
+        }
     }
     PlanRefusals::unless_empty(refusals)?;
 

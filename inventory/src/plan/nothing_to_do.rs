@@ -76,5 +76,5 @@ fn lost_data_refusal(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<
     let view = place.view();
     let is_lost = has_lost_data(inventory, &place.node, &view);
     ownership_refusal(&place.host, &place.dir(), &view, inventory.uuid_of(&place.node)?)
-        .or_else(|| is_lost.then(|| Refusal::lost_data(&place.host, &place.node)))
+        .or_else(|| is_lost.then(|| Refusal::lost_data(inventory, place)))
 }

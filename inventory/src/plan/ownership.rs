@@ -4,9 +4,11 @@
 use dkc_base::ids::{HostAddress, NodeUuid};
 
 use super::Refusal;
+use super::steps::ObservedNode;
 use crate::error_ids;
+use crate::hidden::HiddenNode;
 use crate::model::{Inventory, NodeName};
-use crate::observed::NodeView;
+use crate::observed::{NodeView, ObservedState};
 use crate::remedy::{Advice, Remedy};
 
 /// Refuses a directory that is unreadable, was not created by dkc, or belongs to another node.
@@ -41,7 +43,26 @@ pub(super) fn has_lost_data(inventory: &Inventory, node: &NodeName, view: &NodeV
 }
 
 impl Refusal {
-    pub(crate) fn lost_data(host: &HostAddress, node: &NodeName) -> Refusal {
+    /// Refuses a node that answers, although its data was not found.
+    pub(super) fn hidden(
+        inventory: &Inventory,
+        observed: &ObservedState,
+        node: &NodeName,
+    ) -> Option<Refusal> {
+        let hidden = HiddenNode::find(inventory, observed, node)?;
+        let message = format!("{}: {} {}", hidden.host, node.spoken(), hidden.message());
+        let status = format!("status cluster -n {}", node.cluster());
+        Some(
+            Refusal::new(error_ids::HIDDEN_NODE, message).advise(hidden.advice().into_iter().chain([status])),
+        )
+    }
+
+    /// Refuses a server whose data was not found.
+    pub(super) fn lost_data(inventory: &Inventory, place: &ObservedNode<'_>) -> Refusal {
+        let (host, node) = (&place.host, &place.node);
+        if let Some(refusal) = Refusal::hidden(inventory, place.observed, node) {
+            return refusal;
+        }
         let advice = match node {
             NodeName::Server(cluster, number) => vec![
                 Remedy::Repeat.described(format!(

@@ -109,7 +109,8 @@ pub fn check_found(name: &ClusterName, found: &SalvageFindings) -> Result<Salvag
             format!("destroy cluster -n {name}, then deploy and start it: it is empty again"),
             format!("then, if you have a backup: restore -n {name} --backup BACKUP"),
         ];
-        return Err(refusal.advise(advice).into());
+        let caution = "a disk that is not mounted looks the same, so check the mounts on every host first";
+        return Err(refusal.because(caution).advise(advice).into());
     }
     if salvage.has_quorum {
         let numbers: Vec<String> = found.read.keys().map(|number| format!("No.{number}")).collect();

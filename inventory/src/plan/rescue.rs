@@ -67,6 +67,8 @@ pub fn rescue(
     let (Some(place), Some(server)) = (found.first(), inventory.server(cluster, *number)) else {
         return Err(Refusal::refuse_silent_ring(cluster, "its host is not known").into());
     };
+    let hidden = Refusal::hidden(inventory, observed, &place.node);
+    PlanRefusals::unless_empty(hidden.into_iter().filter(|_| !request.allow_undamaged).collect())?;
     let unsafe_now = |why: String| refuse_not_rescuable(cluster, *number, &why);
     let Some(ring) = RingFacts::of(inventory, observed, cluster) else {
         return Err(unsafe_now("no other server that knows the ring answers".into()).into());

@@ -186,7 +186,7 @@ pub(super) fn start_refusals(
     let (host, node, view) = (&place.host, &place.node, place.view());
     let uuid = inventory.uuid_of(node).expect("observed nodes are registered");
     let unusable = ownership_refusal(host, &place.dir(), &view, uuid)
-        .or_else(|| has_lost_data(inventory, node, &view).then(|| Refusal::lost_data(host, node)))
+        .or_else(|| has_lost_data(inventory, node, &view).then(|| Refusal::lost_data(inventory, place)))
         .or_else(|| Refusal::rolled_back(host, node, &view))
         .or_else(|| (!is_installed(&view)).then(|| Refusal::not_installed(host, node)));
     if let Some(refusal) = unusable {

@@ -45,6 +45,7 @@ pub fn silent_servers(
 /// Returns the remaining servers. Refuses the recovery in these cases:
 ///
 /// - A server is unreachable but not listed in `lost`, or is listed although its data is reachable.
+/// - A server answers, but its data was not found.
 /// - The remaining servers are enough to serve all data.
 /// - The running servers serve some of the data, and `allow_serving` is not set.
 pub fn survivors(
@@ -61,7 +62,8 @@ pub fn survivors(
         let (reason, next) = ("it was never started".to_owned(), format!("start cluster -n {name}"));
         return Err(not_recoverable(name, reason, next).into());
     }
-    let mut refusals = Vec::new();
+    let hidden = |node: &NodeName| super::Refusal::hidden(inventory, observed, node);
+    let mut refusals = Vec::from_iter(inventory.servers_of(name).iter().filter_map(hidden));
     for server in cluster.servers.iter().filter(|server| lost.contains(&server.number)) {
         let host = &server.address.host;
         let Ok(facts) = facts(observed, host) else { continue };

@@ -121,7 +121,9 @@ pub fn upgrade(
         }));
     }
     if upgrades.is_empty() || upgrades.iter().any(NodeUpgrade::stops_server) {
-        refusals.extend(lost.iter().map(|place| Refusal::lost_data(&place.host, &place.node)));
+        refusals.extend(lost.iter().map(|place| Refusal::lost_data(inventory, place)));
+    } else {
+        refusals.extend(lost.iter().filter_map(|place| Refusal::hidden(inventory, observed, &place.node)));
     }
     plan.impact.extend(lost.iter().map(|place| format!("left out: {} has lost its data", place.node)));
     if upgrades.is_empty() {

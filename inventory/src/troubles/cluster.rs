@@ -2,6 +2,7 @@
 
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::edit::counted;
+use crate::hidden::HiddenNode;
 use crate::model::NodeName;
 use crate::observed::{HostFacts, NodeView, RunState};
 
@@ -79,6 +80,9 @@ fn quorum_problem(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
             let problem =
                 HealthProblem::new(Severity::Outage, "", "is not serving: its ring has not been created");
             return Some(problem.advise(format!("start cluster -n {}", context.cluster)));
+        }
+        if servers.iter().any(|node| HiddenNode::find(context.inventory, context.observed, node).is_some()) {
+            return None;
         }
         let qualifier = if is_awaited { " that knows the ring" } else { "" };
         let message = format!("is NOT serving: no server{qualifier} answers");

@@ -7,6 +7,7 @@ use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::certificate_expiry::describe_certificate;
 use crate::duration::duration;
 use crate::edit::DEPLOYED_UNSEEN;
+use crate::hidden::HiddenNode;
 use crate::model::NodeName;
 use crate::observed::{HostFacts, KEEPS_CRASHING, NodeView, ObservedState, RunState};
 use crate::plan::{CERTIFICATE_RENEW_DAYS, startable_majority};
@@ -154,6 +155,9 @@ pub(super) fn not_serving(
     if view.status.is_some() {
         return None;
     }
+    if let Some(hidden) = HiddenNode::find(context.inventory, context.observed, node) {
+        return Some(NodeProblem::new(hidden.message(), hidden.advice().join("; ")));
+    }
     if let Some(parts) = &view.damaged {
         // A daemon also reports a meta state of a later format as damaged.
         let command = newer_program_command(node, parts).unwrap_or_else(|| lost_data_command(context, node));
@@ -162,7 +166,7 @@ pub(super) fn not_serving(
     if !view.exists || (view.identity.is_none() && !view.is_closed) {
         let deploy = format!("deploy -n {}", node.cluster());
         return Some(if node.is_server() && context.inventory.deployed_of(node).is_some() {
-            NodeProblem::new("has lost its data", lost_data_command(context, node))
+            missing_data(context, node, facts)
         } else {
             NodeProblem::new("is not installed", deploy)
         });
@@ -182,6 +186,19 @@ pub(super) fn not_serving(
         RunState::Failing { message } => crash_problem(context, node, &view, message),
     };
     Some(NodeProblem { since_s: problem.since_s.or(view.ended_s), ..problem })
+}
+
+/// Diagnoses a server that neither runs nor has its data. If all of dkc's files are missing, the likeliest
+/// cause is a disk that was not mounted at boot.
+fn missing_data(context: &DiagnosisContext<'_>, node: &NodeName, facts: &HostFacts) -> NodeProblem {
+    let command = lost_data_command(context, node);
+    if facts.root_has_marker {
+        return NodeProblem::new("has lost its data", command);
+    }
+    NodeProblem::new(
+        format!("does not run, and {} has none of dkc's files", facts.root),
+        format!("check the mounts on {}; if the data is gone for good: {command}", context.host_of(node)),
+    )
 }
 
 /// Diagnoses a node that cannot start because its configuration or its certificate is unusable.

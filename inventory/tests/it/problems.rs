@@ -11,6 +11,7 @@ use dkc_cluster::ring::slot_of;
 use dkc_inventory::check::{self, Grade};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, NodeView, ObservedState, RunState, Silence};
+use dkc_inventory::plan;
 use dkc_inventory::status::{ClusterReport, SlaveReport, State};
 use dkc_inventory::troubles::{Severity, troubles_of};
 
@@ -442,4 +443,40 @@ fn a_server_that_uses_more_memory_than_its_budget_and_overhead_is_named() {
     let [problem] = &found_at(321 + replicas)[..] else { panic!("one trouble is expected") };
     assert_eq!((problem.severity, problem.subject.as_str()), (Severity::Notice, "No.1"));
     assert_eq!(problem.what, format!("uses {} MiB of memory, and memory_bytes is 256 MiB", 321 + replicas));
+}
+
+#[test]
+fn a_server_that_answers_is_not_called_lost() {
+    let hide = |is_listening: bool| {
+        let (inventory, mut observed) = well();
+        *view(&inventory, &mut observed, &server(2)) = NodeView::default();
+        let facts = lab::facts_mut(&mut observed, "10.77.0.13");
+        facts.root_has_marker = false;
+        facts.listening.extend(is_listening.then(|| "10.77.0.13:8020".to_owned()));
+        (inventory, observed)
+    };
+    for (is_listening, evidence) in [(true, "answers on port 8020"), (false, "answers its peers")] {
+        let (inventory, observed) = hide(is_listening);
+        let name = server(2).cluster().clone();
+        let refusals = [
+            plan::deploy(&inventory, &observed, &lab::deploy_request()).unwrap_err(),
+            plan::survivors(&inventory, &observed, &name, &[MemberNo(2)].into(), true).unwrap_err(),
+        ];
+        let texts = refusals.iter().map(|refused| format!("{:?}", refused.problem("verb")));
+        for text in texts.chain([problem_lines(&inventory, &observed)]) {
+            assert!(text.contains(evidence) && text.contains("mounted over /var/lib/dkc"), "{text}");
+            assert!(
+                !["lost", "destroy", "rescue", "recover"].iter().any(|word| text.contains(word)),
+                "{text}"
+            );
+        }
+    }
+
+    let (inventory, mut observed) = hide(false);
+    lose(&inventory, &mut observed, 2);
+    assert_eq!(
+        problem_lines(&inventory, &observed),
+        "weak No.2: does not run, and /var/lib/dkc has none of dkc's files → check the mounts on 10.77.0.13; \
+         if the data is gone for good: rescue -n c0 --no 2"
+    );
 }
