@@ -199,7 +199,9 @@ async fn facts_of(
     };
     let reaches = if scope.wants_reaches { wanted_reaches(inventory, address) } else { BTreeSet::new() };
     let reaches = &reaches.iter().map(ToString::to_string).collect();
-    let question = ProbeArguments { data_dir: data_dir.as_deref().unwrap_or("-"), service, reaches };
+    let deployed = &node_location::deployed_names(inventory, address);
+    let question =
+        ProbeArguments { data_dir: data_dir.as_deref().unwrap_or("-"), deployed, service, reaches };
     if let Host::Ssh(host) = &host
         && service == "any"
     {
@@ -275,6 +277,7 @@ fn reported_vocabulary(view: &NodeView) -> Option<Vocabulary> {
 /// The probe's arguments, apart from the nodes.
 struct ProbeArguments<'a> {
     data_dir: &'a str,
+    deployed: &'a str,
     service: &'static str,
     reaches: &'a BTreeSet<String>,
 }
@@ -283,7 +286,7 @@ impl ProbeArguments<'_> {
     async fn run(&self, host: &Host, nodes: &[NodeName], sudo: &str) -> Result<HostFacts, WorldError> {
         let count = nodes.len().to_string();
         let names: Vec<String> = nodes.iter().map(NodeName::to_string).collect();
-        let mut arguments = vec![self.data_dir, self.service, sudo, count.as_str()];
+        let mut arguments = vec![self.data_dir, self.deployed, self.service, sudo, count.as_str()];
         arguments.extend(names.iter().map(String::as_str));
         arguments.extend(self.reaches.iter().map(String::as_str));
         let limit = PROBE_TIMEOUT + PROBE_TIMEOUT_PER_NODE * nodes.len().saturating_sub(1) as u32;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::text::join;
 use dkc_inventory::model::{Inventory, NodeName, node_dir, this_machine};
 use dkc_inventory::observed::Silence;
 
@@ -32,8 +33,14 @@ pub async fn root_of(
         return Ok((host, root));
     }
     let text = concat!(include_str!("scripts/root.sh"), "printf '%s' \"$root\"\n");
-    let root = host.must(Script::new("the probe", text, &["-"], ROOT_TIMEOUT)).await?.text();
+    let deployed = deployed_names(inventory, address);
+    let root = host.must(Script::new("the probe", text, &["-", &deployed], ROOT_TIMEOUT)).await?.text();
     Ok((host, root))
+}
+
+/// Lists the nodes that are deployed on a host, as `root.sh` expects them.
+pub(super) fn deployed_names(inventory: &Inventory, address: &HostAddress) -> String {
+    join(inventory.nodes_on(address).iter().filter(|node| inventory.deployed_of(node).is_some()), " ")
 }
 
 /// Opens a node's host and returns it with the node's directory.
@@ -45,4 +52,31 @@ pub async fn home_of(
     let address = inventory.host_of(node).unwrap_or_else(this_machine);
     let (host, root) = root_of(world, inventory, &address).await?;
     Ok((host, node_dir(&root, node)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    #[test]
+    fn a_directory_with_nodes_comes_before_a_writable_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let [system, home] = ["dkc", ".local/share/dkc"].map(|path| dir.path().join(path));
+        let script = include_str!("scripts/root.sh").replace("/var/lib", dir.path().to_str().unwrap());
+        let found = |deployed: &str| {
+            let arguments = ["-c", &format!("{script}printf %s \"$root\""), "dkc", "-", deployed];
+            let output = Command::new("sh").args(arguments).env("HOME", dir.path()).output().unwrap();
+            std::path::PathBuf::from(String::from_utf8(output.stdout).unwrap())
+        };
+        let install = |node: std::path::PathBuf| {
+            std::fs::create_dir_all(&node).unwrap();
+            std::fs::write(node.join(".dkc-node"), "").unwrap();
+        };
+        assert_eq!(found(""), system);
+        install(home.join("c0-0"));
+        std::fs::create_dir(&system).unwrap();
+        assert_eq!(found(""), home);
+        install(system.join("c1-0"));
+        assert_eq!((found("c0-0"), found("c1-0")), (home, system));
+    }
 }

@@ -1,7 +1,7 @@
-# Prints facts about a host, one per line, as a name, a tab and a value. It changes nothing, and follows root.sh. $1 is
-# the root or "-". $2 is "supervise" to leave systemd alone, "kept" to report only the service manager of existing
-# nodes, or "any" to find the manager for a new node. $3 says whether the login user may use sudo: "yes", "no" or "try".
-# A refused attempt is logged on the host, so "try" applies only with "any". $4 is the number of nodes. Their names
+# Prints facts about a host, one per line, as a name, a tab and a value. It changes nothing, and follows root.sh. $1 and $2
+# are for root.sh. $3 is "supervise" to leave systemd alone, "kept" to report only the service manager of existing
+# nodes, or "any" to find the manager for a new node. $4 says whether the login user may use sudo: "yes", "no" or "try".
+# A refused attempt is logged on the host, so "try" applies only with "any". $5 is the number of nodes. Their names
 # follow, and then the HOST:PORT addresses to test.
 # shellcheck disable=SC2154 # alive.sh sets $line and $newline.
 # shellcheck disable=SC2015 # In each A && B || C here, C is also meant to run if B fails.
@@ -17,7 +17,7 @@ else digests='openssl dgst -sha256 -r'; fi
 # Splits its arguments at white space, without expanding patterns, and passes the words to the function $1.
 # shellcheck disable=SC2048 # The splitting is the purpose.
 with_words() { set -f; $*; set +f; }
-asked_root=$1 service=$2 wanted=$2 sudo=$3 count=$4; shift 4
+asked_root=$1 service=$3 wanted=$3 sudo=$4 count=$5; shift 5
 
 system=$(uname -srm) libc=$(ldd --version 2>&1) user=$(id -un) uid=
 while read -r field _ uid _ && [ "$field" != Uid: ]; do :; done 2>/dev/null < /proc/self/status
@@ -82,8 +82,9 @@ if [ "$service" != supervise ] && [ -d /run/systemd/system ]; then
 elif [ "$service" != supervise ]; then service=own; fi
 # With root access, use a directory that the nodes' system users can enter. They cannot enter a home directory.
 if [ "$service" = system ] && [ -z "$kept" ] && [ "$asked_root" = - ] && [ ! -e "$root/.dkc-root" ] && [ ! -e /var/lib/dkc ]; then
-  root=/var/lib/dkc is_made_by_root=yes
+  root=/var/lib/dkc
 fi
+if [ "$service" = system ] && [ "$root" = /var/lib/dkc ] && [ ! -e "$root" ]; then is_made_by_root=yes; fi
 
 say root "$root"
 [ -e "$root/.dkc-root" ] && say marker yes
