@@ -97,6 +97,7 @@ async fn run_and_report(session: &mut Session, (command, added): (Command, Added
         preflight::with_options(&added, run_interruptible(session, kind, command, &added)).await
     };
     session.ui.set_paging(false);
+    crate::operation::complete_inventory(session, result.is_ok());
     if session.interrupt.is_requested() {
         session.ui.dismiss_questions();
     }

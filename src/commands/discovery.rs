@@ -3,8 +3,11 @@
 //!
 //! *Invariant:* a host that is queried only because of a slave can contribute nothing but slaves of known
 //! clusters. Otherwise an application host could pose as a server, and would be sent a server's certificate.
+//! Nor is its record of the other hosts read.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod records;
+
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use dkc_base::ids::{ClusterName, HostAddress};
@@ -14,14 +17,20 @@ use dkc_inventory::edit::{self, Fetch};
 use dkc_inventory::enrolled::unknown_slaves;
 use dkc_inventory::model::{Host, Inventory, NodeName};
 use dkc_inventory::observed::{HostView, ObservedState};
+use records::RecordedHosts;
+use records::read_records;
 
 use crate::error::CommandError;
 use crate::observe::Scope;
 use crate::operation;
+use crate::operation::host_record::is_machine_id;
 use crate::session::Session;
+use crate::world::HostDetails;
 
 /// Maximum number of rounds. Each round adds the hosts that the previous one discovered.
 const ROUNDS_MAX: usize = 8;
+/// The most hosts whose records are read for one cluster. One record may be out of date.
+const RECORDS_MAX: usize = 3;
 
 /// Where a discovery starts and how far it goes.
 pub struct Search<'a> {
@@ -49,6 +58,7 @@ pub async fn discover(session: &mut Session, search: Search<'_>) -> Result<Disco
     let (mut logins, mut known) = (search.inventory.clone(), search.inventory.clone());
     let mut next: BTreeSet<HostAddress> = search.named.union(&search.also).cloned().collect();
     let (mut answers, mut rounds) = (ObservedState::default(), 0);
+    let mut recorded = RecordedHosts::default();
     loop {
         let scope = Scope { wants_unregistered: true, ..Scope::of(next, session.timeout()) };
         let (saved, pinned, observed) = operation::observe_provisional(session, &logins, scope).await?;
@@ -66,25 +76,82 @@ pub async fn discover(session: &mut Session, search: Search<'_>) -> Result<Disco
             fetch.observed = credible;
             known = edit::fetch(&search.inventory, &fetch)?.inventory;
         }
-        next = search.hosts_of(&known, &fetch.observed);
+        let is_new = |host: &HostAddress| logins.host(host).is_none();
+        if search.hosts_of(&known, &fetch.observed, &recorded).iter().any(is_new) {
+            for address in search.record_sources(&known, &fetch.observed) {
+                let Some(facts) = fetch.observed.facts(&address) else { continue };
+                for record in read_records(session, &logins, &address, facts).await {
+                    recorded.add(record);
+                }
+            }
+        }
+        next = search.hosts_of(&known, &fetch.observed, &recorded);
         next.retain(|host| !answers.hosts.contains_key(host));
         rounds += 1;
-        let Some(login) = search.follow.as_ref().filter(|_| !next.is_empty() && rounds < ROUNDS_MAX) else {
+        let added = search.add_logins(session, &mut logins, &next, &recorded);
+        if search.follow.is_none() || next.is_empty() || rounds >= ROUNDS_MAX {
+            fetch.hosts.extend(added.into_iter().map(|host| (host.clone(), logins.hosts[&host].clone())));
+            complete_new_hosts(session, &saved, &mut fetch);
             return Ok(Discovery { saved, fetch });
-        };
+        }
         session.ui.say(&format!("asking {}", join(&next, " ")));
-        let new: BTreeMap<_, _> = next
-            .iter()
-            .filter(|item| logins.host(item).is_none())
-            .map(|item| (item.clone(), login.clone()))
-            .collect();
-        logins.hosts.extend(new);
+    }
+}
+
+/// Gives each new host the data directory and the machine id with which its nodes were found.
+fn complete_new_hosts(session: &Session, saved: &Inventory, fetch: &mut Fetch) {
+    for (address, entry) in fetch.hosts.iter_mut().filter(|(address, _)| saved.host(address).is_none()) {
+        let Some(facts) = fetch.observed.facts(address) else { continue };
+        let found = Host { data_dir: Some(facts.root.clone()), ..entry.clone() };
+        if facts.nodes.values().any(|view| view.exists) && edit::is_valid_host(&found) {
+            *entry = found;
+            let machine = facts.machine_id.clone().filter(|id| !entry.local && is_machine_id(id));
+            session.note_host(address, HostDetails { machine, ..session.host_details(address) });
+        }
     }
 }
 
 impl Search<'_> {
     fn is_wanted(&self, cluster: &ClusterName) -> bool {
         self.cluster.is_none_or(|wanted| wanted == cluster)
+    }
+
+    /// Returns the hosts whose records count: the named hosts, and a few servers' hosts of each cluster.
+    fn record_sources(&self, known: &Inventory, observed: &ObservedState) -> Vec<HostAddress> {
+        let mut sources = Vec::new();
+        for name in known.clusters.keys().filter(|name| self.is_wanted(name)) {
+            let found = known.servers_of(name).into_iter().filter(|node| observed.node(node).is_some());
+            // The newest servers were installed with the newest records.
+            sources.extend(found.rev().filter_map(|node| known.host_of(&node)).take(RECORDS_MAX));
+        }
+        let servers = known.hosts_of(known.node_names().into_iter().filter(NodeName::is_server));
+        sources.extend(self.named.difference(&servers).cloned());
+        sources
+    }
+
+    /// Adds the hosts that `logins` lacks. Returns the hosts whose settings come from a record.
+    fn add_logins(
+        &self,
+        session: &Session,
+        logins: &mut Inventory,
+        hosts: &BTreeSet<HostAddress>,
+        recorded: &RecordedHosts,
+    ) -> Vec<HostAddress> {
+        let first = || self.named.iter().chain(&self.also);
+        let login = self.follow.clone().unwrap_or_else(|| default_login(logins, first()));
+        let identity_file = first().find_map(|host| session.host_details(host).identity_file);
+        let mut from_records = Vec::new();
+        for address in hosts {
+            if logins.host(address).is_some() {
+                continue;
+            }
+            let settings = recorded.settings(logins, address, &login);
+            from_records.extend(settings.is_some().then(|| address.clone()));
+            let (entry, details) = settings.unwrap_or_else(|| (login.clone(), HostDetails::default()));
+            session.note_host(address, HostDetails { identity_file: identity_file.clone(), ..details });
+            logins.hosts.insert(address.clone(), entry);
+        }
+        from_records
     }
 
     /// Returns the answers without the nodes that this search must not adopt.
@@ -113,16 +180,22 @@ impl Search<'_> {
         answers
     }
 
-    /// Returns the hosts of all known nodes, and the addresses from which other slaves are connected.
-    fn hosts_of(&self, known: &Inventory, observed: &ObservedState) -> BTreeSet<HostAddress> {
+    /// Returns the hosts of all known nodes, and of the other slaves that are connected.
+    fn hosts_of(
+        &self,
+        known: &Inventory,
+        observed: &ObservedState,
+        recorded: &RecordedHosts,
+    ) -> BTreeSet<HostAddress> {
         let mut hosts = BTreeSet::new();
         for name in known.clusters.keys().filter(|name| self.is_wanted(name)) {
             hosts.extend(known.hosts_of(known.nodes_of(name)));
-            let sources = unknown_slaves(known, observed, name).into_iter();
-            let sources = sources.filter_map(|slave| slave.address.parse::<IpAddr>().ok());
-            // A loopback address means a server's own host, not this machine.
-            let sources = sources.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_loopback());
-            hosts.extend(sources.filter_map(|ip| ip.to_string().parse::<HostAddress>().ok()));
+            for slave in unknown_slaves(known, observed, name) {
+                let source = slave.address.parse::<IpAddr>().ok().map(|ip| ip.to_canonical());
+                // A loopback address means a server's own host, not this machine.
+                let source = source.filter(|ip| !ip.is_loopback()).and_then(|ip| ip.to_string().parse().ok());
+                hosts.extend(recorded.host_of_slave(slave.node_uuid).or(source));
+            }
         }
         hosts
     }
@@ -132,6 +205,7 @@ impl Search<'_> {
 /// host in `hosts`. If there is no such host, the defaults are used.
 pub fn default_login<'a>(inventory: &Inventory, mut hosts: impl Iterator<Item = &'a HostAddress>) -> Host {
     let like = hosts.find_map(|host| inventory.hosts.get(host).filter(|host| !host.local));
-    let like = like.cloned().unwrap_or_else(Host::with_defaults);
+    let mut like = like.cloned().unwrap_or_else(Host::with_defaults);
+    like.data_dir.take_if(|dir| edit::is_default_data_dir(dir));
     Host { group: Vec::new(), host_key: Vec::new(), zone: None, ssh_alias: None, ..like }
 }

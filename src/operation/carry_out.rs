@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
+use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::Plan;
+use dkc_inventory::plan::{Danger, Plan};
 use dkc_platform::retry::Retry;
 
 use super::claims::{claims_of, steps_before_release};
 use super::confirm::{confirm, show_dry_run};
+use super::host_facts;
 use super::journal::{self, Journal};
 use super::observe::ring_version_now;
 use super::record::InventoryChanges;
@@ -20,6 +22,7 @@ use super::roles::{changes_roles, outdated_error, pair_generation};
 use super::steps::{Execution, Guard, Report, check_server_names};
 use crate::error::changes::{self, Change};
 use crate::error::{CommandError, Exit, codes};
+use crate::observe::{DOWN_TIMEOUT, Scope};
 use crate::session::Session;
 use crate::store::{Claim, HeldClaims, InventoryGuard};
 
@@ -106,7 +109,7 @@ pub(crate) async fn carry_out_with(
         }
         to_result(&plan, &report, is_resumable(session, &plan))?;
     }
-    record_result(session, &record, &inventory, &held).await
+    record_result(session, &plan, &record, &inventory, &held).await
 }
 
 /// Resumes an operation from its journal, with the steps as originally planned. Completed steps are skipped,
@@ -152,7 +155,19 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
         Guard::check_start(session, &inventory, &plan, &done).await.map_err(no_longer_safe(&refused))?;
     let report = execute(session, &inventory, &plan, &guard, journal, done, &mut held).await;
     to_result(&plan, &report, is_resumable(session, &plan))?;
-    record_result(session, &InventoryChanges::of_plan(&plan), &inventory, &held).await
+    if host_facts::changes_nodes(&plan) {
+        // The shell that made the plan has taken its facts about the hosts with it.
+        let clusters = BTreeSet::from_iter(plan.nodes().iter().map(|node| node.cluster().clone()));
+        let nodes = clusters.iter().flat_map(|name| inventory.nodes_of(name));
+        let hosts = inventory.hosts_of(nodes.filter(|node| !plan.leaves.contains(node)));
+        let scope = Scope { down_limit: Some(DOWN_TIMEOUT), ..Scope::of(hosts, session.timeout()) };
+        host_facts::note(
+            session,
+            &inventory,
+            &crate::observe::observe(&session.world, &inventory, &scope).await,
+        );
+    }
+    record_result(session, &plan, &InventoryChanges::of_plan(&plan), &inventory, &held).await
 }
 
 /// Refuses to resume a plan that would now lose a quorum, because other servers have failed since it was
@@ -220,14 +235,28 @@ async fn lock_inventory(session: &Session, held: &HeldClaims) -> Result<Inventor
 /// Records the plan's result. It takes the lock only if there is something to record.
 async fn record_result(
     session: &Session,
+    plan: &Plan,
     record: &InventoryChanges,
     planned: &Inventory,
     held: &HeldClaims,
 ) -> Result<(), CommandError> {
-    if record.apply(planned).generation == planned.generation {
+    let after = record.apply(planned);
+    let has_result = after.generation != planned.generation;
+    let is_backup =
+        || claims_of(plan, planned, &BTreeSet::new()).iter().any(|claim| matches!(claim, Claim::Backup(_)));
+    if !has_result && (plan.is_empty() || plan.danger == Danger::Read || is_backup()) {
         return Ok(());
     }
-    record.end(&lock_inventory(session, held).await?, planned)
+    let outdated = host_facts::confirm(session, plan, &after);
+    let data_dirs = session.store.sightings().data_dirs.clone();
+    if has_result {
+        record.end_with(&lock_inventory(session, held).await?, planned, &data_dirs)?;
+    }
+    let after = edit::with_data_dirs(after, &data_dirs);
+    for cluster in &outdated {
+        host_facts::write_records(session, &after, cluster).await;
+    }
+    Ok(())
 }
 
 async fn execute(

@@ -52,6 +52,7 @@ async fn observe_settled(session: &Session, inventory: &Inventory, scope: Scope)
             RingFacts::of(inventory, &observed, name).is_some_and(|facts| facts.lacks_leader())
         };
         if !inventory.clusters.keys().any(lacks_leader) || !retry.pause().await {
+            super::host_facts::note(session, inventory, &observed);
             return observed;
         }
     }

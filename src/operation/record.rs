@@ -1,11 +1,13 @@
 //! Records the result of a plan in the inventory. This is the fourth stage of an operation.
 
-use dkc_base::ids::ClusterName;
+use std::collections::BTreeMap;
+
+use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{self, Plan, RecordedFact};
 
-use crate::error::CommandError;
+use crate::error::{CommandError, codes};
 use crate::store::InventoryGuard;
 
 /// The changes to write into the inventory after a plan has been carried out.
@@ -56,15 +58,31 @@ impl InventoryChanges {
     /// Other operations, an editor or `git pull` may have changed the inventory in the meantime. Their
     /// changes are preserved.
     pub fn end(&self, locked: &InventoryGuard, planned: &Inventory) -> Result<(), CommandError> {
+        self.end_with(locked, planned, &BTreeMap::new())
+    }
+
+    /// Like [`Self::end`], and fills in the hosts' data directories in the same generation.
+    pub(super) fn end_with(
+        &self,
+        locked: &InventoryGuard,
+        planned: &Inventory,
+        data_dirs: &BTreeMap<HostAddress, String>,
+    ) -> Result<(), CommandError> {
         let (recorded, now) = (self.apply(planned), locked.load()?);
         if recorded.generation == planned.generation {
             return Ok(());
         }
-        if now == *planned {
-            return locked.save(&recorded);
+        let after = if now == *planned {
+            recorded
+        } else {
+            let generation = now.generation.max(recorded.generation).next();
+            Inventory { generation, ..merge_records(now, planned, recorded) }
+        };
+        match locked.save(&edit::with_data_dirs(after.clone(), data_dirs)) {
+            // Another operation is working on a cluster that shares a host.
+            Err(error) if error.code == &codes::LOCK_HELD => locked.save(&after),
+            saved => saved,
         }
-        let generation = now.generation.max(recorded.generation).next();
-        locked.save(&Inventory { generation, ..merge_records(now, planned, recorded) })
     }
 
     /// Returns the inventory with the changes applied. Its generation advances only if something changed.

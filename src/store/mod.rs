@@ -13,6 +13,7 @@ mod generations;
 mod host_details;
 mod lock;
 mod owner;
+mod sightings;
 mod staged;
 mod state;
 
@@ -25,6 +26,7 @@ use dkc_inventory::yaml;
 pub use generations::GENERATIONS_MAX;
 pub use lock::{InventoryGuard, check_readable};
 use parking_lot::Mutex;
+pub(crate) use sightings::Sighting;
 pub use staged::StagedChange;
 pub use state::{history_file, holder, now_text};
 
@@ -43,11 +45,16 @@ pub const INVENTORY_FILE: &str = "inventory.yaml";
 pub struct Store {
     dir: PathBuf,
     noted_hosts: Arc<Mutex<host_details::DetailsByHost>>,
+    sightings: Arc<Mutex<sightings::Sightings>>,
 }
 
 impl Store {
     pub fn at(dir: PathBuf) -> Store {
-        Store { dir, noted_hosts: Arc::default() }
+        Store { dir, noted_hosts: Arc::default(), sightings: Arc::default() }
+    }
+
+    pub(crate) fn sightings(&self) -> parking_lot::MutexGuard<'_, sightings::Sightings> {
+        self.sightings.lock()
     }
 
     /// Uses the given directory, or else `dkc` in the user's configuration directory.

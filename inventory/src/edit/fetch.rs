@@ -20,7 +20,7 @@ use crate::observed::{HostView, NodeView, ObservedState};
 /// The request of `fetch HOST…`, including the hosts' answers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Fetch {
-    /// The queried hosts, with their login settings.
+    /// The login settings of the queried hosts, and of other hosts whose settings are known.
     pub hosts: BTreeMap<HostAddress, Host>,
     /// The answers of those hosts.
     pub observed: ObservedState,
@@ -449,7 +449,11 @@ fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[FetchedNode<'_>], 
         .collect();
     for host in missing {
         let requested = request.hosts.get(&host);
-        let reason = if requested.is_some() { "did not show its server" } else { "was not asked" };
+        let reason = if request.observed.hosts.contains_key(&host) {
+            "did not show its server"
+        } else {
+            "was not asked"
+        };
         lines.push(format!("{host} {reason}: run fetch {host} to complete the entry of its server"));
         let entries =
             found.iter().filter(|node| node.server().is_some()).flat_map(|node| &node.config.servers);

@@ -1,6 +1,6 @@
 //! Registers, modifies and unregisters hosts, and pins their SSH keys.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::HostAddress;
 
@@ -9,6 +9,9 @@ use super::{
     Change, EditError, EditOutcome, check_data_dir, check_group, check_hosts_known, check_pin, check_user,
 };
 use crate::model::{DEFAULT_SSH_PORT, DEFAULT_USER, Host, Inventory, NodeName};
+
+/// The data directory of a login that cannot write to `/var/lib/dkc`, below its home directory.
+const DATA_DIR_IN_HOME: &str = "/.local/share/dkc";
 
 /// `register host [-u USER] [-p PORT] [-g GROUP]… HOST…`. `None` means the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -123,6 +126,26 @@ pub(crate) fn check_host(host: &Host) -> Result<(), EditError> {
     host.data_dir.iter().try_for_each(|dir| check_data_dir(dir))
 }
 
+/// Returns whether the inventory could store this host.
+pub fn is_valid_host(host: &Host) -> bool {
+    check_host(host).is_ok()
+}
+
+/// Returns whether dkc finds this data directory by itself. It then says nothing about other hosts.
+pub fn is_default_data_dir(dir: &str) -> bool {
+    dir == "/var/lib/dkc" || dir.ends_with(DATA_DIR_IN_HOME)
+}
+
+/// Fills in the data directories that the inventory lacks. The generation stays the same.
+pub fn with_data_dirs(mut inventory: Inventory, found: &BTreeMap<HostAddress, String>) -> Inventory {
+    for (address, dir) in found.iter().filter(|(_, dir)| check_data_dir(dir).is_ok()) {
+        if let Some(host) = inventory.hosts.get_mut(address) {
+            host.data_dir.get_or_insert_with(|| dir.clone());
+        }
+    }
+    inventory
+}
+
 /// Checks that a repeated registration matches the existing host. Only the fields in the request are
 /// compared, so `register host A` ignores A's groups.
 fn check_same(address: &HostAddress, present: &Host, request: &RegisterHosts) -> Result<(), EditError> {
@@ -166,6 +189,11 @@ pub fn modify_host(inventory: &Inventory, request: &ModifyHost) -> Result<EditOu
         check_host(host)?;
         if in_use {
             lines.extend(kept_settings(address, &before, host));
+        }
+        // A new login cannot install below the home directory of the previous one.
+        let is_vacant = inventory.nodes_on(address).iter().all(|node| inventory.deployed_of(node).is_none());
+        if is_vacant && before.user != host.user && request.data_dir == Change::Keep {
+            host.data_dir.take_if(|dir| dir.ends_with(DATA_DIR_IN_HOME));
         }
         if before.zone != host.zone {
             let servers = inventory.nodes_on(address).into_iter().filter(NodeName::is_server);

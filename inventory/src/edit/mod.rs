@@ -38,6 +38,8 @@ pub use host::{
     ModifyHost, RegisterHosts, modify_host, register_hosts, set_jump_pins, set_pins, unregister_hosts,
 };
 pub(crate) use host::{apply as apply_to_host, check_host, kept_settings};
+#[doc(hidden)]
+pub use host::{is_default_data_dir, is_valid_host, with_data_dirs};
 pub use launch::{LaunchCluster, launch_cluster, spare_hosts};
 pub use pair::{
     ModifyPair, OldPassword, PairOptions, RegisterPair, UnregisterPair, modify_pair, modify_pair_with,
