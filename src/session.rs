@@ -18,7 +18,7 @@ use crate::error::{CommandError, Exit, changes, codes, remedy};
 use crate::interrupt::Interrupt;
 use crate::store::{InventoryGuard, Store};
 use crate::target::Resolver;
-use crate::ui::{Answer, Format, Listing, Ui};
+use crate::ui::{Answer, Format, HostNames, Listing, Ui};
 use crate::world::{HostDetails, World};
 
 /// Default of `--timeout`. A host that does not reply within this time is shown as `unknown`.
@@ -221,7 +221,9 @@ impl Session {
 
     /// Prints a listing in the requested output format, or in `default_format` if none was requested.
     pub fn show(&self, default_format: Format, listing: &Listing) {
-        self.ui.show(self.settings.output.unwrap_or(default_format), listing);
+        let inventory = self.brief_screen().and_then(|_| self.store.load().ok());
+        let named = inventory.map(|inventory| HostNames::of(&inventory).in_table(listing.clone()));
+        self.ui.show(self.settings.output.unwrap_or(default_format), named.as_ref().unwrap_or(listing));
         self.say_nothing_found(listing.rows.is_empty() && listing.documents.is_empty());
     }
 
@@ -324,8 +326,13 @@ impl Session {
 
     /// Renders a plan at this line's level of detail.
     pub fn plan_text(&self, plan: &Plan) -> String {
+        self.plan_text_for(&self.store.load().unwrap_or_default(), plan)
+    }
+
+    /// Like [`Session::plan_text`], for an inventory that may not be saved yet.
+    pub(crate) fn plan_text_for(&self, inventory: &Inventory, plan: &Plan) -> String {
         match self.brief_screen() {
-            Some(screen) => plan.text_on(screen),
+            Some(screen) => HostNames::of(inventory).in_plan(plan.clone()).text_on(screen),
             None if self.ui.is_remote() => plan.text_on_page(),
             None => plan.text_in(if self.settings.long { Detail::Full } else { Detail::Grouped }),
         }

@@ -251,7 +251,10 @@ impl<'a> Resolver<'a> {
     }
 
     fn server_at(&self, word: &str) -> Option<NodeName> {
-        let address = word.parse::<NodeAddress>().ok().filter(|_| word.contains(':'))?;
+        let mut address = word.parse::<NodeAddress>().ok().filter(|_| word.contains(':'))?;
+        if let Some(Entity::Host(host)) = self.host(address.host.as_str()) {
+            address.host = host;
+        }
         self.inventory.clusters.iter().find_map(|(name, cluster)| {
             let server = cluster.servers.iter().find(|server| server.address == address)?;
             Some(NodeName::Server(name.clone(), server.number))

@@ -285,6 +285,17 @@ impl Inventory {
         }
     }
 
+    /// Returns the name by which the operator knows a host. That is its alias, unless the alias is only
+    /// another IP address or also means another host.
+    pub fn name_of<'a>(&'a self, address: &'a HostAddress) -> &'a HostAddress {
+        let is_name = |alias: &&HostAddress| {
+            alias.as_str().parse::<std::net::IpAddr>().is_err()
+                && !self.hosts.contains_key(*alias)
+                && self.hosts.values().filter(|host| host.ssh_alias.as_ref() == Some(*alias)).count() == 1
+        };
+        self.hosts.get(address).and_then(|host| host.ssh_alias.as_ref()).filter(is_name).unwrap_or(address)
+    }
+
     /// Returns the name under which the cluster with this id is registered.
     pub(crate) fn name_of_cluster(&self, id: ClusterId) -> Option<&ClusterName> {
         self.clusters.iter().find_map(|(name, cluster)| (cluster.id == id).then_some(name))

@@ -25,6 +25,7 @@ use crate::error::{CommandError, Exit, codes};
 use crate::observe::{DOWN_TIMEOUT, Scope};
 use crate::session::Session;
 use crate::store::{Claim, HeldClaims, InventoryGuard};
+use crate::ui::HostNames;
 
 /// How long an operation waits for the inventory's lock. Other shells hold it only for one edit, unless they
 /// are of release 0.2.0 or earlier.
@@ -54,16 +55,17 @@ pub(crate) async fn carry_out_with(
     check_server_names(session, &plan, record.first.as_ref().map(|edited| &edited.inventory)).await?;
     let is_change = !plan.is_empty() || !plan.leaves.is_empty();
     session.ui.note_change(is_change);
+    let before = session.inventory()?;
+    let planned = record.first.as_ref().map_or(&before, |edited| &edited.inventory);
     if session.settings.dry_run {
-        show_dry_run(session, &plan);
+        show_dry_run(session, planned, &plan);
         let is_pending = session.settings.exit_code && is_change;
         return if is_pending { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) };
     }
     let none = BTreeSet::new();
-    let before = session.inventory()?;
     let generation = pair_generation(session, &before, &plan).await;
     if session.shows_plans {
-        session.ui.say(session.plan_text(&plan).trim_end());
+        session.ui.say(session.plan_text_for(planned, &plan).trim_end());
     }
     if !plan.is_empty() {
         confirm(session, &plan)?;
@@ -77,7 +79,6 @@ pub(crate) async fn carry_out_with(
     let claims = claims_of(&plan, &before, &none);
     let needs_lock = record.first.is_some() || claims_a_cluster(&claims);
     let mut held = session.store.claim(claims, &session.line)?;
-    let planned = record.first.as_ref().map_or(&before, |edited| &edited.inventory);
     let guard =
         Guard::check_start(session, planned, &plan, &none).await.map_err(no_longer_safe(&plan.command))?;
     // Query the servers again, because the ring and the roles may have changed while the operator was
@@ -268,7 +269,8 @@ async fn execute(
     done: BTreeSet<u32>,
     held: &mut HeldClaims,
 ) -> Report {
-    let progress = session.ui.progress(session.settings.output);
+    let names = session.brief_screen().map(|_| HostNames::of(inventory)).unwrap_or_default();
+    let progress = names.in_progress(session.ui.progress(session.settings.output));
     let authority_dir = session.store.authority_dir();
     let execution = Execution {
         plan,

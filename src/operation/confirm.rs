@@ -1,5 +1,6 @@
 //! Shows a plan and asks the operator to confirm it. This is the second stage of an operation.
 
+use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{Danger, Plan};
 
 use crate::error::CommandError;
@@ -7,13 +8,13 @@ use crate::session::Session;
 use crate::ui::Format;
 
 /// Prints the plan as the result of a dry run, in the selected output format.
-pub fn show_dry_run(session: &Session, plan: &Plan) {
+pub fn show_dry_run(session: &Session, inventory: &Inventory, plan: &Plan) {
     let text = match session.settings.output {
         Some(Format::Json | Format::Jsonl) => {
             serde_json::to_string(plan).map(|text| text + "\n").unwrap_or_default()
         }
         Some(Format::Yaml) => serde_yaml::to_string(plan).unwrap_or_default(),
-        _ => session.plan_text(plan),
+        _ => session.plan_text_for(inventory, plan),
     };
     session.ui.set_paging(session.is_interactive);
     session.ui.data(&text);

@@ -8,6 +8,7 @@
 
 pub mod activity;
 mod ask;
+mod host_names;
 mod host_replies;
 mod listing;
 pub mod numbers;
@@ -29,6 +30,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub use ask::Answer;
 pub use dkc_base::text::in_one_line;
 use dkc_base::text::{bytes_for_terminal, for_terminal};
+pub(crate) use host_names::HostNames;
 pub use host_replies::HostReplies;
 pub use listing::{Format, Listing};
 use parking_lot::Mutex;

@@ -61,8 +61,8 @@ fn launch_from_aliases(lab: &Lab) {
     lab.dkc("list hosts").ok().prints("");
     lab.dkc(&format!("{launch} --accept-new"))
         .ok()
-        .says("Redis clients connect to 127.0.0.1:6379 on 10.77.0.14")
-        .says("memcached clients connect to 127.0.0.1:11211 on 10.77.0.14");
+        .says("Redis clients connect to 127.0.0.1:6379 on db4")
+        .says("memcached clients connect to 127.0.0.1:11211 on db4");
     lab.dkc(&launch).ok().says("nothing to do");
 }
 
@@ -72,12 +72,9 @@ fn one_host_leaves_and_returns(lab: &Lab) {
     lab.dkc("drain db2 --yes").ok();
     lab.dkc("status --short").ok().prints("c0: maintenance\nslave 0: running");
     lab.dkc("status --quiet").ok();
-    lab.dkc("status").ok().says("No.1: is stopped for the maintenance of 10.77.0.12");
-    lab.dkc("maintenance enter db3 --yes")
-        .exits(4)
-        .says("lose its quorum")
-        .says("maintenance exit 10.77.0.12");
-    lab.dkc("stop db3 --yes").exits(4).says("maintenance exit 10.77.0.12").never_says("start cluster");
+    lab.dkc("status").ok().says("No.1: is stopped for the maintenance of db2");
+    lab.dkc("maintenance enter db3 --yes").exits(4).says("lose its quorum").says("maintenance exit db2");
+    lab.dkc("stop db3 --yes").exits(4).says("maintenance exit db2").never_says("start cluster");
     lab.dkc("start c0 --dry-run").ok().says("c0-1 starts although it is in maintenance");
     lab.dkc("autoscale --min 3 --max 4 --spares db4 --once --dry-run").ok().says("No.1 is in maintenance");
     // The record is in the cluster, so it also explains a host that is switched off.

@@ -137,7 +137,8 @@ impl<'a> Planner<'a> {
         self.check_clusters(&new);
         self.record(Phase::Register, &new, true);
         self.stop(Phase::Stop, &running);
-        self.plan.undo = format!("maintenance exit {}", join(hosts, " "));
+        let names = hosts.iter().map(|host| self.inventory.name_of(host));
+        self.plan.undo = format!("maintenance exit {}", join(names, " "));
     }
 
     fn exit(&mut self, hosts: &BTreeSet<HostAddress>, allow_silent: bool) {
@@ -166,7 +167,8 @@ impl<'a> Planner<'a> {
             }
         }
         let returned: BTreeSet<_> = nodes.iter().filter_map(|node| self.inventory.host_of(node)).collect();
-        self.plan.undo = format!("maintenance enter {}", join(returned, " "));
+        let names = returned.iter().map(|host| self.inventory.name_of(host));
+        self.plan.undo = format!("maintenance enter {}", join(names, " "));
     }
 
     fn roll(&mut self, hosts: &BTreeSet<HostAddress>, program: &[String], reboots: bool, limit_s: u64) {

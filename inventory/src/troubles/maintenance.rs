@@ -13,7 +13,8 @@ pub(super) fn notice(
     if !context.ring.as_ref()?.is_in_maintenance(context.inventory, node) {
         return None;
     }
-    let host = context.host_of(node);
+    let address = context.host_of(node);
+    let host = context.inventory.name_of(&address);
     let message = match NodeCondition::for_node(context.inventory, context.observed, node).state {
         State::Running => format!("runs, but the maintenance of {host} has not been ended"),
         _ => format!("is stopped for the maintenance of {host}"),

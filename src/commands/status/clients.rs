@@ -63,7 +63,7 @@ pub fn connections(inventory: &Inventory, cluster: &str) -> Vec<String> {
 fn destinations(inventory: &Inventory, pairs: &[(HostAddress, &Pair)]) -> String {
     let name = |host: &HostAddress| {
         let is_local = inventory.host(host).is_some_and(|entry| entry.local);
-        if is_local { "this machine".to_owned() } else { host.to_string() }
+        if is_local { "this machine".to_owned() } else { inventory.name_of(host).to_string() }
     };
     let first = destination(&pairs[0].0, pairs[0].1);
     match (is_host_only(pairs[0].1), pairs.len() > NAMED_MAX) {

@@ -40,7 +40,7 @@ pub(super) fn find(case: &RuleInputs<'_>) -> Option<(Vec<NodeName>, String)> {
     let mut away: Vec<NodeName> = inventory.servers_of(name);
     away.retain(|node| ring.is_in_maintenance(inventory, node));
     let hosts: BTreeSet<String> =
-        away.iter().filter_map(|node| inventory.host_of(node)).map(|host| host.to_string()).collect();
+        inventory.hosts_of(&away).iter().map(|host| inventory.name_of(host).to_string()).collect();
     (!away.is_empty()).then(|| (away, format!("maintenance exit {}", Vec::from_iter(hosts).join(" "))))
 }
 
