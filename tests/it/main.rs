@@ -22,6 +22,7 @@ mod book;
 mod bucket;
 mod changelog;
 mod clients;
+mod cloud;
 mod compatibility;
 mod concurrent_edits;
 mod console_blocks;

@@ -1,6 +1,7 @@
 //! Runs two sessions at the prompt on real hosts. One is the README's example with the pages that use its
-//! cluster. The other comes from the manual of the PAXOS memcache shell.
+//! cluster, in a cloud. The other comes from the manual of the PAXOS memcache shell.
 
+use crate::cloud;
 use crate::console_blocks::Page;
 use crate::procedures::Operator;
 use crate::support::cluster::{exchange, preinstall_on};
@@ -11,12 +12,13 @@ pub const PAGES: [&str; 2] = ["docs/src/operations/prompt.md", "docs/src/operati
 
 #[test]
 fn the_commands_of_the_readme_and_the_tour_work_as_documented() {
-    let mut operator = Operator::at(Lab::up(5, &[]));
-    preinstall_on(&operator.lab, &["h1", "h2", "h3", "h4", "h5"]);
+    let mut operator = Operator::at(Lab::up_strict_cloud(6));
+    cloud::preinstall_on(&operator.lab, &["h1", "h2", "h3", "h4", "h5", "h6"]);
     operator.open();
     Page::read("README.md").play_before("dkc playground", &mut operator);
     assert_eq!(exchange(&operator.lab, "h4", 6379, "GET greeting\r\nQUIT\r\n"), "$5\r\nhello\r\n+OK\r\n");
     PAGES.into_iter().for_each(|path| Page::read(path).play(&mut operator));
+    cloud::operate_and_destroy(&operator.lab);
 }
 
 /// Types the commands from the manual of the PAXOS memcache shell, with the lab's addresses and user. The
