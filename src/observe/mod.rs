@@ -46,6 +46,7 @@ const PROBE: &str = concat!(
     include_str!("../world/scripts/alive.sh"),
     include_str!("../world/scripts/in_container.sh"),
     include_str!("scripts/clock.sh"),
+    include_str!("scripts/connect.sh"),
     include_str!("scripts/root.sh"),
     include_str!("scripts/probe.sh")
 );

@@ -23,6 +23,7 @@ use super::steps::{Execution, Guard, Report, check_server_names};
 use crate::error::changes::{self, Change};
 use crate::error::{CommandError, Exit, codes};
 use crate::observe::{DOWN_TIMEOUT, Scope};
+use crate::preflight;
 use crate::session::Session;
 use crate::store::{Claim, HeldClaims, InventoryGuard};
 use crate::ui::HostNames;
@@ -48,11 +49,13 @@ pub(crate) type LossCheck<'a> = &'a (dyn Fn(&Inventory, &ObservedState) -> Resul
 /// Like [`carry_out`]. If the operator was asked, the cluster must then pass `loss_check`.
 pub(crate) async fn carry_out_with(
     session: &mut Session,
-    plan: Plan,
+    mut plan: Plan,
     record: InventoryChanges,
     loss_check: Option<(&ClusterName, LossCheck<'_>)>,
 ) -> Result<(), CommandError> {
-    check_server_names(session, &plan, record.first.as_ref().map(|edited| &edited.inventory)).await?;
+    let edited = record.first.as_ref().map(|edited| &edited.inventory);
+    check_server_names(session, &plan, edited).await?;
+    Box::pin(preflight::check_plan(session, &mut plan, edited)).await?;
     let is_change = !plan.is_empty() || !plan.leaves.is_empty();
     session.ui.note_change(is_change);
     let before = session.inventory()?;

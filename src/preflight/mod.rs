@@ -13,10 +13,8 @@ mod faults;
 mod findings;
 mod links;
 mod machine;
-#[allow(dead_code)]
 mod plans;
 mod survey;
 
 pub(crate) use findings::complete_findings;
-#[allow(unused_imports)]
 pub(crate) use plans::{check_plan, with_options};

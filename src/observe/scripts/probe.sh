@@ -3,7 +3,7 @@
 # nodes, or "any" to find the manager for a new node. $4 says whether the login user may use sudo: "yes", "no" or "try".
 # A refused attempt is logged on the host, so "try" applies only with "any". $5 is the number of nodes. Their names
 # follow, and then the HOST:PORT addresses to test.
-# shellcheck disable=SC2154 # alive.sh sets $line and $newline.
+# shellcheck disable=SC2154 # alive.sh sets $line and $newline, and connect.sh sets $connection.
 # shellcheck disable=SC2015 # In each A && B || C here, C is also meant to run if B fails.
 LC_ALL=C; export LC_ALL
 # GNU ls would print sizes in these units.
@@ -292,19 +292,8 @@ done
 
 # A refused connection proves that the host is reachable, just like an accepted one. A timeout does not.
 reach() {
-  host=${1%:*} port=${1##*:}
-  host=${host#[}; host=${host%]}
-  if command -v bash >/dev/null 2>&1; then
-    # shellcheck disable=SC2016 # The inner shell expands the variables.
-    said=$(exec timeout 3 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$host" "$port" 2>&1) && { say reach "$1 yes"; return; }
-  elif command -v nc >/dev/null 2>&1; then
-    # The nc of Alpine's BusyBox reports a refusal only if -v is given twice (networking/nc_bloaty.c).
-    said=$(nc -v -v -z -w 3 "$host" "$port" 2>&1) && { say reach "$1 yes"; return; }
-    # Some builds of BusyBox have neither -v nor -z.
-    case $said in *option*) said=$(timeout 4 nc -w 3 "$host" "$port" 2>&1 </dev/null) && { say reach "$1 yes"; return; } ;; esac
-    case $said in *option*) return ;; esac
-  else return; fi
-  case $said in *[Rr]efused*) say reach "$1 yes";; *) say reach "$1 no";; esac
+  try_connection "$1"
+  case $connection in open|refused) say reach "$1 yes";; blocked) say reach "$1 no";; esac
 }
 for word in "$@"; do reach "$word" & done
 wait
