@@ -96,9 +96,10 @@ pub const FILLERS: &str = "with by to on in of from for and into";
 pub const ARTICLES: &str = "the a an my new another";
 
 /// The words of a question that say nothing about its topic, besides [`READ_ONLY_VERBS`] and [`FILLERS`].
-pub const QUESTION_WORDS: &str = "who what whats which when why how is are was were has have do does did many much \
-    the a an my me i we it there any all every each per current currently now please tell check test verify count \
-    number total usage use used using state stats statistics summary details health system";
+pub const QUESTION_WORDS: &str = "who what whats which when why how is are was were has have do does \
+    did many much the a an my me i we it there any all every each per current currently now please \
+    tell check test verify count number total usage use used using state stats statistics summary details \
+    health system";
 
 /// Programs whose name people type before a command out of habit.
 pub const OTHER_TOOLS: &str = "kubectl etcdctl docker tiup systemctl";

@@ -77,6 +77,10 @@ fn syntax() -> Syntax {
         .shares("ping", shared_forms::redis_without_target)
         .mark(Mark::AnyHosts)
         .search("fsck scrub consistency lint healthcheck firewall connectivity ntp")
+        .topic("healthcheck diagnostic troubleshoot connectivity network clock firewall", "", "")
+        .topic("consistency integrity fsck scrub hashkv", "data #pair", "cluster --data")
+        .idiom("check|verify data", "cluster --data")
+        .idiom("run checks|diagnostics|doctor", "")
 }
 
 impl Args {

@@ -106,6 +106,11 @@ fn verb_syntax() -> Syntax {
         .idiom("import keys|data? from FILE", "import FILE")
         .refuse("lease ...", "dkc has no leases; give each key a time to live", "help EXPIRE")
         .refuse("txn|begin|transaction", "a transaction begins with MULTI and ends with EXEC", "help MULTI")
+        .idiom("set KEY VALUE --ttl|--ex|--expire|--expires TIME", "set KEY VALUE --expires TIME")
+        .idiom("increment KEY", "run incr KEY")
+        .idiom("decrement KEY", "run decr KEY")
+        .idiom("export data", "export")
+        .at_prompt()
 }
 
 #[derive(Debug, clap::Subcommand)]

@@ -70,10 +70,22 @@ fn exit_syntax() -> Syntax {
         .verbs("undrain uncordon")
         .synonyms("stop end off disable leave done finish")
         .listing("SELECTOR", "status")
+        .idiom("maintenance TARGET off|done", "TARGET")
 }
 
 fn enter_syntax() -> Syntax {
-    Syntax::new().verbs("drain cordon").synonyms("start begin on enable drain").search("evacuate evict")
+    Syntax::new()
+        .verbs("drain cordon")
+        .synonyms("start begin on enable drain")
+        .search("evacuate evict")
+        .idiom("evacuate TARGET", "TARGET")
+        .idiom("put TARGET in|into maintenance mode?", "TARGET")
+        .idiom("maintenance TARGET on", "TARGET")
+        .refuse(
+            "step|leader down|transfer ...",
+            "dkc cannot move one leader by hand; maintenance moves all off a host",
+            "help maintenance",
+        )
 }
 
 fn syntax() -> Syntax {

@@ -47,6 +47,7 @@ fn syntax() -> Syntax {
         .idiom("restart all #server", "cluster")
         .idiom("restart all #slave", "slave")
         .idiom("restart everything", "all")
+        .idiom("rollout|rolling restart #slave", "slave")
 }
 
 #[derive(Debug, clap::Args)]

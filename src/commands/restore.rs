@@ -107,6 +107,7 @@ fn syntax() -> Syntax {
         .mark(Mark::Dangerous)
         .search("clone pitr undelete")
         .idiom("#backup restore ...", "")
+        .idiom("restore CLUSTER --latest", "CLUSTER --backup latest")
 }
 
 pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {

@@ -97,6 +97,7 @@ fn syntax() -> Syntax {
         .idiom("get version", "instance")
         .idiom("auth status", "pair")
         .at_prompt()
+        .idiom("config current-context", "cluster")
 }
 
 #[derive(Debug, clap::Args)]

@@ -40,6 +40,7 @@ fn syntax() -> Syntax {
         .idiom("shut|bring|take TARGET down|offline", "TARGET")
         .idiom("kill|pause TARGET", "TARGET")
         .idiom("disable --now", "")
+        .idiom("stop --all", "all")
 }
 
 #[derive(Debug, clap::Args)]

@@ -70,6 +70,7 @@ fn syntax() -> Syntax {
             "dkc cannot tell what to roll back: a program, the inventory or data",
             "upgrade CLUSTER --rollback --dry-run\nundo --dry-run\nhelp restore",
         )
+        .idiom("upgrade CLUSTER? --check", "CLUSTER --dry-run")
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -107,7 +107,11 @@ fn read_idiom(words: &[String], context: &Context) -> Option<Result<Reading, Com
             let advice: Words = idiom.template.lines().map(|line| join_words(&found.fill(line))).collect();
             Err(CommandError::new(&codes::UNKNOWN_COMMAND, message).next(advice.join("\n")))
         }
-        None => read_literally(&line, context),
+        // The line may parse as it stands, and still need the command's own forms.
+        None => match path::recognise(&line, context).filter(|outline| !outline.is(Mark::TakesText)) {
+            Some(outline) => super::full_form_lines(outline, &line, context),
+            None => read_literally(&line, context),
+        },
     };
     let Some(call) = call else { return Some(result) };
     Some(result.map_err(|error| call.with_advice(error)).map(|mut reading| {

@@ -51,8 +51,10 @@ pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> Comman
     };
     if is_question {
         let topic: Words = line[at..].iter().filter(|word| !has(QUESTION_WORDS, word)).cloned().collect();
-        let mut lines = Vec::from_iter(guess::as_dry_run(topic.clone(), context));
-        lines.extend(related_help(&topic, &[], context));
+        let mut lines = match super::path::recognise(&topic, context) {
+            Some(outline) => vec![format!("help {}", outline.name())],
+            None => related_help(&topic, &[], context),
+        };
         lines.push("help     (lists all commands)".into());
         return CommandError::new(&codes::UNKNOWN_COMMAND, "dkc does not understand this question")
             .next(lines.join("\n"));

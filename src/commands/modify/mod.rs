@@ -94,6 +94,11 @@ fn syntax() -> Syntax {
         .verbs("edit update change configure label tag")
         .instead(&[Kind::Server], "show {}")
         .mark(Mark::ClusterBeforeText)
+        .refuse(
+            "edit-config CLUSTER?",
+            "dkc opens no editor; name the parameter and its value",
+            "show config CLUSTER\nhelp modify config",
+        )
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

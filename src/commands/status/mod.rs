@@ -115,7 +115,7 @@ fn syntax() -> Syntax {
         .topic(
             "#status healthy unhealthy ok okay up down alive ready running active failed degraded wrong \
              problem issue alarm alert quorum uptime df disk space free capacity memory mem ram lag \
-             replication state summary healthz readyz",
+             replication state summary stats healthz readyz",
             "everything anything left available full size",
             "",
         )
