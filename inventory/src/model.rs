@@ -296,6 +296,15 @@ impl Inventory {
         self.hosts.get(address).and_then(|host| host.ssh_alias.as_ref()).filter(is_name).unwrap_or(address)
     }
 
+    /// Returns the address of the only host with this alias. Any other name is returned as it is.
+    pub fn address_of(&self, name: &HostAddress) -> HostAddress {
+        let mut named = self.hosts.iter().filter(|(_, host)| host.ssh_alias.as_ref() == Some(name));
+        match (named.next(), named.next()) {
+            (Some((address, _)), None) if !self.hosts.contains_key(name) => address.clone(),
+            _ => name.clone(),
+        }
+    }
+
     /// Returns the name under which the cluster with this id is registered.
     pub(crate) fn name_of_cluster(&self, id: ClusterId) -> Option<&ClusterName> {
         self.clusters.iter().find_map(|(name, cluster)| (cluster.id == id).then_some(name))

@@ -47,6 +47,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let cluster = session.cluster_name(of.name.as_ref())?;
     let inventory = session.inventory()?;
     let mut hosts: BTreeSet<HostAddress> = operation::cluster_hosts("adopt", &inventory, &cluster)?;
+    let host = host.map(|name| inventory.address_of(&name));
     let place = host.clone().unwrap_or_else(this_machine);
     hosts.insert(place.clone());
     let node = NodeName::Slave(cluster.clone(), id);

@@ -152,4 +152,8 @@ fn a_colleague_takes_over_and_shrinks(lab: &Lab) {
     assert_eq!(settings(colleague(description)), settings(lab.dkc(description)));
     colleague("--yes -c 'deploy --dry-run --exit-code; shrink c0 h6'").ok().says("c0: running, 3 servers");
     lab.dkc("fetch").ok().says("No.4 was removed");
+    // Commands that only edit the inventory know the names too.
+    colleague("-c 'register cluster -n c1 h3:8030; register slave -n c1 --id 1 --host h1'").ok();
+    colleague("-c 'modify slave --id 1 --host h5; show slave --id 1'").ok().says("10.77.0.15");
+    colleague("show cluster c1").ok().says("10.77.0.13");
 }

@@ -25,7 +25,8 @@ pub struct Args {
 }
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let request =
-        ModifySlave { id: args.id, cluster: args.of.name, host: field_change(args.host, args.here) };
+    let inventory = session.inventory()?;
+    let host = args.host.map(|name| inventory.address_of(&name));
+    let request = ModifySlave { id: args.id, cluster: args.of.name, host: field_change(host, args.here) };
     session.edit(|inventory| edit::modify_slave(inventory, &request))
 }

@@ -21,8 +21,10 @@ pub struct Args {
     pub shape: NewClusterSettings,
 }
 
-pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
     let (config, parameters) = parse_config(&args.shape.config)?;
+    let inventory = session.inventory()?;
+    args.servers.iter_mut().for_each(|server| server.host = inventory.address_of(&server.host));
     let request = RegisterCluster {
         name: args.of.name,
         servers: args.servers,

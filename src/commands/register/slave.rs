@@ -26,7 +26,8 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let inventory = session.inventory()?;
     // A playground has registered this machine under its own address.
-    let host = args.host.or_else(|| playground::find(&inventory).map(|(host, _)| host.clone()));
+    let named = args.host.map(|name| inventory.address_of(&name));
+    let host = named.or_else(|| playground::find(&inventory).map(|(host, _)| host.clone()));
     let request = RegisterSlave { cluster, id: args.id, host };
     session.edit(|inventory| edit::register_slave(inventory, &request, &mut Uuid::new_v4))
 }
