@@ -94,7 +94,7 @@ verbs! {
     #[command(subcommand)]
     Plan(plan::Args) => plan::run, plan::Args::behaviour, PLAN;
     #[command(subcommand)]
-    Destroy(destroy::Args) => destroy::run, |_| Remote(DryRun), PLAN;
+    Destroy(destroy::Args) + added => destroy::run, |_| Remote(DryRun), PLAN;
     Status(status::Args) + added => status::run, |_| Read(DryRun),
         &[Unknown, Unreachable, Pending, Degraded, NotServing, StatusUnknown, Interrupted];
     Top(top::Args) => top::run, |_| Read(DryRun), &[];

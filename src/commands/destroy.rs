@@ -5,7 +5,7 @@ use dkc_base::ids::SlaveId;
 use dkc_inventory::plan::{self, DestroyRequest, DestroyTarget};
 use dkc_inventory::ring_facts::RingFacts;
 
-use crate::arguments::NamedCluster;
+use crate::arguments::{Added, NamedCluster};
 use crate::authority::save_revocations;
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
@@ -29,6 +29,7 @@ pub enum Args {
     /// Remove all servers of a cluster; all its data is lost
     #[command(alias = "css")]
     #[command(add = Syntax::new().phrase("del delete drop", "cluster"))]
+    #[command(args = Added::arguments::<ClusterOptions>())]
     Cluster {
         #[command(flatten)]
         of: NamedCluster,
@@ -52,6 +53,13 @@ pub enum Args {
     },
 }
 
+#[derive(Debug, clap::Args)]
+struct ClusterOptions {
+    /// Leave out hosts that do not answer; their nodes stay installed
+    #[arg(long)]
+    allow_silent: bool,
+}
+
 fn syntax() -> Syntax {
     Syntax::new()
         .by_default("cluster")
@@ -60,7 +68,8 @@ fn syntax() -> Syntax {
         .search("uninstall teardown purge wipe")
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
+    let allow_silent = matches!(args, Args::Cluster { .. }) && added.get::<ClusterOptions>()?.allow_silent;
     let (target, with_roots) = match args {
         Args::Cluster { of: NamedCluster { name }, with_slaves, with_programs } => {
             (DestroyTarget::Cluster { name, with_slaves }, with_programs)
@@ -70,8 +79,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let hosts = target.hosts(&session.inventory()?).map_err(operation::refused("destroy"))?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let request = DestroyRequest { operation: operation::begin(session), target, with_roots };
-    let plan = plan::destroy(&inventory, &observed, &request).map_err(operation::refused("destroy"))?;
-    let forgotten = request.target.nodes(&inventory).map_err(operation::refused("destroy"))?;
+    let plan = plan::destroy_with(&inventory, &observed, &request, allow_silent)
+        .map_err(operation::refused("destroy"))?;
+    let mut forgotten = request.target.nodes(&inventory).map_err(operation::refused("destroy"))?;
+    forgotten.retain(|node| inventory.host_of(node).is_none_or(|host| observed.facts(&host).is_some()));
     // Revocations are permanent, so the copy stays correct if the operator declines the plan.
     if !session.settings.dry_run
         && let DestroyTarget::Cluster { name, .. } = &request.target

@@ -10,7 +10,7 @@ use super::cluster_state::is_up;
 use super::forecast::Draft;
 use super::header::ring_version;
 use super::ownership::ownership_refusal;
-use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
+use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, RecordedFact, Refusal};
 use crate::edit::forget_deployed;
 use crate::model::{Inventory, NodeName};
@@ -105,6 +105,17 @@ pub fn destroy(
     observed: &ObservedState,
     request: &DestroyRequest,
 ) -> Result<Plan, PlanRefusals> {
+    destroy_with(inventory, observed, request, false)
+}
+
+/// Like [`destroy`]. With `allow_silent`, it leaves out the hosts that do not answer. Their nodes stay
+/// recorded as installed, so the cluster cannot be created again beside a server that may come back.
+pub fn destroy_with(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &DestroyRequest,
+    allow_silent: bool,
+) -> Result<Plan, PlanRefusals> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
     let mut observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
@@ -117,7 +128,18 @@ pub fn destroy(
             refusals.extend(Refusal::hidden(inventory, observed, &place.node));
         }
     }
-    PlanRefusals::unless_empty(refusals)?;
+    let (nodes, silent): (Vec<_>, Vec<_>) =
+        nodes.into_iter().partition(|node| !is_silent(inventory, observed, node));
+    let can_remove = observed_nodes.iter().any(|place| place.view().marker.is_some());
+    let mut left_out = if allow_silent && can_remove { leave_out_silent(&mut refusals) } else { Vec::new() };
+    PlanRefusals::unless_empty(refusals).map_err(|mut refused| {
+        if can_remove {
+            return refused.with_silent_hint(&request.operation);
+        }
+        refused.instead.extend(forget_advice(&silent));
+        refused
+    })?;
+    left_out.extend(forget_advice(&silent));
 
     if request.with_roots {
         root_steps(&mut steps, &observed_nodes);
@@ -127,12 +149,15 @@ pub fn destroy(
     plan.target = forget_deployed(inventory, &nodes).inventory.generation;
     plan.steps = steps.into_numbered();
     plan.undo = "none".into();
+    plan.accepted.partial_stop = silent.iter().any(NodeName::is_server);
+    plan.impact.extend(left_out);
     match &request.target {
         DestroyTarget::Slave { id } => {
             plan.impact.push(format!("removes slave {id} and its listeners; a slave holds no data"));
             plan.impact
                 .push(format!("slave {id} stays registered; unregister slave --id {id} removes the entry"));
         }
+        DestroyTarget::Cluster { .. } if plan.accepted.partial_stop => {}
         DestroyTarget::Cluster { name, .. } if !plan.recorded(RecordedFact::Removed).is_empty() => {
             plan.impact.push(format!(
                 "{name} stays registered; deploy and start create it again, unregister cluster -n {name} removes the entry"
@@ -142,6 +167,21 @@ pub fn destroy(
         DestroyTarget::Cluster { .. } => {}
     }
     plan.check(inventory, observed)
+}
+
+fn is_silent(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> bool {
+    inventory.host_of(node).is_some_and(|host| observed.facts(&host).is_none())
+}
+
+/// Returns the commands that remove the nodes of lost hosts from the inventory, slaves first.
+fn forget_advice(silent: &[NodeName]) -> impl Iterator<Item = String> {
+    let slaves = silent.iter().filter_map(|node| match node {
+        NodeName::Slave(_, id) => Some(format!("slave --id {id}")),
+        NodeName::Server(..) => None,
+    });
+    let cluster =
+        silent.iter().find(|node| node.is_server()).map(|node| format!("cluster -n {}", node.cluster()));
+    slaves.chain(cluster).map(|target| format!("if the host is lost for good: unregister {target} --forget"))
 }
 
 /// Says which slaves can use the cluster if it is created again.

@@ -105,7 +105,7 @@ pub use check::{RepairRequest, mend};
 pub use converge::{ConvergeRequest, converge};
 pub use deploy::{CLOCK_OFFSET_MAX_MS, DeployRequest, deploy};
 pub(crate) use deploy::{exposure_refusals, restart_command};
-pub use destroy::{DestroyRequest, DestroyTarget, destroy};
+pub use destroy::{DestroyRequest, DestroyTarget, destroy, destroy_with};
 pub use diff::unified;
 use dkc_base::ids::{HostAddress, RingVersion};
 pub use header::Operation;

@@ -357,6 +357,29 @@ fn destroy_spares_used_and_foreign_nodes() {
 }
 
 #[test]
+fn destroy_names_a_way_past_lost_hosts() {
+    let (inventory, mut observed) = running();
+    let request = DestroyRequest {
+        operation: operation("destroy c0"),
+        target: DestroyTarget::Cluster { name: "c0".parse().unwrap(), with_slaves: true },
+        with_roots: false,
+    };
+    lab::silence(&mut observed, "10.77.0.13");
+    let refusals = plan::destroy(&inventory, &observed, &request).unwrap_err();
+    assert_eq!(refusals.instead, ["or without these hosts: destroy c0 --allow-silent"]);
+    let plan = plan::destroy_with(&inventory, &observed, &request, true).unwrap();
+    let forget = |target: &str| format!("if the host is lost for good: unregister {target} --forget");
+    assert!(plan.confirm.is_some() && plan.impact.contains(&forget("cluster -n c0")), "{plan:?}");
+    assert!(plan.nodes().contains(&node(1)) && !plan.nodes().contains(&node(2)));
+    // A plan without steps would look like a success.
+    for host in ["10.77.0.11", "10.77.0.12", "10.77.0.21"] {
+        lab::silence(&mut observed, host);
+    }
+    let refusals = plan::destroy_with(&inventory, &observed, &request, true).unwrap_err();
+    assert_eq!(refusals.instead, ["slave --id 0", "cluster -n c0"].map(forget));
+}
+
+#[test]
 fn a_slave_without_a_pair_is_not_started() {
     let (inventory, observed) = deployed();
     let request = dkc_inventory::edit::UnregisterPair { id: SlaveId(0), listen: None };
