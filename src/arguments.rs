@@ -61,6 +61,11 @@ impl Added {
         line.subcommand().map_or_else(|| Added(line.clone()), |(_, below)| Added::of_line(below))
     }
 
+    /// Returns the values of any argument of the running command, as they were typed.
+    pub fn words(&self, argument: &str) -> Vec<String> {
+        self.0.get_raw(argument).into_iter().flatten().map(|word| word.to_string_lossy().into()).collect()
+    }
+
     /// `T` must be a type that the running command lists.
     pub fn get<T: Args>(&self) -> Result<T, CommandError> {
         T::from_arg_matches(&self.0).map_err(|error| CommandError::bug(error.to_string()))

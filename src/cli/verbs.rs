@@ -135,7 +135,7 @@ verbs! {
     Join(join::Args) => join::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
     Adopt(adopt::Args) => adopt::run, |_| Local(DryRun), &[Unknown, Refused, Busy, Unreachable];
-    Fetch(fetch::Args) => fetch::run, |_| Local(DryRun), SYNC;
+    Fetch(fetch::Args) + added => fetch::run, |_| Local(DryRun), SYNC;
     Resume(resume::Args) => resume::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
     Use(r#use::Args) => r#use::run, |_| Read(DryRun), &[Unknown];

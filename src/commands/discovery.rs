@@ -18,7 +18,7 @@ use dkc_inventory::enrolled::unknown_slaves;
 use dkc_inventory::model::{Host, Inventory, NodeName};
 use dkc_inventory::observed::{HostView, ObservedState};
 use records::RecordedHosts;
-use records::read_records;
+pub use records::{is_free_name, read_records};
 
 use crate::error::CommandError;
 use crate::observe::Scope;

@@ -1,25 +1,29 @@
 //! `fetch` brings the inventory up to date with its clusters, or rebuilds a lost one from the hosts.
 
+mod named;
+
 use std::collections::BTreeSet;
 
 use dkc_base::ids::HostAddress;
 use dkc_inventory::edit::{self, RegisterHosts};
 use dkc_inventory::model::{Host, Inventory};
 use dkc_inventory::observed::{HostView, ObservedState};
+use named::NamedHosts;
 
 use super::discovery::{Search, default_login, discover};
-use crate::arguments::ClusterNameFilter;
+use crate::arguments::{Added, ClusterNameFilter};
 use crate::error::{CommandError, codes};
 use crate::operation;
 use crate::session::Session;
 use crate::syntax::{Mark, Syntax};
 use crate::ui::{Format, Listing, numbers};
+use crate::world::names::SshAlias;
 
 /// Adopt other operators' changes, or rebuild the inventory from hosts
 ///
 /// Without hosts, fetch asks the hosts of the registered clusters, and adopts the servers, slaves, parameters
 /// and pairs that others have changed. These can replace a change of yours that is not deployed yet, so try
-/// --dry-run first. New hosts get the login of the cluster's first host.
+/// --dry-run first. New hosts get the names and logins that are recorded on the servers' hosts.
 ///
 /// With hosts, fetch reads the configuration of every node on them, and the ring from running servers. From
 /// these it registers clusters, with their identity, members and parameters, and slaves. The hosts of other
@@ -34,12 +38,12 @@ use crate::ui::{Format, Listing, numbers};
 )]
 #[command(add = Syntax::new().mark(Mark::AnyHosts).search("discover"))]
 pub struct Args {
-    /// Hosts on which nodes are installed (default: all hosts of the registered clusters)
-    #[arg(value_name = "HOST", add = crate::complete::hosts())]
+    /// Hosts with nodes, as [USER@]HOST or SSH aliases (default: all hosts of the registered clusters)
+    #[arg(value_name = "HOST", value_parser = host_name, add = crate::complete::hosts())]
     pub hosts: Vec<HostAddress>,
     #[command(flatten)]
     pub of: ClusterNameFilter,
-    /// Login user (default: dkc)
+    /// Login user (default: the user that ssh would use, or dkc)
     #[arg(short = 'u', long, value_name = "USER")]
     pub user: Option<String>,
     /// SSH port (default: 22)
@@ -48,7 +52,7 @@ pub struct Args {
     /// Pin the key a host presents at first contact without asking
     #[arg(long)]
     pub accept_new: bool,
-    /// Data directory on the hosts (default: /var/lib/dkc, or ~/.local/share/dkc)
+    /// Data directory on the hosts (default: where the login user's nodes are)
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
     /// This is the local machine: read without SSH
@@ -59,20 +63,77 @@ pub struct Args {
     pub follow: bool,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let named: BTreeSet<HostAddress> = args.hosts.iter().cloned().collect();
-    let inventory = with_hosts(&session.inventory()?, &args, &named)?;
+fn host_name(word: &str) -> Result<HostAddress, String> {
+    let name = word.rsplit_once('@').filter(|(user, _)| !user.is_empty()).map_or(word, |(_, name)| name);
+    name.parse::<HostAddress>().map_err(|error| error.to_string())
+}
+
+pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
+    let NamedHosts { inventory, addresses: named } = named_hosts(session, &args, added).await?;
     let also = if named.is_empty() { registered_hosts(&inventory, &args)? } else { BTreeSet::new() };
     let follow = (args.follow || named.is_empty())
         .then(|| with_login_options(&args, default_login(&inventory, named.iter().chain(&also))));
     let search = Search { inventory, named: named.clone(), also, cluster: args.of.name.as_ref(), follow };
     let found = discover(session, search).await?.fetch;
     check_answers(session, &found.observed, &named)?;
+    // A script may use `--data-dir` to ask whether a directory has nodes.
+    if !named.is_empty() && args.data_dir.is_none() {
+        check_nodes_found(&found.observed)?;
+    }
     if !named.is_empty() || session.settings.output.is_some() {
         show(session, &found.observed);
     }
     // Apply the edit to the current inventory, which another process may have changed meanwhile.
     session.edit(|inventory| edit::fetch(inventory, &found))
+}
+
+/// Logs in to the named hosts, and finds their nodes.
+async fn named_hosts(session: &mut Session, args: &Args, added: &Added) -> Result<NamedHosts, CommandError> {
+    let saved = session.inventory()?;
+    if args.local || args.hosts.is_empty() {
+        let addresses = args.hosts.iter().cloned().collect();
+        return Ok(NamedHosts { inventory: with_hosts(&saved, args, &addresses)?, addresses });
+    }
+    let mut named = NamedHosts { inventory: saved, addresses: BTreeSet::new() };
+    for (name, word) in args.hosts.iter().zip(added.words("hosts")) {
+        let mut hosts = named.inventory.hosts.iter();
+        let known = hosts.find(|(address, host)| *address == name || host.ssh_alias.as_ref() == Some(name));
+        let config = SshAlias::settings(name);
+        let configured = || config.as_ref()?.host_name.parse().ok();
+        let address = known.map(|(address, _)| address.clone()).or_else(configured).unwrap_or(name.clone());
+        if named.inventory.host(&address).is_none() {
+            let user = word.rsplit_once('@').map(|(user, _)| user.to_owned()).or(args.user.clone());
+            let request = RegisterHosts {
+                hosts: vec![address.clone()],
+                user: user.or_else(|| config.as_ref()?.user.clone()),
+                port: args.port.or_else(|| config.as_ref()?.port),
+                accept_new: args.accept_new,
+                data_dir: args.data_dir.clone(),
+                ..RegisterHosts::default()
+            };
+            named.inventory = edit::register_hosts(&named.inventory, &request)?.inventory;
+            let alias = Some(name.clone()).filter(|name| *name != address);
+            named.inventory.hosts.entry(address.clone()).and_modify(|host| host.ssh_alias = alias);
+        }
+        named.addresses.insert(address);
+    }
+    let options = [
+        args.of.name.as_ref().map(|name| format!(" -n {name}")),
+        args.follow.then(|| " --follow".into()),
+        args.accept_new.then(|| " --accept-new".into()),
+    ];
+    named.locate(session, &format!("fetch{}", String::from_iter(options.into_iter().flatten()))).await?;
+    Ok(named)
+}
+
+fn check_nodes_found(observed: &ObservedState) -> Result<(), CommandError> {
+    let answers = || observed.hosts.iter().filter_map(|(host, view)| Some((host, view.facts()?)));
+    if answers().any(|(_, facts)| facts.nodes.values().any(|view| view.exists)) {
+        return Ok(());
+    }
+    Err(named::no_nodes(answers()).next(
+        "name the user who installed the nodes with --user, or their directory with --data-dir\nhelp fetch",
+    ))
 }
 
 /// Returns the hosts of the selected cluster, or of all clusters.

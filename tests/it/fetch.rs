@@ -1,6 +1,12 @@
-//! Tests that `fetch` rebuilds a working inventory from the data on the nodes after the inventory is lost.
+//! Tests that `fetch` rebuilds a working inventory from the data on the nodes, and that dkc records the
+//! facts about hosts which it needs for that.
 
 use crate::loopback::Loopback;
+use crate::support::lab::Lab;
+use crate::support::program::preinstall;
+use crate::support::{STATE_WAIT_MAX, wait_for};
+
+const ROOT: &str = "/home/cloud-user/.local/share/dkc";
 
 #[test]
 fn an_inventory_that_was_lost_is_rebuilt_and_works() {
@@ -34,4 +40,68 @@ fn an_inventory_that_was_lost_is_rebuilt_and_works() {
     std::fs::rename(&kept, &authority).expect("moved back");
     assert!(loopback.ok("status --drift --exit-code").contains("no drift"));
     loopback.ok("status cluster --short");
+}
+
+#[test]
+fn hosts_behind_nat_are_recorded_and_found_again() {
+    let lab = Lab::up_strict_cloud(2);
+    for host in ["h1", "h2"] {
+        lab.run(&["as", "cloud-user", host, "mkdir", "-p", ROOT]).ok();
+        preinstall(&lab.path_on(host, ROOT));
+    }
+    lab.dkc("register host --accept-new --user cloud-user 10.77.0.11 10.77.0.12").ok();
+    let names = "for n in 1 2; do sed -i \"/^  10.77.0.1$n:/a\\    ssh_alias: h$n\" inventory.yaml; \
+                 echo \"10.77.0.1$n: {name: h$n, ssh_address: h$n}\" >> host-details.yaml; done";
+    lab.sh("admin", &format!("cd /root/inventory; {names}")).ok();
+    lab.dkc("launch cluster -n c0 h1 --slaves h2 --accept-new --yes").ok().never_says("recorded the data");
+    lab.dkc("modify host --zone b 10.77.0.12").ok();
+    lab.dkc("register pair --id 0 --protocol redis --one-slot --listen 0.0.0.0:6380 --password").ok();
+    lab.dkc("deploy --yes").ok();
+    lab.dkc("tls show -n c0 -o json").ok().says("\"h2\"");
+    a_colleague_gets_the_same_hosts(&lab);
+    an_old_inventory_is_completed_by_its_next_change(&lab);
+    a_server_below_a_mount_is_not_lost(&lab);
+}
+
+fn a_colleague_gets_the_same_hosts(lab: &Lab) {
+    let colleague = |line: &str| lab.dkc(&format!("--inventory /tmp/colleague {line}"));
+    let account = "useradd -m -p '*' bob && cp -r ~cloud-user/.ssh ~bob/ && chown -R bob ~bob/.ssh";
+    lab.sh("h1", &format!("{account} && chmod 700 ~cloud-user")).ok();
+    let advice = format!("fetch --follow --accept-new --data-dir {ROOT} cloud-user@h1");
+    let refused = colleague("fetch --follow --accept-new bob@h1").exits(3);
+    refused.says("looked in /home/bob/.local/share/dkc as bob").says(&advice);
+    wait_for("the slave to be found", STATE_WAIT_MAX, || {
+        colleague(&advice).ok().stdout.contains("c0-slave0").then_some(())
+    });
+    assert_eq!(colleague("show cluster --spec").ok().stdout, lab.dkc("show cluster --spec").ok().stdout);
+    colleague("show host h2").ok().says(ROOT);
+    lab.sh("admin", "diff /root/inventory/host-details.yaml /tmp/colleague/host-details.yaml").ok();
+    lab.sh("admin", "cp -r /root/inventory/authority /tmp/colleague/").ok();
+    colleague("deploy --dry-run --exit-code").ok();
+}
+
+fn an_old_inventory_is_completed_by_its_next_change(lab: &Lab) {
+    let files = "/root/inventory/inventory.yaml /root/inventory/host-details.yaml";
+    let read = || lab.sh("admin", &format!("grep -hv ^generation: {files}")).ok().stdout;
+    let complete = read();
+    lab.sh("admin", &format!("sed -i '/ data_dir:/d; / machine:/d' {files}")).ok();
+    let old = read();
+    lab.sh("h1", "install -d -o cloud-user /var/lib/dkc").ok();
+    for line in ["data set -n c0 k v", "status", "deploy --yes", "restart cluster -n c0 --dry-run"] {
+        lab.dkc(line).ok().never_says("lost its data");
+    }
+    assert_eq!(read(), old);
+    lab.dkc("tls rotate -n c0 --yes").ok().says("recorded the data directory of 2 hosts");
+    assert_eq!(read(), complete);
+}
+
+fn a_server_below_a_mount_is_not_lost(lab: &Lab) {
+    lab.sh("h1", &format!("mount -t tmpfs -o mode=755,uid=2000 none {ROOT}")).ok();
+    for line in ["status", "recover -n c0 --dry-run", "rescue -n c0 --no 0 --dry-run", "deploy --dry-run"] {
+        let output = lab.dkc(line).says("answers on port 8020").says("unmount it");
+        output.never_says("lost").never_says("destroy").never_says("another machine");
+    }
+    lab.dkc("destroy cluster -n c0 --with-slaves --dry-run").exits(4).says("unmount it");
+    lab.sh("admin", "sed -i 's/machine: .*/machine: abcd/' /root/inventory/host-details.yaml").ok();
+    lab.dkc("status").says("10.77.0.11 is another machine").never_says("10.77.0.12 is another machine");
 }

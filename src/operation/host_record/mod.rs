@@ -16,6 +16,7 @@ use crate::world::{Host, HostDetails, Input, Script, WorldError};
 
 const WRITE: &str = include_str!("scripts/write.sh");
 const READ: &str = include_str!("scripts/read.sh");
+const FIND_ROOTS: &str = include_str!("scripts/find_roots.sh");
 
 pub const SCRIPT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The limit for all records of one host. An entry has about 200 bytes.
@@ -109,6 +110,27 @@ impl HostRecord {
         record.hosts.retain(RecordedHost::is_valid);
         Some(record)
     }
+
+    pub fn own_entry(&self) -> Option<&RecordedHost> {
+        self.hosts.iter().find(|host| host.address == self.own)
+    }
+}
+
+/// A data directory with nodes, which may belong to another user than the login's.
+pub struct FoundRoot {
+    pub owner: String,
+    pub path: String,
+}
+
+pub async fn find_roots(host: &Host) -> Result<Vec<FoundRoot>, WorldError> {
+    let text = host.must(Script::new("the search for nodes", FIND_ROOTS, &[], SCRIPT_TIMEOUT)).await?.text();
+    let parse = |line: &str| {
+        let (owner, path) = line.split_once('\t')?;
+        let entry =
+            HostEntry { user: owner.into(), data_dir: Some(path.into()), ..HostEntry::with_defaults() };
+        is_valid_host(&entry).then(|| FoundRoot { owner: owner.into(), path: path.into() })
+    };
+    Ok(text.lines().filter_map(parse).collect())
 }
 
 #[cfg(test)]
