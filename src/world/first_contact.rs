@@ -1,7 +1,7 @@
 //! Handles the first contact with several hosts. It fetches their keys before any login, and asks the
 //! operator once about all of them.
 //!
-//! *Invariant:* a key is accepted here only after the operator has seen its fingerprint.
+//! *Invariant:* a key is accepted here only if the operator has seen its fingerprint, or ssh trusts it.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use dkc_base::ids::HostAddress;
 use dkc_inventory::model;
 use futures::StreamExt;
 
-use super::login::KeyVerdict;
-use super::{Host, World};
+use super::login::{KeyVerdict, Login};
+use super::{Host, World, master};
 
 /// Number of hosts whose keys are fetched concurrently.
 const CONCURRENT_HOSTS_MAX: usize = 16;
@@ -21,8 +21,42 @@ impl World {
     /// Returns the connection to a host if the first contact has been made. It never logs in.
     pub(crate) async fn connected(&self, address: &HostAddress) -> Option<Host> {
         let slot = self.hosts.lock().get(address)?.clone();
-        let host = slot.lock().await.clone()?;
+        let (host, _) = slot.lock().await.clone()?;
         host.is_alive().await.then_some(host)
+    }
+
+    /// Accepts the host's key if the operator's `known_hosts` has it. Returns `Some(false)` if that file has
+    /// only other keys for the host.
+    pub(crate) async fn adopt_key_from_ssh(&self, address: &HostAddress, host: &model::Host) -> Option<bool> {
+        if host.accept_new || !host.host_key.is_empty() || self.prompts.has_accepted(address) {
+            return None;
+        }
+        let login = |host| Login::host_key_only(address.clone(), host, self.prompts.clone());
+        let known = master::configuration(&login(host), host.port).await.known_keys(false).await;
+        let pinned = model::Host { host_key: Some(known).filter(|keys| !keys.is_empty())?, ..host.clone() };
+        let login = login(&pinned);
+        master::look_at_key(self.new_connection_files().ok()?, login.clone(), host.port).await.ok()?;
+        Some(login.matched_pin().inspect(|key| self.prompts.accept_key(address, key)).is_some())
+    }
+
+    pub(crate) fn accepted_key(&self, address: &HostAddress) -> Option<String> {
+        self.prompts.accepted_key(address)
+    }
+
+    /// Closes the connection to a new host, and keeps its key and its password for its final address.
+    pub(crate) async fn rename(&self, provisional: &HostAddress, address: &HostAddress) {
+        self.disconnect(provisional).await;
+        self.disconnect(address).await;
+        self.prompts.copy_answers(provisional, address);
+    }
+
+    pub(crate) fn is_interactive(&self) -> bool {
+        self.prompts.is_interactive()
+    }
+
+    /// Asks a question about a login. The default answer is yes.
+    pub(crate) async fn confirm(&self, question: String) -> bool {
+        self.prompts.ask(question, true).await
     }
 
     /// Asks about all new keys of these hosts in one question. Declined keys are not asked about again during

@@ -25,8 +25,9 @@ pub const JUMP_KEY_ARGUMENT: &str = "jump-key";
 pub struct SshConfig {
     /// The name for which ssh was asked.
     pub(super) destination: String,
-    pub(crate) hostname: String,
-    pub(crate) port: u16,
+    pub(super) hostname: String,
+    port: u16,
+    host_key_alias: Option<String>,
     proxy_jump: Option<String>,
     /// The operator configured a `ProxyCommand`.
     pub has_proxy_command: bool,
@@ -63,21 +64,23 @@ impl SshConfig {
 
     /// Returns this host's fingerprints from the operator's known_hosts files. `are_revoked` selects the
     /// revoked keys or the valid keys.
-    async fn known_keys(&self, are_revoked: bool) -> Vec<String> {
+    pub(super) async fn known_keys(&self, are_revoked: bool) -> Vec<String> {
         let may_have = |file: &&String| {
             std::fs::read(file)
                 .is_ok_and(|text| !are_revoked || String::from_utf8_lossy(&text).contains("@revoked"))
         };
         let (files, mut keys): (Vec<_>, _) =
             (self.known_hosts_files.iter().filter(may_have).collect(), Vec::new());
+        let name = self.host_key_alias.clone().unwrap_or_else(|| ssh_name(&self.hostname, self.port));
         for file in files {
             let mut command = tokio::process::Command::new("ssh-keygen");
-            command.args(["-l", "-F", &ssh_name(&self.hostname, self.port), "-f", file]);
+            command.args(["-l", "-F", &name, "-f", file]);
             command.stdin(std::process::Stdio::null()).kill_on_drop(true);
             if let Ok(Ok(output)) = tokio::time::timeout(MASTER_TIMEOUT, command.output()).await {
                 let stdout = String::from_utf8_lossy(&output.stdout);
-                let found =
-                    stdout.split("# Host ").filter(|found| found.contains(" REVOKED\n") == are_revoked);
+                let found = stdout
+                    .split("# Host ")
+                    .filter(|found| found.contains(" REVOKED\n") == are_revoked && !found.contains(" CA\n"));
                 keys.extend(
                     found
                         .filter_map(|found| found.split_whitespace().find(|word| word.starts_with("SHA256:")))
@@ -104,6 +107,7 @@ impl SshConfig {
         for (name, value) in configuration.lines().filter_map(|line| line.split_once(' ')) {
             match name {
                 "hostname" => own.hostname = value.to_owned(),
+                "hostkeyalias" => own.host_key_alias = Some(value.to_owned()),
                 "port" => own.port = value.parse().unwrap_or(DEFAULT_SSH_PORT),
                 "proxyjump" if value != "none" => own.proxy_jump = Some(value.to_owned()),
                 "proxycommand" => own.has_proxy_command |= value != "none",

@@ -78,8 +78,8 @@ struct LoginCache {
     by_user: BTreeMap<String, Secret>,
     /// The first password that sudo accepted for each user.
     of_sudo: BTreeMap<String, Secret>,
-    /// The last password typed for each jump host, keyed by ssh's prompt. Many hosts may share a jump host.
-    by_jump_prompt: BTreeMap<String, Secret>,
+    /// The last password of each jump host and the last passphrase of each key, by ssh's prompt.
+    by_prompt: BTreeMap<String, Secret>,
     /// Hosts that refused a password. The operator is asked again for these.
     refused: BTreeSet<HostAddress>,
     /// Hosts that the command needs but has not opened yet, with their users.
@@ -156,6 +156,22 @@ impl LoginPrompts {
         self.cache().accepted_keys.contains_key(address)
     }
 
+    pub(super) fn accepted_key(&self, address: &HostAddress) -> Option<String> {
+        self.cache().accepted_keys.get(address).cloned()
+    }
+
+    /// Offers an accepted key for pinning again, and returns whether there is one.
+    pub(super) fn learn_accepted_key(&self, address: &HostAddress) -> bool {
+        self.accepted_key(address).inspect(|key| self.accept_key(address, key)).is_some()
+    }
+
+    pub(super) fn copy_answers(&self, from: &HostAddress, to: &HostAddress) {
+        let known = &mut *self.cache();
+        known.learned_keys.remove(from);
+        known.accepted_keys.extend(known.accepted_keys.get(from).cloned().map(|key| (to.clone(), key)));
+        known.by_host.extend(known.by_host.get(from).cloned().map(|secret| (to.clone(), secret)));
+    }
+
     /// Forgets which keys were declined, so that a new command asks about them again.
     pub fn begin_meeting(&self) {
         let mut known = self.cache();
@@ -183,7 +199,7 @@ impl LoginPrompts {
         self.cache().declined_keys.contains(address)
     }
 
-    fn accept_key(&self, address: &HostAddress, fingerprint: &str) {
+    pub(super) fn accept_key(&self, address: &HostAddress, fingerprint: &str) {
         let mut known = self.cache();
         known.accepted_keys.insert(address.clone(), fingerprint.into());
         known.learned_keys.insert(address.clone(), fingerprint.into());
@@ -206,7 +222,7 @@ impl LoginPrompts {
         tokio::task::spawn_blocking(move || asker.secret(&prompt)).await.ok().flatten()
     }
 
-    async fn ask(&self, question: String, default: bool) -> bool {
+    pub(super) async fn ask(&self, question: String, default: bool) -> bool {
         let asker = self.asker.clone();
         tokio::task::spawn_blocking(move || asker.confirm(&question, default)).await.unwrap_or(false)
     }
@@ -234,6 +250,7 @@ pub struct Login {
     accept_new: bool,
     /// Whether to stop after the host has presented its key, without logging in.
     is_host_key_only: bool,
+    pub(super) may_ask_password: bool,
     prompts: Arc<LoginPrompts>,
     /// The jump hosts on the route to the host, in order.
     route: OnceLock<Vec<Hop>>,
@@ -268,10 +285,12 @@ struct State {
     revoked: Vec<String>,
     revocation: Option<String>,
     verdict: Option<KeyVerdict>,
+    matched_pin: Option<String>,
     /// The jump host whose key was refused, and why.
     jump_verdict: Option<(String, KeyVerdict)>,
     password: Option<SentPassword>,
     is_retry: bool,
+    passphrase_prompts: Vec<String>,
     prompt_guard: Option<OwnedMutexGuard<()>>,
     /// Passwords sent to jump hosts in this attempt. If the same prompt comes again, the password was
     /// refused.
@@ -287,6 +306,15 @@ struct SentPassword {
 impl Login {
     pub fn new(address: HostAddress, host: &model::Host, prompts: Arc<LoginPrompts>) -> Arc<Self> {
         Arc::new(Self::with_options(address, host, prompts, false))
+    }
+
+    pub(super) fn with_password_choice(
+        address: HostAddress,
+        host: &model::Host,
+        prompts: Arc<LoginPrompts>,
+        may_ask_password: bool,
+    ) -> Arc<Self> {
+        Arc::new(Login { may_ask_password, ..Self::with_options(address, host, prompts, false) })
     }
 
     /// Creates a login that stops once the host has presented its key.
@@ -306,7 +334,7 @@ impl Login {
         prompts: Arc<LoginPrompts>,
         is_host_key_only: bool,
     ) -> Self {
-        let accepted = prompts.cache().accepted_keys.get(&address).cloned();
+        let accepted = prompts.accepted_key(&address).filter(|_| !is_host_key_only);
         let pins =
             if host.host_key.is_empty() { accepted.into_iter().collect() } else { host.host_key.clone() };
         Login {
@@ -317,6 +345,7 @@ impl Login {
             pins,
             accept_new: host.accept_new,
             is_host_key_only,
+            may_ask_password: true,
             prompts,
             route: OnceLock::new(),
             ssh: AtomicU32::new(0),
@@ -370,6 +399,10 @@ impl Login {
 
     pub fn verdict(&self) -> Option<KeyVerdict> {
         self.state().verdict.clone()
+    }
+
+    pub(super) fn matched_pin(&self) -> Option<String> {
+        self.state().matched_pin.clone()
     }
 
     pub fn password_was_refused(&self) -> bool {
@@ -462,6 +495,7 @@ impl Login {
             if is_pinned || self.note_other_key(None, kind) {
                 self.state().verdict = Some(verdict);
             }
+            self.state().matched_pin = is_pinned.then(|| fingerprint.into());
             return is_pinned && !self.is_host_key_only;
         }
         if self.is_host_key_only {
@@ -563,7 +597,10 @@ impl Login {
         }
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let answer = if is_our_password_prompt(prompt) {
-            if is_jump_host { self.jump_password(prompt.trim()).await } else { self.password().await }
+            if is_jump_host { self.shared_secret(prompt.trim()).await } else { self.password().await }
+        } else if prompt.starts_with("Enter passphrase for key") && !is_jump_host {
+            self.state().passphrase_prompts.push(prompt.trim().to_owned());
+            self.shared_secret(prompt.trim()).await
         } else {
             self.other_question(prompt, is_confirmation).await
         };
@@ -571,15 +608,16 @@ impl Login {
         answer
     }
 
-    async fn jump_password(&self, prompt: &str) -> Option<String> {
+    /// Answers a prompt that many logins get: for a jump host's password, or for the passphrase of a key.
+    async fn shared_secret(&self, prompt: &str) -> Option<String> {
         let _one_at_a_time = self.prompts.prompt_lock.lock().await;
         let refused = self.state().given_to_jump_hosts.get(prompt).cloned();
-        let typed = self.prompts.cache().by_jump_prompt.get(prompt).cloned();
+        let typed = self.prompts.cache().by_prompt.get(prompt).cloned();
         let secret = match typed.filter(|typed| Some(typed) != refused.as_ref()) {
             Some(secret) => secret,
             None => self.prompts.ask_secret(format!("[{}] {prompt}", self.address)).await?,
         };
-        self.prompts.cache().by_jump_prompt.insert(prompt.to_owned(), secret.clone());
+        self.prompts.cache().by_prompt.insert(prompt.to_owned(), secret.clone());
         self.state().given_to_jump_hosts.insert(prompt.to_owned(), secret.clone());
         Some(secret.reveal().to_owned())
     }
@@ -608,7 +646,7 @@ impl Login {
         Some(text)
     }
 
-    /// Passes any other prompt of ssh to the operator, such as one for a passphrase or a one-time code.
+    /// Passes any other prompt of ssh to the operator, such as one for a one-time code.
     async fn other_question(&self, prompt: &str, is_confirmation: bool) -> Option<String> {
         let _one_at_a_time = self.prompts.prompt_lock.lock().await;
         let wants_yes_or_no = is_confirmation || prompt.contains("(yes/no");
@@ -659,6 +697,10 @@ impl Login {
         let mut state = self.state();
         let mut known = self.prompts.cache();
         known.expected.remove(&self.address);
+        // ssh asks for a passphrase only once, so a wrong one shows only as a failed login.
+        for prompt in std::mem::take(&mut state.passphrase_prompts) {
+            known.by_prompt.remove(&prompt);
+        }
         if state.password.take().is_some() {
             known.by_host.remove(&self.address);
             known.refused.insert(self.address.clone());

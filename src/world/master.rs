@@ -101,7 +101,7 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
 
 /// Reads the operator's configuration for the host. A recorded SSH address gives way to an alias that the
 /// configuration defines, because the operator updates the alias when a public address changes.
-async fn configuration(login: &Login, port: u16) -> SshConfig {
+pub(super) async fn configuration(login: &Login, port: u16) -> SshConfig {
     let (user, port) = (Some(login.user.as_str()), non_default_port(port));
     let name = login.alias.as_ref().unwrap_or(&login.address);
     let own = SshConfig::of(name.as_str(), user, port).await;
@@ -216,6 +216,9 @@ fn master_command(
     command.env(askpass::SOCKET_VARIABLE, askpass_socket).env_remove("DISPLAY");
     // Set this even without a terminal. The ssh of a jump host ignores BatchMode and would prompt directly.
     command.env("SSH_ASKPASS", &program).env("SSH_ASKPASS_REQUIRE", "force");
+    if !login.may_ask_password {
+        command.args(["-o", "PasswordAuthentication=no", "-o", "KbdInteractiveAuthentication=no"]);
+    }
     if let Some(file) = &login.details.identity_file {
         command.arg("-i").arg(file);
     }

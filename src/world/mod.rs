@@ -49,6 +49,7 @@ pub use login::NoAsker;
 pub use login::{Asker, Secret};
 use parking_lot::Mutex;
 pub use root_access::RootAccess;
+pub(crate) use ssh_options::options_of_every_connection;
 use tokio::io::AsyncReadExt;
 
 /// Timeout of a short remote step. It is long enough for a loaded host and short enough for a waiting
@@ -255,10 +256,22 @@ pub async fn knock(address: &HostAddress, port: u16, limit: Duration) -> SshPort
     }
 }
 
+/// The settings with which a connection was opened.
+#[derive(Clone, PartialEq)]
+struct Way {
+    user: String,
+    port: u16,
+    is_local: bool,
+    ssh_address: Option<HostAddress>,
+    identity_file: Option<PathBuf>,
+}
+
+type Slot = tokio::sync::Mutex<Option<(Host, Way)>>;
+
 /// Opens and caches the connections to hosts. Each session has one, and calls [`World::close`] at its end.
 pub struct World {
     prompts: Arc<login::LoginPrompts>,
-    hosts: Mutex<BTreeMap<HostAddress, Arc<tokio::sync::Mutex<Option<Host>>>>>,
+    hosts: Mutex<BTreeMap<HostAddress, Arc<Slot>>>,
     private_dir: Mutex<Option<PathBuf>>,
     next_serial: AtomicU64,
     inventory_id: Mutex<String>,
@@ -278,29 +291,58 @@ impl World {
     /// Announces the hosts that a command needs, so a password can be offered to all of them.
     pub fn expect<'a>(&self, hosts: impl Iterator<Item = (&'a HostAddress, &'a model::Host)>) {
         let open = self.hosts.lock();
-        let waiting = hosts.filter(|(address, host)| !host.local && !open.contains_key(*address));
+        let is_closed = |slot: &Arc<Slot>| slot.try_lock().is_ok_and(|slot| slot.is_none());
+        let waiting = hosts.filter(|(address, host)| !host.local && open.get(*address).is_none_or(is_closed));
         self.prompts.expect(waiting.map(|(address, host)| (address.clone(), host.user.clone())));
     }
 
-    /// Returns the connection to a host. Opens it on first use, and reopens it if it has died.
+    /// Returns the connection to a host. Opens it on first use, and again if it has died or the host's login
+    /// has changed.
     pub async fn host(&self, address: &HostAddress, host: &model::Host) -> Result<Host, WorldError> {
+        self.connect(address, host, true).await
+    }
+
+    pub(crate) async fn connect(
+        &self,
+        address: &HostAddress,
+        host: &model::Host,
+        may_ask_password: bool,
+    ) -> Result<Host, WorldError> {
         let slot = self.hosts.lock().entry(address.clone()).or_default().clone();
         let mut slot = slot.lock().await;
+        let HostDetails { ssh_address, identity_file, .. } = self.details_of(address).valid_for(host);
+        let (user, port, is_local) = (host.user.clone(), host.port, host.local);
+        let way = Way { user, port, is_local, ssh_address, identity_file };
+        // The command that accepted the key may have been a dry run, which pins nothing.
+        let has_key = is_local || !host.host_key.is_empty() || self.prompts.learn_accepted_key(address);
         let open = match slot.as_ref() {
-            Some(open) if open.is_alive().await => open.clone(),
-            _ => Box::pin(self.open(address, host)).await?,
+            Some((open, used)) if *used == way && has_key && open.is_alive().await => open.clone(),
+            _ => {
+                let open = Box::pin(self.open(address, host, may_ask_password)).await?;
+                if let Some((Host::Ssh(earlier), used)) = slot.replace((open.clone(), way.clone()))
+                    && (used != way || !has_key)
+                {
+                    earlier.close().await;
+                }
+                open
+            }
         };
         open.root_access().takes_password.store(host.sudo_password, Ordering::Relaxed);
-        *slot = Some(open.clone());
         Ok(open)
     }
 
-    async fn open(&self, address: &HostAddress, host: &model::Host) -> Result<Host, WorldError> {
+    async fn open(
+        &self,
+        address: &HostAddress,
+        host: &model::Host,
+        may_ask_password: bool,
+    ) -> Result<Host, WorldError> {
         if host.local {
             return Ok(Host::Local(Arc::new(local::LocalHost::new(address.clone()))));
         }
         let place = self.new_connection_files()?;
-        let login = login::Login::new(address.clone(), host, self.prompts.clone());
+        let login =
+            login::Login::with_password_choice(address.clone(), host, self.prompts.clone(), may_ask_password);
         Ok(Host::Ssh(Arc::new(ssh::connect(place, login, host.port).await?)))
     }
 
@@ -361,7 +403,7 @@ impl World {
     /// Ends the connection to a host, so that the next use opens a new one.
     pub(crate) async fn disconnect(&self, address: &HostAddress) {
         let Some(slot) = self.hosts.lock().get(address).cloned() else { return };
-        if let Some(Host::Ssh(host)) = slot.lock().await.take() {
+        if let Some((Host::Ssh(host), _)) = slot.lock().await.take() {
             host.close().await;
         }
     }
@@ -370,7 +412,7 @@ impl World {
     pub async fn close(&self) {
         let hosts = std::mem::take(&mut *self.hosts.lock());
         for slot in hosts.into_values() {
-            if let Some(Host::Ssh(host)) = slot.lock().await.take() {
+            if let Some((Host::Ssh(host), _)) = slot.lock().await.take() {
                 host.close().await;
             }
         }

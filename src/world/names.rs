@@ -21,6 +21,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The user that ssh reports if the operator's configuration sets none.
 const NO_USER: &str = "dkc.no-user";
+const SYSTEM_CONFIG: &str = "/etc/ssh/ssh_config";
 
 const UNKNOWN_NAMES: &str = include_str!("scripts/unknown_names.sh");
 
@@ -70,7 +71,7 @@ pub fn with_alias_users(mut edited: EditOutcome) -> EditOutcome {
     edited
 }
 
-/// The settings that `~/.ssh/config` has for a name.
+/// The settings that ssh's configuration has for a name.
 pub(crate) struct SshAlias {
     pub host_name: String,
     /// The `User`, if the configuration sets one.
@@ -85,12 +86,14 @@ impl SshAlias {
         Some(settings).filter(|item| !item.host_name.eq_ignore_ascii_case(name.as_str()))
     }
 
-    /// Returns `None` if there is no configuration, or if ssh gives no answer.
+    /// Returns `None` if ssh gives no answer.
     pub fn settings(name: &HostAddress) -> Option<SshAlias> {
-        let file = Some(dkc_platform::names::home()?.join(".ssh/config")).filter(|file| file.is_file())?;
+        let own = dkc_platform::names::home().map(|home| home.join(".ssh/config"));
+        let files = own.into_iter().chain([SYSTEM_CONFIG.into()]).filter(|file| file.is_file());
+        let includes = String::from_iter(files.map(|file| format!("Include \"{}\"\n", file.display())));
         // ssh reports the local user if none is set. It keeps the first value that it reads, so a last entry
         // shows whether the operator has set one.
-        let config = format!("Include \"{}\"\nHost *\n  User {NO_USER}\n", file.display());
+        let config = format!("{includes}Host *\n  User {NO_USER}\n");
         let settings = effective_settings(&config, name)?;
         let value = |key: &str| settings.lines().find_map(|line| line.strip_prefix(key));
         let user = value("user ").filter(|user| *user != NO_USER).map(str::to_owned);
