@@ -1,5 +1,6 @@
 //! Implements a [`Store`] in a directory on another host. It runs plain `ssh`, so the operator's own
-//! configuration, keys and known hosts apply, as they do for scp.
+//! configuration, keys and known hosts apply, as they do for scp. If that login fails, it tries the login
+//! that [`set_second_login`] provides.
 //!
 //! *Invariant:* ssh never prompts, so scheduled backups can use this store.
 //!
@@ -8,9 +9,11 @@
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::OnceLock;
 
 use dkc_platform::remote_file::WRITE;
 use dkc_platform::with_digest;
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use super::super::{ArchiveError, FILE_MODE};
@@ -42,16 +45,41 @@ const READ_SCRIPT: &str = include_str!("scripts/read.sh").trim_ascii_end();
 /// no empty directories.
 const REMOVE_SCRIPT: &str = include_str!("scripts/remove.sh").trim_ascii_end();
 
+/// Returns ssh's options and destination for a host's name.
+type SecondLogin = Box<dyn Fn(&str) -> Option<Vec<String>> + Send>;
+
+/// A location is passed around as text, in journals too, so it cannot carry a login.
+static SECOND_LOGIN: Mutex<Option<SecondLogin>> = Mutex::new(None);
+
+/// Sets the logins for hosts that plain `ssh HOST` cannot enter.
+pub fn set_second_login(login: SecondLogin) {
+    *SECOND_LOGIN.lock() = Some(login);
+}
+
 pub struct HostStore {
     /// `[USER@]HOST[:PORT]`
     host: String,
     dir: PathBuf,
     shown: PathBuf,
+    destination: OnceLock<Vec<String>>,
 }
 
 impl HostStore {
     pub fn new(host: &str, dir: &Path, shown: &Path) -> HostStore {
-        HostStore { host: host.into(), dir: dir.into(), shown: shown.into() }
+        HostStore { host: host.into(), dir: dir.into(), shown: shown.into(), destination: OnceLock::new() }
+    }
+
+    fn find_destination(&self) -> Vec<String> {
+        let plain = format!("ssh://{}", self.host);
+        let second = SECOND_LOGIN.lock().as_ref().and_then(|login| login(&self.host));
+        let works = || {
+            Command::new("ssh")
+                .args(OPTIONS)
+                .args([&plain, "true"])
+                .output()
+                .is_ok_and(|ran| ran.status.success())
+        };
+        second.filter(|_| !works()).unwrap_or_else(|| vec![plain])
     }
 
     /// Starts a script on the host, with pipes for its input and output.
@@ -61,7 +89,8 @@ impl HostStore {
         let line = shlex::try_join(args).map_err(io::Error::other)?;
         Command::new("ssh")
             .args(OPTIONS)
-            .args([&format!("ssh://{}", self.host), &line])
+            .args(self.destination.get_or_init(|| self.find_destination()))
+            .arg(line)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

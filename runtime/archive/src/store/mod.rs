@@ -28,6 +28,7 @@ use self::access::Access;
 use self::bucket::BucketStore;
 use self::directory::DirectoryStore;
 use self::host::HostStore;
+pub use self::host::set_second_login;
 use super::ArchiveError;
 
 const S3_SCHEME: &str = "s3";
@@ -60,11 +61,12 @@ pub enum BackupLocation {
 }
 
 impl BackupLocation {
-    /// Parses a directory, `file:///DIR`, `ssh://[USER@]HOST[:PORT]/DIR` or `s3://BUCKET/PREFIX`.
+    /// Parses a directory, `file:///DIR`, `ssh://[USER@]HOST[:PORT]/DIR`, `[USER@]HOST:/DIR` or
+    /// `s3://BUCKET/PREFIX`.
     pub fn parse(word: &str) -> Result<BackupLocation, String> {
         match word.split_once("://") {
             None if word.is_empty() => Err(format!("a place for backups is {LOCATION_FORMS}")),
-            None => Ok(BackupLocation::Directory(PathBuf::from(word))),
+            None => Ok(parse_like_scp(word).unwrap_or_else(|| BackupLocation::Directory(word.into()))),
             Some(("file", path)) if path.starts_with('/') => {
                 Ok(BackupLocation::Directory(PathBuf::from(path)))
             }
@@ -241,6 +243,13 @@ fn join_path(path: &Path, file: &str) -> PathBuf {
 #[doc(hidden)]
 pub use self::BackupLocation as Place;
 
+/// Parses `[USER@]HOST:/DIR`. Earlier releases made a local directory of that name, which keeps its meaning.
+fn parse_like_scp(word: &str) -> Option<BackupLocation> {
+    let (host, path) = word.split_once(":/")?;
+    let is_host = !host.contains('/') && ![S3_SCHEME, SSH_SCHEME, "file"].contains(&host);
+    parse_host(&format!("{host}/{path}")).ok().filter(|_| is_host && !Path::new(word).exists())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -259,6 +268,8 @@ mod tests {
             ("s3://my.backups/", bucket("my.backups", ""), "s3://my.backups"),
             ("s3://backups/dkc/c0/", bucket("backups", "dkc/c0"), "s3://backups/dkc/c0"),
             ("ssh://nas/srv/my backups/", host("nas", "/srv/my backups"), "ssh://nas/srv/my backups"),
+            ("ann@nas:/b", host("ann@nas", "/b"), "ssh://ann@nas/b"),
+            ("a/nas:/b", BackupLocation::Directory("a/nas:/b".into()), "a/nas:/b"),
             ("ssh://ann@[fd00::1]:2222/b", host("ann@[fd00::1]:2222", "/b"), "ssh://ann@[fd00::1]:2222/b"),
         ] {
             assert_eq!(BackupLocation::parse(word), Ok(place.clone()));
