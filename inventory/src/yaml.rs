@@ -15,6 +15,7 @@ pub(crate) use lenient::parse_bool;
 use serde::de::DeserializeOwned;
 use tree::Node;
 
+pub(crate) use self::tree::Expand;
 use crate::document::Document;
 use crate::edit::{self, EditError};
 use crate::model::{Cluster, INVENTORY_VERSION, Inventory};
@@ -137,6 +138,11 @@ impl Tree<'_> {
     /// Removes the top-level fields whose names begin with `prefix`.
     pub fn remove_fields(&mut self, prefix: &str) {
         self.root.remove_fields(prefix);
+    }
+
+    /// Replaces each text at this path of keys with the texts that it stands for.
+    pub fn expand(&mut self, path: &[&str], expand: Expand<'_>) {
+        self.root.expand(path, expand);
     }
 
     /// Converts the file to its type, and accepts the spellings that people use for its values.

@@ -26,7 +26,7 @@ use crate::edit::MisnamedQuota;
 use crate::error_ids;
 use crate::model::Overrides;
 use crate::problem::{Problem, ProblemKind};
-use crate::yaml::{Source, Tree, YamlError, parse_bool};
+use crate::yaml::{Expand, Source, Tree, YamlError, parse_bool};
 
 /// The largest description, in bytes.
 pub const SPEC_MAX_BYTES: usize = 4 << 20;
@@ -76,6 +76,25 @@ pub struct HostSpec {
     pub(crate) accept_new: Option<bool>,
     pub(crate) sudo_password: Option<bool>,
     pub(crate) local: Option<bool>,
+    ssh_key: Option<String>,
+    ssh_alias: Option<HostAddress>,
+    ssh_address: Option<HostAddress>,
+}
+
+/// The settings of a description that the first login on a host needs.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct LoginSpec {
+    /// The login user.
+    pub user: Option<String>,
+    /// The SSH port.
+    pub port: Option<u16>,
+    /// The path of a private key.
+    pub ssh_key: Option<String>,
+    /// The host's name in commands and in ssh's configuration.
+    pub ssh_alias: Option<HostAddress>,
+    /// Where SSH connects, if that is not the host's address.
+    pub ssh_address: Option<HostAddress>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -95,6 +114,23 @@ pub struct SlaveSpec {
 }
 
 impl ClusterSpec {
+    /// Returns the login that the description gives a host.
+    pub fn login_of(&self, host: &HostAddress) -> LoginSpec {
+        let HostSpec { user, port, ssh_key, ssh_alias, ssh_address, .. } =
+            self.hosts.get(host).cloned().flatten().unwrap_or_default();
+        LoginSpec { user, port, ssh_key, ssh_alias, ssh_address }
+    }
+
+    /// Replaces the names of hosts with their addresses.
+    pub fn rename_hosts(&mut self, addresses: &BTreeMap<HostAddress, HostAddress>) {
+        let renamed = |host: &HostAddress| addresses.get(host).unwrap_or(host).clone();
+        self.hosts = self.hosts.iter().map(|(host, settings)| (renamed(host), settings.clone())).collect();
+        let of_slaves = self.slaves.iter_mut().flat_map(|slave| &mut slave.hosts);
+        for host in self.servers.iter_mut().map(|server| &mut server.host).chain(of_slaves) {
+            *host = renamed(host);
+        }
+    }
+
     /// Returns the hosts of all servers and slaves.
     pub fn node_hosts(&self) -> BTreeSet<HostAddress> {
         let of_slaves = self.slaves.iter().flat_map(|slave| &slave.hosts);
@@ -104,7 +140,12 @@ impl ClusterSpec {
 
 /// Parses and validates a description. `file` is used only in error messages.
 pub fn parse(text: &str, file: &str) -> Result<ClusterSpec, Problem> {
-    parse_source(&Source::new(text, file)).map_err(|error| Problem {
+    parse_with_names(text, file, &mut |_| None)
+}
+
+/// Like [`parse`]. `names` returns the plain names for a word that stands for the hosts of servers or slaves.
+pub fn parse_with_names(text: &str, file: &str, names: Expand<'_>) -> Result<ClusterSpec, Problem> {
+    parse_source(&Source::new(text, file), names).map_err(|error| Problem {
         code: error_ids::SPEC_INVALID,
         kind: ProblemKind::Usage,
         what: format!("{}:{}:{}: invalid description", error.file, error.line, error.column),
@@ -113,7 +154,7 @@ pub fn parse(text: &str, file: &str) -> Result<ClusterSpec, Problem> {
     })
 }
 
-fn parse_source(at: &Source<'_>) -> Result<ClusterSpec, YamlError> {
+fn parse_source(at: &Source<'_>, names: Expand<'_>) -> Result<ClusterSpec, YamlError> {
     let value = at.value()?;
     let is_inventory = value.get("generation").is_some();
     let mut tree = at.tree(value)?;
@@ -122,6 +163,9 @@ fn parse_source(at: &Source<'_>) -> Result<ClusterSpec, YamlError> {
         return Err(tree.error(&["generation"], message.into()));
     }
     tree.remove_fields(EXTENSION);
+    for path in [&["servers"][..], &["slaves", "host"], &["slaves", "hosts"]] {
+        tree.expand(path, names);
+    }
     let mut spec: ClusterSpec = tree.deserialize()?;
     let refuse = |path: &[&str], message: String| Err(tree.error(path, message));
     let mut seen = BTreeSet::new();

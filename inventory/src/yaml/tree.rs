@@ -13,6 +13,9 @@ use serde_yaml::Value;
 /// YAML's merge key, which copies fields from another part of the file.
 pub(super) const MERGE: &str = "<<";
 
+/// Returns the texts that one text stands for, or `None` to keep it.
+pub(crate) type Expand<'a> = &'a mut dyn FnMut(&str) -> Option<Vec<String>>;
+
 /// A value or a key in a file.
 pub(crate) struct Node {
     /// The number of nodes before this one in the text.
@@ -70,6 +73,36 @@ impl Node {
             (found, inside) = next;
         }
         found
+    }
+
+    /// Replaces each text at this path of keys with the texts that `expand` returns for it. The path passes
+    /// through lists. The new texts keep the place of the old one.
+    pub(super) fn expand(&mut self, path: &[&str], expand: Expand<'_>) {
+        let ordinal = self.ordinal;
+        match (&mut self.content, path) {
+            (Content::Map(entries), [step, rest @ ..]) => {
+                let is_match = |key: &Node| key.text().is_some_and(|key| key.eq_ignore_ascii_case(step));
+                let values = entries.iter_mut().filter(|(key, _)| is_match(key));
+                values.for_each(|(_, value)| value.expand(rest, expand));
+            }
+            (Content::List(items), _) => {
+                for mut item in std::mem::take(items) {
+                    let was_text = matches!(item.content, Content::Scalar { .. });
+                    item.expand(path, expand);
+                    match item.content {
+                        Content::List(parts) if was_text => items.extend(parts),
+                        _ => items.push(item),
+                    }
+                }
+            }
+            (Content::Scalar { text, .. }, []) => {
+                if let Some(texts) = expand(text).filter(|texts| texts[..] != [text.as_str()]) {
+                    let node = |text| Node { ordinal, content: Content::Scalar { text, number: None } };
+                    self.content = Content::List(texts.into_iter().map(node).collect());
+                }
+            }
+            _ => {}
+        }
     }
 
     /// Removes the fields of a map whose names begin with `prefix`.
