@@ -70,6 +70,7 @@ mod host_range;
 pub mod interrupt;
 mod legacy_commands;
 pub mod moment;
+mod new_hosts;
 pub mod observe;
 pub mod operation;
 mod passphrase;

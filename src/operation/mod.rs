@@ -146,7 +146,7 @@ pub fn world_error(error: WorldError) -> CommandError {
     }
 }
 
-fn unreachable_error(kind: dkc_inventory::observed::Silence, message: String) -> CommandError {
+pub(crate) fn unreachable_error(kind: dkc_inventory::observed::Silence, message: String) -> CommandError {
     use dkc_inventory::observed::Silence;
     let code = match kind {
         Silence::Unreachable => &codes::UNREACHABLE,

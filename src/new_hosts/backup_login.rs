@@ -1,0 +1,34 @@
+//! Lets a backup location on a registered host use that host's login and pinned key.
+
+use dkc_inventory::model::DEFAULT_SSH_PORT;
+
+use crate::store::Store;
+use crate::target::{Entity, Resolver};
+
+/// Makes these logins available to all backup locations of this process.
+pub fn offer_logins_to_backups(store: Store) {
+    dkc_archive::store::set_second_login(Box::new(move |name| ssh_arguments(&store, name)));
+}
+
+/// Returns ssh's arguments up to the destination, if the host is registered and its key is pinned.
+fn ssh_arguments(store: &Store, name: &str) -> Option<Vec<String>> {
+    let inventory = store.load().ok()?;
+    let Entity::Host(address) = Resolver::new(&inventory, None).host(name)? else { return None };
+    let host = inventory.hosts.get(&address).filter(|host| !host.host_key.is_empty())?;
+    let details = store.host_details().ok()?.remove(&address).unwrap_or_default().valid_for(host);
+    // The inventory admits only fingerprints as pins, so they need no quoting.
+    let pins = host.host_key.join("|");
+    let mut options = vec![
+        format!("KnownHostsCommand=/bin/sh -c 'case $0 in {pins}) echo \"$1 $2 $3\";; esac' %f %H %t %K"),
+        format!("HostName={}", details.ssh_address.as_ref().unwrap_or(&address)),
+        format!("User={}", host.user),
+        "ControlPath=none".into(),
+    ];
+    options.extend((host.port != DEFAULT_SSH_PORT).then(|| format!("Port={}", host.port)));
+    options.extend(crate::world::options_of_every_connection(false));
+    let mut arguments = Vec::from_iter(options.into_iter().flat_map(|option| ["-o".to_owned(), option]));
+    arguments
+        .extend(details.identity_file.iter().flat_map(|file| ["-i".to_owned(), file.display().to_string()]));
+    arguments.push(host.ssh_alias.as_ref().unwrap_or(&address).to_string());
+    Some(arguments)
+}
