@@ -32,6 +32,7 @@ macro_rules! verbs {
         impl Command {
             pub(crate) async fn run(self, session: &mut Session, added: &Added) -> Result<(), CommandError> {
                 session.store.forget_noted_hosts();
+                crate::new_hosts::offer_logins_to_backups(session.store.clone());
                 match self {
                     $(Command::$verb(args) => {
                         $(let $added = added;)?
@@ -66,13 +67,13 @@ verbs! {
     List(list::Args) + added => list::run, |_| Paged, QUERY;
     History(history::Args) => history::run, |_| Paged, &[Unknown];
     Undo(undo::Args) => undo::run, |_| Local(DryRun), EDIT;
-    Check(check::Args) => check::run, check::Args::behaviour, PLAN;
+    Check(check::Args) + added => check::run, check::Args::behaviour, PLAN;
     #[command(subcommand)]
     Diff(diff::Args) => diff::run, |_| Paged, &[Unknown, Unreachable, Pending, Interrupted];
     Apply(apply::Args) => apply::run, |_| Remote(DryRun), PLAN;
     Deploy(deploy::Args) => deploy::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
-    Launch(launch::Args) => launch::run, |_| Remote(DryRun), PLAN;
+    Launch(launch::Args) + added => launch::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
     Start(start::Args) => start::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
@@ -82,9 +83,9 @@ verbs! {
     #[command(subcommand)]
     Maintenance(maintenance::Args) => maintenance::run, |_| Remote(DryRun), PLAN;
     Upgrade(upgrade::Args) => upgrade::run, |_| Remote(DryRun), PLAN;
-    Grow(grow::Args) => grow::run, |_| Remote(DryRun), PLAN;
+    Grow(grow::Args) + added => grow::run, |_| Remote(DryRun), PLAN;
     Shrink(shrink::Args) => shrink::run, |_| Remote(DryRun), PLAN;
-    Replace(replace::Args) => replace::run, |_| Remote(DryRun), PLAN;
+    Replace(replace::Args) + added => replace::run, |_| Remote(DryRun), PLAN;
     Rescue(rescue::Args) => rescue::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
     Repair(repair::Args) => repair::run, |_| Remote(DryRun), PLAN;

@@ -2,6 +2,7 @@
 //! at a time, with a health check and a canary write after each node.
 
 mod file;
+mod hosts;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

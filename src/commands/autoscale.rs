@@ -422,14 +422,14 @@ mod tests {
     fn an_autoscale_step_is_an_ordinary_command_line() {
         let (name, spare): (ClusterName, NodeAddress) =
             ("c0".parse().unwrap(), "10.0.0.9:8020".parse().unwrap());
-        let check = |decision: Decision,
-                     want: &str,
-                     joining: Option<&NodeAddress>,
-                     leave: Option<MemberNo>| {
-            let (verb, line, wanted) = change_for_decision(&name, &decision, Some(&spare)).expect("a change");
-            assert_eq!((line.as_str(), line.split(' ').next()), (want, Some(verb)));
-            assert_eq!((wanted.joining.first(), wanted.leave.first().copied()), (joining, leave), "{want}");
-        };
+        let check =
+            |decision: Decision, want: &str, joining: Option<&NodeAddress>, leave: Option<MemberNo>| {
+                let (verb, line, wanted) =
+                    change_for_decision(&name, &decision, Some(&spare)).expect("a change");
+                assert_eq!((line.as_str(), line.split(' ').next()), (want, Some(verb)));
+                let server = wanted.joining.first().map(|host| host.server());
+                assert_eq!((server.as_ref(), wanted.leave.first().copied()), (joining, leave), "{want}");
+            };
         let (number, reason) = (MemberNo(1), String::new());
         check(Decision::Grow { why: reason.clone() }, "grow -n c0 10.0.0.9:8020", Some(&spare), None);
         check(Decision::Shrink { number, why: reason.clone() }, "shrink -n c0 --no 1", None, Some(number));

@@ -13,17 +13,18 @@ use uuid::Uuid;
 
 use super::{deploy, status};
 use crate::error::CommandError;
+use crate::new_hosts::{Destination, HostSettings, Network, NewHosts};
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::store::holder;
-use crate::world::names::with_alias_users;
 
 /// The servers that join (`come`) and leave a cluster in one operation.
 #[derive(Debug, Clone)]
 pub struct MemberChanges {
     pub cluster: ClusterName,
-    pub joining: Vec<NodeAddress>,
+    pub joining: Vec<Destination>,
+    pub network: Network,
     pub leave: Vec<MemberNo>,
     /// If true, the leaving servers keep running as members without data.
     pub is_detached: bool,
@@ -37,7 +38,8 @@ impl MemberChanges {
         leave: Vec<MemberNo>,
         allow_no_tolerance: bool,
     ) -> Self {
-        MemberChanges { cluster, joining, leave, is_detached: false, allow_no_tolerance }
+        let (joining, network) = (joining.into_iter().map(Destination::from).collect(), Network::default());
+        MemberChanges { cluster, joining, network, leave, is_detached: false, allow_no_tolerance }
     }
 }
 
@@ -86,17 +88,12 @@ pub async fn prepare(
     wanted: &MemberChanges,
 ) -> Result<PreparedChange, CommandError> {
     let name = &wanted.cluster;
-    let before = session.inventory()?;
-    let edited = if wanted.joining.is_empty() {
-        EditOutcome::nothing(&before)
-    } else {
-        with_alias_users(edit::add_members(&before, name, &wanted.joining, &mut Uuid::new_v4)?)
-    };
+    let (edited, addresses) = add_members(session, verb, wanted).await?;
     let leave = not_yet_removed(&edited.inventory, wanted);
-    let (edited, observed) = observe_with_new_members(session, verb, edited, name, &wanted.joining).await?;
+    let (edited, observed) = observe_with_new_members(session, verb, edited, name, &addresses).await?;
     let inventory = edited.inventory.clone();
     let servers = inventory.members_of(name);
-    let joining = servers.iter().filter(|server| wanted.joining.contains(&server.address));
+    let joining = servers.iter().filter(|server| addresses.contains(&server.address));
     let request = MembersRequest {
         operation: operation::begin(session),
         lock: new_lock(),
@@ -116,6 +113,31 @@ pub async fn prepare(
         .map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());
     Ok(PreparedChange { plan, reshape, inventory, observed, edited })
+}
+
+/// Returns the edit that adds the joining servers with their hosts, and the servers' addresses.
+async fn add_members(
+    session: &Session,
+    verb: &str,
+    wanted: &MemberChanges,
+) -> Result<(EditOutcome, Vec<NodeAddress>), CommandError> {
+    let (name, before) = (&wanted.cluster, session.inventory()?);
+    if wanted.joining.is_empty() {
+        return Ok((EditOutcome::nothing(&before), Vec::new()));
+    }
+    // A server that leaves may be lost, so it is asked last.
+    let mut members = Vec::from_iter(before.members_of(name));
+    members.sort_by_key(|server| wanted.leave.contains(&server.number));
+    let members = members.iter().map(|server| server.address.host.clone()).collect();
+    let add = |inventory: &Inventory, addresses: Vec<NodeAddress>| {
+        if let ([number], [address]) = (&wanted.leave[..], &addresses[..]) {
+            plan::check_replacement(inventory, name, *number, address).map_err(operation::refused(verb))?;
+        }
+        Ok(edit::add_members(inventory, name, &addresses, &mut Uuid::new_v4)?)
+    };
+    NewHosts::new(&before, members, wanted.network)
+        .edit_with_servers(session, verb, &wanted.joining, add)
+        .await
 }
 
 /// Observes the hosts of a cluster, including its new members.
@@ -189,14 +211,22 @@ fn stage(session: &mut Session, verb: &str, wanted: &MemberChanges) -> Result<()
     // Only names are checked now. `plan show` and `plan apply` check whether the ring allows the change.
     let target = Target::Servers { cluster: name.clone(), numbers: wanted.leave.clone() };
     target.nodes(&inventory).map_err(operation::refused(verb))?;
-    if !wanted.joining.is_empty() {
-        edit::add_members(&inventory, name, &wanted.joining, &mut Uuid::new_v4)?;
+    let has_login = |host: &Destination| host.settings != HostSettings::default();
+    if wanted.joining.iter().any(has_login) || wanted.network != Network::default() {
+        return Err(CommandError::usage(
+            "a staged change keeps only the names of new hosts, and not their settings",
+        )
+        .next("register the hosts first, and stage them by their names: help register host"));
+    }
+    let joining = Vec::from_iter(wanted.joining.iter().map(Destination::server));
+    if !joining.is_empty() {
+        edit::add_members(&inventory, name, &joining, &mut Uuid::new_v4)?;
     }
     if session.settings.dry_run {
         session.ui.say("would be staged; nothing changed");
         return Ok(());
     }
-    let staged = session.lock()?.stage(name, &wanted.joining, &wanted.leave)?;
+    let staged = session.lock()?.stage(name, &joining, &wanted.leave)?;
     session.ui.say(&format!(
         "staged for {name}, version {}: {}\nreview: plan show -n {name}     apply: plan apply {} -n {name}",
         staged.version,

@@ -12,10 +12,11 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, RepairRequest};
 
-use self::new_hosts::NewHosts;
+use self::new_hosts::UnregisteredHosts;
+use super::launch::hosts::{HostsFileArgs, NewHostArgs};
 use super::shared_forms;
 use super::{deploy, repair};
-use crate::arguments::{ClusterNameFilter, Noun};
+use crate::arguments::{Added, ClusterNameFilter, Noun};
 use crate::authority;
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
@@ -50,6 +51,7 @@ use crate::world::names;
     after_help = "EXAMPLES\n  check\n  check host 10.0.0.10 @rack1\n  check cluster -n c0\n  check cluster -n c0 --data\n  check --fix --dry-run\n  check host 10.0.0.10 --fix"
 )]
 #[command(add = syntax())]
+#[command(args = Added::arguments::<NewHostArgs>(), args = Added::arguments::<HostsFileArgs>())]
 pub struct Args {
     /// What to check: host, cluster or slave (default: everything registered)
     #[arg(value_name = "NOUN")]
@@ -99,10 +101,13 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
-    let (inventory, mut new) = (session.inventory()?, NewHosts::none(session));
-    if args.noun == Some(Noun::Host) && !args.fix {
-        args.selectors = new.take(&inventory, &args.selectors)?;
+pub async fn run(session: &mut Session, mut args: Args, added: &Added) -> Result<(), CommandError> {
+    let (inventory, mut new) = (session.inventory()?, UnregisteredHosts::none(session));
+    let listed = added.get::<HostsFileArgs>()?.hosts()?;
+    if args.fix {
+        args.selectors.extend(listed.iter().map(|host| host.name.to_string()));
+    } else if args.noun == Some(Noun::Host) || !listed.is_empty() {
+        args.selectors = new.take(session, &args.selectors, listed, &added.get()?).await?;
     }
     let has_new = !new.addresses().is_empty();
     let mut hosts = hosts_to_check(&inventory, &args, has_new)?;
@@ -125,7 +130,7 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
         ..Scope::of(hosts, timeout)
     };
     let (mut inventory, mut observed) = operation::observe_scope(session, scope(hosts.clone())).await?;
-    observed.hosts.extend(new.observe(&mut inventory, &scope(new.addresses())).await.hosts);
+    observed.hosts.extend(new.observe(&mut inventory, scope(new.addresses())).await.hosts);
     hosts.extend(new.addresses());
     let is_selected = |name: &ClusterName| args.selects(&inventory, name.as_str());
     let mut findings =
@@ -162,7 +167,7 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
 /// a server looks the names up. If no such host was checked, each host looks up its own name.
 async fn unresolved_names(
     session: &Session,
-    new: &NewHosts,
+    new: &UnregisteredHosts,
     inventory: &Inventory,
     observed: &ObservedState,
 ) -> Vec<Finding> {

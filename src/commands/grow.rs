@@ -3,8 +3,10 @@
 use dkc_base::ids::NodeAddress;
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
-use crate::arguments::OptionalCluster;
+use super::launch::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs, server_address, typed_servers};
+use crate::arguments::{Added, OptionalCluster};
 use crate::error::{CommandError, codes, remedy};
+use crate::new_hosts::Destination;
 use crate::session::Session;
 use crate::spellings::ADD_VERBS;
 use crate::syntax::{Context, Outline, Syntax};
@@ -13,18 +15,20 @@ use crate::target::{Entity, Kind};
 /// Add servers to a running cluster
 ///
 /// Registers and installs the servers, adds them to the ring and moves their share of the data while the
-/// cluster keeps serving. Unknown hosts are registered with defaults. Several servers join in one merge.
+/// cluster keeps serving. New hosts are registered as by launch. Several servers join in one merge.
 /// Ctrl-C stops waiting; continue with resume or the same command, or roll back with ring abortmerge.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  grow -n c0 10.77.0.14:8020\n  grow -n c0 10.77.0.14 10.77.0.15 --dry-run\n  grow -n c0 10.77.0.14 --stage"
 )]
 #[command(add = syntax())]
+#[command(args = Added::arguments::<NewHostArgs>(), args = Added::arguments::<HostsFileArgs>())]
 pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
-    /// New servers (default port: 8020)
-    #[arg(required = true, value_name = "HOST:PORT", add = crate::complete::hosts())]
+    /// New servers (default port: 8020). A host may be USER@HOST, an alias, an ssh:// URL or a range
+    #[arg(required = true, value_name = "HOST:PORT", value_parser = server_address, conflicts_with = HOSTS_FILE,
+        add = crate::complete::hosts())]
     pub servers: Vec<NodeAddress>,
     #[command(flatten)]
     pub how: MemberChangeArgs,
@@ -42,21 +46,27 @@ fn syntax() -> Syntax {
         .search("capacity extend meet")
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let (inventory, mut joining) = (session.inventory()?, args.servers);
+pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
+    let (inventory, mut joining) = (session.inventory()?, typed_servers(added, "servers")?);
     // Other verbs take a noun, so `grow cluster HOST` does not mean a host named "cluster".
-    let is_noun = |first: &NodeAddress| {
-        ["cluster", "css"].contains(&first.host.as_str()) && !inventory.hosts.contains_key(&first.host)
+    let is_noun = |first: &Destination| {
+        ["cluster", "css"].contains(&first.name.as_str()) && !inventory.hosts.contains_key(&first.name)
     };
     if joining.first().is_some_and(is_noun) {
         joining.remove(0);
     }
+    joining.extend(added.get::<HostsFileArgs>()?.hosts()?);
     if joining.is_empty() {
         let advice = remedy::on_spare_host("grow HOST:PORT");
         return Err(CommandError::usage("grow: no server is given").next(advice));
     }
     let cluster = session.cluster_name(args.of.name.as_ref())?;
-    let wanted = MemberChanges::new(cluster, joining, Vec::new(), args.how.allow_no_tolerance);
+    let options = added.get::<NewHostArgs>()?;
+    let wanted = MemberChanges {
+        joining: options.applied_to_all(joining),
+        network: options.network(),
+        ..MemberChanges::new(cluster, Vec::new(), Vec::new(), args.how.allow_no_tolerance)
+    };
     change_members::run(session, "grow", wanted, &args.how).await
 }
 

@@ -12,13 +12,14 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, LaunchRequest, Operation};
 use uuid::Uuid;
 
-use self::hosts::LoginArgs;
+use self::hosts::{HOSTS_FILE, HostsFileArgs, LoginArgs, NewHostArgs, SiteArgs};
 use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, real_name};
 use super::register::{one_slot, parse_config};
 use super::{change_members, deploy, start, status};
 use crate::archive::{self, BackupLocation, Selection};
-use crate::arguments::{NewCluster, NewClusterSettings};
+use crate::arguments::{Added, NewCluster, NewClusterSettings};
 use crate::error::CommandError;
+use crate::new_hosts::{Destination, HostRef, NewHosts, split_user};
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
@@ -29,7 +30,8 @@ use crate::target::{Resolver, SelectorMatches};
 /// Launch a new cluster, from its hosts to its clients' addresses
 ///
 /// launch NAME HOST... registers and checks the hosts, installs and starts a server and a slave on each, and
-/// says where clients connect. It logs in as ~/.ssh/config says. With --from instead, dkc chooses free
+/// says where clients connect. It logs in as ssh does, and finds the addresses at which the hosts reach each
+/// other. With --from instead, dkc chooses free
 /// registered hosts from different zones, and adds slaves only if you ask for them. Either way, you confirm
 /// one plan. With --backup, dkc verifies the whole backup first and restores
 /// it into the new cluster. If the launch is interrupted, run resume or the same command again. Both continue
@@ -65,18 +67,20 @@ fn syntax() -> Syntax {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(args = Added::arguments::<SiteArgs>(), args = Added::arguments::<HostsFileArgs>())]
 pub struct ClusterArgs {
     #[command(flatten)]
     pub of: NewCluster,
-    /// The servers' hosts: HOST, USER@HOST, an alias of ~/.ssh/config or @GROUP. New hosts are registered
-    #[arg(value_name = "HOST", required_unless_present_any = ["from", "servers"], conflicts_with = "from",
+    /// The servers' hosts: [USER@]HOST, an alias of ~/.ssh/config, ssh://[USER@]HOST:PORT, a range such as
+    /// db[1-3], or @GROUP. New hosts are registered
+    #[arg(value_name = "HOST", required_unless_present_any = ["from", "servers", HOSTS_FILE], conflicts_with = "from",
         add = crate::complete::hosts())]
     pub hosts: Vec<String>,
     /// Number of servers (default: one on each host)
     #[arg(long, value_name = "COUNT")]
     pub servers: Option<usize>,
     /// Registered hosts to choose from: HOST, @GROUP or all; repeatable. Hosts that have a node are skipped
-    #[arg(long, num_args = 1.., value_name = "SELECTOR", add = crate::complete::selectors())]
+    #[arg(long, num_args = 1.., value_name = "SELECTOR", conflicts_with = HOSTS_FILE, add = crate::complete::selectors())]
     pub from: Vec<String>,
     /// Node port of the servers
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_NODE_PORT,
@@ -109,7 +113,7 @@ pub struct ClusterArgs {
     pub login: LoginArgs,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
     let Args::Cluster(mut args) = args;
     if let Some(backup) = &mut args.backup {
         *backup = real_name(session, backup, args.backup_from.as_ref(), Whose::ToFill(&args.of.name))?;
@@ -119,12 +123,16 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Source { backup, from: args.backup_from.as_ref(), key: &args.key, selection }.open(session)
     });
     let source = source.transpose()?;
-    let mut edited = edit_inventory(session, &args)?;
+    let mut hosts = LaunchHosts::of(session, &args, added)?;
+    // A mistake in the request is reported before any login.
+    edit_inventory(session, &args, &hosts)?;
+    hosts.new.meet(session, "launch").await?;
+    let mut edited = edit_inventory(session, &args, &hosts)?;
     let records = source.map(|source| source.check(session, &edited.inventory, &args.of.name)).transpose()?;
     if records.is_some() {
         // Reading the whole backup takes time. Redo the edit, so that a concurrent change of the inventory
         // does not cause a refusal.
-        edited = self::edit_inventory(session, &args)?;
+        edited = edit_inventory(session, &args, &hosts)?;
     }
     carry_out(session, "launch", &args.of.name, edited, records).await?;
     if !session.settings.dry_run {
@@ -134,13 +142,16 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     Ok(())
 }
 
-fn edit_inventory(session: &Session, args: &ClusterArgs) -> Result<EditOutcome, CommandError> {
-    let mut edited = EditOutcome::nothing(&session.inventory()?);
-    let mut request = launch_request(&mut edited, args)?;
+fn edit_inventory(
+    session: &Session,
+    args: &ClusterArgs,
+    hosts: &LaunchHosts,
+) -> Result<EditOutcome, CommandError> {
+    let edited = hosts.new.edit(&session.inventory()?);
+    let mut request = launch_request(&edited, args, hosts)?;
     let launch =
         |request: &LaunchCluster| edit::launch_cluster(&edited.inventory, request, &mut Uuid::new_v4);
-    let redis =
-        args.redis.as_deref().or((!args.hosts.is_empty()).then_some(Protocol::Redis.default_listen()));
+    let redis = args.redis.as_deref().or(hosts.are_named.then_some(Protocol::Redis.default_listen()));
     let redis = redis.filter(|_| !args.no_slaves);
     if redis.is_some() && request.slaves.is_empty() {
         let chosen = launch(&request)?.inventory;
@@ -245,23 +256,78 @@ pub async fn carry_out(
     change_members::carry_out_and_summarise(session, name, plan, record).await
 }
 
-/// Returns the request, and adds the new hosts to `edited`.
-fn launch_request(edited: &mut EditOutcome, args: &ClusterArgs) -> Result<LaunchCluster, CommandError> {
+/// The hosts for the servers and the slaves.
+struct LaunchHosts {
+    new: NewHosts,
+    servers: Vec<HostRef>,
+    slaves: Vec<HostRef>,
+    /// Whether the command lists the hosts, instead of using `--from`.
+    are_named: bool,
+    /// Only a group or `--from` leaves a choice. A host that is named must get a server.
+    has_choice: bool,
+}
+
+impl LaunchHosts {
+    fn of(session: &Session, args: &ClusterArgs, added: &Added) -> Result<LaunchHosts, CommandError> {
+        let (inventory, options) = (session.inventory()?, added.get::<NewHostArgs>()?);
+        let listed = added.get::<HostsFileArgs>()?.hosts()?;
+        let are_named = !args.hosts.is_empty() || !listed.is_empty();
+        let has_choice =
+            listed.is_empty() && args.hosts.iter().all(|word| word.starts_with('@') || word == "all");
+        let (servers, slaves) = if are_named {
+            (
+                [destinations(&inventory, &args.hosts)?, listed].concat(),
+                destinations(&inventory, &args.slaves)?,
+            )
+        } else {
+            let from = if args.from.is_empty() { &["all".to_owned()] } else { &args.from[..] };
+            (selected_hosts(&inventory, from)?, selected_hosts(&inventory, &args.slaves)?)
+        };
+        let mut new = NewHosts::new(&inventory, Vec::new(), options.network());
+        let mut add_all = |hosts, is_server| -> Result<Vec<HostRef>, CommandError> {
+            let add = |host: Destination| {
+                match host.node_port {
+                Some(port) => Err(CommandError::usage(format!("'{}' is not a host", host.server())).cause(format!(
+                    "name the hosts without ports; --port {port} sets the servers' port, and --ssh-port {port} sets sshd's"
+                ))),
+                None => new.add(session, Destination { node_port: Some(args.port), ..host }, is_server),
+            }
+            };
+            options.applied_to_all(hosts).into_iter().map(add).collect()
+        };
+        let (servers, slaves) = (add_all(servers, true)?, add_all(slaves, false)?);
+        Ok(LaunchHosts { new, servers, slaves, are_named, has_choice })
+    }
+}
+
+/// Reads words that select registered hosts or name new ones.
+fn destinations(inventory: &Inventory, words: &[String]) -> Result<Vec<Destination>, CommandError> {
+    let mut hosts = Vec::new();
+    for word in words.iter().flat_map(|word| word.split(',')).filter(|word| !word.is_empty()) {
+        let ((user, name), is_url) = (split_user(word), word.starts_with("ssh://"));
+        match selected_hosts(inventory, &[name.to_owned()]) {
+            Ok(mut selected) if !is_url => {
+                selected.iter_mut().for_each(|host| host.settings.user = user.map(str::to_owned));
+                hosts.extend(selected);
+            }
+            Err(unknown) if !is_url && name.contains(['@', '/']) => return Err(unknown),
+            _ => hosts.push(word.parse().map_err(CommandError::usage)?),
+        }
+    }
+    Ok(hosts)
+}
+
+fn launch_request(
+    edited: &EditOutcome,
+    args: &ClusterArgs,
+    hosts: &LaunchHosts,
+) -> Result<LaunchCluster, CommandError> {
     let (config, parameters) = parse_config(&args.shape.config)?;
-    let (from, slaves) = if args.hosts.is_empty() {
-        let from = if args.from.is_empty() { &["all".to_owned()] } else { &args.from[..] };
-        (selected_hosts(&edited.inventory, from)?, selected_hosts(&edited.inventory, &args.slaves)?)
-    } else {
-        (
-            hosts::register(edited, &args.hosts, &args.login)?,
-            hosts::register(edited, &args.slaves, &args.login)?,
-        )
-    };
-    // Only a group or `--from` leaves a choice. A host that is named must get a server.
-    let has_choice = args.hosts.iter().all(|word| word.starts_with('@') || word == "all");
+    let [from, slaves] = [&hosts.servers, &hosts.slaves]
+        .map(|all| BTreeSet::from_iter(all.iter().map(|host| hosts.new.address(host))));
     let is_used = |host: &&HostAddress| {
         let nodes = edited.inventory.nodes_on(host);
-        !has_choice
+        !hosts.has_choice
             || nodes.is_empty()
             || nodes.iter().any(|item| item.is_server() && *item.cluster() == args.of.name)
     };
@@ -278,9 +344,7 @@ fn launch_request(edited: &mut EditOutcome, args: &ClusterArgs) -> Result<Launch
     })
 }
 
-fn selected_hosts(
-    inventory: &Inventory,
-    selectors: &[String],
-) -> Result<BTreeSet<HostAddress>, CommandError> {
-    Ok(SelectorMatches::parse(Resolver::new(inventory, None), selectors, None)?.all_hosts(inventory))
+fn selected_hosts(inventory: &Inventory, selectors: &[String]) -> Result<Vec<Destination>, CommandError> {
+    let selected = SelectorMatches::parse(Resolver::new(inventory, None), selectors, None)?;
+    Ok(selected.all_hosts(inventory).into_iter().map(Destination::from).collect())
 }

@@ -4,7 +4,8 @@ use dkc_base::ids::{MemberNo, NodeAddress};
 use dkc_inventory::plan;
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
-use crate::arguments::OptionalCluster;
+use super::launch::hosts::{NewHostArgs, server_address, typed_servers};
+use crate::arguments::{Added, OptionalCluster};
 use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
@@ -18,15 +19,15 @@ use crate::syntax::{Context, Outline, Shape, Syntax, slots};
 #[command(
     after_help = "EXAMPLES\n  replace -n c0 --no 2 --address 10.77.0.14:8020\n  replace -n c0 --no 2 --address 10.77.0.14 --dry-run"
 )]
-#[command(add = syntax())]
+#[command(add = syntax(), args = Added::arguments::<NewHostArgs>())]
 pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
     /// Member to replace
     #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
     pub no: MemberNo,
-    /// New server (default port: 8020)
-    #[arg(short = 'a', long, value_name = "HOST:PORT", add = crate::complete::hosts())]
+    /// New server (default port: 8020). Its host may be USER@HOST, an alias or an ssh:// URL
+    #[arg(short = 'a', long, value_name = "HOST:PORT", value_parser = server_address, add = crate::complete::hosts())]
     pub address: NodeAddress,
     #[command(flatten)]
     pub how: MemberChangeArgs,
@@ -41,11 +42,16 @@ fn syntax() -> Syntax {
         .search("dead broken")
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     plan::check_replacement(&session.inventory()?, &cluster, args.no, &args.address)
         .map_err(operation::refused("replace"))?;
-    let wanted = MemberChanges::new(cluster, vec![args.address], vec![args.no], args.how.allow_no_tolerance);
+    let options = added.get::<NewHostArgs>()?;
+    let wanted = MemberChanges {
+        joining: options.applied_to_all(typed_servers(added, "address")?),
+        network: options.network(),
+        ..MemberChanges::new(cluster, Vec::new(), vec![args.no], args.how.allow_no_tolerance)
+    };
     change_members::run(session, "replace", wanted, &args.how).await
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_base::ids::{ClusterName, NodeAddress};
+use dkc_base::ids::ClusterName;
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, StandbyStatus};
 use dkc_cluster::promotion::OrderStage;
 use dkc_inventory::edit::{self, RegisterCluster};
@@ -15,12 +15,14 @@ use uuid::Uuid;
 
 use super::backup::{DEFAULT_DIRECTORY, create, time_of};
 use super::feed_client::FeedClient;
+use super::launch::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs};
 use super::partner::observe_pair;
 use super::register::parse_config;
 use super::{launch, start};
 use crate::arguments::{ClusterNameFilter, NamedCluster, NewClusterSettings};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes};
+use crate::new_hosts::{Destination, NewHosts};
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
@@ -91,9 +93,10 @@ fn create_syntax() -> Syntax {
 
 #[derive(Debug, clap::Args)]
 #[command(
-    mut_arg("replicas", |arg| arg.requires("servers").help("Number of replicas (default: as the primary)")),
-    mut_arg("tablets", |arg| arg.requires("servers")),
-    mut_arg("config", |arg| arg.requires("servers")),
+    group = clap::ArgGroup::new("new_servers").args(["servers", HOSTS_FILE]).multiple(true),
+    mut_arg("replicas", |arg| arg.requires("new_servers").help("Number of replicas (default: as the primary)")),
+    mut_arg("tablets", |arg| arg.requires("new_servers")),
+    mut_arg("config", |arg| arg.requires("new_servers")),
     after_help = "With HOST:PORT…, the plan also launches the standby. Without --config, it gets the primary's parameters. \
                   A former primary copies only what differs, after a backup of its data if the promotion was forced. For an \
                   existing standby, the command renews the link.\n\n\
@@ -107,9 +110,13 @@ pub struct CreateArgs {
     standby: ClusterName,
     /// Create the standby on these servers (default port: 8020); omit them for an existing cluster
     #[arg(value_name = "HOST:PORT", add = crate::complete::hosts())]
-    servers: Vec<NodeAddress>,
+    servers: Vec<Destination>,
     #[command(flatten)]
     shape: NewClusterSettings,
+    #[command(flatten)]
+    options: Box<NewHostArgs>,
+    #[command(flatten)]
+    file: HostsFileArgs,
 }
 
 impl Args {
@@ -186,7 +193,8 @@ async fn cancel_promotion(session: &mut Session, cluster: &ClusterName) -> Resul
 }
 
 async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandError> {
-    let CreateArgs { of: NamedCluster { name: primary }, standby, servers, shape } = args;
+    let CreateArgs { of: NamedCluster { name: primary }, standby, servers, shape, options, file } = args;
+    let servers = options.applied_to_all([servers, file.hosts()?].concat());
     let before = session.inventory()?;
     let usage = |message: String, next: String| CommandError::unchanged(&codes::USAGE, message).next(next);
     if primary == standby {
@@ -217,9 +225,21 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         };
         let NewClusterSettings { replicas, tablets, .. } = shape;
         let replicas = replicas.or(before.clusters.get(&primary).map(|source| source.replicas));
-        let cluster =
-            RegisterCluster { name: standby.clone(), servers, replicas, tablets, config, parameters };
-        let mut edited = edit::register_cluster(&before, &cluster, &mut Uuid::new_v4)?;
+        let members = Vec::from_iter(operation::cluster_hosts("standby", &before, &primary)?);
+        let hosts = NewHosts::new(&before, members, options.network());
+        let cluster = RegisterCluster {
+            name: standby.clone(),
+            servers: Vec::new(),
+            replicas,
+            tablets,
+            config,
+            parameters,
+        };
+        let register = |inventory: &Inventory, servers| {
+            let cluster = RegisterCluster { servers, ..cluster.clone() };
+            Ok(edit::register_cluster(inventory, &cluster, &mut Uuid::new_v4)?)
+        };
+        let (mut edited, _) = hosts.edit_with_servers(session, "standby", &servers, register).await?;
         // The clusters can swap roles, so a standby does not accept larger values than its primary.
         let of_primary = before.clusters.get(&primary).and_then(|source| before.parameters_of(source).ok());
         if has_own_parameters

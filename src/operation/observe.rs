@@ -85,35 +85,15 @@ fn refuse_unknown_logins(
 ) -> Result<(), CommandError> {
     for (host, view) in observed.hosts.iter().filter(|(host, _)| saved.host(host).is_none()) {
         let HostView::Silent { kind, message } = view else { continue };
-        let advice = match (kind, verb) {
-            (Silence::HostKeyUnknown, "apply") => {
-                format!("in the file, give {host} a host_key or accept_new: true")
-            }
-            (Silence::Login, "apply") => {
-                format!("in the file, give {host} its user, or install your key: ssh-copy-id")
-            }
-            (Silence::HostKeyUnknown, "launch") => {
-                remedy::add(&["--accept-new"], "add --accept-new, to trust the keys that the hosts present")
-            }
-            (Silence::Login, "launch") => {
-                let own = std::env::var("USER").unwrap_or_else(|_| "root".into());
-                remedy::set(
-                    "--user",
-                    &own,
-                    format!("add --user {own}, or the user that you log in as on {host}"),
-                )
-            }
-            (Silence::HostKeyUnknown, _) => {
+        let advice = match kind {
+            Silence::HostKeyUnknown => {
                 format!(
                     "register host --accept-new {host}     (or --host-key SHA256:…), then run the command again"
                 )
             }
-            (Silence::Login, _) => {
+            Silence::Login => {
                 remedy::repeat(format!("register host --user USER {host}, then run the command again"))
             }
-            (_, "launch") => remedy::repeat(format!(
-                "correct the name {host}, or make the host reachable with ssh, and run the command again"
-            )),
             _ => continue,
         };
         let error = super::unreachable_error(*kind, format!("{verb}: {host}: {message}"));

@@ -32,16 +32,14 @@ fn a_launch_killed_after_each_step_resumes_to_a_serving_cluster() {
 }
 
 fn hosts_are_checked_before_they_are_registered(lab: &Lab) {
-    lab.dkc("check host admin@10.77.0.11")
-        .exits(7)
-        .says("register host 10.77.0.11 --user admin --accept-new");
+    lab.dkc("check host admin@10.77.0.11").exits(7).says("add --accept-new");
     let mut shell = lab.terminal_wide(160, &[]);
     shell.prompt();
     let checked = shell.run("check host 10.77.0.11 dkc@10.77.0.12 --long", || "y".into());
     assert_eq!(checked.matches("as dkc, over SSH").count(), 2, "{checked}");
     // The earlier connection must not answer for another user.
     let refused = shell.run("check host admin@10.77.0.11 --long", || "n".into());
-    assert!(!refused.contains("over SSH") && refused.contains("--user admin"), "{refused}");
+    assert!(!refused.contains("over SSH") && refused.contains("is not trusted yet"), "{refused}");
     shell.line("quit").ends();
     lab.dkc("list host").ok().prints("");
 }

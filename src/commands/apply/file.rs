@@ -17,10 +17,12 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::spec::{self, ClusterSpec, SPEC_MAX_BYTES};
 use uuid::Uuid;
 
+use super::hosts::{NamedLogins, resolve};
 use crate::commands::discovery::{Discovery, Search, default_login, discover};
 use crate::commands::register::NewPassword;
 use crate::commands::{change_members, deploy, launch, status};
 use crate::error::{CommandError, codes};
+use crate::new_hosts::NewHosts;
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
@@ -41,15 +43,17 @@ struct PairPassword {
 }
 
 pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result<(), CommandError> {
-    let (spec, text) = read_spec(path)?;
-    let located = |inventory: &Inventory, error: EditError| {
-        let place = spec::locate(&text, &spec, inventory, &error);
+    let mut logins = NamedLogins::default();
+    let (mut spec, text) = read_spec(path, &mut logins)?;
+    let located = |spec: &ClusterSpec, inventory: &Inventory, error: EditError| {
+        let place = spec::locate(&text, spec, inventory, &error);
         let place = place.map(|(line, column)| format!("see {}:{line}:{column}", path.display()));
         CommandError::from(error).causes(place)
     };
     let inventory = session.inventory()?;
-    spec::spec_hosts(&inventory, &spec).map_err(|error| located(&inventory, error))?;
-    let Baseline { saved, inventory: adopted, lines } = adopt(session, &spec).await?;
+    spec::spec_hosts(&inventory, &spec).map_err(|error| located(&spec, &inventory, error))?;
+    let new = resolve(session, &mut spec, logins).await?;
+    let Baseline { saved, inventory: adopted, lines } = adopt(session, &spec, &new).await?;
     let (mut passwords, mut failure) = (Vec::new(), None);
     let mut new_password = |id, listen: &str| {
         let generated = NewPassword::generate_if(true).map_err(|error| failure = Some(error));
@@ -59,7 +63,7 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
         hash
     };
     let matched = spec::match_spec(&adopted, &spec, &mut Uuid::new_v4, &mut new_password)
-        .map_err(|error| located(&adopted, error))?;
+        .map_err(|error| located(&spec, &adopted, error))?;
     failure.map_or(Ok(()), Err)?;
     let mut edited = edit::with_initial_limits(matched.outcome);
     edited.inventory.generation = saved.generation;
@@ -77,7 +81,7 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
 }
 
 /// Returns the description and its text.
-fn read_spec(path: &Path) -> Result<(ClusterSpec, String), CommandError> {
+fn read_spec(path: &Path, logins: &mut NamedLogins) -> Result<(ClusterSpec, String), CommandError> {
     let name = path.display().to_string();
     let invalid = |cause: String| {
         CommandError::new(&codes::SPEC_INVALID, format!("{name}: invalid description")).cause(cause)
@@ -98,7 +102,7 @@ fn read_spec(path: &Path) -> Result<(ClusterSpec, String), CommandError> {
     }
     let text =
         String::from_utf8(saved_text::plain(bytes)).map_err(|_| invalid("it is not UTF-8 text".into()))?;
-    Ok((spec::parse(&text, &name)?, text))
+    Ok((spec::parse_with_names(&text, &name, &mut |word| logins.plain_names(word))?, text))
 }
 
 /// The starting point of the comparison with a description.
@@ -112,9 +116,9 @@ struct Baseline {
     lines: Vec<String>,
 }
 
-async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<Baseline, CommandError> {
+async fn adopt(session: &mut Session, spec: &ClusterSpec, new: &NewHosts) -> Result<Baseline, CommandError> {
     let (name, read) = (&spec.cluster, session.inventory()?);
-    let inventory = spec::spec_hosts(&read, spec)?.inventory;
+    let inventory = spec::spec_hosts(&new.edit(&read).inventory, spec)?.inventory;
     let named: std::collections::BTreeSet<_> = spec.servers.iter().map(|item| item.host.clone()).collect();
     let mut also = spec.node_hosts();
     also.extend(super::hosts(&inventory, std::slice::from_ref(name)));
@@ -123,7 +127,8 @@ async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<Baseline, Co
     let Discovery { saved, fetch } = discover(session, search).await?;
     plan::check_unchanged(&read, &saved).map_err(operation::refused("apply"))?;
 
-    let mut inventory = spec::spec_hosts(&saved, spec)?.inventory;
+    let added = new.edit(&saved);
+    let mut inventory = spec::spec_hosts(&added.inventory, spec)?.inventory;
     for (address, login) in &fetch.hosts {
         inventory.hosts.entry(address.clone()).and_modify(|host| host.host_key.clone_from(&login.host_key));
     }
@@ -132,6 +137,7 @@ async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<Baseline, Co
         lines.clear();
     }
     lines.iter_mut().for_each(|line| line.insert_str(0, "before this command: "));
+    lines.extend(added.lines);
     // `fetch` takes any server that has ever run for a sign of a ring. This inventory knows better if its own
     // launch was interrupted before the ring was created.
     let is_launching = saved.clusters.get(name).is_some_and(|cluster| !cluster.founded);

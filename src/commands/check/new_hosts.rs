@@ -1,7 +1,7 @@
 //! Lets `check host` inspect hosts that are not registered. It logs in to them as `launch` would.
 //!
 //! *Invariant:* nothing about such a host outlasts the command. It is reached through connections of its own,
-//! because a later command that reused one would skip the host key and get the wrong user.
+//! because a later command that reused one would not ask about the host key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,57 +9,80 @@ use std::sync::Arc;
 use dkc_base::ids::HostAddress;
 use dkc_base::text::join;
 use dkc_inventory::check::{Finding, Grade};
-use dkc_inventory::edit::EditOutcome;
-use dkc_inventory::model::{DEFAULT_USER, Host, Inventory};
+use dkc_inventory::model::{Host, Inventory};
 use dkc_inventory::names::nearest;
 use dkc_inventory::observed::{HostView, ObservedState, Silence};
 
-use crate::commands::launch::hosts::{self, LoginArgs};
+use crate::commands::launch::hosts::NewHostArgs;
 use crate::error::{CommandError, codes};
+use crate::new_hosts::{Destination, HostRef, NewHosts, split_user};
 use crate::observe::{self, Scope};
 use crate::session::Session;
 use crate::target::{Kind, Resolver, SelectorMatches};
 use crate::world::World;
 
-pub struct NewHosts {
+pub struct UnregisteredHosts {
+    /// The hosts that did not let dkc in.
+    silent: BTreeMap<HostAddress, HostView>,
     logins: BTreeMap<HostAddress, Host>,
     /// For each host whose name resembles a registered one, the error that suggests that name.
     misspellings: BTreeMap<HostAddress, CommandError>,
     world: World,
 }
 
-impl NewHosts {
-    pub fn none(session: &Session) -> NewHosts {
+impl UnregisteredHosts {
+    pub fn none(session: &Session) -> UnregisteredHosts {
         let world = World::new(Arc::new(session.ui.clone()));
-        NewHosts { logins: BTreeMap::new(), misspellings: BTreeMap::new(), world }
+        UnregisteredHosts {
+            silent: BTreeMap::new(),
+            logins: BTreeMap::new(),
+            misspellings: BTreeMap::new(),
+            world,
+        }
     }
 
-    /// Takes the new hosts among `words`, and returns the other words.
-    pub fn take(&mut self, inventory: &Inventory, words: &[String]) -> Result<Vec<String>, CommandError> {
-        let mut others = Vec::new();
+    /// Logs in to the new hosts among `words` and `listed`, and returns the selectors of all others.
+    pub async fn take(
+        &mut self,
+        session: &Session,
+        words: &[String],
+        listed: Vec<Destination>,
+        options: &NewHostArgs,
+    ) -> Result<Vec<String>, CommandError> {
+        let inventory = &session.inventory()?;
+        let (mut others, mut named) = (Vec::new(), Vec::new());
         for word in words.iter().flat_map(|word| split_list(word)) {
-            let (user, name) = hosts::split_user(word);
-            let resolver = Resolver::new(inventory, None);
-            let is_address = name.parse::<HostAddress>().is_ok() && name.parse::<u32>().is_err();
-            let unknown = match SelectorMatches::parse(resolver, &[name.to_owned()], Some(Kind::Host)) {
-                Err(unknown) if is_address && unknown.code == &codes::UNKNOWN_NAME => Some(unknown),
-                Ok(found) if user.is_some() && !found.hosts.is_empty() => None,
-                _ => {
-                    others.push(word.to_owned());
-                    continue;
-                }
-            };
-            let mut edited = EditOutcome::nothing(inventory);
-            for address in hosts::register(&mut edited, &[word.to_owned()], &LoginArgs::default())? {
-                if let Some(registered) = inventory.host(&address) {
-                    refuse_other_user(&address, &registered, user)?;
-                    others.push(address.to_string());
-                    continue;
-                }
-                let unknown = unknown.clone().filter(|_| resembles_registered_name(inventory, name));
-                self.misspellings.extend(unknown.map(|error| (address.clone(), error)));
-                self.logins.extend(edited.inventory.hosts.remove_entry(&address));
+            match read_word(inventory, word) {
+                Some(host) => named.push(host),
+                None => others.push(word.to_owned()),
             }
+        }
+        named.extend(listed.into_iter().map(|host| (host, None)));
+        let (mut hosts, mut added) = (NewHosts::new(inventory, Vec::new(), options.network()), Vec::new());
+        for (index, (host, unknown)) in named.into_iter().enumerate() {
+            let user = host.settings.user.clone();
+            let host = hosts.add(session, options.applied_to(host, index), true)?;
+            if let HostRef::Registered(address) = &host
+                && let Some(registered) = inventory.host(address)
+            {
+                refuse_other_user(address, &registered, user.as_deref())?;
+            }
+            added.push((host, unknown));
+        }
+        self.world.know_jump_hosts(inventory.jump_pins());
+        self.world.know_hosts(session.store.host_details()?);
+        hosts.log_in(session, &self.world).await;
+        self.silent = hosts.take_silent();
+        hosts.settle(session, &self.world).await?;
+        let edited = hosts.edit(inventory).inventory;
+        for (host, unknown) in added {
+            let address = hosts.address(&host);
+            if inventory.host(&address).is_some() {
+                others.push(address.to_string());
+                continue;
+            }
+            self.misspellings.extend(unknown.map(|error| (address.clone(), error)));
+            self.logins.insert(address.clone(), edited.hosts[&address].clone());
         }
         Ok(others)
     }
@@ -74,10 +97,12 @@ impl NewHosts {
     }
 
     /// Adds the hosts to this copy of the inventory, and observes them.
-    pub async fn observe(&self, inventory: &mut Inventory, scope: &Scope) -> ObservedState {
-        self.world.know_jump_hosts(inventory.jump_pins());
+    pub async fn observe(&self, inventory: &mut Inventory, mut scope: Scope) -> ObservedState {
         inventory.hosts.extend(self.logins.clone());
-        observe::observe(&self.world, inventory, scope).await
+        scope.hosts.retain(|host| !self.silent.contains_key(host));
+        let mut observed = observe::observe(&self.world, inventory, &scope).await;
+        observed.hosts.extend(self.silent.clone());
+        observed
     }
 
     /// Replaces the advice about logins and host keys, whose commands work only for registered hosts.
@@ -92,9 +117,7 @@ impl NewHosts {
                         Some(format!("check host USER@{name}, or install your key: ssh-copy-id"));
                 }
                 Some(HostView::Silent { kind: Silence::HostKeyUnknown, .. }) => {
-                    let register = register_line(host, login);
-                    finding.advice =
-                        Some(format!("accept the key on a terminal, or: {register} --accept-new"));
+                    finding.advice = Some("accept the key on a terminal, or add --accept-new".into());
                 }
                 Some(HostView::Facts(_)) if finding.topic == "host key" => {
                     (finding.grade, finding.advice) = (Grade::Ok, None);
@@ -123,6 +146,25 @@ impl NewHosts {
     }
 }
 
+/// Returns the host if the word is a login or a new name. For a name that resembles a registered one, it also
+/// returns the error that suggests that name.
+fn read_word(inventory: &Inventory, word: &str) -> Option<(Destination, Option<CommandError>)> {
+    let host = word.parse::<Destination>().ok().filter(|host| host.node_port.is_none())?;
+    if word.starts_with("ssh://") {
+        return Some((host, None));
+    }
+    let (user, name) = split_user(word);
+    match SelectorMatches::parse(Resolver::new(inventory, None), &[name.to_owned()], Some(Kind::Host)) {
+        Err(unknown) if unknown.code == &codes::UNKNOWN_NAME => {
+            Some((host, resembles_registered_name(inventory, name).then_some(unknown)))
+        }
+        Ok(found) if user.is_some() => {
+            Some((Destination { name: found.hosts.into_iter().next()?, ..host }, None))
+        }
+        _ => None,
+    }
+}
+
 /// Splits a word at its commas. A word without any name stays, so that it cannot come to mean all hosts.
 fn split_list(word: &str) -> Vec<&str> {
     let parts: Vec<&str> = word.split(',').filter(|part| !part.is_empty()).collect();
@@ -138,15 +180,4 @@ fn refuse_other_user(address: &HostAddress, host: &Host, user: Option<&str>) -> 
     let Some(user) = user.filter(|user| *user != host.user) else { return Ok(()) };
     let message = format!("host {address} is registered with the user {}, not {user}", host.user);
     Err(CommandError::usage(message).next(format!("check host {address}\nhelp modify host")))
-}
-
-fn register_line(address: &HostAddress, login: &Host) -> String {
-    let mut line = format!("register host {address}");
-    if login.user != DEFAULT_USER {
-        line += &format!(" --user {}", login.user);
-    }
-    if login.port != Host::with_defaults().port {
-        line += &format!(" --port {}", login.port);
-    }
-    line
 }

@@ -1,91 +1,101 @@
-//! Registers the hosts that `launch` names and that the inventory lacks, with the settings of
-//! `~/.ssh/config`.
+//! Defines the options of every command that adds hosts, and applies them to the hosts that it names.
 
-use std::collections::BTreeSet;
+use std::path::PathBuf;
 
-use dkc_base::ids::HostAddress;
-use dkc_inventory::edit::{self, EditOutcome, RegisterHosts};
+use dkc_base::ids::NodeAddress;
 
+use crate::arguments::Added;
 use crate::error::CommandError;
-use crate::target::{Resolver, SelectorMatches};
-use crate::world::names::SshAlias;
+use crate::new_hosts::{Destination, Network, key_path, read_hosts_file};
+
+const HEADING: &str = "Options for new hosts";
+/// The name of the argument `--hosts-file`.
+pub const HOSTS_FILE: &str = "hosts_file";
 
 // The login on hosts that are not registered yet.
 #[derive(Debug, Default, clap::Args)]
 pub struct LoginArgs {
-    /// Login user on new hosts (default: the User in ~/.ssh/config, or else dkc)
-    #[arg(short = 'u', long, value_name = "USER")]
+    /// Login user on new hosts (default: the cluster's user, ssh's user or dkc, whichever works)
+    #[arg(short = 'u', long, value_name = "USER", help_heading = HEADING)]
     pub user: Option<String>,
     /// Trust and pin the keys of new hosts without asking
-    #[arg(long)]
+    #[arg(long, help_heading = HEADING)]
     pub accept_new: bool,
     /// Ask for the sudo password when a step needs root on a new host
-    #[arg(long)]
+    #[arg(long, help_heading = HEADING)]
     pub sudo_password: bool,
 }
 
-/// Returns the hosts that the words name, and adds the unknown ones to `edited`.
-pub fn register(
-    edited: &mut EditOutcome,
-    words: &[String],
-    login: &LoginArgs,
-) -> Result<BTreeSet<HostAddress>, CommandError> {
-    let mut hosts = BTreeSet::new();
-    for word in words.iter().flat_map(|word| word.split(',')).filter(|word| !word.is_empty()) {
-        let (user, name) = split_user(word);
-        let user = user.map(str::to_owned).or_else(|| login.user.clone());
-        let inventory = &edited.inventory;
-        match SelectorMatches::parse(Resolver::new(inventory, None), &[name.to_owned()], None) {
-            Ok(selected) => hosts.extend(selected.all_hosts(inventory)),
-            Err(unknown) if name.contains(['@', '/']) => return Err(unknown),
-            Err(_) => {
-                hosts.insert(register_one(edited, name, user, login)?);
-            }
-        }
-    }
-    Ok(hosts)
+// The options for new hosts that the released `LoginArgs` lacks.
+#[derive(Debug, Default, clap::Args)]
+pub struct SiteArgs {
+    /// Private key for the login, as for ssh -i
+    #[arg(short = 'i', long, value_name = "FILE", value_parser = key_path, help_heading = HEADING)]
+    ssh_key: Option<PathBuf>,
+    /// SSH port (default: as ssh's configuration says, or 22)
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..), help_heading = HEADING)]
+    ssh_port: Option<u16>,
+    /// Failure domain. With a list such as a,b,c, the hosts get the zones in turn
+    #[arg(long, alias = "zones", value_name = "ZONE", value_delimiter = ',', help_heading = HEADING)]
+    zone: Vec<String>,
+    /// Data directory (default: /var/lib/dkc, or ~/.local/share/dkc)
+    #[arg(long, value_name = "DIR", help_heading = HEADING)]
+    data_dir: Option<String>,
+    /// Where the hosts reach each other: a subnet such as 10.0.0.0/24, ssh for the addresses of the logins, or
+    /// auto (the default), which prefers private addresses
+    #[arg(long, value_name = "NETWORK", help_heading = HEADING)]
+    network: Option<Network>,
 }
 
-/// Splits `USER@HOST`. A word that begins with `@` is a group.
-pub fn split_user(word: &str) -> (Option<&str>, &str) {
-    match word.split_once('@') {
-        Some((user, name)) if !user.is_empty() => (Some(user), name),
-        _ => (None, word),
+#[derive(Debug, Default, clap::Args)]
+pub struct NewHostArgs {
+    #[command(flatten)]
+    pub login: LoginArgs,
+    #[command(flatten)]
+    site: SiteArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct HostsFileArgs {
+    /// Read the hosts from a file with lines such as: admin@db1 zone=a data_dir=/data/dkc
+    #[arg(long, value_name = "FILE", help_heading = HEADING)]
+    hosts_file: Option<PathBuf>,
+}
+
+impl HostsFileArgs {
+    pub fn hosts(&self) -> Result<Vec<Destination>, CommandError> {
+        self.hosts_file.as_deref().map_or(Ok(Vec::new()), read_hosts_file)
     }
 }
 
-/// Registers an alias under its `HostName`, because the other hosts do not know the alias.
-fn register_one(
-    edited: &mut EditOutcome,
-    name: &str,
-    user: Option<String>,
-    login: &LoginArgs,
-) -> Result<HostAddress, CommandError> {
-    let parse = |name: &str| {
-        name.parse::<HostAddress>().map_err(|error| {
-            CommandError::usage(error.to_string())
-                .cause("name the hosts without ports; --port sets the servers' port")
-        })
-    };
-    let name = parse(name)?;
-    let settings = SshAlias::settings(&name);
-    let address = settings.as_ref().map_or(Ok(name.clone()), |settings| parse(&settings.host_name))?;
-    if edited.inventory.hosts.contains_key(&address) {
-        return Ok(address);
+impl NewHostArgs {
+    pub fn network(&self) -> Network {
+        self.site.network.unwrap_or_default()
     }
-    let request = RegisterHosts {
-        hosts: vec![address.clone()],
-        user: user.or_else(|| settings.as_ref()?.user.clone()),
-        port: settings.and_then(|settings| settings.port),
-        accept_new: login.accept_new,
-        sudo_password: login.sudo_password,
-        ..RegisterHosts::default()
-    };
-    let mut registered = edit::register_hosts(&edited.inventory, &request)?;
-    if let Some(host) = registered.inventory.hosts.get_mut(&address).filter(|_| address != name) {
-        registered.lines.push(format!("{name} is {address}, as ~/.ssh/config says"));
-        host.ssh_alias = Some(name);
+
+    /// Fills in the settings that a host does not have of its own. `index` is its place among the hosts.
+    pub fn applied_to(&self, mut host: Destination, index: usize) -> Destination {
+        let (NewHostArgs { login, site }, own) = (self, &mut host.settings);
+        own.user = own.user.take().or(login.user.clone());
+        own.ssh_key = own.ssh_key.take().or(site.ssh_key.clone());
+        own.ssh_port = own.ssh_port.or(site.ssh_port);
+        own.zone = own.zone.take().or(site.zone.iter().cycle().nth(index).cloned());
+        own.data_dir = own.data_dir.take().or(site.data_dir.clone());
+        (own.accept_new, own.sudo_password) = (login.accept_new, login.sudo_password);
+        host
     }
-    *edited = edited.clone().and(registered);
-    Ok(address)
+
+    pub fn applied_to_all(&self, hosts: Vec<Destination>) -> Vec<Destination> {
+        hosts.into_iter().enumerate().map(|(index, host)| self.applied_to(host, index)).collect()
+    }
+}
+
+/// Parses a server for a released field, which has no place for its login. [`typed_servers`] has the rest.
+pub fn server_address(word: &str) -> Result<NodeAddress, String> {
+    word.parse().map(|host: Destination| host.server())
+}
+
+/// Returns the values of an argument that [`server_address`] has parsed.
+pub fn typed_servers(added: &Added, argument: &str) -> Result<Vec<Destination>, CommandError> {
+    added.words(argument).iter().map(|word| word.parse().map_err(CommandError::usage)).collect()
 }
