@@ -108,7 +108,7 @@ verbs! {
         &[Unknown, Refused, NotConfirmed, Unreachable, OutcomeUnknown, Interrupted];
     #[command(subcommand)]
     Backup(backup::Args) => backup::run, backup::Args::behaviour, PLAN;
-    Restore(restore::Args) => restore::run, |_| Remote(DryRun), PLAN;
+    Restore(restore::Args) + added => restore::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
     Standby(standby::Args) => standby::run, standby::Args::behaviour, PLAN;
     Recover(recover::Args) => recover::run, |_| Remote(DryRun), PLAN;

@@ -73,7 +73,9 @@ pub struct Args {
     pub unencrypted: bool,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
+    let saved = session.inventory()?;
+    args.servers.iter_mut().for_each(|server| server.host = saved.address_of(&server.host));
     let name = args.of.name.clone();
     let hosts = operation::cluster_hosts("recover", &session.inventory()?, &name)?;
     // Read the recipients first, so that a mistake in them stops no server.

@@ -13,11 +13,13 @@ use uuid::Uuid;
 
 use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, real_name};
 use super::launch;
+use super::launch::hosts::{NewHostArgs, server_address, typed_servers};
 use super::register::parse_config;
 use crate::archive::{self, BackupLocation, Selection};
-use crate::arguments::{NamedCluster, NewClusterSettings};
+use crate::arguments::{Added, NamedCluster, NewClusterSettings};
 use crate::error::{CommandError, codes};
 use crate::moment::{self, Moment};
+use crate::new_hosts::NewHosts;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::syntax::{Mark, Shape, Syntax};
@@ -58,13 +60,13 @@ const NO_BACKUP: &str = "none";
                   restore -n c0 --into-live --at '10 minutes ago' --namespace app --as-namespace app-before\n  \
                   restore -n c1 --at '2026-12-24 14:30' --of c0 10.0.0.14:8020"
 )]
-#[command(add = syntax())]
+#[command(add = syntax(), args = Added::arguments::<NewHostArgs>())]
 pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,
     /// Create a new cluster on these servers (default port: 8020); omit them to restore into an existing
     /// cluster
-    #[arg(value_name = "HOST:PORT", add = crate::complete::hosts())]
+    #[arg(value_name = "HOST:PORT", value_parser = server_address, add = crate::complete::hosts())]
     pub servers: Vec<NodeAddress>,
     /// The backup's name, or latest for the newest one
     #[arg(long, value_name = "BACKUP", value_parser = archive::check_name, required_unless_present = "at",
@@ -110,7 +112,7 @@ fn syntax() -> Syntax {
         .idiom("restore CLUSTER --latest", "CLUSTER --backup latest")
 }
 
-pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, mut args: Args, added: &Added) -> Result<(), CommandError> {
     if args.servers.is_empty() && !session.inventory()?.clusters.contains_key(&args.of.name) {
         // The usual suggestion of a similar name would point at a cluster that is in use.
         let what = format!("restore: cluster {} is not registered", args.of.name);
@@ -121,16 +123,16 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
     let Some(moment) = args.at else {
         let whose = if args.live.into_live { Whose::Own } else { Whose::ToFill };
         args.backup = real_name(session, &args.backup, args.from.as_ref(), whose(&args.of.name))?;
-        return restore(session, args).await;
+        return restore(session, args, added).await;
     };
     let computed = at::compute(session, &args, moment)?;
     (args.backup, args.from) = (computed.name.clone(), None);
-    let outcome = restore(session, args).await;
+    let outcome = restore(session, args, added).await;
     computed.discard(session, outcome.is_ok());
     outcome
 }
 
-async fn restore(session: &mut Session, args: Args) -> Result<(), CommandError> {
+async fn restore(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
     if args.live.into_live {
         return live::run(session, &args).await;
     }
@@ -143,13 +145,18 @@ async fn restore(session: &mut Session, args: Args) -> Result<(), CommandError> 
         let NewClusterSettings { replicas, tablets, .. } = shape;
         let request =
             RegisterCluster { name: cluster.clone(), servers, replicas, tablets, config, parameters };
-        let planned = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)
-            .map(edit::with_initial_limits)?;
+        let options = added.get::<NewHostArgs>()?;
+        let servers = options.applied_to_all(typed_servers(added, "servers")?);
+        let register = |inventory: &Inventory, servers| -> Result<_, CommandError> {
+            let request = RegisterCluster { servers, ..request.clone() };
+            Ok(edit::with_initial_limits(edit::register_cluster(inventory, &request, &mut Uuid::new_v4)?))
+        };
+        let planned = register(&session.inventory()?, request.servers.clone())?;
         let records = source.check(session, &planned.inventory, &cluster)?;
         // Reading the whole backup takes time. Redo the edit, so that a concurrent change of the inventory
         // does not cause a refusal.
-        let edited = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)
-            .map(edit::with_initial_limits)?;
+        let hosts = NewHosts::new(&session.inventory()?, Vec::new(), options.network());
+        let (edited, _) = hosts.edit_with_servers(session, "restore", &servers, register).await?;
         return launch::carry_out(session, "restore", &cluster, edited, Some(records)).await;
     }
     let hosts = operation::cluster_hosts("restore", &session.inventory()?, &cluster)?;
