@@ -61,7 +61,7 @@ verbs! {
     #[command(subcommand)]
     Unregister(unregister::Args) => unregister::run, |_| Local(DryRun), EDIT;
     #[command(subcommand)]
-    Modify(modify::Args) => modify::run, |_| Local(DryRun), EDIT;
+    Modify(modify::Args) + added => modify::run, |_| Local(DryRun), EDIT;
     #[command(subcommand)]
     Show(show::Args) + added => show::run, |_| Paged, QUERY;
     List(list::Args) + added => list::run, |_| Paged, QUERY;

@@ -83,6 +83,12 @@ fn a_launch_behind_nat_pins_the_key_after_a_dry_run(lab: &Lab) {
     shell.line("quit").ends();
     lab.dkc("show host").ok().says("SHA256:");
     lab.dkc("status").ok().says("c0 is serving").says("10.77.0.11:8020");
+    // The pinned key shows that this address leads to another machine.
+    lab.dkc("-c 'modify host 10.77.0.11 --ssh-address 198.51.100.12; exec 10.77.0.11 -- true'")
+        .exits(7)
+        .says("has changed");
+    lab.dkc("-c 'modify host 10.77.0.11 --ssh-address 198.51.100.11; exec 10.77.0.11 -- true'").ok();
+    lab.dkc("show host").ok().says("ssh_address: 198.51.100.11").says("ssh_key: /root/cloud.pem");
 }
 
 /// On a terminal, a wrong login would ask for a password.

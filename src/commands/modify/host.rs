@@ -1,13 +1,18 @@
 //! `modify host` changes the login settings, address and other properties of registered hosts.
 
+use std::path::PathBuf;
+
 use dkc_base::ids::HostAddress;
-use dkc_inventory::edit::{self, ModifyHost};
+use dkc_inventory::edit::{self, EditOutcome, ModifyHost};
 
 use super::field_change;
+use crate::arguments::Added;
 use crate::error::CommandError;
+use crate::new_hosts::key_path;
 use crate::session::Session;
 
 #[derive(Debug, clap::Args)]
+#[command(args = Added::arguments::<SshArgs>())]
 pub struct Args {
     /// Hosts to change
     #[arg(required = true, value_name = "HOST", add = crate::complete::hosts())]
@@ -57,7 +62,21 @@ pub enum Field {
     Zone,
 }
 
-pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+#[derive(Debug, clap::Args)]
+pub struct SshArgs {
+    /// Where SSH connects, if the host's peers use another address
+    #[arg(long, value_name = "ADDRESS")]
+    ssh_address: Option<HostAddress>,
+    /// Private key for the login, as for ssh -i
+    #[arg(short = 'i', long, value_name = "FILE", value_parser = key_path)]
+    ssh_key: Option<PathBuf>,
+}
+
+pub fn run(session: &mut Session, args: Args, ssh: SshArgs) -> Result<(), CommandError> {
+    if ssh.ssh_address.is_some() && args.hosts.len() > 1 {
+        return Err(CommandError::usage("--ssh-address is for one host").next("modify each host separately"));
+    }
+    let saved = session.store.host_details()?;
     let is_reset = |field| args.reset.contains(&field);
     let list = |values: Vec<String>| (!values.is_empty()).then_some(values);
     let request = ModifyHost {
@@ -73,11 +92,31 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         hosts: args.hosts,
     };
     session.edit(|inventory| {
-        let modified = edit::modify_host(inventory, &request)?;
-        if args.address.is_empty() {
-            return Ok(modified);
+        let mut modified = edit::modify_host(inventory, &request)?;
+        if !args.address.is_empty() {
+            let moved = edit::change_addresses(&modified.inventory, &request.hosts, &args.address)?;
+            modified = modified.and(moved);
         }
-        let moved = edit::change_addresses(&modified.inventory, &request.hosts, &args.address)?;
-        Ok(modified.and(moved))
+        let (mut named, mut has_new_login) = (EditOutcome::nothing(&modified.inventory), false);
+        for (index, old) in request.hosts.iter().enumerate() {
+            let address = args.address.get(index).unwrap_or(old);
+            let Some(host) = named.inventory.hosts.get_mut(address) else { continue };
+            let before = saved.get(old).cloned().unwrap_or_default().valid_for(host);
+            let mut details = before.clone();
+            details.identity_file = ssh.ssh_key.clone().or(details.identity_file);
+            if let Some(ssh_address) = &ssh.ssh_address {
+                // An earlier public address may belong to a stranger now, so it must not stay as the name.
+                host.ssh_alias.take_if(|name| name.ip().is_some());
+                details.ssh_address = Some(ssh_address.clone()).filter(|item| item != address);
+                host.ssh_alias = host.ssh_alias.take().or(details.ssh_address.clone());
+                details.name = details.ssh_address.as_ref().and(host.ssh_alias.clone());
+            }
+            has_new_login |= details != before;
+            session.store.note_host(address, details);
+        }
+        let mut modified = modified.and(named);
+        modified.is_changed |= has_new_login;
+        modified.inventory.generation = inventory.generation.next_if(modified.is_changed);
+        Ok(modified)
     })
 }

@@ -10,6 +10,7 @@ mod slave;
 use dkc_inventory::edit::Change;
 
 use super::shared_forms;
+use crate::arguments::Added;
 use crate::error::CommandError;
 use crate::session::Session;
 use crate::syntax::{Mark, Shape, Syntax};
@@ -101,9 +102,9 @@ fn syntax() -> Syntax {
         )
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
     match args {
-        Args::Host(args) => host::run(session, args),
+        Args::Host(args) => host::run(session, args, added.get()?),
         Args::Cluster(args) => cluster::run(session, args),
         Args::Slave(args) => slave::run(session, args),
         Args::Pair(args) => pair::run(session, args),
