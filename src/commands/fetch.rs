@@ -3,6 +3,7 @@
 mod named;
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use dkc_base::ids::HostAddress;
 use dkc_inventory::edit::{self, RegisterHosts};
@@ -13,11 +14,11 @@ use named::NamedHosts;
 use super::discovery::{Search, default_login, discover};
 use crate::arguments::{Added, ClusterNameFilter};
 use crate::error::{CommandError, codes};
+use crate::new_hosts::{Destination, Network, NewHosts, key_path};
 use crate::operation;
 use crate::session::Session;
 use crate::syntax::{Mark, Syntax};
 use crate::ui::{Format, Listing, numbers};
-use crate::world::names::SshAlias;
 
 /// Adopt other operators' changes, or rebuild the inventory from hosts
 ///
@@ -37,6 +38,7 @@ use crate::world::names::SshAlias;
     after_help = "EXAMPLES\n  fetch -n c0 --dry-run\n  fetch -n c0\n  fetch 10.0.0.10 10.0.0.11 10.0.0.12\n  fetch --follow --accept-new 10.0.0.10\n  fetch --dry-run 10.0.0.10"
 )]
 #[command(add = Syntax::new().mark(Mark::AnyHosts).search("discover"))]
+#[command(args = Added::arguments::<KeyArgs>())]
 pub struct Args {
     /// Hosts with nodes, as [USER@]HOST or SSH aliases (default: all hosts of the registered clusters)
     #[arg(value_name = "HOST", value_parser = host_name, add = crate::complete::hosts())]
@@ -63,9 +65,16 @@ pub struct Args {
     pub follow: bool,
 }
 
+#[derive(clap::Args)]
+struct KeyArgs {
+    /// Private key for new hosts, as for ssh -i
+    #[arg(short = 'i', long, value_name = "FILE", value_parser = key_path, conflicts_with = "local")]
+    ssh_key: Option<PathBuf>,
+}
+
 fn host_name(word: &str) -> Result<HostAddress, String> {
-    let name = word.rsplit_once('@').filter(|(user, _)| !user.is_empty()).map_or(word, |(_, name)| name);
-    name.parse::<HostAddress>().map_err(|error| error.to_string())
+    let host: Destination = word.parse()?;
+    if host.node_port.is_some() { Err("give the SSH port with --port".into()) } else { Ok(host.name) }
 }
 
 pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
@@ -94,33 +103,25 @@ async fn named_hosts(session: &mut Session, args: &Args, added: &Added) -> Resul
         let addresses = args.hosts.iter().cloned().collect();
         return Ok(NamedHosts { inventory: with_hosts(&saved, args, &addresses)?, addresses });
     }
-    let mut named = NamedHosts { inventory: saved, addresses: BTreeSet::new() };
-    for (name, word) in args.hosts.iter().zip(added.words("hosts")) {
-        let mut hosts = named.inventory.hosts.iter();
-        let known = hosts.find(|(address, host)| *address == name || host.ssh_alias.as_ref() == Some(name));
-        let config = SshAlias::settings(name);
-        let configured = || config.as_ref()?.host_name.parse().ok();
-        let address = known.map(|(address, _)| address.clone()).or_else(configured).unwrap_or(name.clone());
-        if named.inventory.host(&address).is_none() {
-            let user = word.rsplit_once('@').map(|(user, _)| user.to_owned()).or(args.user.clone());
-            let request = RegisterHosts {
-                hosts: vec![address.clone()],
-                user: user.or_else(|| config.as_ref()?.user.clone()),
-                port: args.port.or_else(|| config.as_ref()?.port),
-                accept_new: args.accept_new,
-                data_dir: args.data_dir.clone(),
-                ..RegisterHosts::default()
-            };
-            named.inventory = edit::register_hosts(&named.inventory, &request)?.inventory;
-            let alias = Some(name.clone()).filter(|name| *name != address);
-            named.inventory.hosts.entry(address.clone()).and_modify(|host| host.ssh_alias = alias);
-        }
-        named.addresses.insert(address);
+    let KeyArgs { ssh_key } = added.get()?;
+    let (mut new, mut hosts) = (NewHosts::new(&saved, Vec::new(), Network::Named), Vec::new());
+    for word in added.words("hosts") {
+        let mut host = word.parse::<Destination>().map_err(CommandError::usage)?;
+        let settings = &mut host.settings;
+        settings.user = settings.user.take().or_else(|| args.user.clone());
+        settings.ssh_port = settings.ssh_port.or(args.port);
+        (settings.ssh_key, settings.data_dir) = (ssh_key.clone(), args.data_dir.clone());
+        settings.accept_new = args.accept_new;
+        hosts.push(new.add(session, host, false)?);
     }
+    new.meet(session, "fetch").await?;
+    let addresses = hosts.iter().map(|host| new.address(host)).collect();
+    let mut named = NamedHosts { inventory: new.edit(&saved).inventory, addresses };
     let options = [
         args.of.name.as_ref().map(|name| format!(" -n {name}")),
         args.follow.then(|| " --follow".into()),
         args.accept_new.then(|| " --accept-new".into()),
+        ssh_key.map(|file| format!(" --ssh-key {}", crate::ui::word(&file.display().to_string()))),
     ];
     named.locate(session, &format!("fetch{}", String::from_iter(options.into_iter().flatten()))).await?;
     Ok(named)

@@ -49,10 +49,6 @@ fn hosts_behind_nat_are_recorded_and_found_again() {
         lab.run(&["as", "cloud-user", host, "mkdir", "-p", ROOT]).ok();
         preinstall(&lab.path_on(host, ROOT));
     }
-    lab.dkc("register host --accept-new --user cloud-user 10.77.0.11 10.77.0.12").ok();
-    let names = "for n in 1 2; do sed -i \"/^  10.77.0.1$n:/a\\    ssh_alias: h$n\" inventory.yaml; \
-                 echo \"10.77.0.1$n: {name: h$n, ssh_address: h$n}\" >> host-details.yaml; done";
-    lab.sh("admin", &format!("cd /root/inventory; {names}")).ok();
     lab.dkc("launch cluster -n c0 h1 --slaves h2 --accept-new --yes").ok().never_says("recorded the data");
     lab.dkc("modify host --zone b 10.77.0.12").ok();
     lab.dkc("register pair --id 0 --protocol redis --one-slot --listen 0.0.0.0:6380 --password").ok();

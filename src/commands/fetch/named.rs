@@ -137,7 +137,7 @@ impl NamedHosts {
             Some(name.unwrap_or(typed_name)).filter(|name| name != address || ssh_address.is_some());
         entry.zone.clone_from(&recorded.zone);
         if typed != address {
-            session.world.disconnect(address).await;
+            session.world.rename(typed, address).await;
         }
         let name = ssh_address.as_ref().and(entry.ssh_alias.clone());
         session.note_host(address, HostDetails { name, ssh_address, ..details });
