@@ -44,6 +44,16 @@ fn syntax() -> Syntax {
         .prepare(with_count)
         .cannot("scale resize", "choose a size by itself; name the hosts to add or the servers to remove")
         .search("capacity extend meet")
+        .idiom("scale out|up ...", "")
+        .idiom("cluster meet HOST", "HOST")
+        .idiom("add NUMBER more? servers|nodes|members", "--count NUMBER")
+        .idiom(
+            "scale|resize cluster? CLUSTER? to|--to|--replicas|--servers? NUMBER #server?",
+            "CLUSTER --total NUMBER",
+        )
+        .idiom("scale --replicas NUMBER", "--total NUMBER")
+        .idiom("scale up|out|down|in CLUSTER? to NUMBER #server?", "CLUSTER --total NUMBER")
+        .idiom("grow CLUSTER? to|--to NUMBER #server?", "CLUSTER --total NUMBER")
 }
 
 pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
@@ -75,8 +85,12 @@ fn with_count(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, C
     let is_count = |value: &Option<String>| value.as_ref().is_none_or(|value| value.parse::<usize>().is_ok());
     let hosts = outline.unknown.extract_if(.., |(name, value)| name == "--servers" && !is_count(value));
     outline.bare.extend(hosts.filter_map(|(_, value)| value));
-    let Some(count) = outline.take_unknown("--count --servers --by") else { return Ok(vec![outline]) };
-    let count: usize =
+    let total = outline.take_unknown("--total");
+    let is_total = total.is_some();
+    let Some(count) = total.or_else(|| outline.take_unknown("--count --servers --by")) else {
+        return Ok(vec![outline]);
+    };
+    let mut count: usize =
         count.parse().map_err(|_| CommandError::usage(format!("'{count}' is not a number of servers")))?;
     let (inventory, resolver) = (&context.inventory, context.resolver());
     let (clusters, mut pool): (Vec<Entity>, Vec<Entity>) =
@@ -90,6 +104,17 @@ fn with_count(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, C
         .map(ToString::to_string)
         .or_else(|| outline.value(outline.slots().cluster?).cloned());
     let cluster = named.and_then(|name| name.parse().ok()).or_else(|| context.likely_cluster().cloned());
+    if let Some(name) = cluster.as_ref().filter(|_| is_total) {
+        let present = inventory.servers_of(name).len();
+        if count <= present {
+            let message =
+                format!("{name} already has {present} servers; to have fewer, name the servers to remove");
+            return Err(
+                CommandError::unchanged(&codes::UNKNOWN_NAME, message).next("show instance\nhelp shrink")
+            );
+        }
+        count -= present;
+    }
     let spares =
         cluster.map(|name| dkc_inventory::edit::spare_hosts(inventory, &name, &hosts)).unwrap_or_default();
     if spares.len() < count {

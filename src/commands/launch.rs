@@ -54,6 +54,7 @@ fn cluster_syntax() -> Syntax {
         .phrase("init bootstrap", "cluster")
         .main("name", Shape::Name)
         .main("config", Shape::Setting)
+        .idiom("setup|provision cluster ...", "")
 }
 
 fn syntax() -> Syntax {

@@ -40,6 +40,7 @@ fn syntax() -> Syntax {
         .implied_options("wait graceful")
         .prepare(without_second_port)
         .search("dead broken")
+        .idiom("move|migrate #server NUMBER to HOST", "server NUMBER HOST")
 }
 
 pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
