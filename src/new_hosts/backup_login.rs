@@ -4,6 +4,7 @@ use dkc_inventory::model::DEFAULT_SSH_PORT;
 
 use crate::store::Store;
 use crate::target::{Entity, Resolver};
+use crate::world::alias_case::as_configured;
 
 /// Makes these logins available to all backup locations of this process.
 pub fn offer_logins_to_backups(store: Store) {
@@ -21,7 +22,7 @@ fn ssh_arguments(store: &Store, name: &str) -> Option<Vec<String>> {
     let mut options = vec![
         format!("KnownHostsCommand=/bin/sh -c 'case $0 in {pins}) echo \"$1 $2 $3\";; esac' %f %H %t %K"),
         format!("HostName={}", details.ssh_address.as_ref().unwrap_or(&address)),
-        format!("User={}", host.user),
+        "LogLevel=ERROR".into(),
         "ControlPath=none".into(),
     ];
     options.extend((host.port != DEFAULT_SSH_PORT).then(|| format!("Port={}", host.port)));
@@ -29,6 +30,7 @@ fn ssh_arguments(store: &Store, name: &str) -> Option<Vec<String>> {
     let mut arguments = Vec::from_iter(options.into_iter().flat_map(|option| ["-o".to_owned(), option]));
     arguments
         .extend(details.identity_file.iter().flat_map(|file| ["-i".to_owned(), file.display().to_string()]));
-    arguments.push(host.ssh_alias.as_ref().unwrap_or(&address).to_string());
+    let name = as_configured(host.ssh_alias.as_ref().unwrap_or(&address).as_str());
+    arguments.extend(["-l".to_owned(), host.user.clone(), name]);
     Some(arguments)
 }

@@ -185,7 +185,7 @@ impl NewHosts {
         run_all(keys).await;
         world.meet(self.hosts.iter().map(|new| (&new.address, &new.entry))).await;
         let of_cluster = self.users_of(self.members.iter());
-        let own = Some(dkc_platform::names::user_name()).filter(|name| !name.contains([' ', '\\']));
+        let own = Some(dkc_platform::names::user_name());
         let mut guesses = Vec::from_iter(own.clone());
         guesses.push(DEFAULT_USER.into());
         guesses.extend(self.users_of(self.inventory.hosts.keys()));

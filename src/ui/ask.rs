@@ -189,6 +189,10 @@ impl Asker for Ui {
         let prompt = || if default { self.ask_yes_by_default(question) } else { self.ask_yes(question) };
         self.for_login(prompt) == Some(Answer::Yes)
     }
+
+    fn tell(&self, text: &str) {
+        self.say(text);
+    }
 }
 
 /// Turns terminal echo off until dropped.

@@ -20,6 +20,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 
 use super::jump;
 use super::login::Login;
+use super::ssh_options::silence_option;
 
 /// The environment variable that makes `dkc` run as the helper. It holds the socket's path, never a secret.
 pub const SOCKET_VARIABLE: &str = "DKC_ASKPASS_SOCKET";
@@ -33,6 +34,10 @@ enum Question {
     /// A prompt for the operator. `ssh` is the pid of the asking process. For a jump host, that differs from
     /// the ssh that dkc started.
     Prompt { text: String, is_confirmation: bool, ssh: u32 },
+    /// A message that needs no answer, such as the request to touch a security key.
+    Notice { text: String },
+    /// A request for the `known_hosts` lines with which ssh may verify the destination's certificate.
+    Certificate { fingerprint: String },
     HostKey {
         kind: String,
         fingerprint: String,
@@ -93,15 +98,22 @@ fn answer_to(args: &[String], socket: &Path) -> Option<String> {
         if !fingerprint.starts_with("SHA256:") {
             return Some(String::new());
         }
+        // If no authority confirms a certificate, ssh asks again about the key inside it.
+        if kind.ends_with(jump::CERTIFICATE_SUFFIX) {
+            let question = Question::Certificate { fingerprint: fingerprint.clone() };
+            return if jump.is_some() { Some(String::new()) } else { ask(socket, &question) };
+        }
         let question = Question::HostKey { kind: kind.clone(), fingerprint: fingerprint.clone(), jump };
         ask(socket, &question)?;
         // Printing a known_hosts line makes ssh accept the key. Printing nothing makes it refuse the key.
         return Some(format!("{name} {kind} {key}"));
     }
+    let kind = std::env::var("SSH_ASKPASS_PROMPT").unwrap_or_default();
     let question = match args {
+        [text] if kind == "none" => Question::Notice { text: text.clone() },
         [text] => Question::Prompt {
             text: text.clone(),
-            is_confirmation: std::env::var("SSH_ASKPASS_PROMPT").is_ok_and(|kind| kind == "confirm"),
+            is_confirmation: kind == "confirm",
             ssh: std::os::unix::process::parent_id(),
         },
         _ => return None,
@@ -151,6 +163,11 @@ async fn serve_one(stream: tokio::net::UnixStream, login: Arc<Login>) -> Option<
             login.answer_for_jump_host(&text, is_confirmation).await
         }
         Question::Prompt { text, is_confirmation, .. } => login.answer(&text, is_confirmation).await,
+        Question::Notice { text } => {
+            login.tell(&text);
+            None
+        }
+        Question::Certificate { fingerprint } => Some(login.authorities_for(&fingerprint)),
         Question::HostKey { kind, fingerprint, jump: None } => {
             login.judge_key(&kind, &fingerprint).await.then(String::new)
         }
@@ -160,12 +177,13 @@ async fn serve_one(stream: tokio::net::UnixStream, login: Arc<Login>) -> Option<
         Question::Way { jump, host, port } => {
             let program = own_program().ok()?;
             let arguments = login.way().get(jump).map(|hop| {
-                let types = hop
-                    .own
-                    .key_types_option(&login.other_keys(Some(jump)))
-                    .map(|option| format!("-o{option}"));
-                [Vec::from_iter(types), hop.arguments(&program, jump, (&host, &port), login.is_interactive())]
-                    .concat()
+                let types = hop.own.key_types_option(&login.other_keys(Some(jump)));
+                let options = types.into_iter().chain([silence_option(login.patience())]);
+                [
+                    options.map(|option| format!("-o{option}")).collect(),
+                    hop.arguments(&program, jump, (&host, &port), login.is_interactive()),
+                ]
+                .concat()
             });
             arguments.and_then(|arguments| serde_json::to_string(&arguments).ok())
         }

@@ -71,6 +71,10 @@ impl World {
             return;
         }
         let probes = new.iter().map(|(address, host)| async move {
+            let login = Login::host_key_only((*address).clone(), host, self.prompts.clone());
+            if master::has_known_authority(&login, host.port).await {
+                return None;
+            }
             match self.shown_key(address, host).await {
                 Ok(KeyVerdict::Unknown(fingerprint)) => Some(((*address).clone(), fingerprint)),
                 // Skip a host that presents no key. Opening it later reports the error.

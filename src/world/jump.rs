@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use dkc_inventory::model::{DEFAULT_SSH_PORT, ssh_name};
 
@@ -19,6 +20,9 @@ pub const PROXY_ARGUMENT: &str = "jump";
 /// The helper's first argument when ssh asks about a jump host's key. It is followed by the index of the jump
 /// host and the arguments that ssh fills in.
 pub const JUMP_KEY_ARGUMENT: &str = "jump-key";
+pub const CERTIFICATE_SUFFIX: &str = "-cert-v01@openssh.com";
+/// Timeout of `ssh -G`. It runs the operator's `Match exec` commands, which may renew a certificate.
+const CONFIGURATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The operator's ssh configuration for one destination, as `ssh -G` prints it.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -37,7 +41,11 @@ pub struct SshConfig {
     known_hosts_files: Vec<String>,
     /// Fingerprints that the known_hosts files mark as `@revoked`.
     pub revoked: Vec<String>,
+    /// The host's `@cert-authority` and `@revoked` lines. They are read only if no key is pinned.
+    pub(super) authorities: String,
     key_algorithms: Vec<String>,
+    /// The operator's `ConnectTimeout`, or zero.
+    pub(super) connect_timeout: Duration,
 }
 
 /// One jump host of a chain.
@@ -53,52 +61,65 @@ impl SshConfig {
     /// Reads the configuration for `host`, which may be an alias.
     pub async fn of(host: &str, user: Option<&str>, port: Option<u16>) -> SshConfig {
         let mut command = tokio::process::Command::new("ssh");
-        command.arg("-G").args(destination_options(user, port)).arg("--").arg(host);
+        command
+            .arg("-G")
+            .args(destination_options(user, port))
+            .arg("--")
+            .arg(super::alias_case::as_configured(host));
         command.stdin(std::process::Stdio::null()).kill_on_drop(true);
-        let Ok(Ok(output)) = tokio::time::timeout(MASTER_TIMEOUT, command.output()).await else {
+        let Ok(Ok(output)) = tokio::time::timeout(CONFIGURATION_TIMEOUT, command.output()).await else {
             return SshConfig { destination: host.into(), ..SshConfig::default() };
         };
         let own = SshConfig::parse(&String::from_utf8_lossy(&output.stdout));
         SshConfig { destination: host.into(), revoked: own.known_keys(true).await, ..own }
     }
 
+    /// Returns the output of `ssh-keygen -F` for this host, from each known_hosts file that contains `word`.
+    async fn search_known_hosts(&self, word: &str, options: &[&str]) -> String {
+        let name = self.host_key_alias.clone().unwrap_or_else(|| ssh_name(&self.hostname, self.port));
+        let mut found = String::new();
+        for file in &self.known_hosts_files {
+            if !std::fs::read(file).is_ok_and(|text| String::from_utf8_lossy(&text).contains(word)) {
+                continue;
+            }
+            let mut command = tokio::process::Command::new("ssh-keygen");
+            command.args(options).args(["-F", &name, "-f", file]);
+            command.stdin(std::process::Stdio::null()).kill_on_drop(true);
+            if let Ok(Ok(output)) = tokio::time::timeout(MASTER_TIMEOUT, command.output()).await {
+                found += &String::from_utf8_lossy(&output.stdout);
+            }
+        }
+        found
+    }
+
     /// Returns this host's fingerprints from the operator's known_hosts files. `are_revoked` selects the
     /// revoked keys or the valid keys.
     pub(super) async fn known_keys(&self, are_revoked: bool) -> Vec<String> {
-        let may_have = |file: &&String| {
-            std::fs::read(file)
-                .is_ok_and(|text| !are_revoked || String::from_utf8_lossy(&text).contains("@revoked"))
-        };
-        let (files, mut keys): (Vec<_>, _) =
-            (self.known_hosts_files.iter().filter(may_have).collect(), Vec::new());
-        let name = self.host_key_alias.clone().unwrap_or_else(|| ssh_name(&self.hostname, self.port));
-        for file in files {
-            let mut command = tokio::process::Command::new("ssh-keygen");
-            command.args(["-l", "-F", &name, "-f", file]);
-            command.stdin(std::process::Stdio::null()).kill_on_drop(true);
-            if let Ok(Ok(output)) = tokio::time::timeout(MASTER_TIMEOUT, command.output()).await {
-                let stdout = String::from_utf8_lossy(&output.stdout);
-                let found = stdout
-                    .split("# Host ")
-                    .filter(|found| found.contains(" REVOKED\n") == are_revoked && !found.contains(" CA\n"));
-                keys.extend(
-                    found
-                        .filter_map(|found| found.split_whitespace().find(|word| word.starts_with("SHA256:")))
-                        .map(str::to_owned),
-                );
-            }
+        let text = self.search_known_hosts(if are_revoked { "@revoked" } else { "" }, &["-l"]).await;
+        text.split("# Host ")
+            .filter(|found| found.contains(" REVOKED\n") == are_revoked && !found.contains(" CA\n"))
+            .filter_map(|found| found.split_whitespace().find(|word| word.starts_with("SHA256:")))
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// Adds the certificate authorities that the operator's known_hosts files trust for this host.
+    pub(super) async fn with_authorities(mut self) -> SshConfig {
+        let lines = self.search_known_hosts("@cert-authority", &[]).await
+            + &self.search_known_hosts("@revoked", &[]).await;
+        let marked: Vec<&str> = lines.lines().filter(|line| line.starts_with('@')).collect();
+        if marked.iter().any(|line| line.starts_with("@cert-authority")) {
+            self.authorities = marked.join("\n");
         }
-        keys
+        self
     }
 
     /// Returns a `HostKeyAlgorithms` option with the operator's algorithms, except the key types in
-    /// `without`. Certificate algorithms are excluded too, because dkc pins plain keys.
+    /// `without`. dkc pins plain keys, so certificates come last unless an authority can confirm them.
     pub fn key_types_option(&self, without: &BTreeSet<String>) -> Option<String> {
-        let is_wanted = |name: &&str| {
-            !name.contains("-cert-")
-                && !without.contains(if name.starts_with("rsa-") { "ssh-rsa" } else { name })
-        };
-        let wanted: Vec<&str> = self.key_algorithms.iter().map(String::as_str).filter(is_wanted).collect();
+        let mut wanted: Vec<&str> = self.key_algorithms.iter().map(String::as_str).collect();
+        wanted.retain(|name| !without.contains(key_type(name)));
+        wanted.sort_by_key(|name| name.ends_with(CERTIFICATE_SUFFIX) == self.authorities.is_empty());
         (!wanted.is_empty()).then(|| format!("HostKeyAlgorithms={}", wanted.join(",")))
     }
 
@@ -112,6 +133,7 @@ impl SshConfig {
                 "proxyjump" if value != "none" => own.proxy_jump = Some(value.to_owned()),
                 "proxycommand" => own.has_proxy_command |= value != "none",
                 "hostkeyalgorithms" => own.key_algorithms = value.split(',').map(str::to_owned).collect(),
+                "connecttimeout" => own.connect_timeout = Duration::from_secs(value.parse().unwrap_or(0)),
                 "gssapikeyexchange" => own.knows_gssapi_key_exchange = true,
                 "userknownhostsfile" | "globalknownhostsfile" => {
                     own.known_hosts_files.extend(value.split(' ').map(str::to_owned));
@@ -126,6 +148,11 @@ impl SshConfig {
     pub fn has_jump_host(&self) -> bool {
         self.proxy_jump.is_some() || self.has_proxy_command
     }
+}
+
+/// Returns the type of the plain key that a host key algorithm uses.
+fn key_type(algorithm: &str) -> &str {
+    if algorithm.starts_with("rsa-") { "ssh-rsa" } else { algorithm.trim_end_matches(CERTIFICATE_SUFFIX) }
 }
 
 fn destination_options(user: Option<&str>, port: Option<u16>) -> Vec<String> {
@@ -196,7 +223,7 @@ impl Hop {
         ));
         options.extend(number.checked_sub(1).map(|before| proxy_command(program, before)));
         all.extend(options.into_iter().flat_map(|option| ["-o".to_owned(), option]));
-        all.extend(["--".to_owned(), self.host.clone()]);
+        all.extend(["--".to_owned(), super::alias_case::as_configured(&self.host)]);
         all
     }
 }
@@ -275,5 +302,16 @@ mod tests {
         assert!(first.contains("KnownHostsCommand=\"/a b/dkc%%1\" jump-key 0 %t %f %K %H"), "{first}");
         let second = hop("two").arguments(program, 1, ("host", "2222"), true).join(" ");
         assert!(second.contains("ProxyCommand='/a b/dkc%%1' jump 0 %h %p"), "{second}");
+    }
+
+    #[test]
+    fn certificates_come_first_only_with_an_authority() {
+        let certificate = format!("ssh-ed25519{CERTIFICATE_SUFFIX}");
+        let mut own = SshConfig::parse(&format!("hostkeyalgorithms {certificate},rsa-sha2-512\n"));
+        let order = |own: &SshConfig, without: &str| own.key_types_option(&[without.into()].into()).unwrap();
+        assert!(order(&own, "").ends_with(&certificate));
+        assert_eq!(order(&own, "ssh-ed25519"), "HostKeyAlgorithms=rsa-sha2-512");
+        own.authorities = "@cert-authority".into();
+        assert!(order(&own, "").ends_with(",rsa-sha2-512"));
     }
 }

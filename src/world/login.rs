@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
 use dkc_inventory::model;
@@ -18,7 +19,13 @@ use tokio::sync::{Notify, OwnedMutexGuard};
 use zeroize::Zeroizing;
 
 use super::details::HostDetails;
-use super::jump::Hop;
+use super::jump::{Hop, SshConfig};
+
+/// The time allowed for a login that has proved slow. It covers the timeouts of DNS and of `pam_systemd`.
+pub(super) const SLOW_LOGIN_LIMIT: Duration = Duration::from_secs(60);
+/// The start of ssh's prompt for a private key. A host cannot imitate it, because ssh puts `(USER@HOST)`
+/// before the host's prompts.
+const PASSPHRASE_PROMPT: &str = "Enter passphrase for key ";
 
 /// A password. It is never printed and is overwritten on drop.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
@@ -43,6 +50,8 @@ pub trait Asker: Send + Sync {
     /// Reads text without echo. Returns `None` on end of file or Ctrl-C.
     fn secret(&self, prompt: &str) -> Option<Secret>;
     fn confirm(&self, question: &str, default: bool) -> bool;
+    /// Shows a message that needs no answer. It does not wait for the operator.
+    fn tell(&self, _text: &str) {}
 }
 
 /// An `Asker` for tests that behaves as if there were no terminal.
@@ -80,6 +89,8 @@ struct LoginCache {
     of_sudo: BTreeMap<String, Secret>,
     /// The last password of each jump host and the last passphrase of each key, by ssh's prompt.
     by_prompt: BTreeMap<String, Secret>,
+    /// Hosts whose login took longer than the usual limits allow.
+    slow: BTreeSet<HostAddress>,
     /// Hosts that refused a password. The operator is asked again for these.
     refused: BTreeSet<HostAddress>,
     /// Hosts that the command needs but has not opened yet, with their users.
@@ -284,13 +295,17 @@ struct State {
     /// Fingerprints that the operator's known_hosts revokes for the host.
     revoked: Vec<String>,
     revocation: Option<String>,
+    configuration: SshConfig,
+    /// The key inside a certificate that ssh is verifying. It is trusted once the login succeeds.
+    certified: Option<String>,
+    /// The keys of `by_prompt` that this login has used.
+    shared_prompts: BTreeSet<String>,
     verdict: Option<KeyVerdict>,
     matched_pin: Option<String>,
     /// The jump host whose key was refused, and why.
     jump_verdict: Option<(String, KeyVerdict)>,
     password: Option<SentPassword>,
     is_retry: bool,
-    passphrase_prompts: Vec<String>,
     prompt_guard: Option<OwnedMutexGuard<()>>,
     /// Passwords sent to jump hosts in this attempt. If the same prompt comes again, the password was
     /// refused.
@@ -370,6 +385,69 @@ impl Login {
 
         // `World::host` runs one login per host at a time, so the route is set only once.
         let _ = self.route.set(route);
+    }
+
+    pub(super) fn set_configuration(&self, own: SshConfig) {
+        self.state().configuration = own;
+    }
+
+    /// Returns whether the operator's known_hosts files decide about this host's key.
+    pub(super) fn needs_known_hosts(&self) -> bool {
+        self.pins.is_empty() && !self.accept_new && !self.is_host_key_only
+    }
+
+    /// Returns the minimum for every timeout of this connection. It is zero unless the operator has
+    /// configured a `ConnectTimeout` or the login has proved slow.
+    pub(super) fn patience(&self) -> Duration {
+        let own = self.state().configuration.connect_timeout;
+        let configured = self.way().iter().map(|hop| hop.own.connect_timeout).fold(own, Duration::max);
+        let is_slow = self.prompts.cache().slow.contains(&self.address);
+        if is_slow { configured.max(SLOW_LOGIN_LIMIT) } else { configured }
+    }
+
+    /// Prepares another attempt with longer timeouts. Returns false if they were already long.
+    pub(super) fn allow_more_time(&self) -> bool {
+        if self.patience() >= SLOW_LOGIN_LIMIT {
+            return false;
+        }
+        self.prompts.cache().slow.insert(self.address.clone());
+        self.tell(&format!(
+            "the login is slow, so dkc tries again; to avoid that, set ConnectTimeout {} in ~/.ssh/config",
+            SLOW_LOGIN_LIMIT.as_secs()
+        ));
+        let mut state = self.state();
+        (state.password, state.prompt_guard) = (None, None);
+        state.given_to_jump_hosts.clear();
+        true
+    }
+
+    /// Shows a line to the operator. The host may have chosen the text, so control characters are removed.
+    pub(super) fn tell(&self, text: &str) {
+        self.prompts.asker.tell(&format!("[{}] {}", self.address, text.replace(char::is_control, "")));
+    }
+
+    /// Returns the known_hosts lines with which ssh may verify a certificate for this key.
+    pub(super) fn authorities_for(&self, fingerprint: &str) -> String {
+        if self.check_revoked(None, fingerprint) {
+            return String::new();
+        }
+        let mut state = self.state();
+        let lines = state.configuration.authorities.clone();
+        state.certified = (!lines.is_empty()).then(|| fingerprint.to_owned());
+        lines
+    }
+
+    /// Trusts the key of a certificate that ssh has accepted. Call it only after a successful login.
+    pub(super) fn accept_certified_key(&self) {
+        let Some(fingerprint) = self.state().certified.take() else { return };
+        self.prompts.accept_key(&self.address, &fingerprint);
+        self.state().verdict = Some(KeyVerdict::Trusted);
+    }
+
+    /// Returns whether the destination has presented a key that was not refused.
+    pub(super) fn has_reached_host(&self) -> bool {
+        let state = self.state();
+        state.verdict == Some(KeyVerdict::Trusted) || state.certified.is_some()
     }
 
     pub fn way(&self) -> &[Hop] {
@@ -485,6 +563,8 @@ impl Login {
     /// Returns whether ssh may accept the host's key. The operator is asked at most once per login, however
     /// often ssh asks.
     pub async fn judge_key(&self, kind: &str, fingerprint: &str) -> bool {
+        // ssh asks about the key inside a certificate only if it has refused the certificate.
+        self.state().certified = None;
         if self.check_revoked(None, fingerprint) {
             return false;
         }
@@ -503,7 +583,9 @@ impl Login {
             return false;
         }
         if let Some(verdict) = self.verdict() {
-            return verdict == KeyVerdict::Trusted;
+            // A retry must meet the key that an earlier attempt has accepted.
+            let accepted = self.prompts.accepted_key(&self.address);
+            return verdict == KeyVerdict::Trusted && accepted.as_deref() == Some(fingerprint);
         }
         let is_trusted = self.accept_new || self.operator_trusts(kind, fingerprint).await;
         if is_trusted {
@@ -597,10 +679,9 @@ impl Login {
         }
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let answer = if is_our_password_prompt(prompt) {
-            if is_jump_host { self.shared_secret(prompt.trim()).await } else { self.password().await }
-        } else if prompt.starts_with("Enter passphrase for key") && !is_jump_host {
-            self.state().passphrase_prompts.push(prompt.trim().to_owned());
-            self.shared_secret(prompt.trim()).await
+            if is_jump_host { self.jump_password(prompt.trim()).await } else { self.password().await }
+        } else if prompt.starts_with(PASSPHRASE_PROMPT) {
+            self.shared_secret(prompt.trim(), None).await.map(|secret| secret.reveal().to_owned())
         } else {
             self.other_question(prompt, is_confirmation).await
         };
@@ -608,16 +689,28 @@ impl Login {
         answer
     }
 
-    /// Answers a prompt that many logins get: for a jump host's password, or for the passphrase of a key.
-    async fn shared_secret(&self, prompt: &str) -> Option<String> {
-        let _one_at_a_time = self.prompts.prompt_lock.lock().await;
-        let refused = self.state().given_to_jump_hosts.get(prompt).cloned();
+    /// Waits until no other login is asking. This login already has its turn while its password is tested.
+    async fn turn(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        let has_turn = self.state().prompt_guard.is_some();
+        if has_turn { None } else { Some(self.prompts.prompt_lock.lock().await) }
+    }
+
+    /// Returns the session's answer to a prompt. Asks the operator if there is none, or if it is `refused`.
+    async fn shared_secret(&self, prompt: &str, refused: Option<Secret>) -> Option<Secret> {
+        let _one_at_a_time = self.turn().await;
         let typed = self.prompts.cache().by_prompt.get(prompt).cloned();
         let secret = match typed.filter(|typed| Some(typed) != refused.as_ref()) {
             Some(secret) => secret,
             None => self.prompts.ask_secret(format!("[{}] {prompt}", self.address)).await?,
         };
         self.prompts.cache().by_prompt.insert(prompt.to_owned(), secret.clone());
+        self.state().shared_prompts.insert(prompt.to_owned());
+        Some(secret)
+    }
+
+    async fn jump_password(&self, prompt: &str) -> Option<String> {
+        let refused = self.state().given_to_jump_hosts.get(prompt).cloned();
+        let secret = self.shared_secret(prompt, refused).await?;
         self.state().given_to_jump_hosts.insert(prompt.to_owned(), secret.clone());
         Some(secret.reveal().to_owned())
     }
@@ -648,7 +741,7 @@ impl Login {
 
     /// Passes any other prompt of ssh to the operator, such as one for a one-time code.
     async fn other_question(&self, prompt: &str, is_confirmation: bool) -> Option<String> {
-        let _one_at_a_time = self.prompts.prompt_lock.lock().await;
+        let _one_at_a_time = self.turn().await;
         let wants_yes_or_no = is_confirmation || prompt.contains("(yes/no");
         if wants_yes_or_no {
             let is_yes = self.prompts.ask(prompt.trim().to_owned(), false).await;
@@ -697,9 +790,11 @@ impl Login {
         let mut state = self.state();
         let mut known = self.prompts.cache();
         known.expected.remove(&self.address);
-        // ssh asks for a passphrase only once, so a wrong one shows only as a failed login.
-        for prompt in std::mem::take(&mut state.passphrase_prompts) {
-            known.by_prompt.remove(&prompt);
+        // A mistyped answer must not stay for the session. The host's key proves that the jump hosts worked.
+        for prompt in &state.shared_prompts {
+            if state.verdict.is_none() || (prompt.starts_with(PASSPHRASE_PROMPT) && !self.is_host_key_only) {
+                known.by_prompt.remove(prompt);
+            }
         }
         if state.password.take().is_some() {
             known.by_host.remove(&self.address);
@@ -713,7 +808,11 @@ impl Login {
 /// method and `(USER@HOST) Password: ` for keyboard-interactive.
 fn is_our_password_prompt(prompt: &str) -> bool {
     let prompt = prompt.trim().to_ascii_lowercase();
-    prompt.ends_with("password:")
+    let Some(before) = prompt.strip_suffix("password:") else { return false };
+    // A one-time password or a new password follows the login password, and must not be reused.
+    !before
+        .split(' ')
+        .any(|word| ["one-time", "time", "otp", "totp", "token", "new", "current"].contains(&word))
 }
 
 // Names that releases up to 0.2.0 made public.
@@ -827,5 +926,51 @@ mod tests {
     #[test]
     fn a_secret_does_not_print_itself() {
         assert_eq!(format!("{:?}", Secret::new("geheim".into())), "Secret(…)");
+    }
+
+    fn login_to(name: &str, prompts: &Arc<LoginPrompts>) -> Arc<Login> {
+        Login::new(name.parse().unwrap(), &host(&[]), prompts.clone())
+    }
+
+    #[tokio::test]
+    async fn a_second_factor_is_asked_for_after_the_password() {
+        for prompt in ["(dkc@h) Verification code: ", "(dkc@h) One-time password: "] {
+            let login = login_to("h", &prompts(&["secret", "123456"]).1);
+            assert_eq!(login.answer("(dkc@h) Password: ", false).await.as_deref(), Some("secret"));
+            let code = tokio::time::timeout(SLOW_LOGIN_LIMIT, login.answer(prompt, false)).await;
+            assert_eq!(code.expect("no deadlock").as_deref(), Some("123456"));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_passphrase_serves_all_hosts_until_a_login_fails_and_is_not_sent_to_a_host() {
+        let (_, prompts) = prompts(&["wrong", "right", "other"]);
+        let (prompt, first) = ("Enter passphrase for key '/k': ", login_to("a", &prompts));
+        assert_eq!(first.answer(prompt, false).await.as_deref(), Some("wrong"));
+        first.gave_up();
+        for name in ["a", "b"] {
+            assert_eq!(login_to(name, &prompts).answer(prompt, false).await.as_deref(), Some("right"));
+        }
+        let of_host = format!("(dkc@c) {prompt}");
+        assert_eq!(login_to("c", &prompts).answer(&of_host, false).await.as_deref(), Some("other"));
+    }
+
+    #[tokio::test]
+    async fn a_retry_accepts_only_the_key_of_the_first_attempt() {
+        let login = login_to("h", &prompts(&["y"]).1);
+        for (key, want) in [("SHA256:a", true), ("SHA256:a", true), ("SHA256:b", false)] {
+            assert_eq!(login.judge_key("ssh-ed25519", key).await, want);
+        }
+    }
+
+    #[test]
+    fn a_slow_login_gets_more_time_once_per_session() {
+        let (_, prompts) = prompts(&[]);
+        let login = login_to("h", &prompts);
+        login.set_configuration(SshConfig::parse("connecttimeout 9\n"));
+        assert_eq!(login.patience().as_secs(), 9);
+        assert!(login.allow_more_time() && !login.allow_more_time());
+        assert_eq!(login_to("h", &prompts).patience(), SLOW_LOGIN_LIMIT);
+        assert_eq!(login_to("other", &prompts).patience(), Duration::ZERO);
     }
 }

@@ -1,7 +1,7 @@
 //! Logs in to a host by starting an SSH control master. dkc starts the master itself, so that it can ask for
 //! passwords.
 //!
-//! *Invariant:* an unpinned host key is never accepted silently.
+//! *Invariant:* a new host key needs the operator's consent, which an entry in `known_hosts` also gives.
 //!
 //! *Invariant:* secrets never appear in arguments, the environment or files.
 
@@ -19,8 +19,8 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::jump::{self, SshConfig};
-use super::login::{KeyVerdict, Login, LoginStage};
-use super::ssh_options::{MASTER_TIMEOUT, options_of_every_connection};
+use super::login::{KeyVerdict, Login, LoginStage, SLOW_LOGIN_LIMIT};
+use super::ssh_options::{MASTER_TIMEOUT, options_of_every_connection, silence_option};
 use super::{WorldError, askpass, mux};
 
 /// Timeout for establishing the TCP connection and receiving the SSH banner.
@@ -28,6 +28,8 @@ pub const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// Timeout of a login, which covers key exchange, slow name lookups and PAM on the host. It is extended while
 /// the operator is typing.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often the banner of an unfinished login is searched for links. A quick login shows none.
+const BANNER_INTERVAL: Duration = Duration::from_secs(3);
 /// Seconds after which an idle master exits, even if dkc was killed.
 const MASTER_IDLE_S: u32 = 600;
 /// Limits concurrent logins through jump hosts. By default, sshd drops connections at random once ten are
@@ -68,13 +70,16 @@ pub async fn look_at_key(
     }
 }
 
-/// Logs in, and retries in three cases:
+/// Logs in, and retries in four cases:
 ///
 /// - The host presented a key that is not pinned. Its key of another type may be the pinned one.
 /// - The host refused a password.
 /// - A busy sshd dropped the connection (`MaxStartups`).
+/// - The host presented its key, and then needed too long for the login.
 pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
     let own = configuration(login, port).await;
+    let own = if login.needs_known_hosts() { own.with_authorities().await } else { own };
+    login.set_configuration(own.clone());
     login.set_way(jump::route_to(&own).await, own.revoked.clone());
     let _turn = if own.has_jump_host() { JUMP_LOGIN_PERMITS.acquire().await.ok() } else { None };
     let mut passwords = 1..PASSWORDS_MAX;
@@ -93,14 +98,24 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
                 passwords.next().ok_or(error)?;
                 login.forget_refused_password();
             }
+            LoginStage::Host
+                if matches!(error, WorldError::Silent { kind: Silence::Timeout, .. })
+                    && login.has_reached_host()
+                    && login.allow_more_time() => {}
             LoginStage::Nobody if is_dropped && retry.pause().await => {}
             _ => return Err(error),
         }
     }
 }
 
-/// Reads the operator's configuration for the host. A recorded SSH address gives way to an alias that the
-/// configuration defines, because the operator updates the alias when a public address changes.
+/// Returns whether the operator's known_hosts files have a certificate authority for the host.
+pub(super) async fn has_known_authority(login: &Login, port: u16) -> bool {
+    let own = configuration(login, port).await.with_authorities().await;
+    !own.authorities.is_empty()
+}
+
+/// Reads the operator's configuration for the host. An alias in that configuration overrides the recorded
+/// SSH address, because the operator updates the alias when a public address changes.
 pub(super) async fn configuration(login: &Login, port: u16) -> SshConfig {
     let (user, port) = (Some(login.user.as_str()), non_default_port(port));
     let name = login.alias.as_ref().unwrap_or(&login.address);
@@ -136,21 +151,42 @@ async fn attempt_login(
         .process_group(0);
     let mut child = command.spawn().map_err(local_error)?;
     login.started(child.id().unwrap_or_default());
-    let status = wait_for_login(&mut child, login).await;
+    // A proxy command may first sign the operator in to a cloud.
+    let limit = login.patience().max(if own.has_proxy_command { SLOW_LOGIN_LIMIT } else { LOGIN_TIMEOUT });
+    let status = wait_for_login(&mut child, login, &log_path, limit).await;
     helper.abort();
     let _ = std::fs::remove_file(&askpass_socket);
-    let stderr = std::fs::read_to_string(&log_path).unwrap_or_default();
+    let stderr = without_banner(&read_log(&log_path));
     let _ = std::fs::remove_file(&log_path);
     match status {
-        Some(true) => verify(&place.path(""), login, key_was_checked(login.verdict())).await,
+        Some(true) => {
+            login.accept_certified_key();
+            verify(&place.path(""), login, key_was_checked(login.verdict())).await
+        }
         Some(false) => Err(login_error(login, &stderr, has_jump_host)),
-        None => Err(silent(login, Silence::Timeout, no_answer(LOGIN_TIMEOUT))),
+        None => Err(silent(login, Silence::Timeout, no_answer(limit))),
     }
 }
 
+fn read_log(path: &Path) -> String {
+    String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
+}
+
+/// Keeps ssh's own messages, which end with a carriage return. The words of a banner say nothing about a
+/// failure.
+fn without_banner(log: &str) -> String {
+    let own: String = log.split_inclusive('\n').filter(|line| line.ends_with("\r\n")).collect();
+    if own.is_empty() { log.to_owned() } else { own }
+}
+
 /// Returns `Some(true)` if the master is up, `Some(false)` if the login failed, and `None` on timeout.
-async fn wait_for_login(child: &mut tokio::process::Child, login: &Login) -> Option<bool> {
-    let mut deadline = Instant::now() + LOGIN_TIMEOUT;
+async fn wait_for_login(
+    child: &mut tokio::process::Child,
+    login: &Login,
+    log: &Path,
+    limit: Duration,
+) -> Option<bool> {
+    let (mut deadline, mut links_shown) = (Instant::now() + limit, 0);
     loop {
         tokio::select! {
             status = child.wait() => return Some(status.is_ok_and(|status| status.success())),
@@ -158,12 +194,23 @@ async fn wait_for_login(child: &mut tokio::process::Child, login: &Login) -> Opt
                 kill_process_group(child).await;
                 return Some(false);
             }
+            () = tokio::time::sleep(BANNER_INTERVAL) => {
+                if login.is_waiting() {
+                    deadline = Instant::now() + limit;
+                    continue;
+                }
+                // A host with single sign-on waits until the operator has opened a link.
+                for line in read_log(log).lines().filter(|line| line.contains("https://")).skip(links_shown) {
+                    login.tell(line);
+                    links_shown += 1;
+                }
+            }
             () = tokio::time::sleep_until(deadline) => {
                 if !login.is_waiting() {
                     kill_process_group(child).await;
                     return None;
                 }
-                deadline = Instant::now() + LOGIN_TIMEOUT;
+                deadline = Instant::now() + limit;
             }
         }
     }
@@ -211,9 +258,10 @@ fn master_command(
     if own.knows_gssapi_key_exchange {
         command.args(["-o", "GSSAPIKeyExchange=no"]);
     }
-    command.args(["-o", &connect_timeout(own.has_jump_host())]);
+    command.args(["-o", &connect_timeout(own.has_jump_host(), login.patience())]);
+    command.args(["-o", &silence_option(login.patience())]);
     command.args(["-o", &format!("KnownHostsCommand={}", askpass::known_hosts_command(&program))]);
-    command.env(askpass::SOCKET_VARIABLE, askpass_socket).env_remove("DISPLAY");
+    command.env(askpass::SOCKET_VARIABLE, askpass_socket);
     // Set this even without a terminal. The ssh of a jump host ignores BatchMode and would prompt directly.
     command.env("SSH_ASKPASS", &program).env("SSH_ASKPASS_REQUIRE", "force");
     if !login.may_ask_password {
@@ -231,17 +279,17 @@ fn master_command(
         }
         (None, None) => login.address.as_str(),
     };
-    command.args(["--", destination]);
+    command.args(["--", &super::alias_case::as_configured(destination)]);
     Ok(command)
 }
 
 /// Returns the `ConnectTimeout` option. Behind a jump host there is no such timeout, because the destination
 /// seems silent while the operator answers questions about the jump host. The login timeout still applies.
-fn connect_timeout(has_jump_host: bool) -> String {
+fn connect_timeout(has_jump_host: bool, patience: Duration) -> String {
     if has_jump_host {
         "ConnectTimeout=none".into()
     } else {
-        format!("ConnectTimeout={}", CONNECT_LIMIT.as_secs())
+        format!("ConnectTimeout={}", CONNECT_LIMIT.max(patience).as_secs())
     }
 }
 
@@ -332,6 +380,11 @@ fn login_error(login: &Login, stderr: &str, has_jump_host: bool) -> WorldError {
         _ => {}
     }
     let (kind, message) = classify_failure(stderr, login.gave_password() || login.password_was_refused());
+    let message = match kind {
+        Silence::Timeout => no_answer(CONNECT_LIMIT.max(login.patience())),
+        Silence::Hangs => format!("{message} (if it is only slow, raise ConnectTimeout in ~/.ssh/config)"),
+        _ => message,
+    };
     // ssh does not pass on messages of a jump host's ssh once it has started a master.
     let message = if has_jump_host && kind == Silence::Unreachable {
         format!(
@@ -473,5 +526,20 @@ mod tests {
             command.get_envs().filter_map(|(name, value)| Some((name, value?))).collect();
         let names: Vec<_> = environment.iter().map(|(name, _)| name.to_string_lossy().into_owned()).collect();
         assert_eq!(names, ["DKC_ASKPASS_SOCKET", "SSH_ASKPASS", "SSH_ASKPASS_REQUIRE"]);
+    }
+
+    #[test]
+    fn a_banner_does_not_change_the_cause_of_a_failure() {
+        let log = "Idle sessions are timed out.\ndkc@h: Permission denied (publickey).\r\n";
+        assert_eq!(classify_failure(&without_banner(log), false).0, Silence::Login);
+    }
+
+    #[test]
+    fn the_operators_connect_timeout_only_lengthens_the_limits() {
+        for (seconds, connect, count) in [(0, 5, 3), (2, 5, 3), (61, 61, 13)] {
+            let patience = Duration::from_secs(seconds);
+            assert_eq!(connect_timeout(false, patience), format!("ConnectTimeout={connect}"));
+            assert_eq!(silence_option(patience), format!("ServerAliveCountMax={count}"));
+        }
     }
 }

@@ -5,6 +5,7 @@
 //! *Invariant:* a host runs only fixed scripts, which receive their values as arguments. Values are never
 //! interpolated into a script.
 
+pub(crate) mod alias_case;
 pub mod askpass;
 pub mod builds;
 mod command_line;

@@ -105,7 +105,7 @@ impl SshAlias {
 /// Returns the settings that ssh derives from `config` for this name. ssh does not connect to the host.
 fn effective_settings(config: &str, name: &HostAddress) -> Option<String> {
     let mut command = Command::new("ssh");
-    command.args(["-G", "-F", "/dev/stdin", "--", name.as_str()]);
+    command.args(["-G", "-F", "/dev/stdin", "--", &super::alias_case::as_configured(name.as_str())]);
     let mut ssh = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
     // Both texts are far smaller than a pipe's buffer, so neither process waits for the other.
     let _ = ssh.stdin.take().map(|mut input| input.write_all(config.as_bytes()));

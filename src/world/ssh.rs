@@ -9,6 +9,7 @@ use dkc_base::ids::HostAddress;
 use dkc_cluster::control::ControlRequest;
 use dkc_inventory::observed::Silence;
 use dkc_platform::retry::Retry;
+use futures::FutureExt;
 use openssh::{ForwardType, RemoteChild, Session, Stdio};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -18,10 +19,10 @@ use tokio::time::Instant;
 use super::command_line::{OUTPUT_MARKER, RemoteCommand, command_line, drop_greeting};
 use super::control_line::{self, no_daemon};
 use super::follow::{OnLine, read_lines};
-use super::login::{Login, Secret};
+use super::login::{Login, SLOW_LOGIN_LIMIT, Secret};
 use super::master::{ConnectionFiles, is_alive, log_in, silent};
 use super::root_access::{TRY_PASSWORD, WITH_PASSWORD};
-use super::ssh_options::MASTER_TIMEOUT;
+use super::ssh_options::{MASTER_TIMEOUT, SILENCE_LIMIT};
 use super::{Input, OUTPUT_MAX_BYTES, Output, RootAccess, Script, WorldError, mux};
 
 /// Maximum number of concurrent SSH channels per host. sshd's `MaxSessions` is 10 by default, which leaves
@@ -46,6 +47,13 @@ pub struct SshHost {
     channels: Semaphore,
     refusals: AtomicUsize,
     login: Arc<Login>,
+    place: ConnectionFiles,
+    port: u16,
+    connected: Instant,
+    /// Whether sshd has opened a channel. Until then, PAM may still be preparing the session.
+    has_session: AtomicBool,
+    /// Whether the login was repeated with longer timeouts, once that is decided.
+    second_login: tokio::sync::OnceCell<bool>,
     next_forward: AtomicU64,
     /// Whether sshd forwards sockets, once known.
     forwards: tokio::sync::OnceCell<bool>,
@@ -53,12 +61,7 @@ pub struct SshHost {
 
 /// Logs in. Failures are classified for exit statuses and advice.
 pub async fn connect(place: ConnectionFiles, login: Arc<Login>, port: u16) -> Result<SshHost, WorldError> {
-    let result = log_in(&place, &login, port).await;
-    match &result {
-        Ok(()) => login.succeeded().await,
-        Err(_) => login.gave_up(),
-    }
-    result?;
+    start_master(&place, &login, port).await?;
     let master = place.path("");
     let session = Session::resume_mux(master.clone().into_boxed_path(), None);
     let channels = Semaphore::new(CHANNELS_MAX);
@@ -70,9 +73,23 @@ pub async fn connect(place: ConnectionFiles, login: Arc<Login>, port: u16) -> Re
         channels,
         refusals: AtomicUsize::new(0),
         login,
+        place,
+        port,
+        connected: Instant::now(),
+        has_session: AtomicBool::new(false),
+        second_login: tokio::sync::OnceCell::new(),
         next_forward: AtomicU64::new(0),
         forwards: tokio::sync::OnceCell::new(),
     })
+}
+
+async fn start_master(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
+    let result = log_in(place, login, port).await;
+    match &result {
+        Ok(()) => login.succeeded().await,
+        Err(_) => login.gave_up(),
+    }
+    result
 }
 
 /// dkc waits this much longer than the host's own timeout, so that the host's answer can still arrive.
@@ -134,14 +151,19 @@ impl SshHost {
         let text = [if password.is_some() { WITH_PASSWORD } else { "" }, script.text].concat();
         let RemoteCommand { line, preamble } = command_line(&text, script.arguments, script.limit);
         let mut retry = Retry::times(CHANNEL_ATTEMPTS_MAX, CHANNEL_PAUSE).with_backoff(|pause| pause * 2);
+        let mut may_log_in_again = true;
         loop {
             let channel = self.channels.acquire().await.expect("never closed");
-            let until = Instant::now() + script.limit + TIMEOUT_MARGIN;
+            let limit = script.limit + TIMEOUT_MARGIN.max(self.login.patience());
+            let is_first = !self.has_session.load(Ordering::Relaxed);
+            let until = Instant::now() + if is_first { limit.max(SLOW_LOGIN_LIMIT) } else { limit };
             let mut command = self.session.raw_command(&line);
             let spawning =
                 command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
             match tokio::time::timeout_at(until, spawning).await.map_err(|_| self.timeout_error(script))? {
                 Ok(mut child) => {
+                    self.has_session.store(true, Ordering::Relaxed);
+                    let until = Instant::now() + limit;
                     if let Some(input) = child.stdin() {
                         let password = password.as_ref().map(Secret::line).unwrap_or_default();
                         for text in [preamble.as_str(), password.as_str()] {
@@ -158,9 +180,27 @@ impl SshHost {
                         return Err(self.ssh_error(script.what, openssh::Error::SshMux(error)));
                     }
                 }
-                Err(error) => return Err(self.ssh_error(script.what, error)),
+                Err(error) => {
+                    if !(is_first && std::mem::take(&mut may_log_in_again) && self.log_in_again().await) {
+                        return Err(self.ssh_error(script.what, error));
+                    }
+                }
             }
         }
+    }
+
+    /// Repeats the login with longer timeouts if ssh gave up before the first channel. sshd answers no
+    /// keepalive while PAM opens the session, which takes 25 s if logind is stuck.
+    async fn log_in_again(&self) -> bool {
+        let attempt = || async {
+            if self.connected.elapsed() < SILENCE_LIMIT || !self.login.allow_more_time() {
+                return false;
+            }
+            self.close().await;
+            let _ = std::fs::remove_file(&self.master);
+            start_master(&self.place, &self.login, self.port).await.is_ok()
+        };
+        *self.second_login.get_or_init(|| attempt().boxed()).await
     }
 
     /// Streams the script's output. This occupies one channel until the script ends.
@@ -242,6 +282,7 @@ impl SshHost {
         let mut stream = BufReader::new(self.forward(dir).await?);
         let answer = control_line::exchange(&mut stream, &line, MASTER_TIMEOUT, || ()).await;
         if answer.and_then(|answer| control_line::decode(&answer)).is_ok() {
+            self.has_session.store(true, Ordering::Relaxed);
             return Ok(true);
         }
         self.ask_there(dir, &line, MASTER_TIMEOUT).await.map(|_| false)

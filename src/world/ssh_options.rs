@@ -5,6 +5,14 @@ use std::time::Duration;
 
 /// Timeout of a query to an ssh process on this machine, such as a control master.
 pub const MASTER_TIMEOUT: Duration = Duration::from_secs(5);
+const KEEPALIVE_INTERVAL_S: u64 = 5;
+/// ssh ends a connection that is silent for this long, also during the login.
+pub const SILENCE_LIMIT: Duration = Duration::from_secs(15);
+
+/// Returns the option that sets [`SILENCE_LIMIT`], or `patience` if that is longer.
+pub fn silence_option(patience: Duration) -> String {
+    format!("ServerAliveCountMax={}", patience.max(SILENCE_LIMIT).as_secs().div_ceil(KEEPALIVE_INTERVAL_S))
+}
 
 /// Returns the options for a jump host, which only forwards one connection to the next host.
 pub fn hop_options(is_interactive: bool) -> Vec<String> {
@@ -27,14 +35,13 @@ pub fn options_of_every_connection(is_interactive: bool) -> Vec<String> {
         "FingerprintHash=sha256".into(),
         "GSSAPIDelegateCredentials=no".into(),
         "NumberOfPasswordPrompts=1".into(),
-        "PreferredAuthentications=gssapi-with-mic,hostbased,publickey,password,keyboard-interactive".into(),
-        "ServerAliveInterval=5".into(),
-        "ServerAliveCountMax=3".into(),
+        format!("ServerAliveInterval={KEEPALIVE_INTERVAL_S}"),
         "ForwardAgent=no".into(),
         "ForwardX11=no".into(),
         "Tunnel=no".into(),
         "PermitLocalCommand=no".into(),
         "RemoteCommand=none".into(),
-        "LogLevel=ERROR".into(),
+        // A lower level hides the host's banner, which may have a link that the operator must open.
+        "LogLevel=INFO".into(),
     ]
 }

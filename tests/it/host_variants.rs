@@ -44,6 +44,26 @@ fn a_pinned_host_key_of_any_type_works_beside_a_host_certificate_unless_revoked(
     }
     lab.sh("admin", "ssh-keyscan -t ed25519 h1 | sed 's/^h1/@revoked */' > /root/.ssh/known_hosts").ok();
     assert_both_print(7, "is revoked in known_hosts");
+    a_new_host_is_trusted_if_a_known_authority_has_signed_its_key(&lab);
+}
+
+fn a_new_host_is_trusted_if_a_known_authority_has_signed_its_key(lab: &Lab) {
+    let [authority, ecdsa] = ["ca", "ssh_host_ecdsa_key"]
+        .map(|name| lab.sh("h1", &format!("cat /etc/ssh/{name}.pub")).ok().stdout);
+    for (known, pinned) in [
+        (format!("@cert-authority h* {authority}"), Some("ed25519")),
+        (format!("@cert-authority h* {ecdsa}"), None),
+        (format!("@cert-authority h* {authority}\n@revoked * {authority}"), None),
+    ] {
+        lab.reset_admin();
+        lab.sh("admin", &format!("echo '{known}' > /root/.ssh/known_hosts")).ok();
+        lab.dkc("register host h1").ok();
+        let ran = lab.dkc("exec h1 -- true");
+        match pinned {
+            Some(kind) => ran.ok().says(&fingerprint(lab, kind)),
+            None => ran.exits(7).says("is not trusted yet"),
+        };
+    }
 }
 
 #[test]
