@@ -43,7 +43,13 @@ pub fn no_command(line: &[String]) -> CommandError {
     CommandError::usage(text).next("help")
 }
 
-pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> CommandError {
+/// `command_of` returns the name of the command that some words stand for.
+pub fn unknown_verb(
+    line: &[String],
+    mut at: usize,
+    context: &Context,
+    command_of: impl Fn(&[String]) -> Option<String>,
+) -> CommandError {
     let is_question = line.len() > at + 1 && has(QUESTION_WORDS, &line[at]);
     let is_passed = |word: &str| {
         context.is_subject(word)
@@ -51,8 +57,8 @@ pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> Comman
     };
     if is_question {
         let topic: Words = line[at..].iter().filter(|word| !has(QUESTION_WORDS, word)).cloned().collect();
-        let mut lines = match super::path::recognise(&topic, context) {
-            Some(outline) => vec![format!("help {}", outline.name())],
+        let mut lines = match command_of(&topic) {
+            Some(name) => vec![format!("help {name}")],
             None => related_help(&topic, &[], context),
         };
         lines.push("help     (lists all commands)".into());

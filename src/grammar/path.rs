@@ -26,7 +26,9 @@ struct Path {
 pub fn find(words: &[String], context: &Context) -> Result<Outline, CommandError> {
     let mut path =
         find_verb(words, context).ok_or_else(|| match bare_positions(tree::root(), words).next() {
-            Some(start) => misspelling::unknown_verb(words, start, context),
+            Some(start) => misspelling::unknown_verb(words, start, context, |topic| {
+                Some(recognise(topic, context)?.name())
+            }),
             None => misspelling::no_command(words),
         })?;
     while path.descend(words, context)? {}
