@@ -89,8 +89,6 @@ fn verb_syntax() -> Syntax {
         .idiom("watch --prefix|key KEY", "watch --prefix KEY")
         .refuse("#remove KEY --prefix", BY_PREFIX, "data keys --prefix KEY\nhelp data rm")
         .refuse("#remove --prefix KEY", BY_PREFIX, "data keys --prefix KEY\nhelp data rm")
-        .idiom("delete|rm KEY", "rm KEY")
-        .at_prompt()
         .idiom("read|lookup key? KEY", "print KEY")
         .idiom("write|store key? KEY VALUE", "set KEY VALUE")
         .refuse("set key KEY VALUE", "set takes only a key and a value", "data set KEY VALUE")
