@@ -70,7 +70,7 @@ fn every_operator_sees_the_real_state_after_other_operators_changes() {
     lab.dkc("deploy --dry-run --exit-code").ok();
 
     // Add a new server, which then goes down.
-    lab.dkc("grow cluster -n c0 10.77.0.15 --yes").exits(7).says("register host --accept-new 10.77.0.15");
+    lab.dkc("grow cluster -n c0 10.77.0.15 --yes").exits(7).says("10.77.0.15 --yes --accept-new");
     lab.dkc("register host --accept-new 10.77.0.15").ok();
     preinstall(&lab.path_on("h5", "/var/lib/dkc"));
     lab.dkc("grow cluster -n c0 10.77.0.15 --yes").ok();

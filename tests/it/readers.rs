@@ -44,6 +44,7 @@ const EXEMPT: &[&str] = &[
     // Files that must mean the same to Redis, to OpenSSH or to earlier releases.
     "runtime/src/container/redis_conf/mod.rs",
     "src/passphrase.rs",
+    "src/world/alias_case.rs",
     "src/world/jump.rs",
     // Another function of the file converts the text.
     "src/batch/pipe.rs",

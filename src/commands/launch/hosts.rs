@@ -41,8 +41,8 @@ pub struct SiteArgs {
     /// Data directory (default: /var/lib/dkc, or ~/.local/share/dkc)
     #[arg(long, value_name = "DIR", help_heading = HEADING)]
     data_dir: Option<String>,
-    /// Where the hosts reach each other: a subnet such as 10.0.0.0/24, ssh for the addresses of the logins, or
-    /// auto (the default), which prefers private addresses
+    /// Where the hosts reach each other: a subnet such as 10.0.0.0/24, ssh for the addresses of the logins,
+    /// or auto (the default), which prefers private addresses
     #[arg(long, value_name = "NETWORK", help_heading = HEADING)]
     network: Option<Network>,
 }

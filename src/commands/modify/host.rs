@@ -105,7 +105,7 @@ pub fn run(session: &mut Session, args: Args, ssh: SshArgs) -> Result<(), Comman
             let mut details = before.clone();
             details.identity_file = ssh.ssh_key.clone().or(details.identity_file);
             if let Some(ssh_address) = &ssh.ssh_address {
-                // An earlier public address may belong to a stranger now, so it must not stay as the name.
+                // An earlier public address may lead to another host now, so it must not stay as the name.
                 host.ssh_alias.take_if(|name| name.ip().is_some());
                 details.ssh_address = Some(ssh_address.clone()).filter(|item| item != address);
                 host.ssh_alias = host.ssh_alias.take().or(details.ssh_address.clone());
