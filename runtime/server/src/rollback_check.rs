@@ -153,8 +153,10 @@ impl RollbackCheck {
             let left = retry.time_left();
             if self.report_to(node, left).await {
                 // Read the peer's clock now, so that the agreed time does not rest on the local clock alone
-                // when this server first leads and writes timestamps to a log.
-                self.clocks.query_time(node, retry.time_left()).await;
+                // when this server first leads and writes timestamps to a log. The clone check may have used
+                // up the time.
+                let timeout = if retry.is_late() { ANSWER_TIMEOUT } else { retry.time_left() };
+                self.clocks.query_time(node, timeout).await;
                 return None;
             }
             let _ = tokio::time::timeout(left, retry.sleep()).await;
