@@ -29,6 +29,8 @@ const PAUSED: &[u8] = b"\x01paused";
 const FORMAT_STARTED: &[u8] = b"\x01started";
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The longest delay of one write, however often a reader renews its pause.
+const DELAY_MAX: Duration = Duration::from_secs(1);
 /// The memory for delayed writes. One request counts at most half of it.
 const DELAYED_MAX_BYTES: usize = 16 * 1024 * 1024;
 /// The bytes that a delayed write counts in addition to its payload.
@@ -170,7 +172,7 @@ impl WritePauses {
             return run.into_iter().for_each(|write| write.respond.send(Answer::Busy));
         };
         task::spawn(async move {
-            await_ends(pauses).await;
+            let _ = timeout_at(Instant::now() + DELAY_MAX, await_ends(pauses)).await;
             group.write_run(run.into_iter());
             drop(memory);
         });
