@@ -40,7 +40,6 @@ fn syntax() -> Syntax {
         .mark(Mark::OnlyClusterByDefault)
         .mark(Mark::Dangerous)
         .search("retire leave")
-        .idiom("scale in|down ...", "")
         .idiom("retire TARGET", "TARGET")
         .idiom("cluster forget NUMBER", "server NUMBER")
         .refuse(

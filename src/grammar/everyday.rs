@@ -177,8 +177,10 @@ fn respelt(words: &[String], context: &Context) -> Option<Words> {
     }
     let resolver = context.resolver();
     let mut rest = words;
-    if let [tool, _, ..] = rest
+    // Another tool may delete something else: `etcdctl del a b` keeps the key `b`.
+    if let [tool, verb, ..] = rest
         && has(OTHER_TOOLS, tool)
+        && !has(spellings::REMOVE_VERBS, verb)
         && !resolver.is_name(tool)
     {
         rest = &rest[1..];

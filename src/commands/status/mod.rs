@@ -122,7 +122,7 @@ fn syntax() -> Syntax {
         .idiom("#pair health|status --cluster?", "")
         .idiom("health check", "")
         .idiom("df|free -h", "")
-        .idiom("is-active|is-failed", "--short")
+        .idiom("is-active", "--short")
         .idiom("rollout|maintenance|rebalance|repair status|list|progress", "")
         .idiom("#show #cluster|#server status|health", "")
         .idiom("get all|everything", "")
