@@ -10,12 +10,13 @@ case $1 in
   renew) exec touch -c "$own";;
   withdraw) exec rm -f "$own";;
 esac
-touch "$own"
-now=$(stat -c %Y "$own")
+# On a full disk, the notices of other plans still count.
+if touch "$own"; then now=$(stat -c %Y "$own") status=0; else now=$(date +%s) status=1; fi
 for other in "$prefix"*; do
   [ "$other" != "$own" ] || continue
   renewed=$(stat -c %Y "$other" 2>/dev/null) || continue
   # The age is negative if the clock was set back.
   age=$((now - renewed))
-  if [ "${age#-}" -lt "$5" ]; then echo "$other"; else rm -f "$other"; fi
+  if [ "${age#-}" -lt "$5" ]; then echo "$other"; status=0; else rm -f "$other"; fi
 done
+exit "$status"
