@@ -40,7 +40,7 @@ use crate::ui::{Format, Listing, numbers};
 #[command(add = Syntax::new().mark(Mark::AnyHosts).search("discover"))]
 #[command(args = Added::arguments::<KeyArgs>())]
 pub struct Args {
-    /// Hosts with nodes, as [USER@]HOST or SSH aliases (default: all hosts of the registered clusters)
+    /// Hosts with nodes, as HOST, USER@HOST or SSH aliases (default: all hosts of the registered clusters)
     #[arg(value_name = "HOST", value_parser = host_name, add = crate::complete::hosts())]
     pub hosts: Vec<HostAddress>,
     #[command(flatten)]

@@ -72,7 +72,7 @@ fn syntax() -> Syntax {
 pub struct ClusterArgs {
     #[command(flatten)]
     pub of: NewCluster,
-    /// The servers' hosts: [USER@]HOST, an alias of ~/.ssh/config, ssh://[USER@]HOST:PORT, a range such as
+    /// The servers' hosts: HOST, USER@HOST, an alias of ~/.ssh/config, ssh://USER@HOST:PORT, a range such as
     /// db[1-3], or @GROUP. New hosts are registered
     #[arg(value_name = "HOST", required_unless_present_any = ["from", "servers", HOSTS_FILE], conflicts_with = "from",
         add = crate::complete::hosts())]
