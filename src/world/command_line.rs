@@ -1,24 +1,15 @@
-//! Encodes a script as the command line that sshd passes to the login shell. The login shell may be any
-//! shell, and may print its own output first.
-//!
-//! *Invariant:* the line uses only syntax that sh, csh and fish read alike. The script is encoded as short
-//! single-quoted words, which contain no quote, exclamation mark, newline or double backslash. `sh` decodes
-//! and runs it.
+//! Builds the command line for a step on a host, with its time limit and its environment.
 
 use std::time::Duration;
 
-/// A marker line that is printed to standard output and standard error before the script runs. Earlier output
-/// comes from the login shell.
-pub const OUTPUT_MARKER: &str = "dkc-output-begins";
-/// Length at which a new word begins. The original csh accepts at most 1,024 bytes per word.
-const WORD_BYTES: usize = 900;
+pub use dkc_archive::login_shell::OUTPUT_MARKER;
+use dkc_archive::login_shell::{encode, line_for, quote};
 
 /// Maximum length of a command line. Dropbear closes the connection if a command has more than 9,000 bytes.
 const LINE_MAX_BYTES: usize = 8000;
 
 const ENVIRONMENT_SCRIPT: &str = include_str!("scripts/environment.sh");
 const TIMEOUT_SCRIPT: &str = include_str!("scripts/under_limit.sh");
-const RUN_ARGUMENTS: &str = r#"exec /bin/sh -c 'eval "$(printf %b "$@")"' dkc"#;
 /// `read` leaves the further input to the script, and fails if the line is incomplete.
 const RUN_FIRST_LINE: &str = r#"exec /bin/sh -c 'IFS= read -r code && eval "$(printf %b "${code#?}")"' dkc"#;
 
@@ -36,33 +27,12 @@ pub fn command_line(text: &str, arguments: &[&str], limit: Duration) -> RemoteCo
         "echo {OUTPUT_MARKER}; echo {OUTPUT_MARKER} >&2; set -- {limit_s} {args}\n\
          {ENVIRONMENT_SCRIPT}{TIMEOUT_SCRIPT}"
     ));
-    let line = format!("{RUN_ARGUMENTS} '{}'", words.join("' '"));
+    let line = line_for(&words);
     if line.len() <= LINE_MAX_BYTES {
         return RemoteCommand { line, preamble: String::new() };
     }
     // A profile may start another shell, which then reads the input. That shell sees only a comment.
     RemoteCommand { line: RUN_FIRST_LINE.into(), preamble: format!("#{}\n", words.concat()) }
-}
-
-/// Splits a program into arguments for `printf %b`.
-fn encode(program: &str) -> Vec<String> {
-    let (mut words, mut word) = (Vec::new(), String::new());
-    for byte in program.bytes() {
-        if word.len() > WORD_BYTES {
-            words.push(std::mem::take(&mut word));
-        }
-        match byte {
-            b' '..=b'~' if !br"'!\".contains(&byte) => word.push(byte.into()),
-            _ => word += &format!(r"\0{byte:03o}"),
-        }
-    }
-    words.push(word);
-    words
-}
-
-/// Quotes a word for a POSIX shell. Inside single quotes, only the quote itself is special.
-fn quote(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 /// Removes the login shell's output, up to and including the marker. Returns false if the marker is missing,

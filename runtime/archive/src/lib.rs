@@ -49,6 +49,7 @@ pub mod import;
 mod increment;
 pub mod lines;
 pub mod live;
+pub mod login_shell;
 mod manifest;
 pub mod migrate;
 #[doc(hidden)]

@@ -18,6 +18,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::super::{ArchiveError, FILE_MODE};
 use super::{NewFile, Store, join_path};
+use crate::login_shell::{OUTPUT_MARKER, encode, line_for, quote};
 
 /// Options for ssh: no prompts, a connect timeout, and keep-alives that detect a dead connection.
 const OPTIONS: [&str; 8] = [
@@ -32,18 +33,18 @@ const OPTIONS: [&str; 8] = [
 ];
 /// Maximum number of bytes to read from ssh's standard error.
 const REASON_MAX_BYTES: u64 = 4096;
+const GREETING_MAX_BYTES: usize = 1 << 20;
 
 const CREATE_SCRIPT: &str = with_digest!(include_str!("scripts/create.sh"));
 const SYNC_SCRIPT: &str = with_digest!(include_str!("scripts/sync.sh"));
 const NAMES_SCRIPT: &str = include_str!("scripts/names.sh");
 const SIZES_SCRIPT: &str = include_str!("scripts/sizes.sh");
 
-// The next two scripts are one line without a comment, which also passes through a login shell such as csh.
 /// A script that prints `yes` and the content of file $1, or `no` if it does not exist.
-const READ_SCRIPT: &str = include_str!("scripts/read.sh").trim_ascii_end();
+const READ_SCRIPT: &str = include_str!("scripts/read.sh");
 /// A script that removes file $1, and its directory if that is then empty. This matches a bucket, which has
 /// no empty directories.
-const REMOVE_SCRIPT: &str = include_str!("scripts/remove.sh").trim_ascii_end();
+const REMOVE_SCRIPT: &str = include_str!("scripts/remove.sh");
 
 /// Returns ssh's options and destination for a host's name.
 type SecondLogin = Box<dyn Fn(&str) -> Option<Vec<String>> + Send>;
@@ -85,8 +86,8 @@ impl HostStore {
     /// Starts a script on the host, with pipes for its input and output.
     fn start_script(&self, script: &str, file: &str, more: &[&str]) -> io::Result<Ssh> {
         let path = join_path(&self.dir, file).to_string_lossy().into_owned();
-        let args = ["sh", "-c", script, "sh", &path].into_iter().chain(more.iter().copied());
-        let line = shlex::try_join(args).map_err(io::Error::other)?;
+        let args = Vec::from_iter([path.as_str()].iter().chain(more).map(|word| quote(word))).join(" ");
+        let line = line_for(&encode(&format!("echo {OUTPUT_MARKER}; set -- {args}\n{script}")));
         Command::new("ssh")
             .args(OPTIONS)
             .args(self.destination.get_or_init(|| self.find_destination()))
@@ -104,6 +105,7 @@ impl HostStore {
         let mut ssh = self.start_script(script, file, more)?;
         // If the write fails, the script's error message explains why, so it is reported first.
         let written = ssh.0.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(input));
+        ssh.skip_greeting()?;
         let mut output = String::new();
         let read = ssh.0.stdout.take().map_or(Ok(0), |mut stdout| stdout.read_to_string(&mut output));
         ssh.wait_for_exit().and(written).and(read).map(|_| output)
@@ -114,6 +116,22 @@ impl HostStore {
 struct Ssh(Child);
 
 impl Ssh {
+    /// Reads the login shell's own output. It reads single bytes, so that it takes none of the script's.
+    fn skip_greeting(&mut self) -> io::Result<()> {
+        let (marker, mut seen, mut byte) = (format!("{OUTPUT_MARKER}\n"), Vec::new(), [0]);
+        while !seen.ends_with(marker.as_bytes()) {
+            if seen.len() > GREETING_MAX_BYTES {
+                return Err(io::Error::other("the login shell prints too much before it runs a command"));
+            }
+            if self.0.stdout.as_mut().map_or(Ok(0), |stdout| stdout.read(&mut byte))? == 0 {
+                self.wait_for_exit()?;
+                return Err(io::Error::other("the login cannot run commands"));
+            }
+            seen.push(byte[0]);
+        }
+        Ok(())
+    }
+
     /// Waits for ssh to exit. On failure, the error is the last line of its standard error.
     fn wait_for_exit(&mut self) -> io::Result<()> {
         let mut stderr_text = Vec::new();
@@ -174,6 +192,7 @@ impl Write for NewRemoteFile {
 impl NewFile for NewRemoteFile {
     fn finish(mut self: Box<Self>) -> io::Result<()> {
         drop(self.to.take());
+        self.ssh.skip_greeting()?;
         self.ssh.wait_for_exit()
     }
 }
@@ -187,6 +206,7 @@ impl Store for HostStore {
         let open = || -> io::Result<Option<Box<dyn Read + Send>>> {
             let mut ssh = self.start_script(READ_SCRIPT, file, &[])?;
             drop(ssh.0.stdin.take());
+            ssh.skip_greeting()?;
             let stdout = ssh.0.stdout.take().ok_or_else(|| io::Error::other("ssh has no output"))?;
             let (mut from, mut exists_line) = (BufReader::new(stdout), String::new());
             from.read_line(&mut exists_line)?;
