@@ -89,6 +89,12 @@ fn verb_syntax() -> Syntax {
         .idiom("watch --prefix|key KEY", "watch --prefix KEY")
         .refuse("#remove KEY --prefix", BY_PREFIX, "data keys --prefix KEY\nhelp data rm")
         .refuse("#remove --prefix KEY", BY_PREFIX, "data keys --prefix KEY\nhelp data rm")
+        .refuse(
+            "#remove all? keys matching? GLOB",
+            "dkc cannot delete by pattern; list the keys, and pass them to data rm",
+            "data run keys GLOB\nhelp data rm",
+        )
+        .at_prompt()
         .idiom("read|lookup key? KEY", "print KEY")
         .idiom("write|store key? KEY VALUE", "set KEY VALUE")
         .refuse("set key KEY VALUE", "set takes only a key and a value", "data set KEY VALUE")
@@ -101,6 +107,11 @@ fn verb_syntax() -> Syntax {
         .idiom("which #server|#tablet has|holds|owns key? KEY", "locate KEY")
         .idiom("export|dump all? keys|data to FILE", "export --to FILE")
         .idiom("export|dump CLUSTER to FILE", "export -n CLUSTER --to FILE")
+        .refuse(
+            "export CLUSTER PATH",
+            "dkc cannot tell whether you mean the cluster's keys or its definition",
+            "data export -n CLUSTER --to PATH\nshow cluster CLUSTER",
+        )
         .idiom("import keys|data? from FILE", "import FILE")
         .refuse("lease ...", "dkc has no leases; give each key a time to live", "help EXPIRE")
         .refuse("txn|begin|transaction", "a transaction begins with MULTI and ends with EXEC", "help MULTI")

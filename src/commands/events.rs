@@ -33,11 +33,17 @@ pub struct Args {
 }
 
 fn syntax() -> Syntax {
-    Syntax::new().nouns("event").implied_options("all a A").search("timeline incident").topic(
-        "#event happened timeline incident error warning",
-        "recent recently last latest",
-        "",
-    )
+    Syntax::new()
+        .nouns("event")
+        .implied_options("all a A")
+        .search("timeline incident")
+        .topic("#event happened timeline incident error warning", "recent recently last latest", "")
+        .refuse(
+            "show|list|view|display? recent|last|latest? errors|warnings",
+            "dkc cannot list only errors; look for them in the status, the events or the logs",
+            "status\nevents --since 1h\nlogs --since 1h",
+        )
+        .at_prompt()
 }
 
 #[derive(Serialize)]

@@ -20,10 +20,19 @@ use crate::{observe, operation};
 /// installs in /usr/share/doc/dkc/examples.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  metrics -n c0 --no 1\n  metrics --id 0\n  metrics -n c0 -o json")]
-#[command(add = Syntax::new().nouns("metric").implied_options("all a A").prepare(shared_forms::by_cluster))]
+#[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
     pub nodes: NodeTarget,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .nouns("metric")
+        .implied_options("all a A")
+        .prepare(shared_forms::by_cluster)
+        .idiom("stats|statistics TARGET", "TARGET")
+        .at_prompt()
 }
 
 #[derive(Serialize)]

@@ -7,6 +7,7 @@
 //! | `CLUSTER`, `NUMBER` | a registered cluster, or a whole number |
 //! | `TARGET` | any registered name, with or without its noun |
 //! | `KEY` | a word that has no meaning for dkc |
+//! | `GLOB`, `PATH` | a word with `*`, or one with `/` or `.` that is no target |
 //! | other capitals | any word but an option |
 //! | `...` | the rest of the line |
 //!
@@ -96,6 +97,8 @@ fn length(part: &str, words: &[String], context: &Context) -> Option<usize> {
         "NUMBER" => is_number,
         "TARGET" if Kind::from_noun(word).is_some() && words.get(1).is_some_and(is_target) => return Some(2),
         "TARGET" => is_target(word),
+        "GLOB" => word.contains('*') && !is_option(word),
+        "PATH" => word.contains(['/', '.']) && !is_option(word) && !is_target(word),
         "KEY" => {
             let is_own = spellings::noun(word).is_some() || is_parameter(word) || has("all everything", word);
             !(is_own || is_number || is_option(word) || resolver.is_name(word) || context.is_config(word))

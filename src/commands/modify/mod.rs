@@ -57,6 +57,12 @@ fn config_syntax() -> Syntax {
         .idiom("set|change? log level to? VALUE", "loglevel VALUE")
         .idiom("set maxmemory VALUE", "maxmemory VALUE")
         .at_prompt()
+        .refuse(
+            "set CLUSTER cache|cache-size|cache_size to? VALUE?",
+            "memory_bytes sets a server's memory, and modify pair --cache-bytes sets a slave's cache",
+            "help memory_bytes\nhelp modify pair",
+        )
+        .at_prompt()
         .refuse("quota set|add ...", "quotas are a parameter of the cluster", "help quotas")
 }
 
@@ -72,7 +78,7 @@ fn pair_syntax() -> Syntax {
             PER_PAIR,
             "show pair\nhelp modify pair",
         )
-        .refuse("set password|requirepass VALUE", PER_PAIR, "show pair\nhelp modify pair")
+        .refuse("set password|requirepass VALUE?", PER_PAIR, "show pair\nhelp modify pair")
         .at_prompt()
 }
 

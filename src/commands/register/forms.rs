@@ -1,12 +1,15 @@
 //! Reads the short forms of `register`.
 
+use crate::commands::shared_forms;
 use crate::error::CommandError;
-use crate::spellings::has;
+use crate::spellings::{self, has};
 use crate::syntax::{Clues, Context, Implied, Outline, slots};
 use crate::target::Kind;
 
 /// The default port of a pair's upstream. The legacy `--server-address` flag did not require a port.
 const MEMCACHED_PORT: u16 = 11211;
+
+const PROTOCOLS: &str = "redis memcached memcache";
 
 pub fn implied_noun(clues: &Clues, context: &Context) -> Implied {
     if clues.has_option("listen protocol") {
@@ -18,6 +21,23 @@ pub fn implied_noun(clues: &Clues, context: &Context) -> Implied {
     } else {
         Implied::Subcommand("host")
     }
+}
+
+/// Refuses to take a noun or a protocol for a new host. A script keeps its meaning, and so does the full form.
+pub fn host(outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    let is_own = |word: &str| {
+        (spellings::noun(word).is_some() || has(PROTOCOLS, &word.to_lowercase()))
+            && !context.resolver().is_name(word)
+    };
+    if !context.is_script
+        && let Some(word) = outline.bare.iter().find(|word| is_own(word.as_str()))
+    {
+        let message = format!("'{word}' has a meaning in dkc; if it is a host, type register host {word}");
+        return Err(
+            CommandError::usage(message).next("help register slave\nhelp register pair\nhelp register host")
+        );
+    }
+    shared_forms::with_login(outline, context)
 }
 
 pub fn pair(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, CommandError> {
@@ -37,6 +57,17 @@ pub fn slave_with_pair(mut slave: Outline, context: &Context) -> Result<Vec<Outl
     {
         let port = slave.bare.drain(at..at + 2).nth(1);
         slave.unknown.push(("--port".into(), port));
+    }
+    let named = slave.bare.iter().position(|word| has(PROTOCOLS, word) && !context.resolver().is_name(word));
+    // In a script, an earlier line may still register a host of this name.
+    if let Some(at) = named.filter(|_| !context.is_script) {
+        if !slave.unknown.iter().any(|(name, _)| has("--port -p", name)) {
+            let message =
+                format!("{} is a protocol and needs a port, as in add slave redis port 6380", slave.bare[at]);
+            return Err(CommandError::usage(message).next("help register slave\nhelp register pair"));
+        }
+        let protocol = slave.bare.remove(at);
+        slave.unknown.push(("--protocol".into(), Some(protocol)));
     }
     if let Some(port) = slave.take_unknown("--port -p --redis-port") {
         let protocol = slave.take_unknown("--protocol");

@@ -81,7 +81,7 @@ fn cluster_syntax() -> Syntax {
 }
 
 fn host_syntax() -> Syntax {
-    Syntax::new().phrase(ADD_VERBS, "host").prepare(shared_forms::with_login).mark(Mark::NewHosts)
+    Syntax::new().phrase(ADD_VERBS, "host").prepare(forms::host).mark(Mark::NewHosts)
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

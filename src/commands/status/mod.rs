@@ -120,6 +120,12 @@ fn syntax() -> Syntax {
             "",
         )
         .idiom("#pair health|status --cluster?", "")
+        .refuse(
+            "show|check? replication|replica|follower? lag",
+            "dkc cannot tell whether you mean the replicas within a cluster, or a standby cluster",
+            "ring tablets\nhelp standby",
+        )
+        .at_prompt()
         .idiom("health check", "")
         .idiom("df|free -h", "")
         .idiom("is-active", "--short")
