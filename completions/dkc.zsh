@@ -1,36 +1,30 @@
 #compdef dkc
-function _clap_dynamic_completer_dkc() {
-    local _CLAP_COMPLETE_INDEX=$(expr $CURRENT - 1)
-    local _CLAP_IFS=$'\n'
-
-    local completions=("${(@f)$( \
-        _CLAP_IFS="$_CLAP_IFS" \
-        _CLAP_COMPLETE_INDEX="$_CLAP_COMPLETE_INDEX" \
-        DKC_COMPLETE="zsh" \
-        dkc -- "${words[@]}" 2>/dev/null \
-    )}")
-
-    if [[ -n $completions ]]; then
-        local -a dirs=()
-        local -a other=()
-        local completion
-        for completion in $completions; do
-            local value="${completion%%:*}"
-            if [[ "$value" == */ ]]; then
-                local dir_no_slash="${value%/}"
-                if [[ "$completion" == *:* ]]; then
-                    local desc="${completion#*:}"
-                    dirs+=("$dir_no_slash:$desc")
-                else
-                    dirs+=("$dir_no_slash")
-                fi
-            else
-                other+=("$completion")
-            fi
-        done
-        [[ -n $dirs ]] && _describe -V 'values' dirs -S '/' -r '/'
-        [[ -n $other ]] && _describe -V 'values' other
+# Asks dkc for the candidates, each as WORD or WORD:DESCRIPTION.
+_dkc() {
+    # zsh would quote the tilde of a candidate.
+    if [[ $PREFIX == '~'* ]]; then
+        _files
+        return
     fi
+    local candidate result=1
+    local -a whole partial
+    for candidate in ${(f)"$(_CLAP_IFS=$'\n' _CLAP_COMPLETE_INDEX=$((CURRENT - 1)) DKC_COMPLETE=zsh \
+        dkc -- "${words[@]}" 2>/dev/null)"}; do
+        # No space follows a directory or a parameter's name.
+        if [[ ${candidate%%:*} == *[/=] ]]; then
+            partial+=("$candidate")
+        else
+            whole+=("$candidate")
+        fi
+    done
+    _describe -V values whole && result=0
+    _describe -V values partial -S '' && result=0
+    return result
 }
 
-compdef _clap_dynamic_completer_dkc dkc
+# If this file is in $fpath, zsh runs it for the first Tab.
+if [[ $zsh_eval_context[-1] == loadautofunc ]]; then
+    _dkc "$@"
+else
+    compdef _dkc dkc
+fi
