@@ -411,6 +411,9 @@ fn classify_failure(stderr: &str, sent_password: bool) -> (Silence, String) {
     if has(&["timed out"]) {
         return (Silence::Timeout, no_answer(CONNECT_LIMIT));
     }
+    if has(&["REVOKED HOST KEY"]) {
+        return (Silence::Login, "the host key or its authority is revoked in known_hosts".into());
+    }
     if has(&["Bad configuration option"]) {
         return (Silence::Other, format!("ssh on this machine is older than OpenSSH 8.5 ({last})"));
     }
@@ -425,7 +428,10 @@ fn classify_failure(stderr: &str, sent_password: bool) -> (Silence, String) {
         return (Silence::Login, format!("{message} ({last})"));
     }
     if has(&["refused", "No route", "unreachable", "resolve", "closed", "reset", "not known"]) {
-        return (Silence::Unreachable, last.to_owned());
+        // PAM explains a refusal, such as "System is booting up", before sshd closes the connection.
+        let reason = lines.next_back().filter(|_| last.starts_with("Connection closed by"));
+        let reason = reason.map(|line| format!(", after: {:.200}", line.replace(char::is_control, "")));
+        return (Silence::Unreachable, last.to_owned() + &reason.unwrap_or_default());
     }
     (Silence::Other, last.to_owned())
 }
@@ -433,6 +439,13 @@ fn classify_failure(stderr: &str, sent_password: bool) -> (Silence, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_reason_for_a_closed_connection_is_kept() {
+        let (_, message) =
+            classify_failure("System is booting up.\n\nConnection closed by h1 port 22\n", false);
+        assert_eq!(message, "Connection closed by h1 port 22, after: System is booting up.");
+    }
 
     #[test]
     fn causes_of_ssh_failures_are_distinguished() {

@@ -51,17 +51,17 @@ fn a_new_host_is_trusted_if_a_known_authority_has_signed_its_key(lab: &Lab) {
     let [authority, ecdsa] = ["ca", "ssh_host_ecdsa_key"]
         .map(|name| lab.sh("h1", &format!("cat /etc/ssh/{name}.pub")).ok().stdout);
     for (known, pinned) in [
-        (format!("@cert-authority h* {authority}"), Some("ed25519")),
-        (format!("@cert-authority h* {ecdsa}"), None),
-        (format!("@cert-authority h* {authority}\n@revoked * {authority}"), None),
+        (format!("@cert-authority h* {authority}"), Ok("ed25519")),
+        (format!("@cert-authority h* {ecdsa}"), Err("is not trusted yet")),
+        (format!("@cert-authority h* {authority}\n@revoked * {authority}"), Err("is revoked in known_hosts")),
     ] {
         lab.reset_admin();
         lab.sh("admin", &format!("echo '{known}' > /root/.ssh/known_hosts")).ok();
         lab.dkc("register host h1").ok();
         let ran = lab.dkc("exec h1 -- true");
         match pinned {
-            Some(kind) => ran.ok().says(&fingerprint(lab, kind)),
-            None => ran.exits(7).says("is not trusted yet"),
+            Ok(kind) => ran.ok().says(&fingerprint(lab, kind)),
+            Err(reason) => ran.exits(7).says(reason),
         };
     }
 }
