@@ -121,7 +121,13 @@ impl Newcomer {
     /// Tries the known users and then the guesses, without a password.
     pub async fn try_keys(&mut self, world: &World, of_cluster: &[String], guesses: &[String]) {
         let known = self.known_users(of_cluster);
-        let guesses = if self.wanted.settings.user.is_some() { &[] } else { guesses };
+        let default_user = [DEFAULT_USER.to_owned()];
+        let guesses: &[String] = match (&self.wanted.settings.user, &self.configured_user) {
+            (Some(_), _) => &[],
+            // ssh would not try the operator's own name either, which may be root.
+            (None, Some(_)) => &default_user,
+            (None, None) => guesses,
+        };
         let (mut tried, mut first_refusal) = (Vec::new(), None);
         for user in known.iter().chain(guesses).map(String::as_str) {
             if tried.contains(&user) {

@@ -53,6 +53,8 @@ fn hosts_are_checked_and_planned_in_every_form(lab: &Lab) {
     let hosts = "h1\ncloud-user@198.51.100.12\nssh://cloud-user@198.51.100.13:22\n";
     write_on_admin(lab, "/root/hosts", hosts);
     plan_three_servers(lab, "--hosts-file /root/hosts --data-dir /data/dkc").says("/data/dkc/c0-2");
+    write_on_admin(lab, "/root/.ssh/config", "User nobody\n");
+    lab.dkc("launch c0 h1 --accept-new --dry-run").exits(7).says("tried the users nobody, dkc");
     lab.dkc("list host").ok().prints("");
 }
 
