@@ -73,7 +73,7 @@ impl NewHosts {
         let given = wanted.settings.clone();
         let mut keys = self.members.iter().filter_map(|member| session.host_details(member).identity_file);
         wanted.settings.ssh_key = wanted.settings.ssh_key.or_else(|| keys.find(|file| file.is_file()));
-        let new = Newcomer::new(wanted, is_server)?;
+        let mut new = Newcomer::new(wanted, is_server)?;
         let registered = self.inventory.hosts.iter().find(|(address, host)| {
             let ssh_address = session.host_details(address).valid_for(host).ssh_address;
             **address == new.address
@@ -84,18 +84,17 @@ impl NewHosts {
         }
         if let Some(at) = self.hosts.iter().position(|other| other.address == new.address) {
             let other = &mut self.hosts[at];
-            if is_server
+            let is_second_server = is_server
                 && other.is_server
                 && other.name != new.name
-                && other.wanted.node_port == new.wanted.node_port
-            {
-                let message = format!("{} and {} are the same host, {}", other.name, new.name, new.address);
-                return Err(
-                    CommandError::unchanged(&codes::REFUSED, message).next("name each host only once")
-                );
+                && other.wanted.node_port == new.wanted.node_port;
+            if !is_second_server {
+                other.is_server |= is_server;
+                return Ok(HostRef::New(at));
             }
-            other.is_server |= is_server;
-            return Ok(HostRef::New(at));
+            // Behind two jump hosts, one `HostName` leads to two machines. Only the logins can tell.
+            other.move_to(other.name.clone());
+            new.move_to(new.name.clone());
         }
         self.hosts.push(new);
         Ok(HostRef::New(self.hosts.len() - 1))
