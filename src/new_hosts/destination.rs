@@ -49,6 +49,11 @@ impl FromStr for Destination {
         let (user, rest) = split_user(url.unwrap_or(word));
         let (name, port) = match rest.parse::<HostAddress>() {
             Ok(name) => (name, None),
+            Err(_) if rest.contains('%') => {
+                return Err(format!(
+                    "'{rest}' is valid on one link only; make it the HostName of an alias in ~/.ssh/config"
+                ));
+            }
             Err(_) => {
                 let address = rest.parse::<NodeAddress>().map_err(|error| error.to_string())?;
                 (address.host, Some(address.port))
@@ -192,6 +197,7 @@ mod tests {
             let Destination { name, node_port, settings } = word.parse().unwrap();
             assert_eq!((settings.user.as_deref(), name.as_str(), settings.ssh_port, node_port), wanted);
         }
+        assert!("fe80::1%eth0".parse::<Destination>().unwrap_err().contains("on one link only"));
         for word in ["", "@group", "ann@", "-oProxyCommand=x", "ssh://db1/dir", "db1:0"] {
             assert!(word.parse::<Destination>().is_err(), "{word}");
         }
