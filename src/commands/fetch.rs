@@ -112,6 +112,7 @@ async fn named_hosts(session: &mut Session, args: &Args, added: &Added) -> Resul
         settings.ssh_port = settings.ssh_port.or(args.port);
         (settings.ssh_key, settings.data_dir) = (ssh_key.clone(), args.data_dir.clone());
         settings.accept_new = args.accept_new;
+        settings.may_have_nodes = true;
         hosts.push(new.add(session, host, false)?);
     }
     new.meet(session, "fetch").await?;

@@ -35,9 +35,9 @@ pub struct HostSettings {
     pub host_key: Vec<String>,
     pub accept_new: bool,
     pub sudo_password: bool,
-    /// Whether the host is in a description. A description must mean the same for every operator, so its own
-    /// names and the default user come before ssh's configuration.
-    pub is_described: bool,
+    /// Set by `apply` and `fetch`. Every operator must find the same nodes, so the given name and the default
+    /// user come before ssh's configuration.
+    pub may_have_nodes: bool,
 }
 
 impl FromStr for Destination {

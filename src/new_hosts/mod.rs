@@ -101,7 +101,7 @@ impl NewHosts {
     }
 
     fn registered(&mut self, session: &Session, address: HostAddress, given: &HostSettings) -> HostRef {
-        if let Some(host) = self.inventory.hosts.get(&address).filter(|_| !given.is_described) {
+        if let Some(host) = self.inventory.hosts.get(&address).filter(|_| !given.may_have_nodes) {
             let key = session.host_details(&address).identity_file.map(|file| file.display().to_string());
             for (option, wanted, present) in [
                 ("user", &given.user, &Some(host.user.clone())),

@@ -96,7 +96,7 @@ impl Newcomer {
     /// Returns the names that the host's peers may know, with the preferred one first.
     pub fn names(&self) -> [&HostAddress; 2] {
         let (typed, of_ssh) = (&self.wanted.name, &self.ssh_address);
-        if self.wanted.settings.is_described { [typed, of_ssh] } else { [of_ssh, typed] }
+        if self.wanted.settings.may_have_nodes { [typed, of_ssh] } else { [of_ssh, typed] }
     }
 
     pub fn open(&self) -> Option<(&Host, &Survey)> {
@@ -137,7 +137,7 @@ impl Newcomer {
             self.log_in(world, user, false).await;
             // Earlier releases always used the default user, and scripts may rely on that.
             let chosen = match &self.wanted.settings {
-                HostSettings { is_described: true, user: None, .. } => of_cluster,
+                HostSettings { may_have_nodes: true, user: None, .. } => of_cluster,
                 _ => &known,
             };
             let prefers_default = self.open().is_some_and(|(_, survey)| survey.has_default_user)

@@ -68,7 +68,7 @@ impl Peers<'_> {
                 Some(registered) => registered,
                 None => {
                     // A server listens on all addresses if it runs under a translated one.
-                    let is_in_use = new.wanted.settings.is_described
+                    let is_in_use = new.wanted.settings.may_have_nodes
                         && options.direct.is_empty()
                         && new.wanted.node_port.is_some_and(|port| survey.wildcard_ports.contains(&port));
                     let in_use = is_in_use.then(|| options.name.clone());

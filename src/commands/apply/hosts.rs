@@ -69,7 +69,7 @@ pub async fn resolve(
             host_key: entry.host_key,
             accept_new: entry.accept_new,
             sudo_password: entry.sudo_password,
-            is_described: true,
+            may_have_nodes: true,
             ..HostSettings::default()
         };
         let node_port = spec.servers.iter().find(|server| server.host == name).map(|server| server.port);
