@@ -41,10 +41,11 @@ fn the_prompt_highlights_hints_and_suggests_from_its_history() {
     let mut terminal =
         Terminal::start_wide(COLUMNS, &[env!("CARGO_BIN_EXE_dkc"), "playground"], &environment);
     terminal.prompt().line("hset user:1 name Ann city Oslo").prompt();
+    // A second letter would leave the text unchanged, so the test could not wait for it.
     terminal
-        .type_text("hs")
-        .expect_screen("city Oslo\n(integer) 2\n(dkc play:c0 {default}) hset user:1 name Ann");
-    assert_eq!(in_color(&terminal, GREY), "et user:1 name Ann city Oslo");
+        .type_text("h")
+        .expect_screen("city Oslo\n(integer) 2\n(dkc play:c0 {default}) hset user:1 name Ann city Oslo");
+    assert_eq!(in_color(&terminal, GREY), "set user:1 name Ann city Oslo");
     // The right arrow accepts the suggestion.
     terminal.type_text("\x1b[C\r").expect("(integer) 0").prompt();
 
