@@ -98,7 +98,6 @@ fn answer_to(args: &[String], socket: &Path) -> Option<String> {
         if !fingerprint.starts_with("SHA256:") {
             return Some(String::new());
         }
-        // If no authority confirms a certificate, ssh asks again about the key inside it.
         if kind.ends_with(jump::CERTIFICATE_SUFFIX) {
             let question = Question::Certificate { fingerprint: fingerprint.clone() };
             return if jump.is_some() { Some(String::new()) } else { ask(socket, &question) };

@@ -563,7 +563,7 @@ impl Login {
     /// Returns whether ssh may accept the host's key. The operator is asked at most once per login, however
     /// often ssh asks.
     pub async fn judge_key(&self, kind: &str, fingerprint: &str) -> bool {
-        // ssh asks about the key inside a certificate only if it has refused the certificate.
+        // An earlier attempt may have met a certificate that ssh refused.
         self.state().certified = None;
         if self.check_revoked(None, fingerprint) {
             return false;

@@ -78,7 +78,7 @@ pub async fn look_at_key(
 /// - The host presented its key, and then needed too long for the login.
 pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
     let own = configuration(login, port).await;
-    let own = if login.needs_known_hosts() { own.with_authorities().await } else { own };
+    let mut own = if login.needs_known_hosts() { own.with_authorities().await } else { own };
     login.set_configuration(own.clone());
     login.set_way(jump::route_to(&own).await, own.revoked.clone());
     let _turn = if own.has_jump_host() { JUMP_LOGIN_PERMITS.acquire().await.ok() } else { None };
@@ -102,6 +102,14 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
                 if matches!(error, WorldError::Silent { kind: Silence::Timeout, .. })
                     && login.has_reached_host()
                     && login.allow_more_time() => {}
+            // No authority has confirmed the certificate, so the plain key must decide.
+            LoginStage::Host
+                if !own.authorities.is_empty()
+                    && matches!(error, WorldError::Silent { kind: Silence::Other, .. }) =>
+            {
+                own.authorities.clear();
+                login.set_configuration(own.clone());
+            }
             LoginStage::Nobody if is_dropped && retry.pause().await => {}
             _ => return Err(error),
         }
