@@ -23,7 +23,7 @@ pub fn implied_noun(clues: &Clues, context: &Context) -> Implied {
     }
 }
 
-/// Refuses to take a noun or a protocol for a new host. A script keeps its meaning, and so does the full form.
+/// Refuses to take a noun or a protocol for a new host. Scripts and the full form keep their meaning.
 pub fn host(outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     let is_own = |word: &str| {
         (spellings::noun(word).is_some() || has(PROTOCOLS, &word.to_lowercase()))
