@@ -92,6 +92,9 @@ fn an_old_inventory_is_completed_by_its_next_change(lab: &Lab) {
 }
 
 fn a_server_below_a_mount_is_not_lost(lab: &Lab) {
+    // A server exits when it next misses one of its files. A pause keeps its port open.
+    lab.sh("h1", &format!("cd {ROOT}/c0-0/run && kill -STOP $(head -n 1 dkcd.pid) $(head -n 1 daemon.lock)"))
+        .ok();
     lab.sh("h1", &format!("mount -t tmpfs -o mode=755,uid=2000 none {ROOT}")).ok();
     for line in ["status", "recover -n c0 --dry-run", "rescue -n c0 --no 0 --dry-run", "deploy --dry-run"] {
         let output = lab.dkc(line).says("answers on port 8020").says("unmount it");
