@@ -70,9 +70,10 @@ pub async fn look_at_key(
     }
 }
 
-/// Logs in, and retries in four cases:
+/// Logs in, and retries in these cases:
 ///
 /// - The host presented a key that is not pinned. Its key of another type may be the pinned one.
+/// - No known authority confirmed the host's certificate.
 /// - The host refused a password.
 /// - A busy sshd dropped the connection (`MaxStartups`).
 /// - The host presented its key, and then needed too long for the login.
