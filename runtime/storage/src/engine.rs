@@ -6,6 +6,8 @@
 //!
 //! *Invariant:* if two ingestions contain the same key, the one that finished later wins.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::StorageError;
@@ -15,6 +17,8 @@ pub type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> bool;
 /// Receives a key with its value, or with `None` for a tombstone or a replaced version. Returns whether to
 /// continue.
 pub type VisitEntry<'v> = &'v mut dyn FnMut(&[u8], Option<&[u8]>) -> bool;
+/// Ranges of keys that ascend and do not overlap.
+pub type KeyRanges = Vec<Range<Vec<u8>>>;
 
 /// Steers [`View::verify`].
 pub trait Verifier {
@@ -36,7 +40,7 @@ pub trait View: Send + Sync {
         self.scan(from, to, &mut |key, value| visit(key, Some(value)))
     }
 
-    /// Reads the newest rows in `from..to` from the files, past any cache, and fails if they are damaged.
+    /// Reads a snapshot's rows in `from..to` from the files, past any cache, and fails if they are damaged.
     fn verify(&self, _from: &[u8], _to: &[u8], _verifier: &mut dyn Verifier) -> Result<(), StorageError> {
         Ok(())
     }
@@ -50,8 +54,9 @@ pub trait View: Send + Sync {
 
 /// A shared handle to an ordered key-value store that is written only by ingestion.
 pub trait Engine: View {
-    /// Returns a snapshot of the current rows, which stays readable until it is dropped.
-    fn view(&self) -> Box<dyn View>;
+    /// Returns a snapshot of the current rows in `ranges`, which stays readable until it is dropped. It may
+    /// lack all other rows. It keeps only files that exist now, and so does not hinder compaction.
+    fn view(&self, ranges: KeyRanges) -> Box<dyn View>;
     /// Starts an ingestion. May block while compaction catches up.
     fn begin(&self) -> Result<Box<dyn Ingestion>, StorageError>;
     /// Frees the space of the abandoned rows in `from..to`, as far as that is cheap. Compaction removes the
@@ -67,14 +72,15 @@ pub trait Engine: View {
 
     /// Returns the free bytes on the disk.
     fn free_bytes(&self) -> Result<u64, StorageError>;
+    /// Deletes the files that only dropped snapshots have kept, and measures the others.
     fn sizes(&self) -> Result<Sizes, StorageError>;
     /// Returns the number of entries and tombstones. An engine without tombstones may return zeros.
     fn entry_counts(&self) -> EntryCounts {
         EntryCounts::default()
     }
 
-    /// Returns whether a snapshot from [`Engine::view`] is open. Rows that were replaced since then cannot be
-    /// freed.
+    /// Returns whether a snapshot is open on a nearly full disk. Rewriting the snapshot's files would take
+    /// the remaining space and free none.
     fn is_pinned(&self) -> bool;
     /// Compacts tables so that replaced and deleted rows are dropped, then removes unneeded files.
     ///
@@ -94,7 +100,8 @@ pub trait Engine: View {
 /// The disk usage of an engine, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// The size of all files, including obsolete files that are not removed yet.
+    /// The size of all files, including obsolete files that are not removed yet. Obsolete files that an open
+    /// snapshot keeps do not count, because no compaction can free them.
     pub files_bytes: u64,
     /// The size of the current tables, which hold the keys and the small values.
     pub tables_bytes: u64,

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_cluster::ring::SlotId;
-use dkc_tablet::rows::{KIND_EXPIRY, KIND_GARBAGE};
+use dkc_tablet::rows::{KIND_DATA, KIND_EXPIRY, KIND_GARBAGE, prefix_end};
 
-use crate::engine::{IngestedRow, Verifier, View, VisitEntry};
+use crate::engine::{IngestedRow, KeyRanges, Verifier, View, VisitEntry};
 use crate::error::read_repeatedly;
 use crate::incarnation::{Incarnation, Loss, PREFIX_BYTES, Part};
 use crate::position::Position;
@@ -153,6 +153,25 @@ impl RowLocation {
             KindRange { incarnation: slots, from: SLOT_KINDS_START, to: SLOT_KINDS_END },
             KindRange { incarnation: own, from: SLOT_KINDS_END, to: SYSTEM_KIND },
         ]
+    }
+
+    /// Returns the engine keys that can hold the group's rows. They include the expiry rows of its siblings,
+    /// which are not sorted by slot.
+    pub(crate) fn owned_keys(&self) -> KeyRanges {
+        let (own, shared) = (&self.own, &self.slots);
+        let end = incarnation::prefix(own.number() + 1).to_vec();
+        let Part::Slots(slots) = shared.part() else { return std::iter::once(own.key(&[])..end).collect() };
+        let mut ranges = vec![
+            own.key(&[])..own.key(&[SLOT_KINDS_START]),
+            shared.key(&[SLOT_KINDS_START])..shared.key(&[KIND_DATA]),
+            own.key(&[SLOT_KINDS_END])..end,
+        ];
+        for kind in KIND_DATA..SLOT_KINDS_END {
+            let prefix = |slot: &SlotId| shared.key(&[&[kind][..], &slot.0.to_be_bytes()].concat());
+            ranges.push(prefix(slots.start())..prefix_end(&prefix(slots.end())));
+        }
+        ranges.sort_by(|one, other| one.start.cmp(&other.start));
+        ranges
     }
 
     /// See [`crate::TabletSnapshot::verify`].
@@ -303,6 +322,23 @@ mod tests {
 
         fn verify(&self, _: &[u8], _: &[u8], _: &mut dyn Verifier) -> Result<(), StorageError> {
             self.read()
+        }
+    }
+
+    #[test]
+    fn the_keys_of_a_split_tablet_leave_out_the_data_of_its_siblings() {
+        let incarnations = Arc::new(Incarnations::default());
+        for own in [1, 2] {
+            let slots = incarnations.keep_part(1, Part::Slots(SlotId(10)..=SlotId(255)));
+            let location = RowLocation::shared(incarnations.keep_part(own, Part::Own), slots);
+            let ranges = location.owned_keys();
+            assert!(ranges.is_sorted_by(|one, next| one.end <= next.start));
+            for (kind, slot) in (0..=u8::MAX).flat_map(|kind| [9_u16, 10, 255, 256].map(|slot| (kind, slot)))
+            {
+                let key = location.key(&[&[kind][..], &slot.to_be_bytes(), b"key"].concat());
+                let want = !(KIND_DATA..=KIND_GARBAGE).contains(&kind) || (10..=255).contains(&slot);
+                assert_eq!(ranges.iter().any(|range| range.contains(&key)), want, "kind {kind}, slot {slot}");
+            }
         }
     }
 

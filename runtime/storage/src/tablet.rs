@@ -317,13 +317,14 @@ impl TabletStore {
         self.read().durable.applied.clone()
     }
 
-    /// Returns a snapshot of the current state, without copying the rows. The engine cannot free replaced
-    /// rows while a snapshot exists, so do not hold one for hours.
+    /// Returns a snapshot of the current state, without copying the rows. It keeps the files that hold the
+    /// group's rows now, so these rows may take their space twice until it is dropped.
     pub fn snapshot(&self) -> Result<TabletSnapshot, StorageError> {
         let mut state = self.write();
         let location = self.live(&state)?.clone();
         let layers = state.memtable.snapshot();
-        Ok(TabletSnapshot::new(location, layers, self.inner.shared.engine.view(), state.position.clone()))
+        let view = self.inner.shared.engine.view(location.owned_keys());
+        Ok(TabletSnapshot::new(location, layers, view, state.position.clone()))
     }
 
     pub(super) fn shared(&self) -> &Arc<Shared> {

@@ -13,10 +13,12 @@
 //!   again after a restart. `repair/` removes them before the engine opens.
 //! - A failed compaction of the engine's own shows only as `Poisoned`, without its cause.
 
+#[expect(dead_code, reason = "no snapshot registers in `SnapshotRegistry` any more")]
 mod compaction;
 pub(super) mod database;
 mod entries;
 mod format_migration;
+mod pinned;
 pub(super) mod repair;
 
 use std::fs::{self, File};
@@ -29,12 +31,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use dkc_cluster::control::StateSize;
 use dkc_platform::durable_file;
 use dkc_platform::retry::Retry;
-use fjall::{AbstractTree, Database, Keyspace, PersistMode, Readable};
+use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 use parking_lot::Mutex;
 
-use crate::engine::{Engine, EntryCounts, IngestedRow, Ingestion, Sizes, Verifier, View, Visit, VisitEntry};
+use crate::engine::{Engine, EntryCounts, IngestedRow, Ingestion, KeyRanges, Sizes, View, Visit, VisitEntry};
 use crate::incarnation::Incarnations;
 use crate::{CatalogFile, MayLoseRows, StorageError, StorageOptions};
 use compaction::{SnapshotRegistry, VALUES_DIRECTORY};
@@ -42,6 +45,7 @@ use database::{
     CompactionRules, ENGINE_DIRECTORY, ROWS_KEYSPACE, empties_files, keep_priority, open_database,
     read_catalog, rows_keyspace, write_catalog,
 };
+use pinned::Pins;
 
 /// The longest key. The engine panics on a longer one, even in a read.
 const KEY_MAX_BYTES: usize = u16::MAX as usize;
@@ -105,6 +109,7 @@ pub fn open(
         moments.keep_files();
     }
     Ok(Arc::new(Fjall {
+        pins: Pins::default(),
         rows,
         database,
         directory: directory.into(),
@@ -115,6 +120,7 @@ pub fn open(
 }
 
 struct Fjall {
+    pins: Pins,
     database: Database,
     rows: Keyspace,
     directory: PathBuf,
@@ -171,38 +177,6 @@ impl View for Fjall {
     }
 }
 
-/// A snapshot of the engine, registered so that compactions keep the rows that it reads.
-struct EngineSnapshot {
-    snapshot: fjall::Snapshot,
-    rows: Keyspace,
-    moments: Arc<SnapshotRegistry>,
-}
-
-impl Drop for EngineSnapshot {
-    fn drop(&mut self) {
-        self.moments.close(&self.snapshot);
-    }
-}
-
-impl View for EngineSnapshot {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        look_up(key, |key| self.snapshot.get(&self.rows, key))
-    }
-
-    fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
-        visit_all(self.snapshot.range::<&[u8], _>(&self.rows, bounds(from, to)), visit)
-    }
-
-    fn verify(&self, from: &[u8], to: &[u8], verifier: &mut dyn Verifier) -> Result<(), StorageError> {
-        repair::verify(&self.rows, from, to, verifier).map_err(StorageError::engine("verify a row"))
-    }
-
-    fn first_key(&self, from: &[u8], to: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let rows = self.snapshot.range::<&[u8], _>(&self.rows, bounds(from, to));
-        first_key(rows).map_err(StorageError::engine("read a key"))
-    }
-}
-
 fn first_key(mut rows: fjall::Iter) -> fjall::Result<Option<Vec<u8>>> {
     rows.next().map(|row| Ok(row.key()?.to_vec())).transpose()
 }
@@ -243,9 +217,8 @@ fn to_bytes(value: fjall::Slice) -> Bytes {
 }
 
 impl Engine for Fjall {
-    fn view(&self) -> Box<dyn View> {
-        let (rows, moments) = (self.rows.clone(), self.moments.clone());
-        Box::new(EngineSnapshot { snapshot: moments.open(&self.database), rows, moments })
+    fn view(&self, ranges: KeyRanges) -> Box<dyn View> {
+        self.pins.view(&self.rows, ranges)
     }
 
     fn begin(&self) -> Result<Box<dyn Ingestion>, StorageError> {
@@ -277,7 +250,9 @@ impl Engine for Fjall {
         let tables_bytes = compaction::table_bytes(&self.rows);
         self.moments.note_size(tables_bytes);
         let values_bytes = self.rows.disk_space().saturating_sub(tables_bytes);
-        Ok(Sizes { files_bytes: compaction::files_bytes(&self.rows)?, tables_bytes, values_bytes })
+        let pinned_bytes = self.pins.trim(&self.rows);
+        let files_bytes = compaction::files_bytes(&self.rows)?.saturating_sub(pinned_bytes);
+        Ok(Sizes { files_bytes, tables_bytes, values_bytes })
     }
 
     fn entry_counts(&self) -> EntryCounts {
@@ -285,7 +260,8 @@ impl Engine for Fjall {
     }
 
     fn is_pinned(&self) -> bool {
-        self.moments.is_any_open()
+        let room_bytes = || 2 * self.rows.disk_space().min(StateSize::COMPACTION_RESERVE_BYTES.1);
+        self.pins.is_any_open() && self.free_bytes().is_ok_and(|free_bytes| free_bytes < room_bytes())
     }
 
     fn merge(&self, is_awaited: bool) -> Result<(), StorageError> {
@@ -477,6 +453,7 @@ mod tests {
         let database = open_database(directory.path(), &options, Some(rules)).unwrap();
         let rows = rows_keyspace(&database).unwrap();
         let engine = Fjall {
+            pins: Pins::default(),
             large_values: Arc::default(),
             changing: Arc::default(),
             rows,
@@ -499,6 +476,10 @@ mod tests {
                 ingestion.write((0..ROWS).map(row).collect()).unwrap();
             }
             ingestion.finish().unwrap();
+        }
+
+        fn view(&self) -> Box<dyn View> {
+            self.engine.view(std::iter::once(Vec::new()..vec![0xFF]).collect())
         }
 
         fn forget_ended(&self) {
@@ -547,7 +528,7 @@ mod tests {
         let place = open_new();
         let mut held: Vec<_> = (1..=3).map(|number| place.incarnations.keep(number)).collect();
         place.ingest(&held);
-        let before = place.engine.view();
+        let before = place.view();
         held.remove(1).forget();
         place.forget_ended();
         place.engine.rows.major_compact().unwrap();
@@ -562,13 +543,12 @@ mod tests {
         drop(engine);
         let place = open_at(directory);
         let held: Vec<_> = (1..=12).map(|number| place.incarnations.keep(number)).collect();
-        let mut views = vec![(0, place.engine.view())];
+        let mut views = vec![(0, place.view())];
         for (one, count) in held.iter().zip(1..) {
             place.ingest(std::slice::from_ref(one));
-            views.push((count, place.engine.view()));
+            views.push((count, place.view()));
         }
         while views.len() > 1 {
-            // The engine checks which snapshots are open after every ingestion.
             place.ingest(&held[..1]);
             place.engine.rows.major_compact().unwrap();
             for (count, view) in &views {

@@ -105,7 +105,10 @@ impl Load {
     }
 
     fn disk_bytes(&self) -> u64 {
-        self.storage.shared.engine.sizes().unwrap().files_bytes
+        // This deletes the files of dropped snapshots, but does not count the files of open ones.
+        self.storage.shared.engine.sizes().unwrap();
+        let files = ["tables", "blobs"].map(|kind| engine_files(self.directory.path(), kind));
+        files.iter().flatten().map(|(_, bytes)| bytes).sum()
     }
 
     fn sample_disk_usage(&mut self) {
@@ -176,12 +179,18 @@ async fn a_few_frequently_written_keys_do_not_grow_the_disk_usage() {
     assert!(load.worst_percent <= FILES_MAX_PERCENT, "{} %", load.worst_percent);
 }
 
-/// Returns the current table files with their sizes.
 fn tables(directory: &Path) -> Vec<(PathBuf, u64)> {
+    engine_files(directory, "tables")
+}
+
+/// Returns the files in this subdirectory of each keyspace, with their sizes.
+fn engine_files(directory: &Path, kind: &str) -> Vec<(PathBuf, u64)> {
     let files = |directory: &Path| std::fs::read_dir(directory).unwrap().map(Result::unwrap);
     files(&directory.join(disk::database::ENGINE_DIRECTORY).join("keyspaces"))
-        .flat_map(|keyspace| files(&keyspace.path().join("tables")))
-        .map(|table| (table.path(), table.metadata().map_or(0, |metadata| metadata.len())))
+        .map(|keyspace| keyspace.path().join(kind))
+        .filter(|directory| directory.exists())
+        .flat_map(|directory| files(&directory))
+        .map(|file| (file.path(), file.metadata().map_or(0, |metadata| metadata.len())))
         .collect()
 }
 
@@ -229,28 +238,48 @@ async fn the_space_of_deleted_rows_is_reclaimed() {
 
 /// A transfer to a new replica and a backup both hold a snapshot like this.
 #[tokio::test]
-async fn an_open_snapshot_stays_readable_and_pauses_space_reclamation() {
-    let mut load = Load::new();
-    let keys = 4_000;
-    load.write((0..keys).map(|key| (key, Some(1_000)))).await;
-    let (snapshot, expected) = (load.store.snapshot().unwrap(), load.live.clone());
-    for _ in 0..12 {
-        load.write((0..keys).map(|key| (key, Some(700)))).await;
+async fn an_open_snapshot_stays_readable_and_keeps_no_later_files() {
+    const KEYS: u64 = 4_000;
+    for bytes in [400, 1_000] {
+        let mut load = Load::new();
+        load.write((0..KEYS).map(|key| (key, Some(bytes)))).await;
+        load.write((0..KEYS).step_by(9).map(|key| (key, (key % 2 == 0).then_some(bytes)))).await;
+        let expected: Changes = (0..KEYS).map(|key| (row(key), load.store.get(&row(key)).unwrap())).collect();
+        let (snapshot, pinned) = (load.store.snapshot().unwrap(), load.disk_bytes());
+        let files_max = |load: &Load| load.live_bytes() * FILES_MAX_PERCENT / 100;
+        for round in 0..12 {
+            load.write((0..KEYS).map(|key| (key, Some(bytes)))).await;
+            let disk = load.disk_bytes();
+            assert!(disk <= pinned + files_max(&load), "{bytes} bytes, round {round}: {disk} on the disk");
+        }
+        let found = snapshot.chunk(None, usize::MAX, None).unwrap().rows;
+        let live =
+            expected.iter().filter_map(|(row, value)| Some((Bytes::from(row.clone()), value.clone()?)));
+        assert!(found.into_iter().eq(live));
+        assert!(expected.iter().all(|(row, value)| snapshot.get(row).unwrap() == *value));
+        snapshot.verify(&mut |_| true).unwrap();
+        let before = load.disk_bytes();
+        drop(snapshot);
+        load.reclaim().await;
+        load.check();
+        let disk = load.disk_bytes();
+        assert!(disk <= files_max(&load).min(before - pinned / 2), "{disk} of {before} bytes are left");
     }
-    let mut found = BTreeMap::new();
-    snapshot
-        .scan(&[4], &mut |row, value| {
-            found.insert(row.to_vec(), (row.len() + value.len()) as u64);
-            true
-        })
-        .unwrap();
-    assert!(found == expected, "{} rows of {}", found.len(), expected.len());
-    assert!(load.disk_bytes() > load.live_bytes() * FILES_MAX_PERCENT / 100, "nothing to reclaim");
-    drop(snapshot);
-    load.reclaim().await;
-    load.check();
-    let (live, disk) = (load.live_bytes(), load.disk_bytes());
-    assert!(disk <= live * FILES_MAX_PERCENT / 100, "{disk} bytes on the disk, {live} live");
+}
+
+#[tokio::test]
+async fn an_open_snapshot_keeps_no_files_of_other_tablets() {
+    for bytes in [400, 1_000] {
+        let mut load = Load::new();
+        let (other, value) = (load.storage.tablet(TabletId(2)).unwrap(), load.value(bytes));
+        other.commit(Changes::from_iter([(row(0), Some(value.clone()))]), "1".into(), None).unwrap();
+        load.storage.ingest().await.unwrap();
+        load.write((0..5_000).map(|key| (key, Some(bytes)))).await;
+        let snapshot = other.snapshot().unwrap();
+        load.write((0..5_000).map(|key| (key, None))).await;
+        assert!(load.disk_bytes() <= REST_BYTES, "{bytes} bytes: {} on the disk", load.disk_bytes());
+        assert_eq!(snapshot.get(&row(0)).unwrap(), Some(value));
+    }
 }
 
 /// The engine's own rewriting of partly dead blob files would panic here.

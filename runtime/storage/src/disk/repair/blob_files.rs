@@ -1,5 +1,6 @@
-//! Reads the totals of a blob file, and checks that a table's pointer leads to the value that it was written
-//! for. lsm-tree keeps both private, so this file follows its format (`vlog/` in lsm-tree 3.1.10).
+//! Reads the totals and the values of a blob file, and checks that a table's pointer leads to the value that
+//! it was written for. lsm-tree keeps these private, so this file follows its format (`vlog/` in lsm-tree
+//! 3.1.10).
 
 use std::fs::File;
 use std::io::{self, Cursor, Read};
@@ -7,9 +8,9 @@ use std::ops::AddAssign;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use bytes::Buf;
-use lsm_tree::CompressionType;
+use bytes::{Buf, Bytes};
 use lsm_tree::table::{Block, DataBlock};
+use lsm_tree::{CompressionType, Slice};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::reads::Reads;
@@ -87,13 +88,13 @@ impl ValuePointer {
         Ok(read.is_some() && self.describes(key, &record))
     }
 
-    /// Like [`Self::points_to_value_of`], but also reads the value from this blob file and verifies its
-    /// checksum.
-    pub fn is_intact(&self, key: &[u8], file: &File) -> io::Result<bool> {
+    /// Reads the value, still compressed, from its blob file. Verifies its key, its size and its checksum.
+    pub fn read(&self, key: &[u8], file: &File) -> io::Result<Bytes> {
         let mut record = vec![0; HEADER_BYTES + key.len() + self.counts.stored_bytes as usize];
         file.read_exact_at(&mut record, self.offset)?;
         let checksum = (&record[VALUE_MAGIC.len()..]).get_u128_le();
-        Ok(self.describes(key, &record) && xxh3_128(&record[HEADER_BYTES..]) == checksum)
+        let is_intact = self.describes(key, &record) && xxh3_128(&record[HEADER_BYTES..]) == checksum;
+        is_intact.then(|| Bytes::from(record).slice(HEADER_BYTES + key.len()..)).ok_or_else(damaged)
     }
 
     /// `record` must have at least a header and a key.
@@ -106,6 +107,10 @@ impl ValuePointer {
     }
 }
 
+pub fn damaged() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "a value has a wrong checksum")
+}
+
 pub fn path_of(tree: &Path, id: u64) -> PathBuf {
     tree.join(VALUES_DIRECTORY).join(id.to_string())
 }
@@ -116,6 +121,12 @@ pub fn totals(tree: &Path, id: u64, reads: &Reads) -> Result<Option<ValueCounts>
     let path = path_of(tree, id);
     let section = reads.none_if_lost(&path, || Ok(read_totals_section(&path)?))?;
     Ok(section.and_then(|section| decode_totals(&section)))
+}
+
+/// Returns `None` if the end of the blob file cannot be read.
+pub fn first_and_last_key(path: &Path) -> Option<(Slice, Slice)> {
+    let block = decode_block(&read_totals_section(path).ok()?)?;
+    Some((block.point_read(b"key#min", u64::MAX)?.value, block.point_read(b"key#max", u64::MAX)?.value))
 }
 
 fn read_totals_section(path: &Path) -> io::Result<Vec<u8>> {
@@ -131,9 +142,13 @@ fn read_totals_section(path: &Path) -> io::Result<Vec<u8>> {
     Ok(section)
 }
 
-fn decode_totals(section: &[u8]) -> Option<ValueCounts> {
+fn decode_block(section: &[u8]) -> Option<DataBlock> {
     let mut block = Cursor::new(section.strip_prefix(TOTALS_MAGIC)?);
-    let block = DataBlock::new(Block::from_reader(&mut block, CompressionType::None).ok()?);
+    Some(DataBlock::new(Block::from_reader(&mut block, CompressionType::None).ok()?))
+}
+
+fn decode_totals(section: &[u8]) -> Option<ValueCounts> {
+    let block = decode_block(section)?;
     let number = |name: &[u8]| (&block.point_read(name, u64::MAX)?.value[..]).try_get_u64_le().ok();
     Some(ValueCounts {
         values: number(b"item_count")?,

@@ -18,7 +18,7 @@
 //! *Invariant:* an error of the disk removes a row only if it lasts, and only if the row's group has another
 //! copy. No error is taken for a missing file.
 
-mod blob_files;
+pub(super) mod blob_files;
 mod manifest;
 mod reads;
 mod tables;
