@@ -13,7 +13,7 @@ use dkc_base::ids::Namespace;
 use dkc_base::ids::NodeUuid;
 #[cfg(not(feature = "simulation"))]
 use dkc_cluster::config::Protocol;
-use dkc_cluster::config::{NodeConfig, Role, layout};
+use dkc_cluster::config::{AddedParameters, NodeConfig, Role, layout};
 use dkc_node::config::ConfigError;
 #[cfg(not(feature = "simulation"))]
 use dkc_node::slave_error::SlaveError;
@@ -310,12 +310,16 @@ fn take_over(directory: &Path, inheritance: &mut Inheritance) -> Result<(), Fail
 
 fn run_role(directory: &Path, config: NodeConfig, inheritance: &mut Inheritance) -> Result<(), Failure> {
     let (role, directory) = (config.role.clone(), directory.to_owned());
+    let added = inheritance
+        .returned_config()
+        .map_or_else(|| config::read_added(&directory), AddedParameters::in_file);
     if let Role::Server(_) = role {
-        return Ok(run_on_threads(&role, crate::start::run(directory, config))??);
+        return Ok(run_on_threads(&role, added.worker_threads(), crate::start::run(directory, config))??);
     }
     let stopped = crate::start::stop_at_pending_signal()
         .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
-    Ok(run_on_threads(&role, crate::start::run_restartable(directory, config, inheritance, stopped))??)
+    let slave = crate::start::run_restartable(directory, config, inheritance, stopped);
+    Ok(run_on_threads(&role, added.slave_worker_threads(), slave)??)
 }
 
 fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {
@@ -329,11 +333,15 @@ fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {
     run_role(directory, config::read(directory)?, &mut Inheritance::default())
 }
 
-/// Runs a future on the threads that a node of this role needs.
-pub(crate) fn run_on_threads<T>(role: &Role, node: impl Future<Output = T>) -> Result<T, Failure> {
+/// Runs a future on the `chosen` number of threads, or on the default number for this role.
+pub(crate) fn run_on_threads<T>(
+    role: &Role,
+    chosen: Option<usize>,
+    node: impl Future<Output = T>,
+) -> Result<T, Failure> {
     raise_open_files();
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = worker_threads(cores, role);
+    let threads = crate::threads::count(role, chosen)
+        .map_err(|message| Failure { message, status: fatal::EXIT_CONFIG })?;
     dkc_platform::resident::configure_arenas(threads);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
@@ -354,17 +362,6 @@ fn raise_open_files() {
         .and_then(|(_, most)| setrlimit(Resource::RLIMIT_NOFILE, most, most));
     if let Err(error) = raised {
         tracing::warn!(%error, "the limit of open files is not raised");
-    }
-}
-
-/// Worker threads. The log's writer and the store's compaction have threads of their own, and a request
-/// passes through several short tasks: on one thread they run back to back, on two each hand-over wakes the
-/// other thread, which costs more than the work (measured on two cores: a read 11 µs instead of 28 µs over
-/// three servers). A slave leaves half of the processors to its applications.
-fn worker_threads(cores: usize, role: &Role) -> usize {
-    match role {
-        Role::Server(_) if cores > 3 => cores - 1,
-        _ => (cores / 2).max(1),
     }
 }
 

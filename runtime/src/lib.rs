@@ -74,6 +74,7 @@ pub mod join;
 mod released;
 mod start;
 pub mod supervise;
+pub mod threads;
 
 #[doc(hidden)]
 pub use released::*;

@@ -48,6 +48,7 @@ impl Cluster {
         let all = [&SERVERS[..], &SLAVES, &SPARES].concat();
         lab.dkc(&format!("register host --timeout 30s --accept-new {}", addresses(&all, ""))).ok();
         lab.dkc(&format!("register cluster -n c0 {}", addresses(&SERVERS, ":8020"))).ok();
+        lab.dkc("modify config -c c0 worker_threads=4 slave_worker_threads=3").ok();
         for (id, host) in SLAVES.iter().enumerate() {
             lab.dkc(&format!("register slave --cluster c0 --host {}", address(host))).ok();
             lab.dkc(&format!("register pair --id {id} --listen {SOCKET}")).ok();

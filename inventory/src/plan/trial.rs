@@ -1,7 +1,7 @@
 //! Plans an upgrade together with the parameters that it changes, such as the hold of the disk formats during
 //! the trial of a release.
 
-use dkc_cluster::config::{AddedParameters, FormatHold, Protocol, Setting, Vocabulary};
+use dkc_cluster::config::{ADDED_PARAMETERS, AddedParameters, FormatHold, Protocol, Setting, Vocabulary};
 use dkc_cluster::versions::ProgramVersions;
 use dkc_kv::VALUE_MAX_BYTES_LIMIT;
 
@@ -49,10 +49,10 @@ pub fn upgrade_with_parameters(
         change.unset.push(FormatHold::PARAMETER.to_owned());
     }
     if request.to == UpgradeTarget::Before
-        && set.contains_key(AddedParameters::MEMCACHED_VALUE_MAX)
         && previous_program_lacks_added_parameters(inventory, observed, request)
     {
-        change.unset.push(AddedParameters::MEMCACHED_VALUE_MAX.to_owned());
+        let added = ADDED_PARAMETERS.iter().map(|row| row.name).filter(|name| *name != FormatHold::PARAMETER);
+        change.unset.extend(added.filter(|name| set.contains_key(*name)).map(str::to_owned));
     }
     if target.is_some() && memcached_would_lose_its_limit(inventory, observed, request) {
         let limit = Setting::Number(VALUE_MAX_BYTES_LIMIT as u64);

@@ -209,7 +209,11 @@ fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), 
     logging::begin(&server.parameters);
     let role = server.role.clone();
     signals.defer();
-    run_on_threads(&role, run_nodes(root, &signals, (server_dir, server), (slave_dir, slave)))?
+    run_on_threads(
+        &role,
+        added.worker_threads(),
+        run_nodes(root, &signals, (server_dir, server), (slave_dir, slave)),
+    )?
 }
 
 async fn run_nodes(

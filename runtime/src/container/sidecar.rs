@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::certificate::LEAF_DAYS;
-use dkc_cluster::config::{NodeConfig, NodeFile, Protocol, Role, layout};
+use dkc_cluster::config::{NodeConfig, NodeFile, Protocol, Role, THREADS_MAX, layout};
 use dkc_node::directory_lock::DirectoryLock;
 use dkc_node::slave_error::SlaveError;
 use dkc_node::{config, logging};
@@ -56,6 +56,9 @@ pub struct SidecarArguments {
     /// After SIGTERM, wait at most this long for the application to close its connections
     #[arg(long, value_name = "SECONDS", env = "DKC_DRAIN_SECONDS", default_value_t = 20)]
     drain_seconds: u32,
+    /// Number of threads for requests (default: the variable DKC_WORKER_THREADS, or half of the cores)
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=THREADS_MAX as i64))]
+    worker_threads: Option<u16>,
 }
 
 /// Runs `dkc sidecar` to its end.
@@ -92,7 +95,7 @@ fn run(arguments: &SidecarArguments) -> Result<(), Failure> {
     confine::begin();
     signals.defer();
     let (role, drain_max) = (config.role.clone(), Duration::from_secs(arguments.drain_seconds.into()));
-    run_on_threads(&role, async {
+    run_on_threads(&role, arguments.worker_threads.map(usize::from), async {
         let mut slave = RunningNode::start(&directory, config);
         slave.run_while_alive(wait_and_drain(&directory, &signals, drain_max)).await?;
         slave.stop().await

@@ -26,6 +26,10 @@ pub struct AddedParameters(BTreeMap<&'static str, Setting>);
 impl AddedParameters {
     /// The name of the parameter that limits the values of memcached pairs.
     pub const MEMCACHED_VALUE_MAX: &'static str = "memcached_value_max_bytes";
+    /// The name of the parameter for a server's threads.
+    pub const WORKER_THREADS: &'static str = "worker_threads";
+    /// The name of the parameter for a slave's threads.
+    pub const SLAVE_WORKER_THREADS: &'static str = "slave_worker_threads";
 
     /// Picks the added parameters from `overrides`. [`Parameters::with_overrides`] reports invalid values.
     pub fn in_overrides(overrides: &BTreeMap<String, Setting>) -> AddedParameters {
@@ -89,6 +93,21 @@ impl AddedParameters {
     pub fn format_hold(&self) -> Option<FormatHold> {
         let Setting::Text(release) = self.0.get(FormatHold::PARAMETER)? else { return None };
         FormatHold::named(release)
+    }
+
+    /// Returns the number of a server's worker threads, if it is set.
+    pub fn worker_threads(&self) -> Option<usize> {
+        self.count(AddedParameters::WORKER_THREADS)
+    }
+
+    /// Returns the number of a slave's worker threads, if it is set.
+    pub fn slave_worker_threads(&self) -> Option<usize> {
+        self.count(AddedParameters::SLAVE_WORKER_THREADS)
+    }
+
+    fn count(&self, name: &str) -> Option<usize> {
+        let Setting::Number(count) = self.0.get(name)? else { return None };
+        Some(*count as usize)
     }
 
     /// Returns the size of the largest value that memcached pairs accept.

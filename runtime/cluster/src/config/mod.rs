@@ -20,6 +20,7 @@ mod parse;
 mod password;
 mod protocol;
 mod setting;
+pub mod sizing;
 #[cfg(test)]
 mod tests;
 mod vocabulary;
@@ -31,7 +32,7 @@ pub use hold::FormatHold;
 pub use pair::{DATABASES, Pair, PairCache, Upstream, UpstreamAccess, UpstreamWrites};
 pub use parameters::{
     ADDED_PARAMETERS, Change, LogFormat, MetricsAccess, PARAMETERS, Parameter, Parameters, RETIRED, Range,
-    ReadPolicy, RetiredParameter, SERVICEOUT_AFTER_MIN_MS, Switch,
+    ReadPolicy, RetiredParameter, SERVICEOUT_AFTER_MIN_MS, Switch, THREADS_MAX,
 };
 pub use parse::BadConfig;
 pub use password::{PasswordHash, password_text};

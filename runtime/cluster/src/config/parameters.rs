@@ -110,6 +110,8 @@ const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"]
 /// The upper bound of the parameters that delay a node's start or restart. It exists because the shell's
 /// health check has to wait for the pause.
 const BEFORE_START_PAUSE_MAX_S: u64 = 600;
+/// The maximum number of a node's worker threads.
+pub const THREADS_MAX: usize = 1024;
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
@@ -366,6 +368,12 @@ parameters! {
         hold_formats = Setting::Text(FormatHold::OFF.to_owned()), "", Range::Words(FormatHold::WORDS), Dynamic,
             "Keep the data readable for this release, so that a rollback stays possible. Commands that need a \
              newer disk format are refused. `upgrade --hold-formats` sets it.";
+        worker_threads = Setting::Number(0), "threads", number(0, THREADS_MAX as u64), RestartNeeded,
+            "Threads on which a server handles requests. 0 means the variable DKC_WORKER_THREADS, \
+             or else all cores but one, or one thread with fewer than four cores.";
+        slave_worker_threads = Setting::Number(0), "threads", number(0, THREADS_MAX as u64), RestartNeeded,
+            "Threads on which a registered slave handles requests. 0 means the variable DKC_WORKER_THREADS, \
+             or else half of the cores.";
     ]
 }
 
