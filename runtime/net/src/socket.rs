@@ -89,6 +89,8 @@ fn listen(address: SocketAddr, is_dual_stack: bool) -> io::Result<TcpListener> {
 struct Listeners {
     coverage: Coverage,
     open: BTreeMap<IpAddr, TcpListener>,
+    /// The wanted addresses whose failure to bind has been logged.
+    unbound: BTreeSet<IpAddr>,
 }
 
 /// The listening sockets of one registered address.
@@ -127,26 +129,31 @@ impl Socket {
 
     /// Opens and closes sockets to match `resolved`. Fails if no socket is open afterwards.
     fn cover(&self, resolved: &[IpAddr]) -> io::Result<()> {
-        let Listeners { coverage, open } = &mut *self.listeners.lock();
+        let Listeners { coverage, open, unbound } = &mut *self.listeners.lock();
         // A socket outlasts the absence of its address, so a link that goes down opens no other interface.
         let is_local = |ip| open.contains_key(&ip) || is_on_interface(ip);
         let wanted = Coverage::choose(self.address.host.as_str(), resolved, is_local);
         // Close first, because a wildcard and a specific address cannot share a port.
         open.retain(|ip, _| wanted.bound.contains(ip));
         let missing: Vec<IpAddr> = wanted.bound.iter().copied().filter(|ip| !open.contains_key(ip)).collect();
-        let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
+        let mut failures = BTreeMap::new();
         for ip in missing {
             match listen(SocketAddr::new(ip, self.address.port), resolved.contains(&ip)) {
                 Ok(listener) => drop(open.insert(ip, listener)),
-                Err(error) => failure = error,
+                Err(error) => drop(failures.insert(ip, error)),
             }
         }
         self.accepting.wake();
         if open.is_empty() {
-            return Err(failure);
+            return Err(failures.into_values().next_back().unwrap_or(io::ErrorKind::AddrNotAvailable.into()));
         }
+        for (ip, error) in failures.iter().filter(|(ip, _)| !unbound.contains(ip)) {
+            tracing::warn!(address = %self.address, %ip, %error, "node port not open on this address; will retry");
+        }
+        let has_recovered = unbound.iter().any(|ip| open.contains_key(ip));
+        *unbound = failures.into_keys().collect();
         let is_plain_start = coverage.bound.is_empty() && wanted.bound.iter().all(|ip| resolved.contains(ip));
-        if wanted != *coverage && !is_plain_start {
+        if has_recovered || (wanted != *coverage && !is_plain_start) {
             tracing::info!(address = %self.address, on = ?open.keys(), on_no_interface = ?wanted.absent, "listening");
         }
         *coverage = wanted;
@@ -240,5 +247,21 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[tokio::test]
+    async fn an_occupied_address_is_recorded_until_it_can_be_bound() {
+        let port = std::net::TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port();
+        let occupant = std::net::TcpListener::bind(("127.0.0.3", port)).unwrap();
+        let address = format!("h1:{port}").parse().unwrap();
+        let socket = Socket { address, listeners: Mutex::default(), accepting: AtomicWaker::new() };
+        assert_eq!(socket.cover(&ips("127.0.0.3")).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        let unbound = || {
+            socket.cover(&ips("127.0.0.2 127.0.0.3")).unwrap();
+            Vec::from_iter(socket.listeners.lock().unbound.clone())
+        };
+        assert_eq!(unbound(), ips("127.0.0.3"));
+        drop(occupant);
+        assert!(unbound().is_empty());
     }
 }
