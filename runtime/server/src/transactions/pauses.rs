@@ -14,19 +14,24 @@ use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_cluster::ring::TabletPlace;
 use dkc_cluster::wire::Answer;
 use dkc_kv::codec::{pack, unpack};
+use dkc_platform::retry::backoff;
 use dkc_platform::{random, task};
 use dkc_raft::{Group, QueuedWrite, Transport};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
+use super::commit::RESTART_PAUSES;
 use crate::state::replicas::Replicas;
 
 /// The prefix of the `PeerControl` request. The packed id, length in milliseconds and tablets follow.
 const PAUSE: &[u8] = b"\x01pause";
-/// The reply of a server whose data has no state format 11 yet. Earlier releases never give it.
+/// The reply of a server whose data has no state format 11 yet.
 const PAUSED: &[u8] = b"\x01paused";
+/// The reply of a server that has the format. Release 0.3.0 gives neither reply, and pauses nothing.
 const FORMAT_STARTED: &[u8] = b"\x01started";
+/// The attempts to read during one pause. After them, the writers get their turn.
+const READS_MAX: u32 = 16;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The longest delay of one write, however often a reader renews its pause.
@@ -91,17 +96,36 @@ pub struct WritePauses {
 /// One transaction's pause on all servers of its tablets. Dropping it resumes the writes.
 pub struct RequestedPause {
     length: watch::Sender<Duration>,
-    is_futile: Arc<AtomicBool>,
+    replies: Arc<Replies>,
+}
+
+/// The servers' replies to a requested pause.
+#[derive(Default)]
+struct Replies {
+    has_format_started: AtomicBool,
+}
+
+impl Replies {
+    fn note(&self, reply: Option<&[u8]>) {
+        self.has_format_started.fetch_or(reply == Some(FORMAT_STARTED), Ordering::Relaxed);
+    }
 }
 
 impl RequestedPause {
-    pub fn renew(&self, length: Duration) {
-        self.length.send_replace(length);
-    }
-
-    /// Returns whether a server has already started the format, or runs a release without pauses.
-    pub fn is_futile(&self) -> bool {
-        self.is_futile.load(Ordering::Relaxed)
+    /// Repeats `attempt` until it has an answer, or tells the slave to retry. Returns `None` if the
+    /// transaction may take locks, because a server's format already prevents the rollback.
+    pub async fn read<F: Future<Output = Option<Answer>>>(self, attempt: impl Fn() -> F) -> Option<Answer> {
+        for failures in 0..READS_MAX {
+            // The writes that were queued before the pause need time to finish.
+            sleep(backoff(RESTART_PAUSES.0, failures, RESTART_PAUSES.1)).await;
+            let answer = attempt().await;
+            if answer.is_some() || self.replies.has_format_started.load(Ordering::Relaxed) {
+                return answer;
+            }
+            // Sending the same length again renews the pause.
+            self.length.send_modify(|_| {});
+        }
+        Some(Answer::Busy)
     }
 }
 
@@ -117,17 +141,15 @@ impl WritePauses {
         for place in places {
             place.voters.iter().for_each(|node| by_server.entry(*node).or_default().push(place.tablet));
         }
-        let pause = RequestedPause { length: watch::channel(length).0, is_futile: Arc::default() };
+        let pause = RequestedPause { length: watch::channel(length).0, replies: Arc::default() };
         let id = random::unique_u64();
         for (node, tablets) in by_server {
-            let (pauses, is_futile) = (self.clone(), pause.is_futile.clone());
+            let (pauses, replies) = (self.clone(), pause.replies.clone());
             let mut lengths = pause.length.subscribe();
             task::spawn(async move {
                 loop {
                     let length = *lengths.borrow_and_update();
-                    if pauses.ask(node, id, &tablets, length).await.is_some_and(|reply| reply != PAUSED) {
-                        is_futile.store(true, Ordering::Relaxed);
-                    }
+                    replies.note(pauses.ask(node, id, &tablets, length).await.as_deref());
                     let Ok(()) = lengths.changed().await else { break };
                 }
                 pauses.ask(node, id, &tablets, Duration::ZERO).await;
@@ -201,5 +223,22 @@ mod tests {
         assert!(write.now_or_never().is_some());
         await_ends(table.of(tablet.group())).await;
         assert!(table.of(tablet.group()).is_empty() && !table.has_any.load(Ordering::Relaxed));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_that_keeps_failing_takes_locks_only_if_a_server_has_started_the_format() {
+        let (silent, without_pauses) = (None, Some(&b"unknown request"[..]));
+        for (replies, want) in [
+            ([Some(PAUSED), Some(PAUSED)], Some(Answer::Busy)),
+            ([Some(PAUSED), without_pauses], Some(Answer::Busy)),
+            ([Some(PAUSED), silent], Some(Answer::Busy)),
+            ([Some(FORMAT_STARTED), without_pauses], None),
+        ] {
+            let (length, renewals) = watch::channel(PAUSE_MAX);
+            let pause = RequestedPause { length, replies: Arc::default() };
+            replies.into_iter().for_each(|reply| pause.replies.note(reply));
+            assert_eq!(pause.read(|| async { None }).await, want, "{replies:?}");
+            assert!(renewals.has_changed().is_err(), "the pause has ended");
+        }
     }
 }

@@ -14,19 +14,16 @@ use dkc_kv::operation::transaction::{ReadStamp, TransactionStep};
 use dkc_kv::operation::{Act, CompoundAct, StreamAct};
 use dkc_kv::standby::Mode;
 use dkc_kv::{Command, Key, Operations, Reply, Value, Write};
-use dkc_platform::retry::backoff;
 use dkc_router::{RouteError, Router};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::answer_room::AnswerMemory;
-use super::commit::{LOCK_HOLD_TIMEOUT, RESTART_PAUSES, Transaction};
+use super::commit::{LOCK_HOLD_TIMEOUT, Transaction};
 use super::parts::{Answers, Part};
 use super::pauses::WritePauses;
 
 /// The attempts before a transaction pauses writes or takes locks.
 const UNLOCKED_READS_MAX: u32 = 2;
-/// The attempts during a pause. Only locks help against data that expires during each of them.
-const PAUSED_READS_MAX: u32 = 16;
 
 impl Transaction {
     /// Runs a transaction that changes no data. Returns `None` if it needs locks.
@@ -58,17 +55,7 @@ impl Transaction {
         let reading = others.iter().chain([&own]).filter(|part| !part.positions.is_empty());
         let places: Vec<_> = reading.map(|part| ring.route(&part.operations.key)).collect();
         let length = LOCK_HOLD_TIMEOUT + started.elapsed();
-        let pause = pauses.request(&places, length);
-        for attempt in 0..PAUSED_READS_MAX {
-            // The writes that were queued before the pause need time to finish.
-            sleep(backoff(RESTART_PAUSES.0, attempt, RESTART_PAUSES.1)).await;
-            let answer = self.try_read().await;
-            if answer.is_some() || pause.is_futile() {
-                return answer;
-            }
-            pause.renew(length);
-        }
-        None
+        pauses.request(&places, length).read(|| self.try_read()).await
     }
 
     /// Returns `None` if the transaction needs another attempt.
