@@ -25,7 +25,6 @@ use crate::connection::{ClientStream, Served, finish_closing, serve};
 use crate::console::ConsoleHandler;
 use crate::handover::{SavedConnection, SavedPair};
 use crate::keepalive;
-use crate::memory::MemoryShare;
 use crate::protocol::{Protocol, Service};
 use crate::sources::{Source, Sources};
 use crate::statistics::add;
@@ -187,18 +186,14 @@ impl<P: Protocol> Listener<P> {
             let service = service.clone();
             Box::pin(async move {
                 let admission = Admission::for_control_socket(&service.credentials, &service.traffic);
-                let place = service.memory.connection().map(|share| (share, admission));
-                if let Err(error) =
-                    serve_or_refuse(stream, &service, place, Arc::new(WaitState::new(Arc::default())), None)
-                        .await
-                {
+                if let Err(error) = serve(stream, &service, Arc::default(), admission, None).await {
                     tracing::debug!(%error, "console connection ended");
                 }
             })
         })
     }
 
-    /// Serves one connection, or refuses it if there are too many connections or no memory for it.
+    /// Serves one connection, or refuses it if there are too many connections.
     fn connection(
         &self,
         accepted: AcceptedStream,
@@ -215,20 +210,21 @@ impl<P: Protocol> Listener<P> {
             let source = accepted.source();
             let _counted = sources.count(source);
             let permit = sources.permit(source, &service.traffic, connections_max).await;
-            let (place, eviction) =
-                permit.as_ref().and_then(|_| allocate_resources(&service, source, connections_max)).unzip();
-            let _permit = permit.filter(|_| place.is_some());
+            let (admission, eviction) =
+                permit.as_ref().map(|_| new_admission(&service, source, connections_max)).unzip();
             let reject = || add(&service.traffic.counters.rejected_connections, 1);
-            if place.is_none() {
+            if admission.is_none() {
                 reject();
             }
             let ended = match (accepted, tls) {
                 (AcceptedStream::Unix(stream), _) => {
-                    serve_or_refuse(Box::new(stream), &service, place, wait_state, saved).await
+                    serve_or_refuse(Box::new(stream), &service, admission, wait_state, saved).await
                 }
                 (AcceptedStream::Tcp(stream), None) if !service.credentials.has_password() => {
                     match stream.set_nodelay(true) {
-                        Ok(()) => serve_or_refuse(Box::new(stream), &service, place, wait_state, saved).await,
+                        Ok(()) => {
+                            serve_or_refuse(Box::new(stream), &service, admission, wait_state, saved).await
+                        }
                         Err(error) => Err(error),
                     }
                 }
@@ -236,7 +232,7 @@ impl<P: Protocol> Listener<P> {
                 (AcceptedStream::Tcp(stream), tls) => {
                     Box::pin(async {
                         let entered =
-                            serve_with_password(stream, tls.as_deref(), &service, place, wait_state);
+                            serve_with_password(stream, tls.as_deref(), &service, admission, wait_state);
                         let Some(eviction) = eviction else { return entered.await };
                         tokio::select! {
                             biased;
@@ -271,57 +267,46 @@ pub(super) async fn until_stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// The memory share and authentication state that a connection needs before it is served.
-type ConnectionResources = (Arc<MemoryShare>, Admission);
-
-/// Allocates the resources of a new connection. Returns `None` if there is no memory for it.
-fn allocate_resources<P: Protocol>(
+fn new_admission<P: Protocol>(
     service: &Service<P>,
     source: Source,
     connections_max: u32,
-) -> Option<(ConnectionResources, EvictionSignal)> {
-    let share = service.memory.connection()?;
+) -> (Admission, EvictionSignal) {
     let peer = match source {
         Source::Port(peer) => Some(peer),
         _ => None,
     };
-    let (admission, eviction) = Admission::new(&service.credentials, &service.traffic, peer, connections_max);
-    Some(((share, admission), eviction))
+    Admission::new(&service.credentials, &service.traffic, peer, connections_max)
 }
 
 async fn serve_or_refuse<P: Protocol>(
     mut stream: ClientStream,
     service: &Arc<Service<P>>,
-    place: Option<ConnectionResources>,
+    admission: Option<Admission>,
     wait_state: Arc<WaitState>,
     saved: Option<Box<SavedConnection>>,
 ) -> Served {
-    let Some((share, admission)) = place else {
+    let Some(admission) = admission else {
         stream.write_all(P::TOO_MANY_CONNECTIONS).await?;
         return stream.shutdown().await.map(|()| None);
     };
-    serve(stream, service, share, wait_state, admission, saved).await
+    serve(stream, service, wait_state, admission, saved).await
 }
 
-/// Serves a connection of a pair that has a password. With TLS, a refused connection (`place` is `None`) is
-/// closed without an error message, because sending one would cost a handshake.
+/// Serves a connection of a pair that has a password. With TLS, a refused connection (`admission` is `None`)
+/// is closed without an error message, because sending one would cost a handshake.
 async fn serve_with_password<P: Protocol>(
     stream: TcpStream,
     tls: Option<&Tls>,
     service: &Arc<Service<P>>,
-    place: Option<ConnectionResources>,
+    admission: Option<Admission>,
     wait_state: Arc<WaitState>,
 ) -> Served {
     let Some(tls) = tls else {
         stream.set_nodelay(true)?;
-        return serve_or_refuse(Box::new(stream), service, place, wait_state, None).await;
+        return serve_or_refuse(Box::new(stream), service, admission, wait_state, None).await;
     };
-    let Some(place) = place else { return Ok(None) };
-    // TLS buffers records of 16 KiB, so it reserves as much memory as a second connection.
-    let Some(_for_tls) = service.memory.connection() else {
-        add(&service.traffic.counters.rejected_connections, 1);
-        return Ok(None);
-    };
+    let Some(admission) = admission else { return Ok(None) };
     service.timeouts.note(&wait_state, WaitReason::Login);
     stream.set_nodelay(true)?;
     let limited = |tls: &mut rustls::ServerConnection| tls.set_buffer_limit(Some(TLS_OUTPUT_MAX_BYTES));
@@ -332,7 +317,7 @@ async fn serve_with_password<P: Protocol>(
         None => return Ok(None),
     };
     wait_state.set_idle(false);
-    serve_or_refuse(stream, service, Some(place), wait_state, None).await
+    serve_or_refuse(stream, service, Some(admission), wait_state, None).await
 }
 
 impl Socket {

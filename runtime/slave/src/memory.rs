@@ -1,7 +1,10 @@
 //! Manages the memory budget of a slave's connections, and each connection's share of it.
 //!
 //! All connections compete for three quarters of the budget. The last quarter is a reserve for connections
-//! that use little memory, so that new connections and small requests are served even under memory pressure.
+//! that use little memory, so that small requests are served even under memory pressure.
+//!
+//! An idle connection takes nothing from the budget, or many of them would leave no room for values. Its
+//! task, small buffers and TLS state are limited through the number of connections.
 //!
 //! *Invariant:* every wait for memory has a timeout, so that two connections that wait for each other do not
 //! deadlock.
@@ -19,11 +22,7 @@ use crate::statistics::ConnectionGuard;
 
 /// The granularity of reservations.
 const UNIT_BYTES: usize = 1024;
-/// The *base reservation*, which every connection holds while it is open. It covers the task, one read buffer
-/// and [`BASE_ALLOWANCE_BYTES`].
-const CONNECTION_UNITS: usize = 16;
-/// A connection may use this many bytes for requests and replies without reserving more than its base
-/// reservation.
+/// A connection may use this many bytes for requests and replies without a reservation.
 const BASE_ALLOWANCE_BYTES: usize = 8 * 1024;
 /// A reply value up to this size, such as a number, is always accepted and is not counted against the budget.
 pub(super) const UNCOUNTED_MAX_BYTES: usize = 64;
@@ -140,11 +139,9 @@ impl Memory {
         (self.common.free.available_permits() + self.reserve.free.available_permits()) * UNIT_BYTES
     }
 
-    /// Makes the base reservation for a new connection. Returns `None` if there is not enough free memory.
-    pub fn connection(self: &Arc<Memory>) -> Option<Arc<MemoryShare>> {
-        let mut held = HeldMemory::default();
-        self.take(&mut held, CONNECTION_UNITS, true)
-            .then(|| Arc::new(MemoryShare { memory: self.clone(), held: Mutex::new(held) }))
+    /// Returns a new share, which has reserved nothing yet.
+    pub fn share(self: &Arc<Memory>) -> Arc<MemoryShare> {
+        Arc::new(MemoryShare { memory: self.clone(), held: Mutex::default() })
     }
 
     /// Waits until values of this total size fit within `LARGE_IN_FLIGHT_MAX_BYTES`, so that they may be
@@ -200,7 +197,7 @@ impl HeldMemory {
 }
 
 fn units_of(used_bytes: usize) -> usize {
-    CONNECTION_UNITS + used_bytes.saturating_sub(BASE_ALLOWANCE_BYTES).div_ceil(UNIT_BYTES)
+    used_bytes.saturating_sub(BASE_ALLOWANCE_BYTES).div_ceil(UNIT_BYTES)
 }
 
 impl MemoryShare {
@@ -254,7 +251,7 @@ impl MemoryShare {
     }
 
     /// Sets the connection's usage to `used_bytes`, and returns any memory reserved beyond that to the
-    /// budget. It never reserves more, and the base reservation stays.
+    /// budget. It never reserves more.
     pub fn settle(&self, used_bytes: usize) {
         let mut held = self.held.lock();
         held.used_bytes = used_bytes;
@@ -297,9 +294,9 @@ mod tests {
     fn large_consumers_leave_memory_for_new_connections_and_small_requests() {
         let memory = Memory::new(16 * MIB);
         let holders: Vec<Arc<MemoryShare>> =
-            (0..100).map_while(|_| memory.connection().filter(|share| share.try_take(MIB))).collect();
-        assert_eq!(holders.len(), 11, "three quarters of 16 MiB");
-        let new_connection = memory.connection().expect("room for a new connection");
+            (0..100).map(|_| memory.share()).take_while(|share| share.try_take(MIB)).collect();
+        assert_eq!(holders.len(), 12, "three quarters of 16 MiB");
+        let new_connection = memory.share();
         assert!(new_connection.try_take(SMALL_MAX_BYTES));
         assert!(!new_connection.try_take(MIB));
         drop(holders);
@@ -312,15 +309,15 @@ mod tests {
     #[test]
     fn a_lowered_limit_takes_effect_when_held_memory_is_released() {
         let memory = Memory::new(32 * MIB);
-        let holder = memory.connection().unwrap();
+        let holder = memory.share();
         assert!(holder.try_take(20 * MIB));
         memory.set_bytes(16 * MIB);
         assert_eq!(memory.free_bytes(), 4 * MIB, "the reserve, which nobody holds");
-        assert!(!memory.connection().unwrap().try_take(MIB));
+        assert!(!memory.share().try_take(MIB));
         holder.settle(0);
         drop(holder);
         assert_eq!(memory.free_bytes(), 16 * MIB);
-        let holder = memory.connection().unwrap();
+        let holder = memory.share();
         assert!(holder.try_take(11 * MIB));
         memory.set_bytes(4 * MIB);
         memory.set_bytes(64 * MIB);
@@ -330,10 +327,14 @@ mod tests {
     }
 
     #[test]
-    fn new_connections_are_refused_when_memory_is_exhausted() {
-        let memory = Memory::new(MIB);
-        let connections: Vec<_> = (0..1000).map_while(|_| memory.connection()).collect();
-        assert_eq!(connections.len(), 64);
+    fn idle_connections_leave_the_whole_budget_to_values() {
+        let memory = Memory::new(16 * MIB);
+        let connections: Vec<_> = (0..15_000).map(|_| memory.share()).collect();
+        for share in &connections {
+            assert!(share.try_take(MIB));
+            share.settle(0);
+        }
+        assert_eq!(memory.free_bytes(), 16 * MIB);
     }
 
     #[tokio::test]
@@ -351,7 +352,7 @@ mod tests {
     #[tokio::test]
     async fn a_queued_read_holds_no_memory() {
         let memory = Memory::new(256 * MIB);
-        let (first, second) = (memory.connection().unwrap(), memory.connection().unwrap());
+        let (first, second) = (memory.share(), memory.share());
         let permit = first.take_with_permit(25 * MIB, LONG_WAIT).await.expect("nobody else");
         let free_bytes = memory.free_bytes();
         let mut waiting = std::pin::pin!(second.take_with_permit(25 * MIB, LONG_WAIT));
@@ -365,7 +366,7 @@ mod tests {
     #[tokio::test]
     async fn a_wait_for_memory_succeeds_after_a_release_or_times_out() {
         let memory = Memory::new(16 * MIB);
-        let (first, second) = (memory.connection().unwrap(), memory.connection().unwrap());
+        let (first, second) = (memory.share(), memory.share());
         assert!(first.try_take(11 * MIB));
         assert!(!second.take(2 * MIB, SHORT_WAIT).await, "nobody gave anything back");
         assert!(!second.take(13 * MIB, LONG_WAIT).await, "more than there is");

@@ -46,7 +46,7 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// A request that runs outside any batch, after all earlier requests and before all later ones.
     type Alone: Send;
 
-    /// The reply to a connection that is refused because of `connections_max` or a lack of memory.
+    /// The reply to a connection that is refused because of `connections_max` or the limit on open files.
     const TOO_MANY_CONNECTIONS: &'static [u8];
 
     /// The client side of this protocol, which the pair uses to talk to its upstream.

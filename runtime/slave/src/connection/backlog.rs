@@ -12,7 +12,7 @@ use crate::memory::{Memory, MemoryShare};
 
 /// A queue stores its bytes in chunks of at most this size, so that it can free memory as it drains.
 pub(super) const CHUNK_BYTES: usize = 16 * 1024;
-/// A backlog up to this size needs no reservation, because every connection's base reservation covers it.
+/// A backlog up to this size needs no reservation, because it is a small, fixed part of a connection.
 pub(super) const UNCOUNTED_BYTES: usize = 1024;
 /// Memory that is reserved beyond the queued bytes, because each of the two queues may have a partly used
 /// chunk at both ends.
@@ -96,10 +96,8 @@ impl Backlog {
         if wanted > memory.total_bytes() / MEMORY_DIVISOR {
             return false;
         }
-        if self.share.is_none() {
-            self.share = memory.connection();
-        }
-        self.share.as_ref().is_some_and(|share| share.try_take(wanted.saturating_sub(share.used_bytes())))
+        let share = self.share.get_or_insert_with(|| memory.share());
+        share.try_take(wanted.saturating_sub(share.used_bytes()))
     }
 
     /// Releases the memory of bytes that have left the queues.

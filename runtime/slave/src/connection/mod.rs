@@ -71,7 +71,6 @@ pub(super) type Served = io::Result<Option<Box<SavedConnection>>>;
 pub(super) async fn serve<P: Protocol>(
     stream: ClientStream,
     service: &Arc<Service<P>>,
-    share: Arc<MemoryShare>,
     wait_state: Arc<WaitState>,
     admission: Admission,
     saved: Option<Box<SavedConnection>>,
@@ -81,7 +80,7 @@ pub(super) async fn serve<P: Protocol>(
     let mut connection = Connection {
         socket: Socket::new(stream),
         service,
-        share,
+        share: service.memory.share(),
         wait_state: wait_state.clone(),
         protocol: P::new(service.clone(), admission),
         input: BytesMut::new(),

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::inbox::{Inbox, PushItem};
-use super::{CommandResult, NO_ROOM, Resp, SYNTAX};
+use super::{CommandResult, Resp, SYNTAX};
 use crate::activity::{ClientTotals, Meter};
 
 /// The approximate size at which a line of `MONITOR` output is truncated.
@@ -178,11 +178,10 @@ fn parse_either_option(args: &[Bytes], options: [&str; 2]) -> Option<bool> {
 }
 
 impl Resp {
-    pub(super) fn inbox_of(&self, client: &Client) -> Result<Arc<Inbox>, String> {
-        let share = self.service.memory.connection().ok_or(NO_ROOM)?;
-        let inbox = client.inbox.get_or_init(|| Arc::new(Inbox::new(share))).clone();
+    pub(super) fn inbox_of(&self, client: &Client) -> Arc<Inbox> {
+        let inbox = client.inbox.get_or_init(|| Arc::new(Inbox::new(self.service.memory.share()))).clone();
         client.has_inbox.notify_one();
-        Ok(inbox)
+        inbox
     }
 
     /// Formats a client's line of `CLIENT LIST`. Redis's buffer sizes do not apply to a slave and are 0, but
@@ -308,7 +307,7 @@ impl Resp {
 
     pub(super) fn monitor(&self) -> CommandResult {
         let clients = &self.service.common.clients;
-        clients.monitors.lock().insert(self.client.id, (self.open_databases(), self.inbox_of(&self.client)?));
+        clients.monitors.lock().insert(self.client.id, (self.open_databases(), self.inbox_of(&self.client)));
         clients.is_attended.store(true, Ordering::Relaxed);
         Ok(Value::OKAY)
     }

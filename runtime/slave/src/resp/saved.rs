@@ -155,7 +155,7 @@ impl Resp {
         }
         if saved.gets_invalidations {
             // This program does not know which keys the client has read.
-            self.inbox_of(&self.client)?.put(PushItem::Invalid(None));
+            self.inbox_of(&self.client).put(PushItem::Invalid(None));
         }
         self.restore_transaction(saved.transaction).await;
         self.resumed_wait = saved.wait.map(Box::new);

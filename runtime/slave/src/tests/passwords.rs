@@ -211,14 +211,16 @@ async fn a_pending_tls_handshake_counts_against_the_connection_limit() {
 }
 
 #[tokio::test]
-async fn a_connection_without_memory_for_tls_is_counted_as_rejected() {
-    // This budget covers the base reservation of one connection, but not a second one for TLS.
+async fn idle_tls_connections_take_nothing_from_the_memory_budget() {
     let slave = start_with(Parameters { slave_memory_bytes: 32 << 10, ..Parameters::default() }).await;
-    assert!(rest(TcpStream::connect(&slave.redis).await.unwrap()).await.is_empty());
+    let mut idle = Vec::new();
+    for _ in 0..4 {
+        let mut stream = connect(&slave, &slave.listen).await;
+        exchange(&mut stream, LOGIN.as_bytes(), "STORED\r\n").await;
+        idle.push(stream);
+    }
     let metrics = super::pairs::ask(&slave, &dkc_cluster::control::ControlRequest::Metrics).await;
-    assert!(format!("{metrics:?}").contains("\\ndkc_slave_rejected_connections_total 1\\n"), "{metrics:?}");
-    let mut without_tls = UnixStream::connect(&slave.socket).await.unwrap();
-    exchange(&mut without_tls, b"", "").await;
+    assert!(format!("{metrics:?}").contains("\\ndkc_slave_memory_free_bytes 32768\\n"), "{metrics:?}");
 }
 
 #[tokio::test]

@@ -408,7 +408,7 @@ mod tests {
 
     /// Returns a hub with one guest of the channel `c`, and the guest's inbox.
     fn hub_with_guest() -> (Hub, Arc<Inbox>) {
-        let inbox = Arc::new(Inbox::new(Memory::new(16 << 20).connection().unwrap()));
+        let inbox = Arc::new(Inbox::new(Memory::new(16 << 20).share()));
         let mut hub = Hub::default();
         hub.take(change(&inbox, false));
         (hub, inbox)

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_kv::Value;
 use dkc_kv::channels::{Message, Topic, TopicKind};
-use dkc_resp::{Request, Subscription, Version, write_error, write_push};
+use dkc_resp::{Request, Subscription, Version, write_push};
 use dkc_router::RouteError;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use super::hub::{Change, Changes, GUEST_WAIT};
 use crate::output::Output;
 use crate::protocol::Flow;
+use crate::resp::Resp;
 use crate::resp::inbox::{Inbox, PushItem};
-use crate::resp::{NO_ROOM, Resp};
 
 /// The channel on which a Sentinel names a new master. The pair's messages bypass the servers and match no
 /// pattern, so that they reach only this pair's Sentinel clients.
@@ -176,10 +176,10 @@ impl Resp {
         all
     }
 
-    fn new_subscriber(&self, others: &[Namespace], sharing: watch::Receiver<()>) -> Option<Subscriber> {
-        let inbox = Arc::new(Inbox::new(self.service.memory.connection()?));
+    fn new_subscriber(&self, others: &[Namespace], sharing: watch::Receiver<()>) -> Subscriber {
+        let inbox = Arc::new(Inbox::new(self.service.memory.share()));
         let all = std::iter::once(&self.namespace).chain(others);
-        Some(Subscriber {
+        Subscriber {
             hubs: all
                 .map(|namespace| {
                     let hub = self.service.common.hubs.for_namespace(namespace, &self.service);
@@ -192,7 +192,7 @@ impl Resp {
             topics: BTreeSet::new(),
             shards: 0,
             switches: None,
-        })
+        }
     }
 
     pub(crate) async fn change_subscription(
@@ -203,10 +203,7 @@ impl Resp {
         let sharing = self.service.credentials.watch_channel_sharing();
         let is_first = self.subscriber.is_none() && !is_ending;
         let others = if is_first { Box::pin(self.sharing_databases()).await } else { Vec::new() };
-        let Some(mut subscriber) = self.subscriber.take().or_else(|| self.new_subscriber(&others, sharing))
-        else {
-            return write_error(output.buffer(), NO_ROOM);
-        };
+        let mut subscriber = self.subscriber.take().unwrap_or_else(|| self.new_subscriber(&others, sharing));
         // Copy the names, because a slice would keep the whole input buffer alive.
         let mut topics: Vec<Topic> =
             names.iter().map(|name| Topic { kind, name: Bytes::copy_from_slice(name) }).collect();

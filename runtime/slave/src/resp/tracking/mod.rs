@@ -132,7 +132,7 @@ impl Resp {
             }
             b"on" => {
                 let sink: Arc<dyn InvalidationSink> =
-                    Arc::new(Receiver(self.inbox_of(redirect.as_ref().unwrap_or(&self.client))?));
+                    Arc::new(Receiver(self.inbox_of(redirect.as_ref().unwrap_or(&self.client))));
                 let broadcast =
                     if is_broadcast { Some(self.join_broadcast(prefixes, &sink).await?) } else { None };
                 // Replacing the tracking state stops the invalidations for keys that were read earlier, so

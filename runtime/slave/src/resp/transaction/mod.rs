@@ -146,11 +146,8 @@ impl Transaction {
     /// Counts the bytes of one more command. Returns false if the slave has no memory for them.
     fn reserve(&mut self, bytes: usize, memory: &Arc<Memory>) -> bool {
         let excess_bytes = (self.queued_bytes + bytes).saturating_sub(UNRESERVED_MAX_BYTES).min(bytes);
-        if excess_bytes > 0 {
-            self.reserved = self.reserved.take().or_else(|| memory.connection());
-            if !self.reserved.as_ref().is_some_and(|share| share.try_take(excess_bytes)) {
-                return false;
-            }
+        if excess_bytes > 0 && !self.reserved.get_or_insert_with(|| memory.share()).try_take(excess_bytes) {
+            return false;
         }
         self.queued_bytes += bytes;
         true
