@@ -7,7 +7,8 @@
 //! *Invariant:* other sources never use the slots reserved for members. They evict a handshake from a
 //! member's source address only if members hold every slot.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,8 +76,41 @@ struct HandshakeTable {
     next: u64,
     /// The handshakes by their numbers, which increase in starting order.
     all: BTreeMap<u64, PendingHandshake>,
+    members: SourceIndex,
+    others: SourceIndex,
     /// The number of evicted slots that have not been dropped yet.
     evicted: usize,
+}
+
+/// The numbers of handshakes by source address. A slave has thousands, too many to scan for each new one.
+#[derive(Default)]
+struct SourceIndex {
+    count: usize,
+    by_source: BTreeMap<IpAddr, BTreeSet<u64>>,
+    /// The count and the oldest handshake of each source.
+    ranking: BTreeSet<(usize, Reverse<u64>)>,
+}
+
+impl SourceIndex {
+    fn edit(&mut self, source: IpAddr, change: impl FnOnce(&mut BTreeSet<u64>) -> bool) {
+        let rank = |numbers: &BTreeSet<u64>| Some((numbers.len(), Reverse(*numbers.first()?)));
+        let mut numbers = self.by_source.remove(&source).unwrap_or_default();
+        if let Some(old) = rank(&numbers) {
+            self.ranking.remove(&old);
+            self.count -= numbers.len();
+        }
+        change(&mut numbers);
+        if let Some(new) = rank(&numbers) {
+            self.ranking.insert(new);
+            self.count += numbers.len();
+            self.by_source.insert(source, numbers);
+        }
+    }
+
+    /// Returns the oldest handshake of the sources that have the most.
+    fn next_to_evict(&self) -> Option<u64> {
+        self.ranking.last().map(|(_, oldest)| oldest.0)
+    }
 }
 
 struct PendingHandshake {
@@ -97,6 +131,13 @@ impl Handshakes {
         self.begin_within(Limits { all: max, reserved: 0, per_source: max }, source, false)
     }
 
+    /// Evicts one application if more than `max` hold a slot.
+    pub fn evict_stranger_above(&self, max: usize) {
+        let mut in_progress = self.0.lock();
+        let leaves = in_progress.others.next_to_evict().filter(|_| in_progress.others.count > max);
+        in_progress.evict(leaves);
+    }
+
     /// Returns the number of peers that were evicted and have not dropped their slot yet.
     pub fn evicted(&self) -> usize {
         self.0.lock().evicted
@@ -110,6 +151,7 @@ impl Handshakes {
         let number = in_progress.next;
         in_progress.next += 1;
         in_progress.all.insert(number, PendingHandshake { source, is_member, evict });
+        in_progress.index(is_member).edit(source, |numbers| numbers.insert(number));
         drop(in_progress);
         (HandshakeSlot { number, all: self.clone() }, Eviction(evicted))
     }
@@ -118,37 +160,34 @@ impl Handshakes {
 impl HandshakeTable {
     fn make_room(&mut self, limits: Limits, source: IpAddr, is_member: bool) {
         let others_max = limits.all - limits.reserved;
-        let others = self.all.values().filter(|handshake| !handshake.is_member).count();
-        let of_source = self.all.values().filter(|handshake| handshake.source == source).count();
-        let leaves = if of_source >= limits.per_source {
-            self.oldest(|handshake| handshake.source == source)
-        } else if (!is_member && others >= others_max) || self.all.len() >= limits.all {
-            let among_others = others > 0;
-            let most = self.busiest_source(|handshake| !handshake.is_member || !among_others);
-            self.oldest(|handshake| Some(handshake.source) == most)
+        let of_source =
+            || [&self.members, &self.others].into_iter().filter_map(|index| index.by_source.get(&source));
+        let leaves = if of_source().map(BTreeSet::len).sum::<usize>() >= limits.per_source {
+            of_source().filter_map(BTreeSet::first).min().copied()
+        } else if (!is_member && self.others.count >= others_max) || self.all.len() >= limits.all {
+            self.others.next_to_evict().or(self.members.next_to_evict())
         } else {
             None
         };
-        if let Some(handshake) = leaves.and_then(|number| self.all.remove(&number)) {
+        self.evict(leaves);
+    }
+
+    fn evict(&mut self, number: Option<u64>) {
+        if let Some(handshake) = number.and_then(|number| self.remove(number)) {
             self.evicted += 1;
             // The handshake may have just ended.
             let _ = handshake.evict.send(());
         }
     }
 
-    fn oldest(&self, is_match: impl Fn(&PendingHandshake) -> bool) -> Option<u64> {
-        self.all.iter().find(|(_, handshake)| is_match(handshake)).map(|(number, _)| *number)
+    fn remove(&mut self, number: u64) -> Option<PendingHandshake> {
+        let handshake = self.all.remove(&number)?;
+        self.index(handshake.is_member).edit(handshake.source, |numbers| numbers.remove(&number));
+        Some(handshake)
     }
 
-    /// Returns the source address with the most handshakes. In a tie, the address with the oldest handshake
-    /// wins.
-    fn busiest_source(&self, is_match: impl Fn(&PendingHandshake) -> bool) -> Option<IpAddr> {
-        let mut counts: HashMap<IpAddr, (usize, u64)> = HashMap::new();
-        for (number, handshake) in self.all.iter().filter(|(_, handshake)| is_match(handshake)) {
-            counts.entry(handshake.source).or_insert((0, *number)).0 += 1;
-        }
-        let most = counts.into_iter().max_by_key(|(_, (count, first))| (*count, std::cmp::Reverse(*first)));
-        most.map(|(source, _)| source)
+    fn index(&mut self, is_member: bool) -> &mut SourceIndex {
+        if is_member { &mut self.members } else { &mut self.others }
     }
 }
 
@@ -173,7 +212,7 @@ impl Eviction {
 impl Drop for HandshakeSlot {
     fn drop(&mut self) {
         let mut in_progress = self.all.0.lock();
-        if in_progress.all.remove(&self.number).is_none() {
+        if in_progress.remove(self.number).is_none() {
             in_progress.evicted -= 1;
         }
     }

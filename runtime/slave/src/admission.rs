@@ -3,9 +3,9 @@
 //! *Invariant:* an unauthenticated connection can only log in. It has `LOGIN_WAIT` (see `timeouts.rs`) and a
 //! limited number of attempts to do so.
 //!
-//! *Invariant:* the number of connections that are not logged in is limited, but the limit locks no client
-//! out. At the limit, the slave accepts a new connection and closes the oldest such connection of the IP
-//! address that has the most of them. A connection that logs out counts as a new one.
+//! *Invariant:* connections that are not logged in lock no client out. They may use all free room, as they do
+//! when all clients reconnect at once. A nearly full slave limits them. For each new connection, it then
+//! closes the oldest of the IP address that has the most of them. A logout counts as a new connection.
 //!
 //! Applications do not use client certificates. Those would have to be renewed, and a certificate from the
 //! cluster's authority could also open connections to servers. A password is 32 random bytes that dkc
@@ -31,9 +31,17 @@ pub(super) const USER: &[u8] = b"default";
 /// A connection is closed once it has sent this many wrong passwords in total. A successful login does not
 /// reset the count.
 const FAILED_LOGINS_MAX: u32 = 10;
-/// Unauthenticated connections are limited to `connections_max` divided by this, so that they cannot crowd
-/// out authenticated ones.
+/// A nearly full slave limits unauthenticated connections to `connections_max` divided by this.
 const UNAUTHENTICATED_DIVISOR: u32 = 4;
+/// A slave is nearly full if it has room for at most this many connections. A new connection needs that room,
+/// because it takes its permit before it evicts another.
+const SPARE_CONNECTIONS: u32 = 32;
+
+/// Returns the current limit on unauthenticated connections.
+fn unauthenticated_max(traffic: &Traffic, connections_max: u32) -> usize {
+    let has_room = traffic.has_room(connections_max.saturating_sub(SPARE_CONNECTIONS));
+    (if has_room { connections_max } else { connections_max / UNAUTHENTICATED_DIVISOR }).max(1) as usize
+}
 
 /// The authentication state of one connection.
 pub(crate) struct Admission {
@@ -99,7 +107,11 @@ impl Admission {
         let is_admitted = !credentials.has_password();
         let mut admission =
             Admission { is_admitted, peer, ..Admission::for_control_socket(credentials, traffic) };
-        admission.take_login_slot(connections_max);
+        if is_admitted {
+            traffic.logins.evict_stranger_above(unauthenticated_max(traffic, connections_max));
+        } else {
+            admission.take_login_slot(connections_max);
+        }
         let signal = EvictionSignal(admission.evictions.clone());
         (admission, signal)
     }
@@ -125,7 +137,7 @@ impl Admission {
             return;
         }
         let source = self.peer.map_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED), |peer| peer.ip());
-        let capacity = (connections_max / UNAUTHENTICATED_DIVISOR).max(1) as usize;
+        let capacity = unauthenticated_max(&self.traffic, connections_max);
         let (place, eviction) = self.traffic.logins.begin_stranger(source, capacity);
         self.place = Some(place);
         *self.evictions.latest.lock() = Some(eviction);
@@ -304,6 +316,24 @@ mod tests {
         assert!((&mut modest.1).now_or_never().is_none() && (&mut next.1).now_or_never().is_none());
         assert!((&mut signal).now_or_never().is_none(), "it has shown the password");
         assert!(new(None, 1).0.is_admitted(), "no password is asked for");
+    }
+
+    #[test]
+    fn unauthenticated_connections_use_free_room_and_give_it_up_to_new_clients() {
+        const CONNECTIONS_MAX: u32 = 16_000;
+        let (traffic, mut open) = (Arc::<Traffic>::default(), Vec::new());
+        let mut connect = |count: u32, credentials: Arc<Credentials>| {
+            for number in 0..count {
+                let permit = traffic.permit(CONNECTIONS_MAX).expect("no client is refused");
+                let peer = SocketAddr::from(([10, 0, 0, number as u8], 1));
+                open.push((permit, Admission::new(&credentials, &traffic, Some(peer), CONNECTIONS_MAX)));
+            }
+        };
+        connect(15_000, credentials(Some(b"secret")));
+        assert_eq!(traffic.logins.evicted(), 0);
+        connect(2_000, credentials(Some(b"secret")));
+        connect(12_000, credentials(None));
+        assert_eq!(17_000 - traffic.logins.evicted(), 4_000);
     }
 
     #[test]
