@@ -16,6 +16,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use crate::Slave;
+use crate::host_limits::FileLimit;
 use crate::timeouts::Limits;
 
 /// A write can stay in flight slightly beyond `request_deadline_ms`. A reload assumes that it ends at most
@@ -148,7 +149,8 @@ impl Slave {
         self.router.set_deadline(Duration::from_millis(parameters.request_deadline_ms));
         self.shared.memory.set_bytes(parameters.slave_memory_bytes as usize);
         self.shared.timeouts.set_limits(Limits::from_parameters(parameters));
-        self.shared.connections_max.store(parameters.connections_max, Ordering::Relaxed);
+        let connections_max = FileLimit::of_process().fit(parameters.connections_max);
+        self.shared.connections_max.store(connections_max, Ordering::Relaxed);
     }
 
     fn status(&self) -> NodeStatus {

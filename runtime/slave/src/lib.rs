@@ -123,6 +123,7 @@ mod emulation;
 mod endpoints;
 mod handler;
 mod handover;
+mod host_limits;
 mod keepalive;
 mod key_access;
 mod keys;
@@ -219,6 +220,7 @@ impl Slave {
         let memory = Memory::new(config.parameters.slave_memory_bytes as usize);
         let limits = Limits::from_parameters(&config.parameters);
         let timeouts = Arc::new(Timeouts::new(limits, memory.clone(), traffic.clone()));
+        let connections_max = host_limits::FileLimit::of_process().fit(config.parameters.connections_max);
         let shared = Arc::new(SharedResources {
             router: router.clone(),
             tls: tls.clone(),
@@ -227,7 +229,7 @@ impl Slave {
             timeouts,
             value_max_bytes: config.parameters.value_max_bytes as usize,
             memcached_value_max_bytes: added.memcached_value_max_bytes(&config.parameters),
-            connections_max: Arc::new(AtomicU32::new(config.parameters.connections_max)),
+            connections_max: Arc::new(AtomicU32::new(connections_max)),
             sources: Arc::default(),
             own,
             started: Instant::now(),

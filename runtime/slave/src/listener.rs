@@ -3,7 +3,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use crate::admission::{Admission, EvictionSignal};
 use crate::connection::{ClientStream, Served, finish_closing, serve};
 use crate::console::ConsoleHandler;
 use crate::handover::{SavedConnection, SavedPair};
+use crate::host_limits::{FileLimit, with_longest_queue};
 use crate::keepalive;
 use crate::protocol::{Protocol, Service};
 use crate::sources::{Source, Sources};
@@ -75,6 +76,13 @@ impl AcceptedStream {
         }
     }
 
+    fn socket(&self) -> BorrowedFd<'_> {
+        match self {
+            AcceptedStream::Tcp(stream) => stream.as_fd(),
+            AcceptedStream::Unix(stream) => stream.as_fd(),
+        }
+    }
+
     fn source(&self) -> Source {
         let source = match self {
             AcceptedStream::Tcp(stream) => stream.peer_addr().map(Source::Port),
@@ -120,6 +128,10 @@ impl<P: Protocol> Listener<P> {
                 () = until_stopped(&mut stop) => break,
                 Some(_) = connections.join_next() => {}
                 accepted = acceptor.next(|| accept_either(&self.socket, self.second_socket.as_deref())) => {
+                    if !FileLimit::of_process().admits(accepted.socket()) {
+                        self.refuse_at_once(accepted);
+                        continue;
+                    }
                     let noted = Arc::new(WaitState::new(is_ending.clone()));
                     let task = connections.spawn(self.connection(accepted, noted.clone(), None));
                     self.service.timeouts.watch(noted, task);
@@ -154,6 +166,17 @@ impl<P: Protocol> Listener<P> {
                 connections: saved,
             };
             service.handover.pairs.lock().push(pair);
+        }
+    }
+
+    /// Closes a connection without a task, so that a burst of them takes only one descriptor.
+    fn refuse_at_once(&self, accepted: AcceptedStream) {
+        // Connections that never log in must not keep the last descriptors.
+        self.service.traffic.logins.evict_stranger_above(0);
+        add(&self.service.traffic.counters.rejected_connections, 1);
+        if self.tls.is_none() {
+            // A new socket has room for the reply, unless the client has left.
+            let _ = nix::unistd::write(accepted.socket(), P::TOO_MANY_CONNECTIONS);
         }
     }
 
@@ -325,7 +348,7 @@ impl Socket {
         if listen.starts_with('/') {
             open_unix(Path::new(listen))
         } else {
-            Ok(Socket::Tcp(TcpListener::bind(listen).await?))
+            Ok(Socket::Tcp(with_longest_queue(TcpListener::bind(listen).await?)?))
         }
     }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use dkc_cluster::config::{Emulation, Pair};
 use tokio::net::TcpListener;
 
+use crate::host_limits::with_longest_queue;
 use crate::listener::{Socket, uses_tls};
 
 /// A loopback address that an operator is unlikely to choose for another pair.
@@ -39,5 +40,5 @@ pub(super) fn bind(address: SocketAddr) -> Option<Arc<Socket>> {
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let listener = std::net::TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;
-    TcpListener::from_std(listener)
+    TcpListener::from_std(with_longest_queue(listener)?)
 }

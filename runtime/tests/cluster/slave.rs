@@ -195,8 +195,7 @@ fn withstands(abuse: &Abuse) {
 
     drop((idle, unread, tricklers, endless));
     wait_for("all memory is given back", || {
-        // The one remaining connection still holds its share of the memory.
-        metric(&slave, "dkc_slave_memory_free_bytes") >= memory_bytes as u64 - 64 * 1024
+        metric(&slave, "dkc_slave_memory_free_bytes") == memory_bytes as u64
     });
     application.check("get large\r\n", &format!("VALUE large 0 {MIB}\r\n{large}\r\nEND\r\n"));
     let after = resident_bytes(&slave);
@@ -274,7 +273,21 @@ fn the_tools_of_libmemcached_work_beside_a_few_idle_connections() {
     libmemcached_works_beside_idle_connections(300);
 }
 
-/// This many connections fit in the default `slave_memory_bytes`.
+#[test]
+fn clients_beyond_the_limit_on_open_files_are_refused_and_leave_files_to_the_slave() {
+    let lab = Lab::bootstrapped(1, 1, |_| {});
+    let (mut slave, listen) = lab.slave(|_| {});
+    slave.kill();
+    slave.start_under(&["sh", "-c", "ulimit -n 200 && exec \"$@\"", "sh"]);
+    wait_for("the slave answers", || slave.try_node_status().is_some());
+    let mut first = Application::connect(&listen);
+    first.check("mn\r\n", "MN\r\n");
+    let mut others: Vec<_> = (0..300).map(|_| Application::connect(&listen)).collect();
+    others[299].check("", "ERROR Too many open connections\r\n");
+    wait_for("all but 75 are refused", || metric(&slave, "dkc_slave_rejected_connections_total") == 301 - 75);
+    first.check("set a 0 0 1\r\n1\r\n", "STORED\r\n");
+}
+
 #[test]
 #[ignore = "needs 12,000 open files"]
 fn the_tools_of_libmemcached_work_beside_ten_thousand_idle_connections() {
@@ -320,6 +333,7 @@ fn libmemcached_works_beside_idle_connections(count: usize) {
     assert!(line.starts_with("VERSION 1.6.18"), "{line}");
 
     assert!(metric(&slave, "dkc_slave_connections ") > idle.len() as u64);
+    assert_eq!(metric(&slave, "dkc_slave_memory_free_bytes"), Parameters::default().slave_memory_bytes);
     let grown = resident_bytes(&slave).saturating_sub(before);
     assert!(grown as u64 <= Parameters::default().slave_memory_bytes, "{} MiB", grown / MIB);
     let stream = idle.pop().expect("an idle connection");
