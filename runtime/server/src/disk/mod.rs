@@ -3,6 +3,7 @@
 //! A server stops acknowledging writes before the disk is full, because the storage engine cannot recover
 //! from running out of space. If that happens anyway, the state store accepts no more writes until a restart.
 
+mod incarnation;
 #[cfg(not(feature = "simulation"))]
 mod lineage_file;
 #[cfg(feature = "simulation")]
@@ -57,6 +58,7 @@ pub struct Disk {
     log: SharedLog,
     store: Storage,
     lineage: LineageStore,
+    pub(crate) incarnation: u64,
     /// The first level of low space: less than `reserve_bytes()` is free. The server declines leadership but
     /// still accepts log entries. A tablet that needs such a server for its quorum refuses writes that add
     /// data, because the compactions that free space need the rest.
@@ -86,12 +88,12 @@ impl Disk {
             let may_lose = |membership: &[u8]| has_other_voter(membership, role.node_id);
             let (log, store) = Disk::open_files(&directory, &config, &role, &may_lose)?;
             let lineage = LineageStore::open(&directory, &log)?;
-            Ok((log, store, lineage))
+            Ok((log, store, lineage, incarnation::load(&directory)))
         });
-        let (log, store, lineage) = opening
+        let (log, store, lineage, incarnation) = opening
             .await
             .unwrap_or_else(|error| panic!("opening the disk ended without a result: {error}"))?;
-        Ok(Disk { log, store, lineage, is_short: AtomicBool::new(false), is_full: AtomicBool::new(false) })
+        Ok(Disk { log, store, lineage, incarnation, is_short: false.into(), is_full: false.into() })
     }
 
     /// Opens the log and the state store without recording a server start in the lineage. This blocks the
@@ -222,7 +224,7 @@ mod tests {
         let store = Storage::open(&state, StorageOptions::default()).unwrap();
         let log = SharedLog::open(&directory.join(layout::RAFT_LOG_DIR), LogOptions::default()).unwrap();
         let lineage = LineageStore::open(&directory, &log).unwrap();
-        let disk = Disk { log, store, lineage, is_short: true.into(), is_full: true.into() };
+        let disk = Disk { log, store, lineage, incarnation: 0, is_short: true.into(), is_full: true.into() };
         let workers = dkc_platform::worker::Workers::default();
 
         std::fs::rename(&state, &moved).unwrap();

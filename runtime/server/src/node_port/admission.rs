@@ -3,14 +3,11 @@
 //! refuses any of these whose access was withdrawn, for example by a removal.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 use dkc_base::ids::NodeUuid;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
-use dkc_cluster::config::layout;
 use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Hello, Refusal};
 use dkc_net::certificates::Certificates;
 use dkc_net::{Admit, Alpn, Download, NodeRole, Peer, revocation};
@@ -34,13 +31,6 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Returns the incarnation of a node's data, which is the time at which `dkcd init` wrote its identity.
-    /// The directories of all releases have it. Peers compare it only for equality.
-    pub fn incarnation_of(directory: &Path) -> u64 {
-        let written = directory.join(layout::IDENTITY).metadata().and_then(|file| file.modified());
-        written.ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok()).map_or(0, |at| at.as_millis() as u64)
-    }
-
     /// Returns a refusal if the peer's certificate is valid but its access was withdrawn, and otherwise
     /// `None`. Access is withdrawn if the peer was removed or revoked, if its certificate allows a namespace
     /// that it has lost, or if the server that signed its certificate was removed.

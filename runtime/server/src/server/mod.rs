@@ -280,7 +280,7 @@ impl Server {
             certificates: self.certificates.clone(),
             program: self.program.clone(),
             barred: self.bootstrapper.barred.clone(),
-            incarnation: Admission::incarnation_of(&self.home.directory),
+            incarnation: self.disk.incarnation,
         });
         let server = self.clone();
         let port = Arc::new(NodePort {
