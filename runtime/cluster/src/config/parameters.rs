@@ -276,8 +276,8 @@ parameters! {
         "Maximum number of open connections of a node. Slaves never use up the connections between servers. \
          A slave at the limit admits up to a quarter more from local users who have few connections.";
     slave_memory_bytes: u64 = 256 * MIB, "bytes", number(16 * MIB, 1024 * 1024 * MIB), Dynamic,
-        "Memory that a slave may use for all application connections together. A quarter is reserved for \
-         new connections and small requests.";
+        "Memory that a slave may use for the requests and replies of all clients. A quarter is reserved \
+         for small requests. Each connection takes about 16 KiB more, or 32 KiB with TLS.";
     client_idle_timeout_ms: u64 = 24 * 3_600_000, "ms", number(1_000, 366 * 24 * 3_600_000), Dynamic,
         "How long an application's connection may be idle before the slave closes it.";
     client_stall_timeout_ms: u64 = 60_000, "ms", number(1_000, 3_600_000), Dynamic,
