@@ -83,6 +83,8 @@ metrics! {
     CERTIFICATE_EXPIRY = "dkc_certificate_expiry_timestamp_seconds", Gauge, "Time at which a certificate expires: that of the node, of a server's issuer, or of the authority. Slaves report it too.";
     RECENT_ELECTIONS = "dkc_recent_elections", Gauge, "Elections in the last minute that replaced a leader that was still connected, in the group of this server that had the most.";
     COMPARISONS = "dkc_replica_comparisons_total", Counter, "Comparisons of a tablet's replicas that this server has completed as the leader.";
+    TASK_STALLS = "dkc_task_stall_seconds_total", Counter, "Time for which tasks held a worker thread for over 250 ms without a pause, by task. Slaves report it too.";
+    TASK_TIME = "dkc_task_processor_seconds_total", Counter, "Processor time of each running task. Only a node that was started with DKC_TASK_TIMES=1 reports it.";
     INFO = "dkc_info", Gauge, "Always 1. The label uuid identifies this server.";
     MAINTENANCE = "dkc_maintenance", Gauge, "1 for each node in maintenance, by uuid and, for a server, by number. 0 for this server while it is in service.";
 }

@@ -30,6 +30,7 @@ pub fn has_threads() -> bool {
 
 /// Runs blocking work on this thread, and lets the runtime move the other tasks to another thread.
 pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
+    crate::watchdog::end_poll();
     if has_threads() { tokio::task::block_in_place(work) } else { work() }
 }
 
@@ -39,7 +40,7 @@ pub fn leave_runtime() {
     if !has_threads() {
         return;
     }
-    tokio::task::block_in_place(|| {
+    in_place(|| {
         let (runs, has_run) = std::sync::mpsc::channel();
         crate::task::spawn(async move { runs.send(()) });
         let _ = has_run.recv_timeout(TAKE_OVER_TIMEOUT);
@@ -188,5 +189,36 @@ mod tests {
             Some(waiting)
         });
         assert_eq!(long.await.unwrap().unwrap().await.unwrap(), 7);
+    }
+}
+
+#[cfg(all(test, not(feature = "simulation")))]
+mod watchdog_tests {
+    use crate::watchdog::{STALL_TICKS, TICK, inspect, stalls};
+
+    async fn long_poll() {
+        (0..=STALL_TICKS + 1).for_each(|_| inspect());
+    }
+
+    async fn short_polls() {
+        for _ in 0..3 {
+            (0..STALL_TICKS).for_each(|_| inspect());
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn long_poll_off_the_runtime() {
+        super::leave_runtime();
+        long_poll().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn only_a_task_that_holds_a_worker_thread_is_named() {
+        crate::task::spawn(long_poll()).await.unwrap();
+        crate::task::spawn(short_polls()).await.unwrap();
+        crate::task::spawn(long_poll_off_the_runtime()).await.unwrap();
+        let mut own = stalls();
+        own.retain(|task, _| task.starts_with(module_path!()));
+        assert_eq!(own, [(format!("{}::long_poll", module_path!()), TICK * (STALL_TICKS + 1))].into());
     }
 }

@@ -20,7 +20,7 @@
 //! | failures      fatal, crash, contain                                                 |
 //! | Linux         durable_file, unix_socket, names, notify, confine, background,        |
 //! |               socket_table, resident, remote_file, secrets, exec, send_queue        |
-//! | measurement   activity, histogram, recent                                           |
+//! | measurement   activity, histogram, recent, watchdog                                 |
 //! +-------------------+--------------------------------------------+--------------------+
 //!                     | normal build                               | feature `simulation`
 //!               tokio and Linux                   simulation: processes, disks, network
@@ -85,5 +85,7 @@ pub mod socket_table;
 pub mod task;
 pub mod unix_socket;
 pub mod warm_threads;
+#[doc(hidden)]
+pub mod watchdog;
 #[doc(hidden)]
 pub mod worker;

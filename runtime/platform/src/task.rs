@@ -6,13 +6,15 @@ use std::pin::Pin;
 #[cfg(not(feature = "simulation"))]
 pub use tokio::task::spawn_blocking;
 
+use crate::watchdog::Watched;
+
 /// Spawns a future on the runtime.
 #[cfg(not(feature = "simulation"))]
 pub fn spawn<F>(future: F) -> tokio::task::JoinHandle<F::Output>
 where
     F: Future<Output: Send> + Send + 'static,
 {
-    tokio::spawn(of_this_node(future))
+    tokio::spawn(Watched::new(future))
 }
 
 /// Spawns a processor-intensive future on a thread of its own. The runtime has few threads, and only one on a
@@ -26,11 +28,11 @@ where
     spawn_blocking(move || runtime.block_on(future))
 }
 
-/// Wraps a future for a `JoinSet`, so that a simulation knows which node its task belongs to.
+/// Wraps a future for a `JoinSet`, so that the watchdog sees its task, and a simulation knows its node.
 ///
 /// The box hides the future's type. Otherwise tokio's task code would be compiled again for every future.
 pub fn of_this_node<F: Future + Send + 'static>(future: F) -> NodeFuture<F::Output> {
-    let future: BoxedFuture<F::Output> = Box::pin(future);
+    let future: BoxedFuture<F::Output> = Box::pin(Watched::new(future));
     #[cfg(feature = "simulation")]
     let future = crate::simulation::task::of_this_node(future);
     future
