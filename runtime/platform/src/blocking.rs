@@ -19,6 +19,8 @@ pub const SHORT: Duration = Duration::from_millis(5);
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(100);
 /// A larger message can have so many elements that decoding, copying or freeing them is long work.
 const SHORT_MESSAGE_MAX_BYTES: usize = 1 << 20;
+/// Freeing more separately allocated elements than this is long work.
+const SHORT_DROP_MAX_ELEMENTS: usize = 4096;
 /// A [`TimeSlice`] reads the clock once for this many steps.
 const STEPS_PER_CLOCK_READ: usize = 8;
 
@@ -26,6 +28,18 @@ const STEPS_PER_CLOCK_READ: usize = 8;
 /// passes while a task runs.
 pub fn has_threads() -> bool {
     Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
+}
+
+/// Returns the number of threads that run the tasks of the caller's runtime.
+pub fn worker_count() -> usize {
+    Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers())
+}
+
+/// Frees a collection with this many elements. If that is long work, another thread does it.
+pub fn free(elements: usize, collection: impl Send + 'static) {
+    if elements > SHORT_DROP_MAX_ELEMENTS && has_threads() {
+        crate::task::spawn_blocking(move || drop(collection));
+    }
 }
 
 /// Runs blocking work on this thread, and lets the runtime move the other tasks to another thread.
@@ -139,6 +153,21 @@ mod tests {
     use std::task::{Context, Waker};
 
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn only_a_large_collection_is_freed_by_another_thread() {
+        struct Collection(mpsc::Sender<std::thread::ThreadId>);
+        impl Drop for Collection {
+            fn drop(&mut self) {
+                self.0.send(std::thread::current().id()).unwrap();
+            }
+        }
+        let (sender, freed_by) = mpsc::channel();
+        for (elements, is_here) in [(SHORT_DROP_MAX_ELEMENTS, true), (SHORT_DROP_MAX_ELEMENTS + 1, false)] {
+            free(elements, Collection(sender.clone()));
+            assert_eq!(freed_by.recv().unwrap() == std::thread::current().id(), is_here);
+        }
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn short_steps_yield_whenever_they_have_used_up_their_time_slice() {
