@@ -127,9 +127,7 @@ impl Situation {
         let reason = match &node.formats {
             Formats::Any => None,
             Formats::Reported(formats) => linked.cannot_read(formats),
-            Formats::AtMost(formats) => linked
-                .cannot_read(formats)
-                .map(|reason| reason.replacen(" has format ", " may have format ", 1)),
+            Formats::AtMost(formats) => linked.might_not_read(formats),
         };
         assessment.unreadable.extend(reason.map(|reason| (name.clone(), reason)));
         if self.versions(&node.running).is_some_and(|running| linked.wire.newest < running.wire.newest) {

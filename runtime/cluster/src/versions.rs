@@ -151,6 +151,15 @@ impl ProgramVersions {
 
     /// Returns the reason why this program cannot open a directory with these formats, or `None` if it can.
     pub fn cannot_read(&self, disk: &DiskFormats) -> Option<String> {
+        self.describe_unreadable(disk, "has")
+    }
+
+    /// Like [`Self::cannot_read`], if only the newest formats that the directory may have are known.
+    pub fn might_not_read(&self, newest: &DiskFormats) -> Option<String> {
+        self.describe_unreadable(newest, "may have")
+    }
+
+    fn describe_unreadable(&self, disk: &DiskFormats, verb: &str) -> Option<String> {
         let kinds = [
             ("state", self.state, disk.state),
             ("Raft log", self.log, disk.log),
@@ -158,7 +167,7 @@ impl ProgramVersions {
         ];
         let unreadable = kinds.into_iter().find(|(_, reads, found)| !reads.contains(*found));
         unreadable.map(|(subject, reads, found)| {
-            format!("the {subject} on disk has format {found}, and {} reads {reads}", self.release)
+            format!("the {subject} on disk {verb} format {found}, and {} reads {reads}", self.release)
         })
     }
 
