@@ -1,13 +1,15 @@
-//! Recognises a node that still answers, although dkc does not find its data. A disk may have been mounted
-//! over the data directory, or the inventory may name another directory or login.
+//! Recognises a node whose data may only be out of sight. A disk may have been mounted over the data
+//! directory, or the inventory may name another directory or login.
 //!
 //! *Invariant:* such a node is never called lost, and no advice for it deletes anything.
 
 use dkc_base::ids::HostAddress;
 
-use crate::model::{Inventory, NodeName, Server};
+use crate::error_ids;
+use crate::model::{Inventory, NodeName, Server, node_dir};
 use crate::observed::{HostFacts, NodeView, ObservedState};
 
+/// A node that still answers, although dkc does not find its data.
 pub(crate) struct HiddenNode<'a> {
     pub host: HostAddress,
     facts: &'a HostFacts,
@@ -58,6 +60,41 @@ impl<'a> HiddenNode<'a> {
             format!("if a disk was mounted over {root} on {host}, unmount it"),
             format!("if the data is elsewhere: modify host {host} --data-dir DIRECTORY"),
             "if it was deleted, end the node's process".into(),
+        ]
+    }
+}
+
+/// The directory of a deployed server that lacks even dkc's markers. A wrong mount looks like a new disk, and
+/// only the operator can tell them apart.
+pub(crate) struct BlankDirectory {
+    pub host: HostAddress,
+    path: String,
+}
+
+impl BlankDirectory {
+    pub fn find(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> Option<Self> {
+        inventory.deployed_of(node).filter(|_| node.is_server())?;
+        let host = inventory.host_of(node)?;
+        let facts = observed.facts(&host).filter(|facts| !facts.root.is_empty())?;
+        let view = facts.node(node);
+        if view.identity.is_some() || view.marker.is_some() || view.is_closed {
+            return None;
+        }
+        let root = (!facts.root_has_marker).then(|| facts.root.clone());
+        let path = root.or_else(|| view.exists.then(|| node_dir(&facts.root, node)))?;
+        Some(BlankDirectory { host, path })
+    }
+
+    /// Describes the problem, without a subject.
+    pub fn message(&self) -> String {
+        format!("does not run, and {} has none of dkc's files", self.path)
+    }
+
+    pub fn advice(&self) -> [String; 2] {
+        let BlankDirectory { host, path } = self;
+        [
+            format!("check the mounts on {host}: mount the disk of {path}, or unmount a disk that covers it"),
+            format!("if the disk was replaced: explain {}", error_ids::LOST_DATA),
         ]
     }
 }

@@ -93,8 +93,10 @@ fn an_old_inventory_is_completed_by_its_next_change(lab: &Lab) {
 
 fn a_server_below_a_mount_is_not_lost(lab: &Lab) {
     // A server exits when it next misses one of its files. A pause keeps its port open.
-    lab.sh("h1", &format!("cd {ROOT}/c0-0/run && kill -STOP $(head -n 1 dkcd.pid) $(head -n 1 daemon.lock)"))
-        .ok();
+    let pids =
+        lab.sh("h1", &format!("cd {ROOT}/c0-0/run && head -n 1 dkcd.pid && echo && head -n 1 daemon.lock"));
+    let pids = pids.ok().stdout.replace('\n', " ");
+    lab.sh("h1", &format!("kill -STOP {pids}")).ok();
     lab.sh("h1", &format!("mount -t tmpfs -o mode=755,uid=2000 none {ROOT}")).ok();
     for line in ["status", "recover -n c0 --dry-run", "rescue -n c0 --no 0 --dry-run", "deploy --dry-run"] {
         let output = lab.dkc(line).says("answers on port 8020").says("unmount it");
@@ -103,4 +105,17 @@ fn a_server_below_a_mount_is_not_lost(lab: &Lab) {
     lab.dkc("destroy cluster -n c0 --with-slaves --dry-run").exits(4).says("unmount it");
     lab.sh("admin", "sed -i 's/machine: .*/machine: abcd/' /root/inventory/host-details.yaml").ok();
     lab.dkc("status").says("10.77.0.11 is another machine").never_says("10.77.0.12 is another machine");
+
+    lab.sh("h1", &format!("kill -KILL {pids}")).ok();
+    wait_for("the port to close", STATE_WAIT_MAX, || {
+        lab.sh("h1", "ss -Hltn 'sport = :8020'").stdout.trim().is_empty().then_some(())
+    });
+    let start = "start cluster -n c0 --yes";
+    for line in ["status", "recover -n c0 --dry-run", "rescue -n c0 --no 0 --dry-run", "deploy --yes", start]
+    {
+        lab.dkc(line).says("unmount a disk that covers it").never_says("lost").never_says("destroy");
+    }
+    lab.sh("h1", &format!("umount {ROOT}")).ok();
+    lab.dkc(start).ok();
+    lab.dkc("data print -n c0 k").ok().prints("\"k\" => \"v\"");
 }

@@ -6,7 +6,7 @@ use dkc_base::ids::{HostAddress, NodeUuid};
 use super::Refusal;
 use super::steps::ObservedNode;
 use crate::error_ids;
-use crate::hidden::HiddenNode;
+use crate::hidden::{BlankDirectory, HiddenNode};
 use crate::model::{Inventory, NodeName};
 use crate::observed::{NodeView, ObservedState};
 use crate::remedy::{Advice, Remedy};
@@ -57,10 +57,19 @@ impl Refusal {
         )
     }
 
+    /// Refuses a server whose data may be on a disk that is covered or not mounted.
+    pub(super) fn blank(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> Option<Refusal> {
+        let blank = BlankDirectory::find(inventory, observed, node)?;
+        let message = format!("{}: {} {}", blank.host, node.spoken(), blank.message());
+        let status = format!("status cluster -n {}", node.cluster());
+        Some(Refusal::new(error_ids::LOST_DATA, message).advise(blank.advice().into_iter().chain([status])))
+    }
+
     /// Refuses a server whose data was not found.
     pub(super) fn lost_data(inventory: &Inventory, place: &ObservedNode<'_>) -> Refusal {
         let (host, node) = (&place.host, &place.node);
-        if let Some(refusal) = Refusal::hidden(inventory, place.observed, node) {
+        let hidden = Refusal::hidden(inventory, place.observed, node);
+        if let Some(refusal) = hidden.or_else(|| Refusal::blank(inventory, place.observed, node)) {
             return refusal;
         }
         let advice = match node {

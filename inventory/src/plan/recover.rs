@@ -31,6 +31,7 @@ use super::{
 use crate::edit::counted;
 use crate::error_ids;
 use crate::generation::Generation;
+use crate::hidden::BlankDirectory;
 use crate::model::{Cluster, Inventory, NodeName, node_dir};
 use crate::observed::ObservedState;
 use crate::plural::plural;
@@ -166,6 +167,8 @@ pub fn recover(
     plan.steps = steps.into_numbered();
     plan.target = inventory.generation.next();
     plan.impact = describe_sources(request, &salvage);
+    let blank = servers.iter().filter_map(|node| BlankDirectory::find(inventory, observed, node));
+    plan.impact.extend(blank.map(|blank| format!("more data may exist, so first {}", blank.advice()[0])));
     plan.impact.extend(describe_leftovers(inventory, observed, request));
     plan.impact.push(NOT_ENCRYPTED.into());
     plan.undo = format!("none; the records that were found stay in the backup {}", request.backup);

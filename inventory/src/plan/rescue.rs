@@ -14,6 +14,7 @@ use super::ownership::has_lost_data;
 use super::steps::{ObservedNode, nodes_with_facts};
 use super::{PlanRefusals, Refusal, Target, take_over};
 use crate::error_ids;
+use crate::hidden::BlankDirectory;
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::{NodeView, ObservedState};
@@ -69,7 +70,10 @@ pub fn rescue(
     };
     let hidden = Refusal::hidden(inventory, observed, &place.node);
     PlanRefusals::unless_empty(hidden.into_iter().filter(|_| !request.allow_undamaged).collect())?;
-    let unsafe_now = |why: String| refuse_not_rescuable(cluster, *number, &why);
+    let unsafe_now = |why: String| {
+        Refusal::blank(inventory, observed, &place.node)
+            .unwrap_or_else(|| refuse_not_rescuable(cluster, *number, &why))
+    };
     let Some(ring) = RingFacts::of(inventory, observed, cluster) else {
         return Err(unsafe_now("no other server that knows the ring answers".into()).into());
     };
@@ -82,7 +86,9 @@ pub fn rescue(
         return Ok(Rescue { address: resumed, why: "it has left the ring".into(), kept, free_bytes });
     }
     let view = place.view();
-    let why = describe_damage(inventory, &place.node, &view)
+    let why = BlankDirectory::find(inventory, observed, &place.node)
+        .map(|blank| format!("it {}", blank.message()))
+        .or_else(|| describe_damage(inventory, &place.node, &view))
         .or_else(|| request.allow_undamaged.then(|| "it reports no damage".to_owned()));
     let Some(why) = why else {
         return Err(refuse_not_damaged(cluster, *number, view.is_running()).into());

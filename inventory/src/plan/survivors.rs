@@ -63,7 +63,13 @@ pub fn survivors(
         return Err(not_recoverable(name, reason, next).into());
     }
     let hidden = |node: &NodeName| super::Refusal::hidden(inventory, observed, node);
-    let mut refusals = Vec::from_iter(inventory.servers_of(name).iter().filter_map(hidden));
+    let servers = inventory.servers_of(name);
+    let mut refusals = Vec::from_iter(servers.iter().filter_map(hidden));
+    // Without any data, the recovery would end with the advice to destroy the cluster.
+    let has_data = servers.iter().filter_map(|node| observed.node(node)).any(|view| view.identity.is_some());
+    if refusals.is_empty() && !has_data {
+        refusals.extend(servers.iter().filter_map(|node| super::Refusal::blank(inventory, observed, node)));
+    }
     for server in cluster.servers.iter().filter(|server| lost.contains(&server.number)) {
         let host = &server.address.host;
         let Ok(facts) = facts(observed, host) else { continue };

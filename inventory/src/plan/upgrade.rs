@@ -29,6 +29,7 @@ use super::start::{is_running, start_action, start_refusals};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::timeouts::{timeouts, timeouts_refusal};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program, Refusal, Target};
+use crate::hidden::BlankDirectory;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::render;
@@ -125,7 +126,12 @@ pub fn upgrade(
     } else {
         refusals.extend(lost.iter().filter_map(|place| Refusal::hidden(inventory, observed, &place.node)));
     }
-    plan.impact.extend(lost.iter().map(|place| format!("left out: {} has lost its data", place.node)));
+    plan.impact.extend(lost.iter().map(|place| {
+        match BlankDirectory::find(inventory, observed, &place.node) {
+            Some(blank) => format!("left out: {} {}", place.node, blank.message()),
+            None => format!("left out: {} has lost its data", place.node),
+        }
+    }));
     if upgrades.is_empty() {
         PlanRefusals::unless_empty(refusals)?;
         plan.undo = "not needed".into();

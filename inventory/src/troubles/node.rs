@@ -7,7 +7,7 @@ use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::certificate_expiry::describe_certificate;
 use crate::duration::duration;
 use crate::edit::DEPLOYED_UNSEEN;
-use crate::hidden::HiddenNode;
+use crate::hidden::{BlankDirectory, HiddenNode};
 use crate::model::NodeName;
 use crate::observed::{HostFacts, KEEPS_CRASHING, NodeView, ObservedState, RunState};
 use crate::plan::{CERTIFICATE_RENEW_DAYS, startable_majority};
@@ -166,7 +166,7 @@ pub(super) fn not_serving(
     if !view.exists || (view.identity.is_none() && !view.is_closed) {
         let deploy = format!("deploy -n {}", node.cluster());
         return Some(if node.is_server() && context.inventory.deployed_of(node).is_some() {
-            missing_data(context, node, facts)
+            missing_data(context, node)
         } else {
             NodeProblem::new("is not installed", deploy)
         });
@@ -188,17 +188,12 @@ pub(super) fn not_serving(
     Some(NodeProblem { since_s: problem.since_s.or(view.ended_s), ..problem })
 }
 
-/// Diagnoses a server that neither runs nor has its data. If all of dkc's files are missing, the likeliest
-/// cause is a disk that was not mounted at boot.
-fn missing_data(context: &DiagnosisContext<'_>, node: &NodeName, facts: &HostFacts) -> NodeProblem {
-    let command = lost_data_command(context, node);
-    if facts.root_has_marker {
-        return NodeProblem::new("has lost its data", command);
+/// Diagnoses a server that neither runs nor has its data.
+fn missing_data(context: &DiagnosisContext<'_>, node: &NodeName) -> NodeProblem {
+    match BlankDirectory::find(context.inventory, context.observed, node) {
+        Some(blank) => NodeProblem::new(blank.message(), blank.advice().join("; ")),
+        None => NodeProblem::new("has lost its data", lost_data_command(context, node)),
     }
-    NodeProblem::new(
-        format!("does not run, and {} has none of dkc's files", facts.root),
-        format!("check the mounts on {}; if the data is gone for good: {command}", context.host_of(node)),
-    )
 }
 
 /// Diagnoses a node that cannot start because its configuration or its certificate is unusable.

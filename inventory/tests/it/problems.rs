@@ -476,7 +476,34 @@ fn a_server_that_answers_is_not_called_lost() {
     lose(&inventory, &mut observed, 2);
     assert_eq!(
         problem_lines(&inventory, &observed),
-        "weak No.2: does not run, and /var/lib/dkc has none of dkc's files → check the mounts on 10.77.0.13; \
-         if the data is gone for good: rescue -n c0 --no 2"
+        "weak No.2: does not run, and /var/lib/dkc has none of dkc's files → check the mounts on 10.77.0.13: \
+         mount the disk of /var/lib/dkc, or unmount a disk that covers it; \
+         if the disk was replaced: explain DKC-E0428"
     );
+}
+
+#[test]
+fn servers_that_exited_below_a_mount_are_not_called_lost() {
+    for covers_only_the_node in [false, true] {
+        let (inventory, mut observed) = well();
+        for number in 0..3 {
+            *view(&inventory, &mut observed, &server(number)) =
+                NodeView { exists: covers_only_the_node, ..NodeView::default() };
+            let facts = lab::facts_mut(&mut observed, &format!("10.77.0.1{}", number + 1));
+            facts.root_has_marker = covers_only_the_node;
+            facts.listening.clear();
+        }
+        let refusals = [
+            plan::deploy(&inventory, &observed, &lab::deploy_request()).unwrap_err(),
+            plan::survivors(&inventory, &observed, server(0).cluster(), &[].into(), true).unwrap_err(),
+        ];
+        let texts = refusals.iter().map(|refused| format!("{:?}", refused.problem("verb")));
+        for text in texts.chain([problem_lines(&inventory, &observed)]) {
+            assert!(text.contains("unmount a disk that covers it"), "{text}");
+            assert!(
+                !["lost", "destroy", "rescue", "recover"].iter().any(|word| text.contains(word)),
+                "{text}"
+            );
+        }
+    }
 }

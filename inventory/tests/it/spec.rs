@@ -238,7 +238,7 @@ fn an_empty_plan_reports_nodes_that_could_not_be_verified() {
     assert!(verified(&stage, false).unwrap().contains("not verified: 10.77.0.13"));
     assert!(lab::refused(verified(&stage, true)).contains("10.77.0.13"));
     *lab::facts_mut(&mut stage.observed, "10.77.0.12") = lab::bare_host();
-    assert!(lab::refused(verified(&stage, false)).contains("has lost its data"));
+    assert!(lab::refused(verified(&stage, false)).contains("has none of dkc's files"));
 }
 
 #[test]
