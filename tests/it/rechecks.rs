@@ -64,6 +64,10 @@ fn two_stops_during_a_membership_operation_keep_the_quorum(loopback: &Loopback) 
     let id = "11111111-2222-4333-8444-555555555555";
     loopback
         .ask(0, &json!({ "do": "begin_operation", "id": id, "holder": "bob", "what": "grow" }).to_string());
+    let [receipts, moved] = ["receipts", "moved"].map(|name| loopback.dir(name));
+    fs::rename(&receipts, &moved).unwrap();
+    loopback.dkc("stop cluster -n c0 --no 1 --yes").exits(4).says("too few hosts could store a notice");
+    fs::rename(&moved, &receipts).unwrap();
     let mut stops = [1, 2].map(|number| {
         let line =
             format!("--inventory {} stop cluster -n c0 --no {number}", inventories[number - 1].display());

@@ -49,7 +49,7 @@ pub(super) fn cluster(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
         .collect()
 }
 
-/// Reports a leave to stop servers whose shell has gone. Until a command ends it, the cluster neither splits
+/// Reports a leave to stop servers whose shell has gone. Until the leave ends, the cluster neither splits
 /// tablets nor takes a dead server out of service. During a merge, the advice would abort that merge.
 fn abandoned_leave(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let leave = context.ring.as_ref().filter(|ring| ring.view.merge.is_none())?.abandoned_leave()?;

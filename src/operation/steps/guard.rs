@@ -32,7 +32,7 @@ const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long to wait for another shell's leave. A dead shell loses it after half of this time.
 const LEAVE_WAIT_MAX: Duration = Duration::from_secs(60);
 /// After this many unanswered requests, the meta group counts as broken. It then grants no leave to any
-/// operator, and the check alone decides, so that a restart can repair it.
+/// operator, and the notices alone keep plans apart, so that a restart can repair it.
 const UNANSWERED_MAX: u32 = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
@@ -172,8 +172,14 @@ impl Execution<'_> {
                 Ok(Some(leave)) => {
                     self.guard.leaves.lock().insert(leave.cluster.clone(), leave.clone());
                     match self.servers(&leave.endpoints).ask_leave(&leave).await {
-                        LeaveAnswer::Unknown if unanswered + 1 < UNANSWERED_MAX => unanswered += 1,
-                        LeaveAnswer::Granted | LeaveAnswer::Unknown => _ = settled.insert(leave.cluster),
+                        LeaveAnswer::Noticed | LeaveAnswer::Unknown if unanswered + 1 < UNANSWERED_MAX => {
+                            unanswered += 1
+                        }
+                        LeaveAnswer::Granted | LeaveAnswer::Noticed => {
+                            settled.insert(leave.cluster);
+                            unanswered = 0;
+                        }
+                        LeaveAnswer::Unknown => return Err(StepError::Unsafe(leave.unanswered().into())),
                         LeaveAnswer::Denied(reply) if leave_wait.is_late() => {
                             return Err(StepError::Unsafe(leave.denied(&reply).into()));
                         }

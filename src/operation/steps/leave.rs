@@ -18,11 +18,27 @@ const BACK_OFF_MAX_MS: u64 = 1000;
 const NOTICE: &str = include_str!("scripts/stop_notice.sh");
 
 /// The answer to a request that begins or ends a leave.
+#[derive(Debug, PartialEq, Eq)]
 pub(super) enum LeaveAnswer {
     Granted,
     Denied(String),
+    /// The leave is incomplete, but most hosts have the notice. Another plan would find it and back off.
+    Noticed,
     /// No server has answered in time, so the request may still take effect.
     Unknown,
+}
+
+impl LeaveAnswer {
+    /// Judges a request that met no other plan. `is_locked` is `None` if the leave takes no lock.
+    fn unopposed(is_locked: Option<bool>, notices: usize, hosts: usize) -> LeaveAnswer {
+        if is_locked.unwrap_or(notices == hosts) {
+            LeaveAnswer::Granted
+        } else if 2 * notices > hosts {
+            LeaveAnswer::Noticed
+        } else {
+            LeaveAnswer::Unknown
+        }
+    }
 }
 
 impl Servers<'_> {
@@ -38,7 +54,8 @@ impl Servers<'_> {
             tokio::time::sleep(Duration::from_millis(random::unique_u64() % BACK_OFF_MAX_MS)).await;
             return LeaveAnswer::Denied("another operator is stopping a server".into());
         }
-        if leave.takes_lock || found.len() == leave.notice_roots.len() { lock } else { LeaveAnswer::Unknown }
+        let is_locked = leave.takes_lock.then_some(matches!(lock, LeaveAnswer::Granted));
+        LeaveAnswer::unopposed(is_locked, found.len(), leave.notice_roots.len())
     }
 
     async fn lock(&self, leave: &Leave) -> LeaveAnswer {
@@ -115,6 +132,15 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
+
+    #[test]
+    fn a_leave_without_the_lock_needs_notices_on_most_hosts() {
+        use LeaveAnswer::{Granted, Noticed, Unknown};
+        let answers = |is_locked| [0, 2, 3, 4].map(|notices| LeaveAnswer::unopposed(is_locked, notices, 4));
+        assert_eq!(answers(Some(false)), [Unknown, Unknown, Noticed, Noticed]);
+        assert_eq!(answers(None), [Unknown, Unknown, Noticed, Granted]);
+        assert_eq!(answers(Some(true)), [Granted, Granted, Granted, Granted]);
+    }
 
     #[test]
     fn a_notice_is_seen_by_other_plans_of_its_cluster_until_it_is_withdrawn_or_expires() {

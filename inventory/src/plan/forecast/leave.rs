@@ -61,6 +61,18 @@ impl Leave {
         }
     }
 
+    /// Returns the refusal for a leave that has neither the lock nor notices on most hosts.
+    pub fn unanswered(&self) -> Refusal {
+        let name = &self.cluster;
+        let message = format!("cannot rule out that another operator is stopping a server of {name}");
+        Refusal::new(error_ids::RING_SILENT, message)
+            .because("the ring's lock is unavailable, and too few hosts could store a notice")
+            .advise([
+                format!("check cluster -n {name}   (finds full disks and failing logins)"),
+                format!("status cluster -n {name}"),
+            ])
+    }
+
     /// Returns the refusal for a leave that the cluster keeps denying with this reply.
     pub fn denied(&self, reply: &str) -> Refusal {
         let name = &self.cluster;
