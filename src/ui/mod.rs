@@ -90,6 +90,13 @@ impl Ui {
         self.inner.remote.is_some()
     }
 
+    /// Lets the web page link to the forms of these commands.
+    pub(crate) fn offer_forms(&self, commands: impl FnOnce() -> Vec<String>) {
+        if let Some(remote) = &self.inner.remote {
+            remote.transcript().advice.extend(commands());
+        }
+    }
+
     fn is_stdout_terminal(&self) -> bool {
         self.inner.is_stdout_terminal.load(Ordering::Relaxed)
     }

@@ -28,7 +28,7 @@ pub struct Remote {
 #[derive(Clone, Default, Serialize)]
 pub struct Transcript {
     pub text: String,
-    /// The first advice of each error, which the page links to a form.
+    /// The first advice of each error, and the commands that apply an edit. The page links them to forms.
     pub(super) advice: Vec<String>,
     pub question: Option<Question>,
     /// The progress of each host that is still working.

@@ -12,6 +12,7 @@ mod error;
 mod fetch;
 mod host;
 mod launch;
+mod next_command;
 mod pair;
 mod parameters;
 mod quotas;

@@ -8,6 +8,7 @@ use dkc_cluster::config::{
     Emulation, Pair, PairCache, PasswordHash, Protocol, Upstream, UpstreamAccess, UpstreamWrites,
 };
 
+use super::next_command::NextCommand;
 use super::{Change, EditError, EditOutcome, check_listen, known_slave};
 use crate::model::{Inventory, Slave};
 use crate::siblings::{adopt_password, share_password, siblings};
@@ -176,10 +177,7 @@ fn upstream_setting(
 }
 
 fn deploy_note(slave: &Slave, id: SlaveId) -> Vec<String> {
-    match slave.deployed {
-        Some(_) => vec![format!("slave {id}: run deploy to apply the change")],
-        None => Vec::new(),
-    }
+    Vec::from_iter(NextCommand::of_slave(slave, id).map(|next| next.note()))
 }
 
 fn require_same_pair(

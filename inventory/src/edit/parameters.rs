@@ -4,7 +4,8 @@ use dkc_base::ids::ClusterName;
 use dkc_cluster::config::{Parameter, Parameters};
 
 use super::EditError;
-use crate::model::{Cluster, Inventory, Overrides};
+use super::next_command::NextCommand;
+use crate::model::{Inventory, Overrides};
 
 /// Validates the parameters' names, their values and their combination.
 pub(crate) fn check_parameters(parameters: &Overrides) -> Result<(), EditError> {
@@ -57,8 +58,5 @@ pub(super) fn check_cluster(
 /// Returns a message that names the command that applies a parameter change to a cluster's nodes. Returns
 /// `None` if no server is installed.
 pub(super) fn apply_hint(inventory: &Inventory, name: &ClusterName) -> Option<String> {
-    let cluster: &Cluster = inventory.clusters.get(name)?;
-    let is_installed = cluster.servers.iter().any(|server| server.deployed.is_some());
-    let command = if cluster.founded { format!("apply config -c {name}") } else { "deploy".into() };
-    is_installed.then(|| format!("cluster {name}: run {command} to apply the change"))
+    NextCommand::of_cluster(inventory, name).map(|next| next.note())
 }

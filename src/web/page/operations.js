@@ -7,9 +7,6 @@ import { card, html, link, show, table } from "./dom.js";
 import { fieldsView } from "./fields.js";
 import { say } from "./words.js";
 
-/** Matches the note of an edit that names the command to apply it. */
-const APPLY_NOTE = /: run (.+) to apply the change$/gm;
-
 /** @type {(cluster: string | undefined, signal: AbortSignal) => HTMLElement} */
 export const operationsView = (cluster, signal) => {
   const begun = html("div");
@@ -86,15 +83,14 @@ export const formView = async (command, cluster, given) => {
  * Returns the links below a finished job: back to its form unless it succeeded, and to the advised forms.
  * @type {(job: Job, transcript: Transcript) => Content}
  */
-const nextSteps = ({ state, line }, { text, advice }) => {
+const nextSteps = ({ state, line }, { advice }) => {
   if (["at work", "waits for you"].includes(state)) return;
   const own = state !== "done" && formOf(line);
-  const notes = [...text.matchAll(APPLY_NOTE)].map(([, command]) => command);
   return html(
     "nav",
     {},
     own && link(formAddress(own.form.command, own.values), say("Back to the form")),
-    [...new Set([...notes, ...advice])].map(adviceLinks),
+    [...new Set(advice)].map(adviceLinks),
   );
 };
 

@@ -171,7 +171,8 @@ impl Plan {
     ) -> Result<Plan, PlanRefusals> {
         let mut rest = self.clone();
         rest.steps.retain(|step| !done.contains(&step.number));
-        rest.impact.retain(|line| !rules::is_availability_line(line));
+        let outdated = rules::availability_lines(inventory);
+        rest.impact.retain(|line| !outdated.contains(line));
         let accepted = AcceptedRisks::of_plan(self, &turns::turns_of(self));
         let draft = Draft { plan: rest, accepted, inputs: Inputs::default() };
         let (checked, refusals) = draft.apply_rules(inventory, observed, &recheck::REPEATED_RULES);

@@ -63,7 +63,7 @@ pub fn syntax_error(words: &[String], reason: &str) -> CommandError {
     let error = CommandError::usage(reason.trim_start_matches("ERR "));
     let name = words[0].to_uppercase();
     match find(words) {
-        Some((count, arguments)) if !reason.contains("not supported") => {
+        Some((count, arguments)) if reason != dkc_resp::NO_SWAP => {
             let usage = format!("its form is {} {arguments}", words[..count].join(" ").to_uppercase());
             error.cause(usage.trim_end()).next(format!("help {name}"))
         }

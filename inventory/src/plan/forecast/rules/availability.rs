@@ -3,25 +3,54 @@
 //! Stopping all servers is a deliberate outage, and so is a restart that the cluster could not survive even
 //! in full health. Any other loss of the quorum is refused, unless `--allow-no-quorum` accepts it.
 
+use dkc_base::ids::ClusterName;
+
 use super::{RuleInputs, Verdict, planned_absence};
 use crate::error_ids;
+use crate::model::Inventory;
 use crate::plan::Refusal;
 use crate::plan::cluster_state::failure_count_text;
 use crate::plan::forecast::timeline::Moment;
 
-/// The end of the impact line of a plan that stops a whole cluster.
-const STOPPED: &str = "becomes unavailable; its data stays on disk";
+/// The effect of a plan on a cluster's service. A number counts the failures that it still tolerates.
+#[derive(Clone, Copy)]
+enum Impact {
+    Stopped,
+    NoQuorum,
+    Interrupted,
+    PartlyInterrupted,
+    ServesAfterStop(usize),
+    ServesDuringRestart(usize),
+}
 
-/// Returns whether this rule has written the impact line.
-pub fn is_availability_line(line: &str) -> bool {
-    let phrases = [
-        STOPPED,
-        " keeps serving; it tolerates ",
-        " loses its quorum: ",
-        " unavailable until ",
-        " unavailable while ",
-    ];
-    phrases.iter().any(|phrase| line.contains(phrase))
+impl Impact {
+    fn all(servers: usize) -> impl Iterator<Item = Impact> {
+        (0..=servers)
+            .flat_map(|count| [Impact::ServesAfterStop(count), Impact::ServesDuringRestart(count)])
+            .chain([Impact::Stopped, Impact::NoQuorum, Impact::Interrupted, Impact::PartlyInterrupted])
+    }
+
+    fn line(self, name: &ClusterName) -> String {
+        let serves = |count| format!("{name} keeps serving; it tolerates {}", failure_count_text(count));
+        match self {
+            Impact::Stopped => format!("{name} becomes unavailable; its data stays on disk"),
+            Impact::NoQuorum => format!("{name} loses its quorum: some or all keys become unavailable"),
+            Impact::Interrupted => format!("{name} is unavailable until its servers are back"),
+            Impact::PartlyInterrupted => {
+                format!("{name}: keys on a server are unavailable while it restarts")
+            }
+            Impact::ServesAfterStop(count) => serves(count) + " until the servers are started again",
+            Impact::ServesDuringRestart(count) => serves(count) + " while a server restarts",
+        }
+    }
+}
+
+/// Returns every impact line that this rule can write. A saved plan does not record which rule wrote a line.
+pub fn availability_lines(inventory: &Inventory) -> Vec<String> {
+    let clusters = inventory.clusters.iter();
+    clusters
+        .flat_map(|(name, cluster)| Impact::all(cluster.servers.len()).map(|impact| impact.line(name)))
+        .collect()
 }
 
 pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
@@ -43,14 +72,13 @@ fn loses_quorum(case: &RuleInputs<'_>, moment: &Moment) -> bool {
 fn check_stop(case: &RuleInputs<'_>, after: &Moment, verdict: &mut Verdict) {
     let name = &case.timeline.cluster;
     if !loses_quorum(case, after) {
-        verdict.impact.extend(after.assessment.tolerates.map(|count| {
-            let count = failure_count_text(count as usize);
-            format!("{name} keeps serving; it tolerates {count} until the servers are started again")
-        }));
+        verdict.impact.extend(
+            after.assessment.tolerates.map(|count| Impact::ServesAfterStop(count as usize).line(name)),
+        );
     } else if after.assessment.running == 0 || case.accepted.partial_stop {
-        verdict.impact.push(format!("{name} {STOPPED}"));
+        verdict.impact.push(Impact::Stopped.line(name));
     } else if case.accepted.no_quorum == Some(true) {
-        verdict.confirm(format!("{name} loses its quorum: some or all keys become unavailable"));
+        verdict.confirm(Impact::NoQuorum.line(name));
     } else {
         verdict.refusals.push(refuse_quorum(case, after));
     }
@@ -67,12 +95,11 @@ fn check_restarts(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     {
         verdict.refusals.push(refuse_quorum(case, moment));
     } else if outages.iter().any(|moment| moment.stopped > 1) {
-        verdict.impact.push(format!("{name} is unavailable until its servers are back"));
+        verdict.impact.push(Impact::Interrupted.line(name));
     } else if !outages.is_empty() {
-        verdict.impact.push(format!("{name}: keys on a server are unavailable while it restarts"));
+        verdict.impact.push(Impact::PartlyInterrupted.line(name));
     } else if let Some(count) = moments.iter().map(|moment| moment.assessment.tolerates).min().flatten() {
-        let count = failure_count_text(count as usize);
-        verdict.impact.push(format!("{name} keeps serving; it tolerates {count} while a server restarts"));
+        verdict.impact.push(Impact::ServesDuringRestart(count as usize).line(name));
     }
 }
 

@@ -14,7 +14,7 @@ mod programs;
 mod quotas;
 mod redundancy;
 
-pub(super) use availability::is_availability_line;
+pub(super) use availability::availability_lines;
 pub(super) use planned_absence::is_maintenance;
 
 use super::AcceptedRisks;
