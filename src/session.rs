@@ -130,6 +130,9 @@ impl Session {
         self.world.know_jump_hosts(inventory.jump_pins());
         self.world.know_hosts(self.store.host_details()?);
         self.world.set_inventory_id(self.store.id());
+        if self.is_interactive {
+            *self.ui.host_names() = HostNames::of(&inventory);
+        }
         Ok(inventory)
     }
 
@@ -222,8 +225,7 @@ impl Session {
 
     /// Prints a listing in the requested output format, or in `default_format` if none was requested.
     pub fn show(&self, default_format: Format, listing: &Listing) {
-        let inventory = self.brief_screen().and_then(|_| self.store.load().ok());
-        let named = inventory.map(|inventory| HostNames::of(&inventory).in_table(listing.clone()));
+        let named = self.brief_screen().map(|_| self.ui.host_names().in_table(listing.clone()));
         self.ui.show(self.settings.output.unwrap_or(default_format), named.as_ref().unwrap_or(listing));
         self.say_nothing_found(listing.rows.is_empty() && listing.documents.is_empty());
     }
@@ -327,13 +329,17 @@ impl Session {
 
     /// Renders a plan at this line's level of detail.
     pub fn plan_text(&self, plan: &Plan) -> String {
-        self.plan_text_for(&self.store.load().unwrap_or_default(), plan)
+        self.plan_text_with(&self.ui.host_names(), plan)
     }
 
     /// Like [`Session::plan_text`], for an inventory that may not be saved yet.
     pub(crate) fn plan_text_for(&self, inventory: &Inventory, plan: &Plan) -> String {
+        self.plan_text_with(&HostNames::of(inventory), plan)
+    }
+
+    fn plan_text_with(&self, names: &HostNames, plan: &Plan) -> String {
         match self.brief_screen() {
-            Some(screen) => HostNames::of(inventory).in_plan(plan.clone()).text_on(screen),
+            Some(screen) => names.in_plan(plan.clone()).text_on(screen),
             None if self.ui.is_remote() => plan.text_on_page(),
             None => plan.text_in(if self.settings.long { Detail::Full } else { Detail::Grouped }),
         }

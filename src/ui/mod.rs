@@ -60,6 +60,7 @@ struct Inner {
     is_dry_run_only: AtomicBool,
     /// Whether the running command has changed anything, if it has said so.
     change: Mutex<Option<bool>>,
+    host_names: Mutex<HostNames>,
     questions: ask::Questions,
     /// If set, output and questions go to the web page instead of the standard streams.
     remote: Option<Arc<remote::Remote>>,
@@ -88,6 +89,11 @@ impl Ui {
 
     pub fn is_remote(&self) -> bool {
         self.inner.remote.is_some()
+    }
+
+    /// Returns the names of the hosts in the inventory that the session has last loaded.
+    pub(crate) fn host_names(&self) -> parking_lot::MutexGuard<'_, HostNames> {
+        self.inner.host_names.lock()
     }
 
     /// Lets the web page link to the forms of these commands.
