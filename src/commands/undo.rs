@@ -39,7 +39,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Some(generation) => generation,
         None => newest_generation(session, |kept| kept < current.generation)?,
     };
-    let earlier = edit::keep_recorded(session.store.load_generation(target)?, &current);
+    let earlier = restored(session, target, &current)?;
     let inventory = Inventory { generation: current.generation.next(), ..earlier };
     check_readable(&inventory).map_err(|error| error.next("history     (to choose another generation)"))?;
     let summary = summary(&current, &inventory);
@@ -52,6 +52,13 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         .ui
         .say(&format!("restored generation {target} as generation {}: {summary}", inventory.generation));
     Ok(())
+}
+
+/// Returns an earlier generation with the facts that no undo can revert, and notes its hosts' logins.
+fn restored(session: &Session, generation: Generation, now: &Inventory) -> Result<Inventory, CommandError> {
+    let earlier = session.store.load_generation(generation)?;
+    session.store.note_hosts_of(&earlier, now)?;
+    Ok(edit::keep_recorded(earlier, now))
 }
 
 /// Returns the newest saved generation for which `is_selected` is true.
@@ -80,7 +87,7 @@ fn replace_broken(
     // The broken file's generation was at most one above the newest intact one, so this number is unused.
     let generation = newest.generation.next().next();
     let kept = match to.filter(|to| *to != newest.generation) {
-        Some(to) => edit::keep_recorded(session.store.load_generation(to)?, &newest),
+        Some(to) => restored(session, to, &newest)?,
         None => newest,
     };
     let target = kept.generation;

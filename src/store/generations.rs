@@ -80,11 +80,17 @@ impl Store {
         for old in &kept[..kept.len().saturating_sub(GENERATIONS_MAX)] {
             // A leftover file does no harm.
             let _ = std::fs::remove_file(&old.file);
+            let _ = std::fs::remove_file(self.kept_details_file(old.generation));
         }
         Ok(())
     }
 
-    fn generations_dir(&self) -> PathBuf {
+    /// Returns the file with a generation's host details. It exists only if they were changed next.
+    pub(super) fn kept_details_file(&self, generation: Generation) -> PathBuf {
+        self.generations_dir().join(format!("{generation}.host-details.yaml"))
+    }
+
+    pub(super) fn generations_dir(&self) -> PathBuf {
         self.dir.join("generations")
     }
 

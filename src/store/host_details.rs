@@ -5,6 +5,7 @@
 //! *Invariant:* the way to log in outlasts `unregister host`, because `undo` may bring the host back.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use dkc_base::ids::HostAddress;
 use dkc_inventory::model::Inventory;
@@ -35,13 +36,39 @@ impl Store {
         self.noted_hosts.lock().clear();
     }
 
-    fn saved_host_details(&self) -> Result<DetailsByHost, CommandError> {
-        let path = self.dir.join(DETAILS_FILE);
-        serde_yaml::from_str(&files::read(&path)?.unwrap_or_default()).map_err(|error| {
-            CommandError::unchanged(&codes::INVENTORY_BROKEN, format!("{}: {error}", path.display()))
-                .next("correct the file")
-        })
+    /// Notes the details that the hosts had in an earlier generation, so that the next save restores them.
+    pub(crate) fn note_hosts_of(&self, earlier: &Inventory, now: &Inventory) -> Result<(), CommandError> {
+        let kept = self.generations()?.into_iter().map(|kept| kept.generation);
+        let mut files =
+            kept.filter(|kept| *kept >= earlier.generation).map(|kept| self.kept_details_file(kept));
+        let Some(file) = files.find(|file| file.exists()) else { return Ok(()) };
+        let (mut before, mut present) = (read(&file)?, self.saved_host_details()?);
+        for (address, host) in &earlier.hosts {
+            let mut details = before.remove(address).unwrap_or_default();
+            // A machine id was observed and not set, so the same host keeps its newest one.
+            if now.hosts.get(address).is_some_and(|same| same.host_key == host.host_key) {
+                details.machine = present.remove(address).and_then(|present| present.machine);
+            }
+            self.note_host(address, details);
+        }
+        Ok(())
     }
+
+    fn saved_host_details(&self) -> Result<DetailsByHost, CommandError> {
+        read(&self.dir.join(DETAILS_FILE))
+    }
+}
+
+fn read(path: &Path) -> Result<DetailsByHost, CommandError> {
+    serde_yaml::from_str(&files::read(path)?.unwrap_or_default()).map_err(|error| {
+        CommandError::unchanged(&codes::INVENTORY_BROKEN, format!("{}: {error}", path.display()))
+            .next("correct the file")
+    })
+}
+
+fn write(path: &Path, details: &DetailsByHost) -> Result<(), CommandError> {
+    let text = serde_yaml::to_string(details).map_err(|error| CommandError::bug(error.to_string()))?;
+    files::replace(path, &text)
 }
 
 impl InventoryGuard {
@@ -57,8 +84,14 @@ impl InventoryGuard {
         if all == saved {
             return Ok(());
         }
-        let text = serde_yaml::to_string(&all).map_err(|error| CommandError::bug(error.to_string()))?;
-        files::replace(&self.store().dir.join(DETAILS_FILE), &text)
+        let present = self.load().ok().filter(|present| !present.hosts.is_empty());
+        let copy = present.map(|present| self.store().kept_details_file(present.generation));
+        // After an interrupted save, the first copy is the right one.
+        if let Some(copy) = copy.filter(|copy| !copy.exists()) {
+            files::make_private_dir(&self.store().generations_dir())?;
+            write(&copy, &saved)?;
+        }
+        write(&self.store().dir.join(DETAILS_FILE), &all)
     }
 }
 
@@ -67,6 +100,31 @@ mod tests {
     use dkc_inventory::edit::{self, RegisterHosts};
 
     use super::*;
+
+    #[test]
+    fn each_generation_gets_its_login_back_and_keeps_the_machine_id() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::at(dir.path().join("inventory"));
+        let host: HostAddress = "10.0.0.1".parse().unwrap();
+        let request = RegisterHosts { hosts: vec![host.clone()], ..RegisterHosts::default() };
+        let mut now = edit::register_hosts(&Inventory::empty(), &request).unwrap().inventory;
+        let details = |ssh: &str, machine: &str| HostDetails {
+            ssh_address: ssh.parse().ok(),
+            machine: Some(machine.into()),
+            ..HostDetails::default()
+        };
+        let history = [("", "1"), ("a", "1"), ("a", "1"), ("b", "2"), ("b", "2")].map(|(ssh, machine)| {
+            now.generation = now.generation.next();
+            store.note_host(&host, details(ssh, machine));
+            store.lock("test").unwrap().save(&now).unwrap();
+            (now.clone(), ssh)
+        });
+        for (earlier, ssh) in history {
+            store.forget_noted_hosts();
+            store.note_hosts_of(&earlier, &now).unwrap();
+            assert_eq!(store.host_details().unwrap()[&host], details(ssh, "2"));
+        }
+    }
 
     #[test]
     fn details_are_saved_with_their_host_and_its_login_outlasts_it() {

@@ -101,6 +101,7 @@ impl InventoryGuard {
         let broken_path = path.with_extension(format!("broken-{}", inventory.generation));
         // Copy instead of renaming, so that a symlink stays in place.
         std::fs::copy(&path, &broken_path).map_err(|e| files::cannot("copy", &path, &e))?;
+        self.save_host_details(inventory)?;
         let text = yaml::to_text(inventory);
         files::replace(&path, &text)?;
         changes::note(Change::Inventory);

@@ -89,6 +89,7 @@ fn a_launch_behind_nat_pins_the_key_after_a_dry_run(lab: &Lab) {
     lab.dkc("-c 'modify host 10.77.0.11 --ssh-address 198.51.100.12; exec 10.77.0.11 -- true'")
         .exits(7)
         .says("has changed");
+    lab.dkc("-c 'undo; exec 10.77.0.11 -- true; undo'").ok();
     lab.dkc("-c 'modify host 10.77.0.11 --ssh-address 198.51.100.11; exec 10.77.0.11 -- true'").ok();
     lab.dkc("show host").ok().says("ssh_address: 198.51.100.11").says("ssh_key: /root/cloud.pem");
 }
