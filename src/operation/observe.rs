@@ -166,7 +166,10 @@ fn pin_host_keys(
     session: &Session,
     learned: BTreeMap<HostAddress, String>,
 ) -> Result<Inventory, CommandError> {
-    let learned_of_jump_hosts = session.world.take_learned_jump_keys();
+    // A dry run saves nothing about new hosts, which includes the way to them.
+    let is_preview = session.settings.dry_run && session.store.has_noted_hosts();
+    let learned_of_jump_hosts =
+        if is_preview { BTreeMap::new() } else { session.world.take_learned_jump_keys() };
     if learned.is_empty() && learned_of_jump_hosts.is_empty() {
         return session.inventory();
     }

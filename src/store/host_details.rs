@@ -31,6 +31,11 @@ impl Store {
         self.noted_hosts.lock().insert(address.clone(), details);
     }
 
+    /// Returns whether the running command is adding or changing hosts.
+    pub(crate) fn has_noted_hosts(&self) -> bool {
+        !self.noted_hosts.lock().is_empty()
+    }
+
     /// Drops the notes of an earlier command, which may have been refused or a dry run.
     pub(crate) fn forget_noted_hosts(&self) {
         self.noted_hosts.lock().clear();

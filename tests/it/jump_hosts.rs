@@ -9,6 +9,7 @@ const SLOW_TYPIST: Duration = Duration::from_secs(7);
 #[test]
 fn hosts_are_reached_through_a_jump_host() {
     let lab = Lab::up(2, &[]);
+    one_name_behind_two_jump_hosts_is_two_hosts(&lab);
     // h2 answers the admin only through h1.
     lab.run(&["cut", "admin", "h2"]).ok();
     a_server_behind_a_jump_host_is_managed_like_any_other(&lab);
@@ -16,6 +17,18 @@ fn hosts_are_reached_through_a_jump_host() {
     the_key_of_a_jump_host_is_pinned_and_a_changed_one_is_a_hard_stop(&lab);
     // This check comes last, because it removes the admin's key.
     a_jump_host_prompts_in_its_own_name_and_waits_for_a_slow_typist(&lab);
+}
+
+/// Each jump host knows its neighbour as `machine`.
+fn one_name_behind_two_jump_hosts_is_two_hosts(lab: &Lab) {
+    for (alias, jump, target) in [("a", "h2", "10.77.0.11"), ("b", "h1", "10.77.0.12")] {
+        lab.sh(jump, &format!("echo {target} machine >> /etc/hosts")).ok();
+        let entry = format!("Host {alias}\\n  HostName machine\\n  User dkc\\n  ProxyJump dkc@{jump}\\n");
+        lab.sh("admin", &format!("printf '{entry}' >> /root/.ssh/config")).ok();
+    }
+    let plan = lab.dkc("launch cluster -n c0 a b --no-slaves --accept-new --dry-run").ok();
+    plan.says("peers use 10.77.0.11").says("peers use 10.77.0.12").never_says("pinned host key");
+    lab.dkc("trust show").never_says("jump host");
 }
 
 /// Begins a new inventory that has only h2.
