@@ -165,7 +165,7 @@ async fn attempt_login(
     let status = wait_for_login(&mut child, login, &log_path, limit).await;
     helper.abort();
     let _ = std::fs::remove_file(&askpass_socket);
-    let stderr = without_banner(&read_log(&log_path));
+    let stderr = read_log(&log_path);
     let _ = std::fs::remove_file(&log_path);
     match status {
         Some(true) => {
@@ -407,7 +407,8 @@ fn login_error(login: &Login, stderr: &str, has_jump_host: bool) -> WorldError {
     silent(login, kind, message)
 }
 
-fn classify_failure(stderr: &str, sent_password: bool) -> (Silence, String) {
+fn classify_failure(log: &str, sent_password: bool) -> (Silence, String) {
+    let stderr = without_banner(log);
     let mut lines = stderr.lines().map(str::trim).filter(|line| !line.is_empty());
     // This line is only a consequence of the closed connection. The line before it gives the cause.
     let is_consequence = |line: &&str| line.contains("closed by UNKNOWN port");
@@ -438,7 +439,8 @@ fn classify_failure(stderr: &str, sent_password: bool) -> (Silence, String) {
     }
     if has(&["refused", "No route", "unreachable", "resolve", "closed", "reset", "not known"]) {
         // PAM explains a refusal, such as "System is booting up", before sshd closes the connection.
-        let reason = lines.next_back().filter(|_| last.starts_with("Connection closed by"));
+        let reason = log.lines().map(str::trim).rfind(|line| !line.is_empty() && *line != last);
+        let reason = reason.filter(|_| last.starts_with("Connection closed by"));
         let reason = reason.map(|line| format!(", after: {:.200}", line.replace(char::is_control, "")));
         return (Silence::Unreachable, last.to_owned() + &reason.unwrap_or_default());
     }
@@ -452,7 +454,7 @@ mod tests {
     #[test]
     fn the_reason_for_a_closed_connection_is_kept() {
         let (_, message) =
-            classify_failure("System is booting up.\n\nConnection closed by h1 port 22\n", false);
+            classify_failure("System is booting up.\n\nConnection closed by h1 port 22\r\n", false);
         assert_eq!(message, "Connection closed by h1 port 22, after: System is booting up.");
     }
 
