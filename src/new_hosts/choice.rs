@@ -8,8 +8,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use dkc_base::ids::HostAddress;
-
-use super::survey::is_private;
+use dkc_net::is_private;
 
 /// The addresses that the operator wants new hosts to use.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

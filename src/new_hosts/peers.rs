@@ -8,11 +8,12 @@ use std::net::IpAddr;
 use dkc_base::ids::{HostAddress, NodeAddress};
 use dkc_base::text::join;
 use dkc_inventory::model::Inventory;
+use dkc_net::is_private;
 use futures::StreamExt;
 
 use super::choice::{self, Network, Options, host_address};
 use super::newcomer::Newcomer;
-use super::survey::{self, Survey, is_private};
+use super::survey::{self, Survey};
 use crate::error::{CommandError, codes, remedy};
 use crate::observe::{self, WIDTH};
 use crate::world::{Host, World};

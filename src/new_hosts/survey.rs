@@ -6,14 +6,13 @@ use std::net::IpAddr;
 use dkc_base::ids::{HostAddress, NodeAddress};
 use dkc_inventory::model::DEFAULT_USER;
 
+use crate::observe::addresses::Addresses;
 use crate::world::{Host, STEP_LIMIT, Script, WorldError};
 
-const SURVEY: &str = include_str!("scripts/survey.sh");
+const SURVEY: &str =
+    concat!(include_str!("../observe/scripts/addresses.sh"), include_str!("scripts/survey.sh"));
 const RESOLVE: &str = include_str!("scripts/resolve.sh");
 const REACH: &str = concat!(include_str!("../observe/scripts/connect.sh"), include_str!("scripts/reach.sh"));
-/// The prefixes of interfaces that lead to a host's own containers and virtual machines.
-const INNER_INTERFACES: [&str; 12] =
-    ["lo", "docker", "br-", "virbr", "cni", "flannel", "cali", "cilium", "kube", "lxc", "lxd", "podman"];
 
 #[derive(Debug, Clone, Default)]
 pub struct Survey {
@@ -37,42 +36,18 @@ impl Survey {
     }
 
     pub fn parse(text: &str) -> Survey {
-        let mut survey = Survey::default();
-        for line in text.lines() {
-            let mut words = line.split(' ');
-            let [fact, value, interface] = [(); 3].map(|()| words.next().unwrap_or_default());
-            match (fact, value.parse::<IpAddr>()) {
-                ("machine", _) if !value.is_empty() => survey.machine = Some(value.to_owned()),
-                ("wildcard", _) => survey.wildcard_ports.extend(u16::from_str_radix(value, 16).ok()),
-                ("has_user", _) => survey.has_default_user = true,
-                ("sshd_port", _) => survey.sshd_port = value.parse().ok(),
-                ("address" | "passing", Ok(ip)) => {
-                    survey.addresses.insert(ip);
-                    let is_inner = INNER_INTERFACES.iter().any(|prefix| interface.starts_with(prefix));
-                    if fact == "address" && !is_inner && !ip.is_loopback() && !is_link_local(ip) {
-                        survey.candidates.push(ip);
-                    }
-                }
+        let Addresses { all, candidates } = Addresses::parse(text);
+        let mut survey = Survey { addresses: all, candidates, ..Survey::default() };
+        for (fact, value) in text.lines().filter_map(|line| line.split_once(' ')) {
+            match fact {
+                "machine" if !value.is_empty() => survey.machine = Some(value.to_owned()),
+                "wildcard" => survey.wildcard_ports.extend(u16::from_str_radix(value, 16).ok()),
+                "has_user" => survey.has_default_user = true,
+                "sshd_port" => survey.sshd_port = value.parse().ok(),
                 _ => {}
             }
         }
-        survey.candidates.sort_by_key(|ip| (!is_private(*ip), ip.is_ipv6()));
         survey
-    }
-}
-
-fn is_link_local(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(ip) => ip.is_link_local(),
-        IpAddr::V6(ip) => ip.is_unicast_link_local(),
-    }
-}
-
-/// Includes the shared addresses of RFC 6598, which overlay networks use.
-pub fn is_private(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(ip) => ip.is_private() || ip.is_loopback() || matches!(ip.octets(), [100, 64..128, ..]),
-        IpAddr::V6(ip) => ip.is_unique_local() || ip.is_loopback(),
     }
 }
 

@@ -3,6 +3,7 @@
 //! Hosts are queried concurrently. A host that does not answer costs one timeout and is reported as silent.
 //! It does not make the observation fail.
 
+pub(crate) mod addresses;
 mod clock;
 mod daemons;
 mod down_hosts;

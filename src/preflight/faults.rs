@@ -36,10 +36,10 @@ pub struct Fault {
 pub fn of_addresses(survey: &Survey, saved: &Inventory, servers: &BTreeSet<NodeAddress>) -> Vec<Fault> {
     let fault = |host: &HostAddress| {
         let machine = survey.machines.get(host)?;
-        let (ip, own) = (machine.foreign_address()?, machine.addresses());
+        let (ip, own) = (machine.foreign_address()?, &machine.candidates);
         let message =
             format!("{ip} is on no interface of {host}, so its server is reachable only through NAT");
-        let mut advice = format!("use an address that the host has ({})", listed(&own));
+        let mut advice = format!("use an address that the host has ({})", listed(own));
         if let Some(first) = own.first().filter(|_| saved.hosts.contains_key(host)) {
             advice += &format!(": modify host {host} --address {first}");
         }

@@ -5,6 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use dkc_base::ids::HostAddress;
 
+use crate::observe::addresses::Addresses;
+
 /// The output of `scripts/machine.sh`. It has no machine id and no host key, because clones share both.
 #[derive(Debug, Default)]
 pub struct Machine {
@@ -13,6 +15,8 @@ pub struct Machine {
     /// The addresses on which a program can listen, each with the length of its prefix.
     local: BTreeSet<(IpAddr, u32)>,
     binds_any_address: bool,
+    /// The addresses that other hosts may reach, with the most likely one first.
+    pub candidates: Vec<IpAddr>,
     /// The addresses that the host's name has on the host itself.
     resolved: BTreeSet<IpAddr>,
     sockets: Vec<SocketAddr>,
@@ -22,7 +26,11 @@ pub struct Machine {
 
 impl Machine {
     pub fn parse(host: &HostAddress, text: &str) -> Machine {
-        let mut machine = Machine { resolved: host.ip().into_iter().collect(), ..Machine::default() };
+        let mut machine = Machine {
+            resolved: host.ip().into_iter().collect(),
+            candidates: Addresses::parse(text).candidates,
+            ..Machine::default()
+        };
         for (name, value) in text.lines().filter_map(|line| line.split_once(' ')) {
             match name {
                 "boot" => machine.boot_id = Some(value.into()),
@@ -75,15 +83,6 @@ impl Machine {
         // A readable table has at least the loopback address.
         let is_known = self.local.iter().any(|(ip, _)| ip.is_ipv4()) && !self.binds_any_address;
         self.resolved.first().copied().filter(|_| is_known && !self.resolved.iter().any(is_local))
-    }
-
-    /// Returns the addresses at which other machines might reach this machine.
-    pub fn addresses(&self) -> Vec<IpAddr> {
-        let is_link_local = |ip: &IpAddr| match ip {
-            IpAddr::V4(ip) => ip.is_link_local(),
-            IpAddr::V6(ip) => ip.is_unicast_link_local(),
-        };
-        self.local.iter().map(|(ip, _)| *ip).filter(|ip| !ip.is_loopback() && !is_link_local(ip)).collect()
     }
 }
 

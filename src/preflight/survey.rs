@@ -16,7 +16,11 @@ use super::machine::Machine;
 use crate::observe::WIDTH;
 use crate::world::{Host, Script, World};
 
-const MACHINE: &str = concat!(include_str!("scripts/listeners.sh"), include_str!("scripts/machine.sh"));
+const MACHINE: &str = concat!(
+    include_str!("../observe/scripts/addresses.sh"),
+    include_str!("scripts/listeners.sh"),
+    include_str!("scripts/machine.sh")
+);
 const LINKS: &str = concat!(include_str!("../observe/scripts/connect.sh"), include_str!("scripts/links.sh"));
 const STOP_LISTENERS: &str = include_str!("scripts/stop_listeners.sh");
 /// The test of a link makes up to six attempts of 3 s.

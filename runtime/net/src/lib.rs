@@ -67,6 +67,7 @@ mod newcomer;
 #[cfg(not(feature = "simulation"))]
 mod packets;
 pub mod peers;
+mod private_address;
 mod progress;
 pub mod quality;
 #[doc(hidden)]
@@ -101,6 +102,7 @@ pub use identity::{Identity, IdentityError, NodeRole, Peer};
 pub use large_frames::{LARGE_FRAME_BYTES, LargeFrames};
 pub use listener::{Admit, Listener};
 pub use peers::{ALL_CONNECTED_MAX, Link, LinkState, Peers, is_large};
+pub use private_address::is_private;
 pub use progress::ExtensionLimits;
 pub use quality::LinkMeasurements;
 pub use target::Target;

@@ -16,6 +16,8 @@ use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+use crate::private_address::is_private;
+
 /// The interval at which the registered address is resolved and compared with the interfaces.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(5);
 const BACKLOG: u32 = 1024;
@@ -57,14 +59,6 @@ fn is_placeholder(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => matches!(ip.octets(), [127, 0, 0 | 1, 1]),
         IpAddr::V6(ip) => ip.is_loopback(),
-    }
-}
-
-fn is_private(ip: IpAddr) -> bool {
-    match ip {
-        // 100.64.0.0/10 is the range for carrier-grade NAT.
-        IpAddr::V4(ip) => ip.is_private() || ip.is_loopback() || matches!(ip.octets(), [100, 64..=127, ..]),
-        IpAddr::V6(ip) => ip.is_unique_local() || ip.is_loopback(),
     }
 }
 
