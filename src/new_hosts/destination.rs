@@ -9,6 +9,7 @@ use dkc_base::saved_text;
 
 use crate::error::{CommandError, codes};
 use crate::host_range;
+use crate::world::ssh_word::SshWord;
 
 const FILE_MAX_BYTES: usize = 1 << 20;
 const FILE_HOSTS_MAX: usize = 1024;
@@ -45,8 +46,8 @@ impl FromStr for Destination {
 
     /// Parses `[USER@]HOST[:NODE_PORT]` or `ssh://[USER@]HOST[:SSH_PORT]`.
     fn from_str(word: &str) -> Result<Destination, String> {
-        let url = word.strip_prefix("ssh://").map(|rest| rest.trim_end_matches('/'));
-        let (user, rest) = split_user(url.unwrap_or(word));
+        let word = SshWord::parse(word);
+        let (user, rest) = (word.user, word.endpoint);
         let (name, port) = match rest.parse::<HostAddress>() {
             Ok(name) => (name, None),
             Err(_) if rest.contains('%') => {
@@ -59,7 +60,7 @@ impl FromStr for Destination {
                 (address.host, Some(address.port))
             }
         };
-        let (ssh_port, node_port) = if url.is_some() { (port, None) } else { (None, port) };
+        let (ssh_port, node_port) = if word.is_url { (port, None) } else { (None, port) };
         let settings = HostSettings { user: user.map(str::to_owned), ssh_port, ..HostSettings::default() };
         Ok(Destination { name, node_port, settings })
     }
@@ -81,14 +82,6 @@ impl Destination {
     /// Returns the address of the server, with the host's name as it was typed.
     pub fn server(&self) -> NodeAddress {
         NodeAddress { host: self.name.clone(), port: self.node_port.unwrap_or(DEFAULT_NODE_PORT) }
-    }
-}
-
-/// Splits `USER@HOST`. A user of a directory service has an `@` of its own. `@NAME` is a group.
-pub fn split_user(word: &str) -> (Option<&str>, &str) {
-    match word.rsplit_once('@') {
-        Some((user, name)) if !user.is_empty() => (Some(user), name),
-        _ => (None, word),
     }
 }
 

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 pub use backup_login::offer_logins_to_backups;
 pub use choice::Network;
-pub use destination::{Destination, HostSettings, key_path, read_hosts_file, split_user};
+pub use destination::{Destination, HostSettings, key_path, read_hosts_file};
 use dkc_base::ids::{HostAddress, NodeAddress};
 use dkc_inventory::edit::EditOutcome;
 use dkc_inventory::model::{DEFAULT_USER, Inventory};
@@ -32,6 +32,7 @@ use crate::operation;
 use crate::session::Session;
 use crate::target::{Entity, Resolver};
 use crate::world::World;
+pub use crate::world::ssh_word::split_user;
 
 /// The most users of registered hosts to try. Many failed logins could get this machine banned.
 const REGISTERED_USERS_MAX: usize = 2;

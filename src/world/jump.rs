@@ -11,6 +11,7 @@ use std::time::Duration;
 use dkc_inventory::model::{DEFAULT_SSH_PORT, ssh_name};
 
 use super::ssh_options::{MASTER_TIMEOUT, hop_options};
+use super::ssh_word::SshWord;
 
 /// Maximum number of jump hosts in a chain. A longer chain indicates a cycle in the configuration.
 const HOPS_MAX: usize = 8;
@@ -182,9 +183,11 @@ pub async fn route_to(own: &SshConfig) -> Vec<Hop> {
 impl Hop {
     /// Parses `[USER@]HOST[:PORT]`, optionally prefixed with `ssh://`, and reads that host's configuration.
     async fn parse(word: &str) -> Hop {
-        let (user, host, port) = split_destination(word);
-        let own = SshConfig::of(&host, user.as_deref(), port).await;
-        Hop { user, host, port, own }
+        let word = SshWord::parse(word);
+        let (host, port) = word.host_and_port();
+        let port = port.and_then(|port| port.parse().ok());
+        let own = SshConfig::of(host, word.user, port).await;
+        Hop { user: word.user.map(str::to_owned), host: host.to_owned(), port, own }
     }
 
     /// Returns the name under which the jump host's key is pinned.
@@ -228,23 +231,6 @@ impl Hop {
     }
 }
 
-fn split_destination(word: &str) -> (Option<String>, String, Option<u16>) {
-    let word = word.strip_prefix("ssh://").unwrap_or(word).trim_end_matches('/');
-    let (user, rest) = match word.rsplit_once('@') {
-        Some((user, rest)) => (Some(user.to_owned()), rest),
-        None => (None, word),
-    };
-    let (host, port) = match rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        Some((host, port)) => (host, port.strip_prefix(':')),
-        None => match rest.rsplit_once(':') {
-            // An IPv6 address without brackets has no port.
-            Some((host, port)) if !host.contains(':') => (host, Some(port)),
-            _ => (rest, None),
-        },
-    };
-    (user, host.to_owned(), port.and_then(|port| port.parse().ok()))
-}
-
 /// Returns the `ProxyCommand` option that connects through the jump host with this index.
 pub fn proxy_command(program: &Path, number: usize) -> String {
     let program = program.display().to_string();
@@ -264,7 +250,8 @@ mod tests {
     #[test]
     fn jump_hosts_are_read_as_ssh_reads_them() {
         let check = |word: &str, user: Option<&str>, host: &str, port: Option<u16>| {
-            assert_eq!(split_destination(word), (user.map(str::to_owned), host.to_owned(), port), "{word}");
+            let (split, port) = (SshWord::parse(word), port.map(|port| port.to_string()));
+            assert_eq!((split.user, split.host_and_port()), (user, (host, port.as_deref())), "{word}");
         };
         check("gate", None, "gate", None);
         check("gate:2222", None, "gate", Some(2222));

@@ -29,6 +29,7 @@ mod root_access;
 pub mod salvage;
 pub mod ssh;
 mod ssh_options;
+pub(crate) mod ssh_word;
 
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
