@@ -19,9 +19,12 @@ fn ssh_arguments(store: &Store, name: &str) -> Option<Vec<String>> {
     let details = store.host_details().ok()?.remove(&address).unwrap_or_default().valid_for(host);
     // The inventory admits only fingerprints as pins, so they need no quoting.
     let pins = host.host_key.join("|");
+    let target = details
+        .scoped_address()
+        .unwrap_or_else(|| details.ssh_address.as_ref().unwrap_or(&address).to_string());
     let mut options = vec![
         format!("KnownHostsCommand=/bin/sh -c 'case $0 in {pins}) echo \"$1 $2 $3\";; esac' %f %H %t %K"),
-        format!("HostName={}", details.ssh_address.as_ref().unwrap_or(&address)),
+        format!("HostName={}", target.replace('%', "%%")),
         "LogLevel=ERROR".into(),
         "ControlPath=none".into(),
     ];

@@ -9,6 +9,7 @@ use dkc_base::saved_text;
 
 use crate::error::{CommandError, codes};
 use crate::host_range;
+use crate::observe::addresses::is_link_local;
 use crate::world::ssh_word::SshWord;
 
 const FILE_MAX_BYTES: usize = 1 << 20;
@@ -29,6 +30,8 @@ pub struct HostSettings {
     pub ssh_key: Option<PathBuf>,
     /// Where SSH connects, if neither the name nor ssh's configuration says so.
     pub ssh_address: Option<HostAddress>,
+    /// The interface of this machine that leads to a link-local address.
+    pub interface: Option<String>,
     /// The address for the host's peers.
     pub address: Option<HostAddress>,
     pub zone: Option<String>,
@@ -47,23 +50,37 @@ impl FromStr for Destination {
     /// Parses `[USER@]HOST[:NODE_PORT]` or `ssh://[USER@]HOST[:SSH_PORT]`.
     fn from_str(word: &str) -> Result<Destination, String> {
         let word = SshWord::parse(word);
-        let (user, rest) = (word.user, word.endpoint);
+        let interface = word.host_and_port().0.split_once('%').map(|(_, interface)| interface.to_owned());
+        let rest = match &interface {
+            Some(interface) => word.endpoint.replacen(&format!("%{interface}"), "", 1),
+            None => word.endpoint.to_owned(),
+        };
         let (name, port) = match rest.parse::<HostAddress>() {
             Ok(name) => (name, None),
-            Err(_) if rest.contains('%') => {
-                return Err(format!(
-                    "'{rest}' is valid on one link only; make it the HostName of an alias in ~/.ssh/config"
-                ));
-            }
             Err(_) => {
                 let address = rest.parse::<NodeAddress>().map_err(|error| error.to_string())?;
                 (address.host, Some(address.port))
             }
         };
+        if interface.as_deref().is_some_and(|interface| !is_scope_of(&name, interface)) {
+            return Err(format!("'{}' is not a link-local address such as fe80::1%eth0", word.endpoint));
+        }
         let (ssh_port, node_port) = if word.is_url { (port, None) } else { (None, port) };
-        let settings = HostSettings { user: user.map(str::to_owned), ssh_port, ..HostSettings::default() };
+        let settings = HostSettings {
+            user: word.user.map(str::to_owned),
+            ssh_port,
+            interface,
+            ..HostSettings::default()
+        };
         Ok(Destination { name, node_port, settings })
     }
+}
+
+/// Returns whether `interface` may follow the address after a `%`.
+fn is_scope_of(address: &HostAddress, interface: &str) -> bool {
+    address.ip().is_some_and(|ip| ip.is_ipv6() && is_link_local(ip))
+        && !interface.is_empty()
+        && interface.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }
 
 impl From<HostAddress> for Destination {
@@ -185,13 +202,24 @@ mod tests {
             ("ann@corp.example@db1", (Some("ann@corp.example"), "db1", None, None)),
             ("ssh://ann@db1:2222/", (Some("ann"), "db1", Some(2222), None)),
             ("ann@fd00::1", (Some("ann"), "fd00::1", None, None)),
+            ("ssh://[fe80::1%eth0]:2222", (None, "fe80::1", Some(2222), None)),
             ("ssh://[fd00::1]:2222", (None, "fd00::1", Some(2222), None)),
         ] {
             let Destination { name, node_port, settings } = word.parse().unwrap();
             assert_eq!((settings.user.as_deref(), name.as_str(), settings.ssh_port, node_port), wanted);
         }
-        assert!("fe80::1%eth0".parse::<Destination>().unwrap_err().contains("on one link only"));
-        for word in ["", "@group", "ann@", "-oProxyCommand=x", "ssh://db1/dir", "db1:0"] {
+        assert_eq!("fe80::1%eth0".parse::<Destination>().unwrap().settings.interface.unwrap(), "eth0");
+        for word in [
+            "",
+            "@group",
+            "ann@",
+            "-oProxyCommand=x",
+            "ssh://db1/dir",
+            "db1:0",
+            "db1%eth0",
+            "fe80::1%",
+            "fe80::1%a b",
+        ] {
             assert!(word.parse::<Destination>().is_err(), "{word}");
         }
     }

@@ -31,8 +31,8 @@ use crate::observe::{self, WIDTH};
 use crate::operation;
 use crate::session::Session;
 use crate::target::{Entity, Resolver};
-use crate::world::World;
 pub use crate::world::ssh_word::split_user;
+use crate::world::{HostDetails, World};
 
 /// The most users of registered hosts to try. Many failed logins could get this machine banned.
 const REGISTERED_USERS_MAX: usize = 2;
@@ -68,6 +68,7 @@ impl NewHosts {
         if let Some(Entity::Host(address)) = Resolver::new(&self.inventory, None).host(wanted.name.as_str())
             && let Some(host) = self.inventory.host(&address)
             && wanted.settings.ssh_port.is_none_or(|port| port == host.port)
+            && wanted.settings.interface.is_none()
         {
             return Ok(self.registered(session, address, &wanted.settings));
         }
@@ -76,9 +77,10 @@ impl NewHosts {
         wanted.settings.ssh_key = wanted.settings.ssh_key.or_else(|| keys.find(|file| file.is_file()));
         let mut new = Newcomer::new(wanted, is_server)?;
         let registered = self.inventory.hosts.iter().find(|(address, host)| {
-            let ssh_address = session.host_details(address).valid_for(host).ssh_address;
+            let HostDetails { ssh_address, interface, .. } = session.host_details(address).valid_for(host);
             **address == new.address
                 || (ssh_address.as_ref().unwrap_or(address), host.port) == (&new.ssh_address, new.entry.port)
+                    && interface == new.wanted.settings.interface
         });
         if let Some((address, _)) = registered {
             return Ok(self.registered(session, address.clone(), &given));

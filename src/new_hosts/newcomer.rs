@@ -65,11 +65,14 @@ impl Newcomer {
         let (name, address, contact) = (wanted.name.clone(), ssh_address.clone(), Contact::Untried);
         let mut new =
             Newcomer { wanted, name, ssh_address, address, entry, is_server, configured_user, contact };
-        // Several hosts may be behind the ports of one address, so that address cannot name any of them yet.
-        if new.entry.port != DEFAULT_SSH_PORT {
+        // One address may lead to several hosts, by port or by interface, so it cannot name any of them yet.
+        let port = (new.entry.port != DEFAULT_SSH_PORT).then(|| new.entry.port.to_string());
+        let suffix =
+            String::from_iter(given.interface.into_iter().chain(port).map(|part| format!("-{part}")));
+        if !suffix.is_empty() {
             if new.name == new.ssh_address {
-                let with_port = format!("{}-{}", new.name.as_str().replace(':', "_"), new.entry.port);
-                new.name = with_port.parse().unwrap_or(new.name);
+                let distinct = new.name.as_str().replace(':', "_") + &suffix;
+                new.name = distinct.parse().unwrap_or(new.name);
             }
             new.address = new.name.clone();
         }
@@ -88,6 +91,7 @@ impl Newcomer {
         HostDetails {
             name: ssh_address.as_ref().and(self.entry.ssh_alias.clone()),
             ssh_address,
+            interface: self.wanted.settings.interface.clone(),
             identity_file: self.wanted.settings.ssh_key.clone(),
             machine: self.open().and_then(|(_, survey)| survey.machine.clone()),
         }

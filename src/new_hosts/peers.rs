@@ -15,6 +15,7 @@ use super::choice::{self, Network, Options, host_address};
 use super::newcomer::Newcomer;
 use super::survey::{self, Survey};
 use crate::error::{CommandError, codes, remedy};
+use crate::observe::addresses::is_link_local;
 use crate::observe::{self, WIDTH};
 use crate::world::{Host, World};
 
@@ -140,7 +141,10 @@ async fn options_of(host: Open<'_>, peer: &Host) -> Options {
 }
 
 async fn options_with_name((new, host, survey): Open<'_>, peer: &Host, name: HostAddress) -> Options {
-    let is_own = |ip: &IpAddr| survey.addresses.contains(ip) && !ip.is_loopback();
+    let is_own = |ip: &IpAddr| {
+        // A peer cannot connect to a link-local IPv6 address without naming an interface.
+        survey.addresses.contains(ip) && !(ip.is_loopback() || ip.is_ipv6() && is_link_local(*ip))
+    };
     let seen = if name.ip().is_none() { survey::resolve_on(peer, &name).await } else { None };
     // Debian gives a host's own name a loopback address, which says nothing about its peers.
     let is_own_view = peer.address() == host.address();

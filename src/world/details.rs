@@ -15,6 +15,9 @@ pub(crate) struct HostDetails {
     /// Where SSH connects, if the host's peers use another address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssh_address: Option<HostAddress>,
+    /// The interface of this machine that leads to a link-local `ssh_address`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interface: Option<String>,
     /// A private key on this machine, as for `ssh -i`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub identity_file: Option<PathBuf>,
@@ -24,8 +27,17 @@ pub(crate) struct HostDetails {
 }
 
 impl HostDetails {
+    /// Returns a link-local SSH address with its interface, such as `fe80::1%eth0`.
+    pub fn scoped_address(&self) -> Option<String> {
+        Some(format!("{}%{}", self.ssh_address.as_ref()?, self.interface.as_ref()?))
+    }
+
     /// Drops an SSH address that belongs to an earlier host with the same peer address.
     pub fn valid_for(self, host: &model::Host) -> HostDetails {
-        if self.name == host.ssh_alias { self } else { HostDetails { name: None, ssh_address: None, ..self } }
+        if self.name == host.ssh_alias {
+            self
+        } else {
+            HostDetails { name: None, ssh_address: None, interface: None, ..self }
+        }
     }
 }

@@ -127,6 +127,9 @@ pub(super) async fn has_known_authority(login: &Login, port: u16) -> bool {
 /// SSH address, because the operator updates the alias when a public address changes.
 pub(super) async fn configuration(login: &Login, port: u16) -> SshConfig {
     let (user, port) = (Some(login.user.as_str()), non_default_port(port));
+    if let Some(address) = login.details.scoped_address() {
+        return SshConfig::of(&address, user, port).await;
+    }
     let name = login.alias.as_ref().unwrap_or(&login.address);
     let own = SshConfig::of(name.as_str(), user, port).await;
     match &login.details.ssh_address {

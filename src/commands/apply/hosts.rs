@@ -64,6 +64,7 @@ pub async fn resolve(
             user: login.user.or(in_name.user),
             ssh_port: login.port.or(in_name.ssh_port),
             ssh_key,
+            interface: in_name.interface,
             ssh_address: alias.as_ref().map(|_| login.ssh_address.unwrap_or(name.clone())),
             address: alias.as_ref().map(|_| name.clone()),
             host_key: entry.host_key,

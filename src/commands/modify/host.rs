@@ -108,6 +108,7 @@ pub fn run(session: &mut Session, args: Args, ssh: SshArgs) -> Result<(), Comman
                 // An earlier public address may lead to another host now, so it must not stay as the name.
                 host.ssh_alias.take_if(|name| name.ip().is_some());
                 details.ssh_address = Some(ssh_address.clone()).filter(|item| item != address);
+                details.interface = None;
                 host.ssh_alias = host.ssh_alias.take().or(details.ssh_address.clone());
                 details.name = details.ssh_address.as_ref().and(host.ssh_alias.clone());
             }
