@@ -113,8 +113,9 @@ async fn named_hosts(session: &mut Session, args: &Args, added: &Added) -> Resul
         (settings.ssh_key, settings.data_dir) = (ssh_key.clone(), args.data_dir.clone());
         settings.accept_new = args.accept_new;
         settings.may_have_nodes = true;
-        hosts.push(new.add(session, host, false)?);
+        hosts.push(host);
     }
+    let hosts = new.add(session, hosts, |_| false)?;
     new.meet(session, "fetch").await?;
     let addresses = hosts.iter().map(|host| new.address(host)).collect();
     let mut named = NamedHosts { inventory: new.edit(&saved).inventory, addresses };

@@ -285,16 +285,17 @@ impl LaunchHosts {
             (selected_hosts(&inventory, from)?, selected_hosts(&inventory, &args.slaves)?)
         };
         let mut new = NewHosts::new(&inventory, Vec::new(), options.network());
-        let mut add_all = |hosts, is_server| -> Result<Vec<HostRef>, CommandError> {
-            let add = |host: Destination| {
+        let mut add_all = |hosts, is_server: bool| -> Result<Vec<HostRef>, CommandError> {
+            let with_port = |host: Destination| {
                 match host.node_port {
                 Some(port) => Err(CommandError::usage(format!("'{}' is not a host", host.server())).cause(format!(
                     "name the hosts without ports; --port {port} sets the servers' port, and --ssh-port {port} sets sshd's"
                 ))),
-                None => new.add(session, Destination { node_port: Some(args.port), ..host }, is_server),
+                None => Ok(Destination { node_port: Some(args.port), ..host }),
             }
             };
-            options.applied_to_all(hosts).into_iter().map(add).collect()
+            let hosts = options.applied_to_all(hosts).into_iter().map(with_port);
+            new.add(session, hosts.collect::<Result<_, _>>()?, |_| is_server)
         };
         let (servers, slaves) = (add_all(servers, true)?, add_all(slaves, false)?);
         Ok(LaunchHosts { new, servers, slaves, are_named, has_choice })

@@ -96,6 +96,11 @@ impl From<NodeAddress> for Destination {
 }
 
 impl Destination {
+    /// Returns the name that ssh looks up in its configuration.
+    pub(super) fn ssh_name(&self) -> &HostAddress {
+        self.settings.ssh_address.as_ref().unwrap_or(&self.name)
+    }
+
     /// Returns the address of the server, with the host's name as it was typed.
     pub fn server(&self) -> NodeAddress {
         NodeAddress { host: self.name.clone(), port: self.node_port.unwrap_or(DEFAULT_NODE_PORT) }

@@ -31,6 +31,7 @@ use crate::observe::{self, WIDTH};
 use crate::operation;
 use crate::session::Session;
 use crate::target::{Entity, Resolver};
+use crate::world::names::SshAlias;
 pub use crate::world::ssh_word::split_user;
 use crate::world::{HostDetails, World};
 
@@ -58,24 +59,45 @@ impl NewHosts {
         NewHosts { inventory: inventory.clone(), members, network, hosts: Vec::new() }
     }
 
-    /// Finds a host in the inventory, or else notes it as new. It does not connect.
+    /// Finds each host in the inventory, or else notes it as new. It does not connect.
     pub fn add(
         &mut self,
         session: &Session,
+        hosts: Vec<Destination>,
+        is_server: impl Fn(&Destination) -> bool,
+    ) -> Result<Vec<HostRef>, CommandError> {
+        let unknown = hosts.iter().filter(|host| self.find_by_name(host).is_none());
+        let configs = SshAlias::of_each(unknown.map(Destination::ssh_name));
+        let add = |host: Destination| {
+            let (config, is_server) = (configs.get(host.ssh_name()), is_server(&host));
+            self.add_one(session, host, config, is_server)
+        };
+        hosts.into_iter().map(add).collect()
+    }
+
+    fn find_by_name(&self, Destination { name, settings, .. }: &Destination) -> Option<HostAddress> {
+        let Entity::Host(address) = Resolver::new(&self.inventory, None).host(name.as_str())? else {
+            return None;
+        };
+        let port = self.inventory.host(&address)?.port;
+        (settings.ssh_port.is_none_or(|wanted| wanted == port) && settings.interface.is_none())
+            .then_some(address)
+    }
+
+    fn add_one(
+        &mut self,
+        session: &Session,
         mut wanted: Destination,
+        config: Option<&SshAlias>,
         is_server: bool,
     ) -> Result<HostRef, CommandError> {
-        if let Some(Entity::Host(address)) = Resolver::new(&self.inventory, None).host(wanted.name.as_str())
-            && let Some(host) = self.inventory.host(&address)
-            && wanted.settings.ssh_port.is_none_or(|port| port == host.port)
-            && wanted.settings.interface.is_none()
-        {
+        if let Some(address) = self.find_by_name(&wanted) {
             return Ok(self.registered(session, address, &wanted.settings));
         }
         let given = wanted.settings.clone();
         let mut keys = self.members.iter().filter_map(|member| session.host_details(member).identity_file);
         wanted.settings.ssh_key = wanted.settings.ssh_key.or_else(|| keys.find(|file| file.is_file()));
-        let mut new = Newcomer::new(wanted, is_server)?;
+        let mut new = Newcomer::new(wanted, config, is_server)?;
         let registered = self.inventory.hosts.iter().find(|(address, host)| {
             let HostDetails { ssh_address, interface, .. } = session.host_details(address).valid_for(host);
             **address == new.address
@@ -133,8 +155,7 @@ impl NewHosts {
         servers: &[Destination],
         add_servers: impl Fn(&Inventory, Vec<NodeAddress>) -> Result<EditOutcome, CommandError>,
     ) -> Result<(EditOutcome, Vec<NodeAddress>), CommandError> {
-        let named = servers.iter().map(|server| self.add(session, server.clone(), true));
-        let named = named.collect::<Result<Vec<_>, _>>()?;
+        let named = self.add(session, servers.to_vec(), |_| true)?;
         let make_edit = |hosts: &NewHosts| {
             let address = |(host, server): (_, &Destination)| NodeAddress {
                 host: hosts.address(host),

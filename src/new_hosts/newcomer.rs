@@ -41,14 +41,16 @@ pub enum Contact {
 }
 
 impl Newcomer {
-    /// Reads ssh's configuration for the host, without connecting.
-    pub fn new(wanted: Destination, is_server: bool) -> Result<Newcomer, CommandError> {
+    /// Combines the operator's settings with ssh's configuration, without connecting.
+    pub fn new(
+        wanted: Destination,
+        config: Option<&SshAlias>,
+        is_server: bool,
+    ) -> Result<Newcomer, CommandError> {
         let given = wanted.settings.clone();
-        let target = given.ssh_address.as_ref().unwrap_or(&wanted.name);
-        let config = SshAlias::settings(target);
-        let host_name = config.as_ref().and_then(|config| config.host_name.parse().ok());
-        let ssh_address = host_name.unwrap_or_else(|| target.clone());
-        let configured_user = config.as_ref().and_then(|config| config.user.clone());
+        let host_name = config.and_then(|config| config.host_name.parse().ok());
+        let ssh_address = host_name.unwrap_or_else(|| wanted.ssh_name().clone());
+        let configured_user = config.and_then(|config| config.user.clone());
         let request = RegisterHosts {
             hosts: vec![ssh_address.clone()],
             user: given.user.or(configured_user.clone()),

@@ -2,7 +2,7 @@
 //!
 //! The shell can log in to a name that only `~/.ssh/config` knows, but no node can connect to it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -21,6 +21,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The user that ssh reports if the operator's configuration sets none.
 const NO_USER: &str = "dkc.no-user";
+/// The most `ssh -G` processes that run at the same time.
+const CONCURRENT_READS_MAX: usize = 8;
 const SYSTEM_CONFIG: &str = "/etc/ssh/ssh_config";
 
 const UNKNOWN_NAMES: &str = include_str!("scripts/unknown_names.sh");
@@ -58,8 +60,8 @@ pub fn with_alias_users(mut edited: EditOutcome) -> EditOutcome {
     let new = edited.inventory.hosts.iter().filter(|(name, host)| {
         !edited.before.hosts.contains_key(*name) && !host.local && host.user == DEFAULT_USER
     });
-    let users = new.filter_map(|(name, _)| Some((name.clone(), SshAlias::lookup(name)?.user?)));
-    for (name, user) in Vec::from_iter(users) {
+    let aliases = read_each(new.map(|(name, _)| name), SshAlias::lookup);
+    for (name, user) in aliases.into_iter().filter_map(|(name, alias)| Some((name, alias.user?))) {
         let line = edit::new_host_line(&name, &user) + ", from ~/.ssh/config";
         let request = ModifyHost { hosts: vec![name.clone()], user: Change::Set(user), ..Default::default() };
         // The edit refuses a user name that the inventory cannot store. The default user then stays.
@@ -82,12 +84,16 @@ pub(crate) struct SshAlias {
 impl SshAlias {
     /// Returns `None` unless the configuration gives the name another `HostName`.
     fn lookup(name: &HostAddress) -> Option<SshAlias> {
-        let settings = SshAlias::settings(name).filter(|_| name.ip().is_none())?;
+        let settings = Some(name).filter(|name| name.ip().is_none()).and_then(SshAlias::settings)?;
         Some(settings).filter(|item| !item.host_name.eq_ignore_ascii_case(name.as_str()))
     }
 
-    /// Returns `None` if ssh gives no answer.
-    pub fn settings(name: &HostAddress) -> Option<SshAlias> {
+    /// Leaves out a name about which ssh gives no answer.
+    pub fn of_each<'a>(names: impl Iterator<Item = &'a HostAddress>) -> BTreeMap<HostAddress, SshAlias> {
+        read_each(names, SshAlias::settings)
+    }
+
+    fn settings(name: &HostAddress) -> Option<SshAlias> {
         let own = dkc_platform::names::home().map(|home| home.join(".ssh/config"));
         let files = own.into_iter().chain([SYSTEM_CONFIG.into()]).filter(|file| file.is_file());
         let includes = String::from_iter(files.map(|file| format!("Include \"{}\"\n", file.display())));
@@ -100,6 +106,25 @@ impl SshAlias {
         let port = value("port ").and_then(|port| port.parse().ok());
         Some(SshAlias { host_name: value("hostname ")?.to_owned(), user, port })
     }
+}
+
+/// Reads the names concurrently, because a `Match exec` line or a name lookup can make each one slow.
+fn read_each<'a>(
+    names: impl Iterator<Item = &'a HostAddress>,
+    read: fn(&HostAddress) -> Option<SshAlias>,
+) -> BTreeMap<HostAddress, SshAlias> {
+    let names = Vec::from_iter(names);
+    let found = parking_lot::Mutex::new(BTreeMap::new());
+    std::thread::scope(|scope| {
+        for share in names.chunks(names.len().div_ceil(CONCURRENT_READS_MAX).max(1)) {
+            scope.spawn(|| {
+                let settings =
+                    Vec::from_iter(share.iter().filter_map(|&name| Some((name.clone(), read(name)?))));
+                found.lock().extend(settings);
+            });
+        }
+    });
+    found.into_inner()
 }
 
 /// Returns the settings that ssh derives from `config` for this name. ssh does not connect to the host.

@@ -51,7 +51,7 @@ pub async fn resolve(
     let described = spec::spec_hosts(&inventory, spec)?.inventory;
     let members = inventory.members_of(&spec.cluster).iter().map(|server| server.address.host.clone());
     let mut hosts = NewHosts::new(&inventory, members.collect(), Network::Working);
-    let mut named = Vec::new();
+    let (mut names, mut wanted) = (Vec::new(), Vec::new());
     for name in spec.node_hosts().into_iter().filter(|name| inventory.host(name).is_none()) {
         let Some(entry) = described.hosts.get(&name).filter(|host| !host.local).cloned() else { continue };
         let (login, in_name) = (spec.login_of(&name), logins.remove(&name).unwrap_or_default());
@@ -74,9 +74,11 @@ pub async fn resolve(
             ..HostSettings::default()
         };
         let node_port = spec.servers.iter().find(|server| server.host == name).map(|server| server.port);
-        let host = Destination { name: alias.unwrap_or(name.clone()), node_port, settings };
-        named.push((name, hosts.add(session, host, node_port.is_some())?));
+        wanted.push(Destination { name: alias.unwrap_or(name.clone()), node_port, settings });
+        names.push(name);
     }
+    let named =
+        Vec::from_iter(names.into_iter().zip(hosts.add(session, wanted, |host| host.node_port.is_some())?));
     hosts.log_in(session, &session.world).await;
     // The plan decides about a host that is down, because `--allow-silent` may apply.
     for (address, view) in hosts.take_silent() {

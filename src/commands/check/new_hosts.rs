@@ -59,13 +59,12 @@ impl UnregisteredHosts {
         }
         named.extend(listed.into_iter().map(|host| (host, None)));
         let (mut hosts, mut added) = (NewHosts::new(inventory, Vec::new(), options.network()), Vec::new());
-        for (index, (host, unknown)) in named.into_iter().enumerate() {
-            let user = host.settings.user.clone();
-            let host = hosts.add(session, options.applied_to(host, index), true)?;
+        let wanted = options.applied_to_all(named.iter().map(|(host, _)| host.clone()).collect());
+        for (host, (typed, unknown)) in hosts.add(session, wanted, |_| true)?.into_iter().zip(named) {
             if let HostRef::Registered(address) = &host
                 && let Some(registered) = inventory.host(address)
             {
-                refuse_other_user(address, &registered, user.as_deref())?;
+                refuse_other_user(address, &registered, typed.settings.user.as_deref())?;
             }
             added.push((host, unknown));
         }
