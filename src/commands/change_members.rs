@@ -50,6 +50,8 @@ pub struct PreparedChange {
     pub reshape: RebalanceEstimate,
     pub inventory: Inventory,
     pub observed: ObservedState,
+    /// The addresses that were found for the joining servers.
+    pub(super) joining: Vec<NodeAddress>,
     /// The inventory edit that is saved before the first step.
     edited: EditOutcome,
 }
@@ -72,7 +74,7 @@ pub async fn run(
     wanted: MemberChanges,
     options: &MemberChangeArgs,
 ) -> Result<(), CommandError> {
-    if options.stage { stage(session, verb, &wanted) } else { apply(session, verb, &wanted).await }
+    if options.stage { stage(session, verb, &wanted).await } else { apply(session, verb, &wanted).await }
 }
 
 /// Plans the change and carries it out.
@@ -112,7 +114,7 @@ pub async fn prepare(
     plan.verify_if_empty((&inventory, &observed), &joining, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());
-    Ok(PreparedChange { plan, reshape, inventory, observed, edited })
+    Ok(PreparedChange { plan, reshape, inventory, observed, joining: addresses, edited })
 }
 
 /// Returns the edit that adds the joining servers with their hosts, and the servers' addresses.
@@ -130,14 +132,25 @@ async fn add_members(
     members.sort_by_key(|server| wanted.leave.contains(&server.number));
     let members = members.iter().map(|server| server.address.host.clone()).collect();
     let add = |inventory: &Inventory, addresses: Vec<NodeAddress>| {
-        if let ([number], [address]) = (&wanted.leave[..], &addresses[..]) {
-            plan::check_replacement(inventory, name, *number, address).map_err(operation::refused(verb))?;
-        }
-        Ok(edit::add_members(inventory, name, &addresses, &mut Uuid::new_v4)?)
+        with_servers(inventory, verb, wanted, &addresses)
     };
     NewHosts::new(&before, members, wanted.network)
         .edit_with_servers(session, verb, &wanted.joining, add)
         .await
+}
+
+/// Returns the edit that adds servers at these addresses.
+fn with_servers(
+    inventory: &Inventory,
+    verb: &str,
+    wanted: &MemberChanges,
+    addresses: &[NodeAddress],
+) -> Result<EditOutcome, CommandError> {
+    if let ([number], [address]) = (&wanted.leave[..], addresses) {
+        plan::check_replacement(inventory, &wanted.cluster, *number, address)
+            .map_err(operation::refused(verb))?;
+    }
+    Ok(edit::add_members(inventory, &wanted.cluster, addresses, &mut Uuid::new_v4)?)
 }
 
 /// Observes the hosts of a cluster, including its new members.
@@ -205,22 +218,45 @@ pub(super) async fn carry_out_and_summarise(
     Ok(())
 }
 
-fn stage(session: &mut Session, verb: &str, wanted: &MemberChanges) -> Result<(), CommandError> {
+/// Finds the logins and addresses of the joining servers, and registers only their hosts.
+async fn register_hosts(
+    session: &mut Session,
+    verb: &str,
+    wanted: &MemberChanges,
+) -> Result<Vec<NodeAddress>, CommandError> {
+    let (EditOutcome { before, inventory, .. }, addresses) = add_members(session, verb, wanted).await?;
+    let new =
+        Vec::from_iter(inventory.hosts.keys().filter(|host| !before.hosts.contains_key(*host)).cloned());
+    if session.settings.dry_run || new.is_empty() {
+        return Ok(addresses);
+    }
+    session.edit(|present| {
+        let mut added = EditOutcome::nothing(present);
+        for address in new.iter().filter(|address| !present.hosts.contains_key(*address)) {
+            let host = &inventory.hosts[address];
+            added.inventory.hosts.insert(address.clone(), host.clone());
+            added.lines.push(edit::new_host_line(address, &host.user));
+        }
+        Ok(EditOutcome::nothing(present).and(added))
+    })?;
+    // This pins the keys that the operator has just accepted.
+    operation::observe(session, new).await?;
+    Ok(addresses)
+}
+
+async fn stage(session: &mut Session, verb: &str, wanted: &MemberChanges) -> Result<(), CommandError> {
     let name = &wanted.cluster;
     let inventory = session.inventory()?;
     // Only names are checked now. `plan show` and `plan apply` check whether the ring allows the change.
     let target = Target::Servers { cluster: name.clone(), numbers: wanted.leave.clone() };
     target.nodes(&inventory).map_err(operation::refused(verb))?;
     let has_login = |host: &Destination| host.settings != HostSettings::default();
+    let mut joining = Vec::from_iter(wanted.joining.iter().map(Destination::server));
+    // A staged change has only names, so the inventory must keep any other settings.
     if wanted.joining.iter().any(has_login) || wanted.network != Network::default() {
-        return Err(CommandError::usage(
-            "a staged change keeps only the names of new hosts, and not their settings",
-        )
-        .next("register the hosts first, and stage them by their names: help register host"));
-    }
-    let joining = Vec::from_iter(wanted.joining.iter().map(Destination::server));
-    if !joining.is_empty() {
-        edit::add_members(&inventory, name, &joining, &mut Uuid::new_v4)?;
+        joining = register_hosts(session, verb, wanted).await?;
+    } else if !joining.is_empty() {
+        with_servers(&inventory, verb, wanted, &joining)?;
     }
     if session.settings.dry_run {
         session.ui.say("would be staged; nothing changed");

@@ -136,7 +136,7 @@ async fn show(session: &mut Session, target: &TargetArgs) -> Result<(), CommandE
     if let Some(listing) = ring_comparison(&prepared, &cluster, &staged) {
         session.show(Format::Table, &listing);
     }
-    session.ui.say(session.plan_text(&prepared.plan).trim_end());
+    session.ui.say(session.plan_text_for(&prepared.inventory, &prepared.plan).trim_end());
     session.ui.say(&format!("apply it with: plan apply {} -n {cluster}", staged.version));
     Ok(())
 }
@@ -211,7 +211,8 @@ fn ring_comparison(
     let now = Assignment::from(&facts.view.ring);
     let mut listing = Listing::new(&["No.", "address", "change", "before", "after"]);
     for server in servers {
-        let change = match (staged.come.contains(&server.address), staged.leave.contains(&server.number)) {
+        let change = match (prepared.joining.contains(&server.address), staged.leave.contains(&server.number))
+        {
             (true, _) => "joins",
             (_, true) => "leaves",
             _ => "stays",

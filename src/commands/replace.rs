@@ -1,13 +1,11 @@
 //! `replace` swaps a member for a new server. The old member may be running, stopped or lost.
 
 use dkc_base::ids::{MemberNo, NodeAddress};
-use dkc_inventory::plan;
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
 use super::launch::hosts::{NewHostArgs, server_address, typed_servers};
 use crate::arguments::{Added, OptionalCluster};
 use crate::error::CommandError;
-use crate::operation;
 use crate::session::Session;
 use crate::syntax::{Context, Outline, Shape, Syntax, slots};
 
@@ -45,8 +43,6 @@ fn syntax() -> Syntax {
 
 pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
-    plan::check_replacement(&session.inventory()?, &cluster, args.no, &args.address)
-        .map_err(operation::refused("replace"))?;
     let options = added.get::<NewHostArgs>()?;
     let wanted = MemberChanges {
         joining: options.applied_to_all(typed_servers(added, "address")?),

@@ -104,6 +104,11 @@ fn further_hosts_get_the_login_of_the_cluster_or_of_their_alias(lab: &Lab) {
         assert!(seen.contains("c0-1: install, start") && seen.contains("10.77.0.12"), "{line}: {seen}");
         shell.line("quit").ends();
     }
+    lab.dkc("grow -n c0 cloud-user@h2 --accept-new --stage")
+        .ok()
+        .says("grow by 10.77.0.12:8020")
+        .says("pinned host key");
+    lab.dkc("plan show").ok().says("joins");
 }
 
 /// Takes the README's cluster through the rest of its life. It has servers on h1, h3 and h5, and a slave on
