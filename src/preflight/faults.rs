@@ -41,7 +41,7 @@ pub fn of_addresses(survey: &Survey, saved: &Inventory, servers: &BTreeSet<NodeA
             format!("{ip} is on no interface of {host}, so its server is reachable only through NAT");
         let mut advice = format!("use an address that the host has ({})", listed(own));
         if let Some(first) = own.first().filter(|_| saved.hosts.contains_key(host)) {
-            advice += &format!(": modify host {host} --address {first}");
+            advice += &format!(": modify host {host} --address {first} --ssh-address {host}");
         }
         Some(Fault { kind: Kind::ForeignAddress, hosts: vec![host.clone()], message, advice })
     };

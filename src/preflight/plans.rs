@@ -68,7 +68,13 @@ pub async fn check_plan(
         }
         let (refusing, others) = addition.check(session, &saved).await;
         refusals.extend(refusing);
-        plan.impact.extend(others.into_iter().map(|fault| fault.message));
+        plan.impact.extend(others.into_iter().map(|fault| match fault.kind {
+            // `register host` does not connect, so this is the first chance to recommend an address.
+            Kind::ForeignAddress if saved.hosts.contains_key(&fault.hosts[0]) => {
+                format!("{}; to avoid that, {}", fault.message, fault.advice)
+            }
+            _ => fault.message,
+        }));
     }
     if refusals.is_empty() { Ok(()) } else { Err(refusal(plan, &refusals)) }
 }

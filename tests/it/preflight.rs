@@ -48,7 +48,10 @@ fn faults_of_hosts_and_links_are_named_before_anything_is_installed() {
     lab.dkc("register pair --id 0 --listen 127.0.0.1:11211").ok();
     lab.sh("h1", "cp /etc/hosts /tmp/hosts; echo 10.77.0.99 h1 > /etc/hosts").ok();
     let foreign = "10.77.0.99 is on no interface of h1";
-    lab.dkc("deploy --dry-run").ok().says(foreign);
+    lab.dkc("deploy --dry-run")
+        .ok()
+        .says(foreign)
+        .says("modify host h1 --address 10.77.0.11 --ssh-address h1");
     with_rule(&lab, "h1", REJECT, || refuses("deploy --yes", foreign));
     lab.dkc("check host h1").says(foreign);
     lab.sh("h1", "cat /tmp/hosts > /etc/hosts").ok();
