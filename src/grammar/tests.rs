@@ -293,3 +293,11 @@ proptest! {
         prop_assert_eq!(assist::roles(&line, &CONTEXT).len(), line.len());
     }
 }
+
+#[test]
+fn a_script_takes_no_description_of_a_pair_for_hosts() {
+    let script = Context { is_script: true, ..context(false) };
+    assert!(parse_result("add memcached proxy", &script).starts_with("! 'memcached' has a meaning"));
+    assert_eq!(parse_result("add host redis", &script), "register host redis");
+    assert_eq!(parse_result("register host redis proxy", &script), "register host redis proxy");
+}

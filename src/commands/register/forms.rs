@@ -23,13 +23,19 @@ pub fn implied_noun(clues: &Clues, context: &Context) -> Implied {
     }
 }
 
-/// Refuses to take a noun or a protocol for a new host. Scripts and the full form keep their meaning.
+/// Refuses to take a noun or a protocol for a new host. The full form keeps its meaning. A script
+/// may rely on one such name, but a protocol with a noun, as in `add memcached proxy`, describes a pair.
 pub fn host(outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     let is_own = |word: &str| {
         (spellings::noun(word).is_some() || has(PROTOCOLS, &word.to_lowercase()))
             && !context.resolver().is_name(word)
     };
-    if !context.is_script
+    let is_protocol = |word: &str| has(PROTOCOLS, &word.to_lowercase());
+    let describes_pair = outline
+        .bare
+        .windows(2)
+        .any(|two| is_protocol(&two[0]) && !is_protocol(&two[1]) && two.iter().all(|word| is_own(word)));
+    if (!context.is_script || describes_pair)
         && let Some(word) = outline.bare.iter().find(|word| is_own(word.as_str()))
     {
         let message = format!("'{word}' has a meaning in dkc; if it is a host, type register host {word}");
