@@ -3,6 +3,7 @@
 
 pub mod create;
 mod follow;
+pub(super) mod forms;
 mod history;
 mod key;
 mod latest;
@@ -69,7 +70,7 @@ pub enum Args {
         at: Location,
     },
     /// Show the details of a backup
-    #[command(add = Syntax::new().main("from", Shape::Path))]
+    #[command(add = Syntax::new().main("from", Shape::Path).prepare(forms::existing))]
     Show(ExistingBackupArgs),
     /// Read a whole backup, and check its checksums and that every record can be restored
     #[command(
@@ -77,7 +78,7 @@ pub enum Args {
                       CLUSTER.changes names the changes of a continuous backup, without its base backups.\n\n\
                       EXAMPLES\n  backup verify before-upgrade\n  backup verify nightly --from /mnt/backups --identity key.txt\n  backup verify c0.changes"
     )]
-    #[command(add = Syntax::new().main("from", Shape::Path))]
+    #[command(add = Syntax::new().main("from", Shape::Path).prepare(forms::existing))]
     Verify(VerifyArgs),
     /// Delete a backup, or the changes of a continuous backup (CLUSTER.changes)
     #[command(add = delete_syntax())]

@@ -102,7 +102,7 @@ fn syntax() -> Syntax {
         .main("from", Shape::Path)
         .main("name", Shape::Name)
         .main("backup", Shape::Name)
-        .prepare(|outline, context| Ok(vec![outline.without_noun("backup", context)]))
+        .prepare(super::backup::forms::to_restore)
         .listing("BACKUP", "backup list")
         .instead(&[Kind::Server, Kind::Host], "help accidents")
         .cannot("rename", "rename a cluster; restore its backup under a new name")

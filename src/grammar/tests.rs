@@ -301,3 +301,22 @@ fn a_script_takes_no_description_of_a_pair_for_hosts() {
     assert_eq!(parse_result("add host redis", &script), "register host redis");
     assert_eq!(parse_result("register host redis proxy", &script), "register host redis proxy");
 }
+
+#[test]
+fn a_path_names_a_backup_and_at_the_prompt_also_the_newest_of_a_place() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("one")).unwrap();
+    std::fs::write(dir.path().join("one/manifest.json"), "{}").unwrap();
+    let place = dir.path().to_str().unwrap();
+    let read = |line: &str, is_script| {
+        let context = Context { is_script, ..context(false) };
+        parse_result(&line.replace("DIR", place), &context).replace(place, "DIR")
+    };
+    assert_eq!(read("verify backup DIR/one/", true), "backup verify one --from DIR");
+    assert_eq!(read("verify backup DIR", false), "backup verify latest --from DIR");
+    assert_eq!(read("restore c0 from DIR/one", true), "restore -n c0 --from DIR --backup one");
+    assert_eq!(read("restore c0 from DIR", false), "restore -n c0 --from DIR --backup latest");
+    assert!(read("restore c0 two from DIR", false).contains("--backup two"));
+    assert!(read("restore c0 from DIR", true).starts_with("! restore needs --backup"));
+    assert!(read("delete backup DIR", false).starts_with('!'));
+}

@@ -16,7 +16,7 @@ use crate::archive::{self, BackupLocation, Manifest};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 
-const LATEST: &str = "latest";
+pub(super) const LATEST: &str = "latest";
 
 /// Says whose backup a command means.
 #[derive(Debug, Clone, Copy)]

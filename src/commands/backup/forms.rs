@@ -1,0 +1,58 @@
+//! Reads a line that gives the path of a backup, or only its place, instead of its name.
+
+use std::path::Path;
+
+use crate::archive::{BackupLocation, Manifest};
+use crate::error::CommandError;
+use crate::spellings::{FILLERS, has};
+use crate::syntax::{Context, Outline, slots};
+
+/// Reads the path for a command whose argument is the backup.
+pub(super) fn existing(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    let is_filler = |word: &String| has(FILLERS, word);
+    if outline.bare.iter().all(|word| word.contains('/') || is_filler(word))
+        && let Some(name) = take_backup(&mut outline, !context.is_script)
+    {
+        outline.bare.retain(|word| !is_filler(word));
+        outline.bare.push(name);
+    }
+    Ok(vec![outline])
+}
+
+/// Reads the path for `restore`, whose first name is the cluster's.
+pub(crate) fn to_restore(outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    let mut outline = outline.without_noun("backup", context);
+    if !outline.has("backup") && !outline.has("at") {
+        let is_name = |word: &&String| !word.contains(['/', ':']) && !has(FILLERS, word);
+        let names = outline.bare.iter().filter(is_name).count() + usize::from(outline.has("name"));
+        if let Some(name) = take_backup(&mut outline, names == 1 && !context.is_script) {
+            outline.set("backup", name);
+        }
+    }
+    Ok(vec![outline])
+}
+
+/// Returns the backup that the line's path means, and leaves its place in `--from`. With `takes_latest`, a
+/// place means its newest backup. A script must not get that, because it may have an empty variable.
+fn take_backup(outline: &mut Outline, takes_latest: bool) -> Option<String> {
+    let from = slots::option(outline.command(), "from")?;
+    let path = outline.value(from).into_iter().chain(&outline.bare).find(|word| word.contains('/'))?.clone();
+    let latest = || takes_latest.then(|| (path.clone(), super::latest::LATEST.to_owned()));
+    let (place, name) = place_and_name(Path::new(&path)).or_else(latest)?;
+    outline.bare.retain(|word| *word != path);
+    outline.bare.pop_if(|word| *word == "from");
+    outline.options.retain(|(arg, values)| *arg != from || !values.contains(&path));
+    outline.set("from", place);
+    Some(name)
+}
+
+/// Splits the path of a backup on this machine. Reading a line must not wait for the network.
+fn place_and_name(path: &Path) -> Option<(String, String)> {
+    let store = path.is_dir().then(|| BackupLocation::Directory(path.into()))?.open().ok()?;
+    // A damaged backup is a backup too.
+    if matches!(Manifest::read(&*store), Err(crate::archive::ArchiveError::NoBackup { .. })) {
+        return None;
+    }
+    let path = std::path::absolute(path).ok()?;
+    Some((path.parent()?.to_str()?.into(), path.file_name()?.to_str()?.into()))
+}
