@@ -104,6 +104,12 @@ impl Subject<'_> {
         if typed.is_empty() { error } else { self.advise(error, &typed) }
     }
 
+    /// Returns a note for a setting whose value in `CONFIG GET` means something else than in Redis.
+    pub fn explain_config_get(&self, name: &str) -> Option<String> {
+        let typed = [Typed::find(name, "").filter(|_| !is_forwarded(name))?];
+        Some(format!("note: {}\n  {}", typed[0].sentence, self.line(&typed[0], &typed)))
+    }
+
     fn advise(&self, error: CommandError, all: &[Typed]) -> CommandError {
         let mut lines: Vec<String> = all.iter().map(|typed| self.line(typed, all)).collect();
         lines.dedup();

@@ -62,5 +62,10 @@ pub async fn run(session: &mut Session, _args: Args) -> Result<(), CommandError>
         listing.add(&row, &[("generation", &format!("{}{mark}", row.generation)), ("command", &row.made_by)]);
     }
     session.show(Format::Table, &listing);
+    if session.is_at_prompt && session.is_on_screen() {
+        session
+            .ui
+            .say("note: these are inventory generations; for earlier commands, press Ctrl-R or type audit");
+    }
     Ok(())
 }

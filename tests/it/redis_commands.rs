@@ -32,6 +32,8 @@ fn redis_commands_at_the_prompt_see_the_applications_data() {
     check("data hgetall user:1", "1) \"name\"\n2) \"Ann\"");
     check("lpush user:1 x", "WRONGTYPE");
     check("CONFIG SET maxmemory 512mb", "modify config -c c0 'quotas={default}:512MiB:refuse'");
+    check("config get maxmemory", "limits the size of each namespace with a quota");
+    check("history", "for earlier commands");
     check("multi", "OK");
     check("set a 1", "QUEUED");
     check("data incr a", "QUEUED");

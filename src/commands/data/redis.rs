@@ -125,16 +125,22 @@ pub async fn run(
     namespace: Namespace,
     args: Args,
 ) -> Result<(), CommandError> {
-    match send(session, cluster, namespace.clone(), &args).await {
-        Err(error) if args.name() == "config|set" && error.code == &codes::DATA_REFUSED => {
-            let (inventory, target) = (&session.inventory()?, ConfigTarget::Cluster(cluster.clone()));
-            let namespace =
-                Some(&namespace).filter(|namespace| console::has_pair(inventory, cluster, namespace));
-            Err(Subject { inventory, target: Some(&target), namespace }
-                .explain_config_set(error, &args.words[2..]))
-        }
-        result => result,
+    let result = send(session, cluster, namespace.clone(), &args).await;
+    let needs_explanation = match &result {
+        Ok(()) => args.name() == "config|get" && session.is_on_screen(),
+        Err(error) => args.name() == "config|set" && error.code == &codes::DATA_REFUSED,
+    };
+    if !needs_explanation {
+        return result;
     }
+    let (inventory, target) = (&session.inventory()?, ConfigTarget::Cluster(cluster.clone()));
+    let namespace = Some(&namespace).filter(|namespace| console::has_pair(inventory, cluster, namespace));
+    let (subject, arguments) = (Subject { inventory, target: Some(&target), namespace }, &args.words[2..]);
+    result.map_err(|error| subject.explain_config_set(error, arguments))?;
+    for note in arguments.iter().filter_map(|name| subject.explain_config_get(name)) {
+        session.ui.say(&note);
+    }
+    Ok(())
 }
 
 async fn send(
