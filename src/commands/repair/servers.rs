@@ -13,8 +13,9 @@ use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::{observe, operation};
 
-/// Timeout of a request that reads or copies a whole tablet. The server bounds each of its steps.
-const TABLET_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
+/// Timeout of a request that reads or copies a whole tablet, which takes days for terabytes. The server
+/// bounds each of its steps.
+const TABLET_TIMEOUT: Duration = Duration::from_secs(14 * 24 * 3600);
 /// Timeout of every other request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::stopped::RepairError;
 use crate::group::Group;
 use crate::group::repair_state::RepairQuery;
-use crate::machine::checksum::ChecksumProgress;
+use crate::machine::checksum::{ChecksumProgress, background_pause};
 use crate::machine::marker::Marker;
 
 /// The first pause between two requests for a checksum. The pause doubles up to [`POLL_MAX`].
@@ -27,8 +27,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// missing.
 const FAILURES_MAX: u32 = 3;
 /// A replica that has not finished hashing after this time is left out of the comparison, and listed as
-/// missing.
+/// missing. It gets one more second for each `SLOWEST_BYTES_PER_S` of the tablet.
 const HASHING_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
+const SLOWEST_BYTES_PER_S: u64 = 2 << 20;
 
 impl Group {
     /// Compares the checksums of all replicas. This node must be the leader. A background comparison limits
@@ -60,7 +61,9 @@ impl Group {
 
     async fn collect_checksum(&self, node: NodeId, index: u64, is_background: bool) -> Option<u64> {
         let (started, mut failures) = (Instant::now(), 0);
-        let mut retry = Retry::within(HASHING_TIMEOUT, POLL_MIN).with_backoff(|last| POLL_MAX.min(last * 2));
+        let timeout =
+            HASHING_TIMEOUT + Duration::from_secs(self.machine.summary().size_bytes / SLOWEST_BYTES_PER_S);
+        let mut retry = Retry::within(timeout, POLL_MIN).with_backoff(|last| POLL_MAX.min(last * 2));
         while retry.next_attempt().await.is_some() && failures < FAILURES_MAX {
             let progress = if node == self.node {
                 Some(self.checksum_at(index, is_background))
@@ -85,9 +88,18 @@ impl Group {
         // show the index only after both steps. Reading the metrics first thus reports a replica between the
         // steps as behind, and not as unavailable.
         let is_behind = self.progress().applied_index < index;
-        match self.machine.checksum.poll(index, is_background) {
+        let pause = is_background.then(|| background_pause(self.machine.summary().size_bytes));
+        match self.machine.checksum.poll(index, pause) {
             ChecksumProgress::Unavailable if is_behind => ChecksumProgress::Behind,
             progress => progress,
+        }
+    }
+
+    /// Takes this replica out of a running background comparison if the disk is short of space, which frees
+    /// the files of its snapshot. The leader lists the replica as missing.
+    pub fn leave_comparison_if(&self, is_short_of_space: &dyn Fn() -> bool) {
+        if self.machine.checksum.stop_background_if(is_short_of_space) {
+            tracing::warn!(group = %self.id, "replica not compared, because the disk is nearly full");
         }
     }
 

@@ -27,6 +27,8 @@ const ROUND_DURATION: Duration = Duration::from_secs(24 * 3600);
 const FIRST_PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// The pause after a round in which the rebuild of an unreadable replica has failed.
 const REBUILD_PAUSE: Duration = Duration::from_secs(5);
+/// A background comparison needs room for this fraction (1/n) of the server's data, beyond the reserve.
+const COMPARISON_ROOM_DIVISOR: u64 = 10;
 
 pub struct ReplicaChecks {
     replicas: Arc<Replicas>,
@@ -131,6 +133,7 @@ impl ReplicaChecks {
                 group.report_stop().await;
                 if poll == 0 {
                     group.release_unused_snapshots();
+                    group.leave_comparison_if(&|| !self.has_room_to_compare());
                     if group.difference().is_some() {
                         group.exchange_views().await;
                     }
@@ -138,6 +141,10 @@ impl ReplicaChecks {
             };
             futures::future::join_all(self.replicas.tablets().into_iter().map(report)).await;
         }
+    }
+
+    fn has_room_to_compare(&self) -> bool {
+        self.replicas.has_room_for(self.replicas.live_bytes() / COMPARISON_ROOM_DIVISOR)
     }
 
     /// Compares the replicas of each tablet that this server leads, about once per `ROUND_DURATION`. The
