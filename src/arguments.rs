@@ -216,8 +216,8 @@ pub struct NewClusterSettings {
     /// Number of replicas (default: 3; with fewer servers, every server holds all data)
     #[arg(long, value_name = "COUNT")]
     pub replicas: Option<u32>,
-    /// Initial number of tablets (default: 3 for up to 3 servers, otherwise twice the number of servers).
-    /// grow splits tablets as needed, and ring split does it by hand
+    /// Initial number of tablets (default: 3 for up to 3 servers, otherwise twice the number of servers, and
+    /// more on hosts with many cores). grow splits tablets as needed, and ring split does it by hand
     #[arg(long, value_name = "COUNT")]
     pub tablets: Option<u16>,
     /// Attach a configuration group, or set a parameter for this cluster only, such as memory_bytes=2GiB;

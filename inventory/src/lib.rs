@@ -95,6 +95,7 @@ pub mod secrets;
 pub mod show;
 mod siblings;
 mod situation;
+pub mod sizing;
 pub mod spec;
 pub mod status;
 pub mod system_user;

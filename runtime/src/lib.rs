@@ -69,6 +69,7 @@ pub mod before_start;
 pub mod cli;
 #[cfg(not(feature = "simulation"))]
 pub mod container;
+pub mod host_size;
 #[cfg(not(feature = "simulation"))]
 pub mod join;
 mod released;

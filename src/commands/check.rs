@@ -145,6 +145,9 @@ pub async fn run(session: &mut Session, mut args: Args, added: &Added) -> Result
     let now_s = time::OffsetDateTime::now_utc().unix_timestamp();
     findings.extend(clusters.iter().flat_map(|name| check::joined(&inventory, &observed, name, now_s)));
     findings.extend(clusters.iter().filter_map(|name| check::value_limit(&inventory, name)));
+    for name in &clusters {
+        findings.extend(preflight::size_findings(session, &inventory, &observed, name).await?);
+    }
     let sides: Vec<(ClusterName, Vec<ServerCrossCheck>)> = clusters
         .into_iter()
         .map(|name| (name.clone(), cross_check::sides(&inventory, &observed, &name)))

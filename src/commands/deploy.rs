@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::ClusterName;
+use dkc_inventory::edit::EditOutcome;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, AuthorityView, DeployRequest, Evidence, Program, Selection};
 
@@ -12,6 +13,7 @@ use crate::authority;
 use crate::error::CommandError;
 use crate::observe::{DOWN_TIMEOUT, Scope};
 use crate::operation::{self, InventoryChanges};
+use crate::preflight::fit_new_cluster;
 use crate::session::Session;
 use crate::syntax::Syntax;
 use crate::target::{Resolver, SelectorMatches};
@@ -81,6 +83,11 @@ pub async fn run_selection(
         let scope = Scope { down_limit: Some(DOWN_TIMEOUT), ..Scope::of(others, session.timeout()) };
         observed.hosts.extend(operation::observe_scope(session, scope).await?.1.hosts);
     }
+    let mut fitted = EditOutcome::nothing(&inventory);
+    for name in BTreeSet::from_iter(nodes.iter().filter(|node| node.is_server()).map(|node| node.cluster())) {
+        fitted = fit_new_cluster(session, fitted, &observed, name, false).await?;
+    }
+    let inventory = fitted.inventory.clone();
     let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).collect();
     let request = DeployRequest {
         operation: operation::begin(session),
@@ -95,7 +102,10 @@ pub async fn run_selection(
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused("deploy"))?;
     let left = plan::still_stopped(&inventory, &observed, &request, &plan);
-    let record = InventoryChanges { deployed: nodes, ..InventoryChanges::default() };
+    plan.base = fitted.before.generation;
+    plan.impact.extend(fitted.lines.iter().cloned());
+    let first = fitted.is_changed.then_some(fitted);
+    let record = InventoryChanges { deployed: nodes, first, ..InventoryChanges::default() };
     operation::carry_out(session, plan, record).await?;
     if !session.settings.dry_run {
         left.iter().for_each(|line| session.ui.say(line));

@@ -157,7 +157,8 @@ async fn restore(session: &mut Session, args: Args, added: &Added) -> Result<(),
         // does not cause a refusal.
         let hosts = NewHosts::new(&session.inventory()?, Vec::new(), options.network());
         let (edited, _) = hosts.edit_with_servers(session, "restore", &servers, register).await?;
-        return launch::carry_out(session, "restore", &cluster, edited, Some(records)).await;
+        return launch::carry_out(session, "restore", &cluster, edited, Some(records), tablets.is_some())
+            .await;
     }
     let hosts = operation::cluster_hosts("restore", &session.inventory()?, &cluster)?;
     let CheckedBackup { records, notes, growth } = source.check(session, &session.inventory()?, &cluster)?;

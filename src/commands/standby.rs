@@ -25,6 +25,7 @@ use crate::error::{CommandError, codes};
 use crate::new_hosts::{Destination, NewHosts};
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
+use crate::preflight::fit_new_cluster;
 use crate::session::Session;
 use crate::store::holder;
 use crate::syntax::{Mark, Shape, Syntax};
@@ -250,6 +251,7 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         let hosts = operation::hosts_of_clusters("standby", &edited.inventory, &[&primary, &standby])?;
         let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
         let (edited, observed) = operation::observe_planned(session, "standby", edited, scope).await?;
+        let edited = fit_new_cluster(session, edited, &observed, &standby, tablets.is_some()).await?;
         request.launch = Some(launch::request(session, request.operation.clone(), &standby, &edited)?);
         (edited.inventory.clone(), observed, Some(edited))
     };

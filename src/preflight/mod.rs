@@ -2,7 +2,8 @@
 //! installs a node.
 //!
 //! `links` chooses the paths to test, `survey` tests them on the hosts, and `faults` judges the results.
-//! `plans` turns the faults into a refusal, and `findings` turns them into lines of `check`.
+//! `plans` turns the faults into a refusal, and `findings` turns them into lines of `check`. `sizes` asks
+//! for the processors and the memory.
 //!
 //! *Invariant:* an unknown result is never a fault. A host may lack a tool, or may not answer.
 //!
@@ -14,7 +15,9 @@ mod findings;
 mod links;
 mod machine;
 mod plans;
+mod sizes;
 mod survey;
 
 pub(crate) use findings::complete_findings;
 pub(crate) use plans::{check_plan, with_options};
+pub(crate) use sizes::{fit_new_cluster, size_findings};

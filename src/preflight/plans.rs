@@ -6,13 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::ClusterName;
+use dkc_inventory::check::Grade;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState};
 use dkc_inventory::plan::{ClusterAction, HostAction, Plan, Step};
 use dkc_inventory::ring_facts::RingFacts;
+use dkc_inventory::sizing::small_host;
 
 use super::faults::{self, Fault, Kind};
 use super::links::{self, Link};
+use super::sizes::measure;
 use super::survey::{Survey, is_own_machine, server_addresses, survey};
 use crate::arguments::{Added, AddedSettings};
 use crate::error::{CommandError, codes, remedy};
@@ -54,6 +57,7 @@ pub async fn check_plan(
     let inventory = edited.unwrap_or(&saved);
     let mut refusals = Vec::new();
     for cluster in BTreeSet::from_iter(new.iter().map(NodeName::cluster)) {
+        check_memory(session, plan, inventory, cluster, &new).await?;
         let nodes = peers(inventory, plan, cluster);
         if inventory.hosts_of(&nodes).iter().all(|host| is_own_machine(inventory, host)) {
             continue;
@@ -77,6 +81,29 @@ pub async fn check_plan(
         }));
     }
     if refusals.is_empty() { Ok(()) } else { Err(refusal(plan, &refusals)) }
+}
+
+/// Compares the cluster's memory budget with the hosts of its `new` servers.
+async fn check_memory(
+    session: &Session,
+    plan: &mut Plan,
+    inventory: &Inventory,
+    cluster: &ClusterName,
+    new: &BTreeSet<NodeName>,
+) -> Result<(), CommandError> {
+    let hosts = inventory.hosts_of(new.iter().filter(|node| node.is_server() && node.cluster() == cluster));
+    if hosts.is_empty() {
+        return Ok(());
+    }
+    let sizes = measure(session, inventory, None, cluster).await?.unwrap_or_default();
+    for found in hosts.iter().filter_map(|host| small_host(inventory, cluster, host, *sizes.get(host)?)) {
+        // `recover` has no running cluster that could take a lower budget first.
+        if found.grade == Grade::Fail && inventory.is_bootstrapped(cluster) && !is_skipped() {
+            return Err(host_error(plan, &found.what, Vec::from_iter(found.advice)));
+        }
+        plan.impact.push(found.what);
+    }
+    Ok(())
 }
 
 /// Returns the nodes that stay in the cluster, and in its primary if the plan makes it a standby.
@@ -175,12 +202,15 @@ impl Addition<'_> {
 
 fn refusal(plan: &Plan, faults: &[Fault]) -> CommandError {
     let (shown, more) = faults.split_at(faults.len().min(FAULTS_SHOWN_MAX));
-    let verb = plan.command.split(' ').next().filter(|word| !word.starts_with('-')).unwrap_or(&plan.command);
     let mut advice = Vec::from_iter(shown.iter().map(|fault| fault.advice.clone()));
     advice.dedup();
-    advice.push(remedy::add(&["--skip-checks"], "or, if the check is wrong, add --skip-checks"));
-    CommandError::unchanged(&codes::HOST_CHECK, format!("{verb}: {}", shown[0].message))
+    host_error(plan, &shown[0].message, advice)
         .causes(shown[1..].iter().map(|fault| fault.message.clone()))
         .causes((!more.is_empty()).then(|| format!("and {} more", more.len())))
-        .next(advice.join("\n"))
+}
+
+fn host_error(plan: &Plan, message: &str, mut advice: Vec<String>) -> CommandError {
+    let verb = plan.command.split(' ').next().filter(|word| !word.starts_with('-')).unwrap_or(&plan.command);
+    advice.push(remedy::add(&["--skip-checks"], "or, if the check is wrong, add --skip-checks"));
+    CommandError::unchanged(&codes::HOST_CHECK, format!("{verb}: {message}")).next(advice.join("\n"))
 }

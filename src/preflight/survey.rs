@@ -155,12 +155,12 @@ async fn describe(host: &Host, address: &HostAddress, ports: &[u16], lifetime_s:
     Some(Machine::parse(address, &run(host, MACHINE, arguments).await?))
 }
 
-async fn run(host: &Host, text: &str, arguments: Vec<String>) -> Option<String> {
+pub async fn run(host: &Host, text: &str, arguments: Vec<String>) -> Option<String> {
     let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
     let script = Script::new("the check of the network", text, &arguments, SCRIPT_TIMEOUT);
     Some(host.must(script).await.ok()?.text())
 }
 
-async fn concurrently<T>(jobs: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
+pub async fn concurrently<T>(jobs: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
     futures::stream::iter(jobs).buffer_unordered(WIDTH).collect().await
 }

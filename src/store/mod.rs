@@ -7,6 +7,7 @@
 //! *Invariant:* an unreadable inventory is an error. dkc never silently falls back to an older copy.
 
 pub mod audit;
+mod chosen_tablets;
 mod claims;
 mod files;
 mod generations;

@@ -94,6 +94,7 @@ mod shared_backup_location;
 mod shell;
 mod shellcheck;
 mod shrink;
+mod sizing;
 mod spread_transactions;
 mod supervision;
 mod support;

@@ -26,6 +26,8 @@ fn faults_of_hosts_and_links_are_named_before_anything_is_installed() {
     let launch = "launch cluster -n c0 h1 h2 --slaves h3 --tablets 1";
     let refuses = |line: &str, text: &str| drop(lab.dkc(line).exits(4).says(text).says("--skip-checks"));
 
+    let sized = lab.sh("admin", &format!("DKC_HOST_SIZE= {} {launch} --dry-run", lab.dkc_line()));
+    sized.ok().says("c0 is sized for servers with");
     with_rule(&lab, "h2", "INPUT -p tcp --dport 8020 -j DROP", || {
         refuses(&format!("{launch} --yes"), "h2:8020 is not reachable from h1, h3: no answer");
         lab.dkc(&format!("--skip-checks -c '{launch} --dry-run'")).ok();

@@ -18,6 +18,7 @@ const EXEMPT: &[&str] = &[
     "runtime/archive/src/store/directory.rs",
     "runtime/src/before_start.rs",
     "runtime/src/container/sidecar.rs",
+    "runtime/src/host_size.rs",
     "runtime/src/join/key.rs",
     "runtime/src/start.rs",
     "src/commands/backup/systemd.rs",

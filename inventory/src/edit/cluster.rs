@@ -8,7 +8,7 @@ use dkc_base::ids::{
 use dkc_base::text::join;
 use dkc_cluster::ring::{REPLICAS_MAX, SERVERS_MAX, tablets_wanted};
 
-use super::parameters::{apply_hint, change, check_cluster, check_new};
+use super::parameters::{apply_hint, change, check_cluster, check_new, prefer_group};
 use super::unknown::{unknown_cluster, unknown_config};
 use super::value_limits::{
     VALUE_MAX, add_initial_limits, extend_limit_to_memcached, keep_initial_limits, keep_memcached_limit,
@@ -313,6 +313,7 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
     change(&mut cluster.parameters, &request.set, &request.unset)?;
     if let Change::Set(config) = &request.config {
         check_config_known(inventory, Some(config))?;
+        prefer_group(&mut after, &request.name, &inventory.configs[config]);
     }
     let mut lines = Vec::new();
     if chooses_limit {

@@ -6,7 +6,7 @@
 
 use dkc_base::ids::ConfigName;
 
-use super::parameters::{apply_hint, change, check_cluster, check_new, check_parameters};
+use super::parameters::{apply_hint, change, check_cluster, check_new, check_parameters, prefer_group};
 use super::unknown::unknown_config;
 use super::value_limits::{follow_group, keep_initial_limits, keep_memcached_limit};
 use super::{EditError, EditOutcome};
@@ -71,6 +71,7 @@ pub fn modify_config(inventory: &Inventory, request: &ModifyConfig) -> Result<Ed
     let attached = inventory.attached_to(&request.name);
     let mut lines = Vec::new();
     for cluster in &attached {
+        prefer_group(&mut after, cluster, &request.set);
         lines.extend(follow_group(&mut after, cluster, &request.set));
         lines.extend(keep_initial_limits(inventory, &mut after, cluster, &request.set));
         keep_memcached_limit(inventory, &mut after, cluster);

@@ -26,11 +26,11 @@ mod value_limits;
 
 pub use address::change_addresses;
 pub use adopt::{AdoptSlave, adopt_slave};
-pub(crate) use cluster::check_replicas_and_tablets;
 pub use cluster::{
     ModifyCluster, RegisterCluster, TABLETS_MAX, UnregisterCluster, modify_cluster, new_host_line,
     register_cluster, unregister_cluster,
 };
+pub(crate) use cluster::{check_replicas_and_tablets, default_tablets};
 pub use config::{ModifyConfig, RegisterConfig, modify_config, register_config, unregister_config};
 pub(crate) use dkc_base::text::count as counted;
 pub use error::EditError;

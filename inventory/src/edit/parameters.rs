@@ -1,6 +1,7 @@
 //! Validates and applies parameter changes, for both configuration groups and clusters.
 
 use dkc_base::ids::ClusterName;
+use dkc_cluster::config::sizing::is_fitted;
 use dkc_cluster::config::{Parameter, Parameters};
 
 use super::EditError;
@@ -35,6 +36,13 @@ pub(super) fn change(overrides: &mut Overrides, set: &Overrides, unset: &[String
     check_new(set)?;
     overrides.extend(set.clone());
     Ok(())
+}
+
+/// Removes the values that dkc has fitted to a cluster's hosts and that its group now sets.
+pub(super) fn prefer_group(inventory: &mut Inventory, name: &ClusterName, of_group: &Overrides) {
+    if let Some(cluster) = inventory.clusters.get_mut(name) {
+        cluster.parameters.retain(|name, value| !(of_group.contains_key(name) && is_fitted(name, value)));
+    }
 }
 
 /// Checks that a cluster's effective parameters are valid after a change, and that the largest value has

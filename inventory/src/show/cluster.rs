@@ -1,6 +1,7 @@
 //! Implements `show cluster` and `list cluster`.
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_cluster::config::sizing::is_fitted;
 
 use super::{ShowOutput, field};
 use crate::document::Document;
@@ -60,6 +61,7 @@ fn fields(name: &ClusterName, cluster: &Cluster) -> Vec<(String, Document)> {
     ];
     let mut chosen = cluster.parameters.clone();
     remove_initial_limits(&mut chosen);
+    chosen.retain(|name, value| !is_fitted(name, value));
     let set = chosen.iter().map(|(name, value)| field(name, value.clone()));
     let set = (!chosen.is_empty()).then(|| Document::Map(set.collect()));
     match (&cluster.config, &set) {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_base::units::Unit;
+use dkc_cluster::config::sizing::is_fitted;
 use dkc_cluster::config::{Pair, Parameter, Setting};
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use serde::Serialize;
@@ -86,6 +87,7 @@ fn parameter_fields(inventory: &Inventory, cluster: &Cluster) -> Fields {
     };
     let mut chosen = inventory.overrides_of(cluster);
     remove_initial_limits(&mut chosen);
+    chosen.retain(|name, value| !(cluster.parameters.contains_key(name) && is_fitted(name, value)));
     chosen.into_iter().filter(|(name, _)| name != QUOTAS).map(spelled).collect()
 }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
+use dkc_cluster::config::sizing::is_fitted;
 use dkc_cluster::config::{AddedParameters, Pair, Parameters, PasswordHash, Setting};
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use dkc_kv::VALUE_MAX_BYTES_LIMIT;
@@ -165,9 +166,11 @@ fn match_settings(inventory: &Inventory, spec: &ClusterSpec) -> Result<EditOutco
     if now.value_max_bytes == VALUE_MAX_BYTES_LIMIT as u64 {
         set.extend(Parameters::initial_limits(&spec.parameters));
     }
-    // Commands such as `upgrade` set added parameters, so they stay unless the description names them.
+    // Commands such as `upgrade` set added parameters, so they stay unless the description names them. So do
+    // the values that were fitted to the hosts.
+    let fitted = cluster.parameters.clone().into_iter().filter(|(name, value)| is_fitted(name, value));
     let added = inventory.added_parameters_of(cluster);
-    for (name, value) in added.overrides() {
+    for (name, value) in added.overrides().chain(fitted) {
         set.entry(name).or_insert(value);
     }
     if Parameters::with_overrides(&set).as_ref() != Ok(&now) || AddedParameters::in_overrides(&set) != added {

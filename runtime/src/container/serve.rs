@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use dkc_base::ids::{Namespace, NodeAddress};
+use dkc_cluster::config::sizing::{SharedHost, fit};
 use dkc_cluster::config::{
     DATABASES, Emulation, NodeConfig, Pair, Parameter, Parameters, PasswordHash, Protocol, layout,
 };
@@ -21,6 +22,7 @@ use super::one_node;
 use super::redis_conf::RedisConf;
 use super::signals::Signals;
 use crate::cli::{Failure, run_on_threads};
+use crate::host_size::{self, SizeSource};
 
 /// The status with which the argument parser refuses an option.
 const EXIT_USAGE: i32 = 2;
@@ -118,6 +120,19 @@ fn check_no_redis_data(arguments: &ServeArguments, conf: &RedisConf, root: &Path
     Ok(())
 }
 
+/// Returns the parameters that suit the container. Without a memory limit, the store shares its machine with
+/// other work and keeps the defaults.
+fn fitted_parameters() -> Result<Vec<String>, Failure> {
+    let size = match SizeSource::from_environment().map_err(invalid)? {
+        SizeSource::Hosts => host_size::of_container(Path::new("/")),
+        SizeSource::Assumed(size) => Some(size),
+        SizeSource::Off => None,
+    };
+    let host = size.map(|size| SharedHost { size, servers: 1, other_servers: 0, other_bytes: 0 });
+    let values = fit(host.as_slice(), 1, &Default::default()).into_iter().flat_map(|fit| fit.parameters);
+    Ok(values.map(|(name, value)| format!("{name}={value}")).collect())
+}
+
 /// Translates `maxclients` and `maxmemory` into dkc parameters, and appends the values of `--parameter`.
 fn all_parameters(given: &[String], conf: &RedisConf) -> Result<Vec<String>, Failure> {
     let mut all = Vec::from_iter(conf.connections_max.map(|count| format!("connections_max={count}")));
@@ -190,7 +205,9 @@ fn pairs(arguments: &ServeArguments, conf: &RedisConf) -> Result<Vec<Pair>, Fail
 fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), Failure> {
     let signals = Signals::listen()?;
     let pairs = pairs(arguments, conf)?;
-    let (parameters, added) = parse_parameters(&all_parameters(&arguments.parameter, conf)?)?;
+    // A later value replaces an earlier one.
+    let settings = [fitted_parameters()?, all_parameters(&arguments.parameter, conf)?].concat();
+    let (parameters, added) = parse_parameters(&settings)?;
     check_no_redis_data(arguments, conf, root)?;
     for note in conf.notes() {
         eprintln!("note: {note}");

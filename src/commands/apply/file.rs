@@ -73,7 +73,7 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
     let result = if edited.inventory.is_bootstrapped(&spec.cluster) {
         converge(session, &spec, edited, matched.retired, options).await
     } else {
-        launch::carry_out(session, "apply", &spec.cluster, edited, None).await
+        launch::carry_out(session, "apply", &spec.cluster, edited, None, spec.tablets.is_some()).await
     };
     // Even a plan that failed may have saved the passwords, and they cannot be shown later.
     print_saved(session, passwords);

@@ -4,6 +4,7 @@
 //! records arrive would evict or refuse some of them, and ports or zones may not suit the new cluster.
 
 use dkc_base::ids::ClusterName;
+use dkc_cluster::config::sizing::is_fitted;
 use dkc_cluster::config::{AddedParameters, FormatHold, Parameter, Parameters, Setting};
 use dkc_inventory::model::Overrides;
 
@@ -29,7 +30,7 @@ pub fn differences(
         let Some(parameter) = Parameter::named(name) else { continue };
         let present = added.remove(name).unwrap_or_else(|| parameter.value_in(target));
         match value {
-            _ if present == *value || name == FormatHold::PARAMETER => {}
+            _ if present == *value || name == FormatHold::PARAMETER || is_fitted(name, value) => {}
             // `modify config` would refuse the whole command for segments that cannot hold a value.
             Setting::Number(bytes) if name == "log_segment_bytes" && !holds_values(target, *bytes) => {}
             _ if name == IMMUTABLE_PARAMETER => lines.push(format!(

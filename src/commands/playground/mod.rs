@@ -11,10 +11,12 @@ use std::path::Path;
 use directory::PlaygroundDir;
 use dkc_base::ids::{ClusterName, HostAddress, NodeAddress, SlaveId};
 use dkc_base::text::join;
-use dkc_cluster::config::Protocol;
+use dkc_cluster::config::sizing::server_threads;
+use dkc_cluster::config::{AddedParameters, Protocol, Setting};
 use dkc_inventory::edit::{self, RegisterCluster, RegisterHosts, RegisterPair, RegisterSlave};
-use dkc_inventory::model::Inventory;
+use dkc_inventory::model::{Inventory, Overrides};
 use dkc_inventory::plan::{Selection, Target};
+use dkcd::threads::{THREADS_VARIABLE, cores};
 pub use redis_pair::RedisPair;
 
 use crate::behaviour::{Behaviour, DryRun, Nested, NoDryRun};
@@ -34,6 +36,8 @@ const REDIS_PORT: u16 = 6379;
 /// the last slave's to be free.
 const OTHER_REDIS_PORTS: std::ops::Range<u16> = 17_020..FIRST_PORT;
 const START_ATTEMPTS_MAX: u32 = 5;
+/// The maximum number of worker threads of each node.
+const THREADS_MAX: usize = 2;
 const CLUSTER: &str = "c0";
 const HOST: &str = "127.0.0.1";
 
@@ -195,6 +199,16 @@ fn cluster_name() -> ClusterName {
     CLUSTER.parse().expect("the constant is a valid name")
 }
 
+/// Keeps the nodes small on a machine with many processors, unless the environment chooses their threads.
+fn thread_limits() -> Overrides {
+    let is_chosen = std::env::var_os(THREADS_VARIABLE).is_some_and(|value| !value.is_empty());
+    if is_chosen || server_threads(cores()) <= THREADS_MAX {
+        return Overrides::new();
+    }
+    let names = [AddedParameters::WORKER_THREADS, AddedParameters::SLAVE_WORKER_THREADS];
+    names.map(|name| (name.to_owned(), Setting::Number(THREADS_MAX as u64))).into()
+}
+
 /// Builds the inventory of a playground: one local host, one cluster, and its slaves with a memcached pair
 /// each.
 fn build_inventory(
@@ -215,7 +229,7 @@ fn build_inventory(
         replicas: None,
         tablets: None,
         config: None,
-        parameters: Default::default(),
+        parameters: thread_limits(),
     };
     inventory = edit::register_cluster(&inventory, &cluster, &mut uuid::Uuid::new_v4)
         .map(edit::with_initial_limits)?

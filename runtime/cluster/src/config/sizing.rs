@@ -33,8 +33,8 @@ struct Scale {
 
 /// A larger budget mainly lengthens the replay after a crash.
 const MEMORY: Scale = Scale { name: "memory_bytes", step: 64 * MIB, unit: MIB, min: 64 * MIB, max: 8 * GIB };
-/// The default memory of a slave must hold the maximum.
-const CONNECTIONS: Scale = Scale { name: "connections_max", step: 5_000, unit: 1, min: 0, max: 15_000 };
+/// Slaves get the same limit, and their hosts may be smaller.
+const CONNECTIONS: Scale = Scale { name: "connections_max", step: 5_000, unit: 1, min: 0, max: 20_000 };
 /// The maximum leaves room on a link of 1 Gbit/s, because virtual hosts do not report their link's speed.
 const COPIES: Scale = Scale { name: "merge_bytes_per_s", step: 32 * MIB, unit: MIB, min: 0, max: 96 * MIB };
 
@@ -194,7 +194,7 @@ mod tests {
         let set = |host, chosen| fit(&[host], 3, chosen).unwrap().parameters;
         let (none, large) = (BTreeMap::new(), host(16, 65_536));
         assert_eq!(set(host(2, 1024), &none), none);
-        assert!(Parameters::with_overrides(&set(large, &none)).unwrap().connections_max >= 15_000);
+        assert!(Parameters::with_overrides(&set(large, &none)).unwrap().connections_max >= 16_000);
         assert!(!set(large, &none).contains_key("worker_threads"));
         assert_eq!(set(SharedHost { servers: 2, ..large }, &none)["worker_threads"], Setting::Number(7));
         let chosen = BTreeMap::from([("memory_bytes".to_owned(), Setting::Number(256 * MIB))]);
