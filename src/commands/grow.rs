@@ -53,6 +53,7 @@ fn syntax() -> Syntax {
         )
         .idiom("scale --replicas NUMBER", "--total NUMBER")
         .idiom("scale up|out|down|in CLUSTER? to NUMBER #server?", "CLUSTER --total NUMBER")
+        .idiom("grow|expand CLUSTER? by NUMBER #server?", "CLUSTER --count NUMBER")
         .idiom("grow CLUSTER? to|--to NUMBER #server?", "CLUSTER --total NUMBER")
 }
 

@@ -203,6 +203,9 @@ impl Filler<'_> {
             }
             return words.into_iter().try_for_each(|word| self.take_remaining(plain_mention(word)));
         }
+        if let Some(count) = self.count_among(&words, resolver) {
+            return Err(mistake::count_for_name(&self.outline, count));
+        }
         if !is_text || self.outline.is(Mark::AnswersNoun) {
             // In `restart on $HOST`, the last word shows that a name is missing.
             let last = words.pop();
@@ -245,6 +248,23 @@ impl Filler<'_> {
             mentions.retain(|item| !matches!(&item.meanings[..], [thing] if own.contains(thing)));
         }
         mentions.into_iter().try_for_each(|mention| self.take(mention))
+    }
+
+    /// Returns a number that counts nodes, as in `by 2` or `2 servers`, if it would otherwise select a node.
+    fn count_among<'w>(&self, words: &'w [String], resolver: Resolver<'_>) -> Option<&'w String> {
+        let is_risky = self.outline.is(Mark::Dangerous) || self.outline.is(Mark::Disruptive);
+        self.slots.server.or(self.slots.slave).filter(|_| is_risky)?;
+        let is_number = |word: &str| word.parse::<u32>().is_ok() && !resolver.is_cluster(word);
+        let is_plural =
+            |word: &str| word.ends_with('s') && Kind::from_noun(word).is_some() && !resolver.is_name(word);
+        (0..words.len()).filter(|at| is_number(&words[*at])).find_map(|at| {
+            let follows_preposition =
+                words[..at].last().is_some_and(|word| has("by to", word) && !resolver.is_name(word));
+            // In `servers 1 slaves 0`, the noun belongs to the next number.
+            let precedes_plural = words.get(at + 1).is_some_and(|word| is_plural(word))
+                && !words.get(at + 2).is_some_and(|word| is_number(word));
+            (follows_preposition || precedes_plural).then_some(&words[at])
+        })
     }
 
     fn take(&mut self, mut mention: Mention) -> Result<(), CommandError> {

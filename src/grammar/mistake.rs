@@ -154,6 +154,13 @@ pub fn wrong_target(outline: &Outline, mention: &Mention, context: &Context) -> 
     CommandError::unchanged(&codes::UNKNOWN_NAME, message).next(lines.join("\n"))
 }
 
+/// Returns the error for a count of nodes, as in `stop 2 servers`.
+pub fn count_for_name(outline: &Outline, count: &str) -> CommandError {
+    let name = outline.name();
+    CommandError::usage(format!("{count} is a count here, and {name} does not choose nodes; name each one"))
+        .next(format!("{LIST_NODES}\nhelp {name}"))
+}
+
 /// Returns the error for a noun that names a part of the cluster, as in `destroy c0 slaves`.
 pub fn whole_cluster_only(outline: &Outline, kind: Kind) -> CommandError {
     let message =
