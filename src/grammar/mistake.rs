@@ -318,7 +318,12 @@ pub fn menu_label_error(line: &[String], context: &Context) -> Option<CommandErr
 /// Replaces the advice for a line that is a command of one of dkc's predecessors.
 pub fn with_legacy_advice(error: CommandError, line: &[String], context: &Context) -> CommandError {
     let is_own = path::find(line, context).is_ok_and(|outline| {
-        line.len() < 2 || outline.bare.is_empty() || line.iter().any(|word| context.resolver().is_name(word))
+        // The legacy advice would replace a wrong name with the name of an existing cluster.
+        let has_wrong_name = error.code == &codes::UNKNOWN_NAME && outline.is(Mark::Dangerous);
+        has_wrong_name
+            || line.len() < 2
+            || outline.bare.is_empty()
+            || line.iter().any(|word| context.resolver().is_name(word))
     });
     let is_one_word = legacy_commands::advice(&line[..line.len().min(1)]) == legacy_commands::advice(line);
     let is_known = line.first().is_some_and(|word| tree::is_any_verb(word)) && is_one_word;
