@@ -90,5 +90,14 @@ pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Res
     {
         save_revocations(&session.store.authority_dir(), name.as_str(), &ring.view.revoked)?;
     }
-    operation::carry_out(session, plan, InventoryChanges { forgotten, ..InventoryChanges::default() }).await
+    operation::carry_out(session, plan, InventoryChanges { forgotten, ..InventoryChanges::default() })
+        .await?;
+    if let DestroyTarget::Slave { id } = request.target
+        && session.is_on_screen()
+    {
+        session.ui.say(&format!(
+            "note: the slave stays registered; to remove its entry: unregister slave --id {id}"
+        ));
+    }
+    Ok(())
 }

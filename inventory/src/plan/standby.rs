@@ -220,10 +220,12 @@ fn pair_status<'a>(
     cluster: &ClusterName,
 ) -> Result<&'a StandbyStatus, PlanRefusals> {
     serving_ring(inventory, observed, cluster)?.standby().ok_or_else(|| {
-        refuse(
-            format!("{cluster} is not paired with another cluster"),
-            format!("standby create -n {cluster} --as NEW HOST:PORT…"),
-        )
+        Refusal::new(error_ids::STANDBY, format!("{cluster} is not paired with another cluster"))
+            .advise([
+                format!("standby create -n {cluster} --as NEW HOST:PORT…"),
+                "help maintenance   (leaders fail over automatically; this moves them off a host)".into(),
+            ])
+            .into()
     })
 }
 

@@ -28,6 +28,11 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     // A playground has registered this machine under its own address.
     let named = args.host.map(|name| inventory.address_of(&name));
     let host = named.or_else(|| playground::find(&inventory).map(|(host, _)| host.clone()));
+    let is_running = inventory.clusters.get(&cluster).is_some_and(|cluster| cluster.founded);
     let request = RegisterSlave { cluster, id: args.id, host };
-    session.edit(|inventory| edit::register_slave(inventory, &request, &mut Uuid::new_v4))
+    session.edit(|inventory| edit::register_slave(inventory, &request, &mut Uuid::new_v4))?;
+    if is_running && session.is_on_screen() && !session.settings.dry_run {
+        session.ui.say("note: register pair gives a slave its port, and deploy and start then make it run");
+    }
+    Ok(())
 }
