@@ -122,8 +122,8 @@ fn syntax() -> Syntax {
         .idiom("#pair health|status --cluster?", "")
         .refuse(
             "show|check? replication|replica|follower? lag",
-            "dkc cannot tell whether you mean the replicas within a cluster, or a standby cluster",
-            "ring tablets\nhelp standby",
+            "dkc cannot tell which lag you mean; top lists it for each tablet, and standby status for a standby",
+            "top\nstandby status",
         )
         .at_prompt()
         .idiom("health check", "")
