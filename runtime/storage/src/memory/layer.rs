@@ -18,6 +18,8 @@ use super::hashed_row::{HashedRow, widen_hash};
 
 /// The number of rows that [`Layer::touch`] loads. A processor overlaps about this many cache misses.
 pub const ROWS_PER_TOUCH: usize = 32;
+/// A layer with more rows is freed on a thread of its own, because that takes longer than a few milliseconds.
+const FREED_IN_PLACE_ROWS: usize = 16_384;
 
 /// Rows with their values. A value of `None` is a tombstone.
 #[derive(Debug, Default)]
@@ -163,8 +165,24 @@ impl Layer {
             .map(|entry| &*entry.row)
     }
 
+    pub fn len(&self) -> usize {
+        self.in_order.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.in_order.is_empty()
+    }
+}
+
+/// The last holder of a layer may be a request, through a snapshot.
+impl Drop for Layer {
+    fn drop(&mut self) {
+        // The entries go last. They then free the rows in the order of their allocation, which is much faster.
+        let parts = (std::mem::take(&mut self.in_order), std::mem::take(&mut self.entries));
+        if parts.0.len() > FREED_IN_PLACE_ROWS {
+            // Without a thread, the parts are freed here.
+            let _ = std::thread::Builder::new().name("state-free".into()).spawn(move || drop(parts));
+        }
     }
 }
 
@@ -180,10 +198,10 @@ impl<'r> FromIterator<(&'r Row, &'r Option<Bytes>)> for Layer {
     }
 }
 
-/// The key of a row, with a copy of its first eight bytes for fast comparison.
+/// The key of a row, with a copy of its first bytes for fast comparison.
 #[derive(Debug, Clone)]
 pub struct Row {
-    head: u64,
+    head: Head,
     bytes: Arc<[u8]>,
 }
 
@@ -197,7 +215,7 @@ impl std::ops::Deref for Row {
 
 /// A borrowed key for lookups.
 struct LookupKey<'r> {
-    head: u64,
+    head: Head,
     bytes: &'r [u8],
 }
 
@@ -207,27 +225,25 @@ impl LookupKey<'_> {
     }
 }
 
-/// Returns the first eight bytes of a row as a number, padded with zeros. If two rows have different heads,
-/// the heads compare as the rows do.
-fn head_of(row: &[u8]) -> u64 {
-    match row.first_chunk() {
-        Some(head) => u64::from_be_bytes(*head),
-        None => {
-            let mut head = [0; 8];
-            head[..row.len()].copy_from_slice(row);
-            u64::from_be_bytes(head)
-        }
-    }
+/// The first bytes of a row as numbers, padded with zeros. They reach past the slot and a usual namespace. If
+/// two rows have different heads, the heads compare as the rows do.
+type Head = (u64, u64, u64);
+
+fn head_of(row: &[u8]) -> Head {
+    let mut words = [[0; 8]; 3];
+    let length = row.len().min(size_of::<Head>());
+    words.as_flattened_mut()[..length].copy_from_slice(&row[..length]);
+    words.map(u64::from_be_bytes).into()
 }
 
 /// The ordering that [`Row`] and [`LookupKey`] share, so that a lookup does not have to copy its key.
 trait RowOrder {
-    fn head(&self) -> u64;
+    fn head(&self) -> Head;
     fn bytes(&self) -> &[u8];
 }
 
 impl RowOrder for Row {
-    fn head(&self) -> u64 {
+    fn head(&self) -> Head {
         self.head
     }
 
@@ -237,7 +253,7 @@ impl RowOrder for Row {
 }
 
 impl RowOrder for LookupKey<'_> {
-    fn head(&self) -> u64 {
+    fn head(&self) -> Head {
         self.head
     }
 
@@ -303,9 +319,10 @@ mod tests {
 
     use super::*;
 
-    /// Generates rows from few byte values, with lengths around eight, so that many rows share a prefix.
+    /// Generates rows from few byte values, around each word of the head, so that many rows share a prefix.
     fn row() -> impl Strategy<Value = Vec<u8>> {
-        proptest::collection::vec(prop_oneof![Just(0_u8), Just(1), Just(255)], 0..12)
+        let end = proptest::collection::vec(prop_oneof![Just(0_u8), Just(1), Just(255)], 0..12);
+        (0..4_usize, end).prop_map(|(words, end)| [vec![1; 7 * words], end].concat())
     }
 
     proptest! {
