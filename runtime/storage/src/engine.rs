@@ -54,9 +54,14 @@ pub trait View: Send + Sync {
 
 /// A shared handle to an ordered key-value store that is written only by ingestion.
 pub trait Engine: View {
-    /// Returns a snapshot of the current rows in `ranges`, which stays readable until it is dropped. It may
-    /// lack all other rows. It keeps only files that exist now, and so does not hinder compaction.
-    fn view(&self, ranges: KeyRanges) -> Box<dyn View>;
+    /// Returns a snapshot of the current rows, which stays readable until it is dropped. It keeps only files
+    /// that exist now, and so does not hinder compaction.
+    fn view(&self) -> Box<dyn View>;
+    /// Like [`Engine::view`], but the snapshot may lack the rows outside `ranges`, and their files.
+    fn view_of(&self, _ranges: KeyRanges) -> Box<dyn View> {
+        self.view()
+    }
+
     /// Starts an ingestion. May block while compaction catches up.
     fn begin(&self) -> Result<Box<dyn Ingestion>, StorageError>;
     /// Frees the space of the abandoned rows in `from..to`, as far as that is cheap. Compaction removes the
@@ -87,8 +92,28 @@ pub trait Engine: View {
     /// Blocks for seconds, while reads and ingestions continue. May run at a low CPU priority unless
     /// `is_awaited` is true, which means that an ingestion waits for it or that space is needed urgently.
     fn merge(&self, is_awaited: bool) -> Result<(), StorageError>;
-    /// Compacts recent ingestions before the engine would, if that writes much less data. Blocks like
-    /// [`Engine::merge`].
+    /// Returns whether [`Engine::merge`] has left work for [`Engine::merge_further`], as in a large store.
+    fn is_merging(&self) -> bool {
+        false
+    }
+
+    /// Continues the work of [`Engine::merge`], and blocks in the same way.
+    fn merge_further(&self, _is_awaited: bool) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    /// Estimates the bytes that compaction must write to catch up.
+    fn debt_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Returns how near the engine is to making an ingestion wait, if it also gets rows of `memory_bytes`.
+    /// It is 0 while compaction keeps up, and 1 at the limit.
+    fn pressure(&self, _memory_bytes: u64) -> f64 {
+        0.0
+    }
+
+    /// Pays the debt of a small store now, so that its files can be measured. Blocks like [`Engine::merge`].
     fn compact_early(&self) -> Result<(), StorageError> {
         Ok(())
     }

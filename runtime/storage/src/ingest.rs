@@ -30,6 +30,10 @@ const STEP_BYTES: usize = if cfg!(feature = "simulation") { 512 } else { 1 << 20
 /// files), in addition to the rows.
 pub(super) const MANIFEST_ROOM_BYTES: u64 = 4 << 20;
 
+/// The largest generation, whatever the memory. It bounds the replay after a crash, the pauses while a
+/// memtable's index grows, and the size of a compaction. The row cache gets the remaining memory.
+pub(super) const GENERATION_MAX_BYTES: u64 = 384 << 20;
+
 /// The frozen rows of all groups, each as of one commit.
 pub struct Generation {
     pub tablets: Vec<(TabletStore, Arc<FrozenMemtable>)>,
@@ -94,21 +98,17 @@ impl Storage {
         if is_new && mutant::is_active(Mutant::PurgeBeyondPersisted) {
             return Ok(());
         }
-        let since = tokio::time::Instant::now();
+        let (since, tablets) = (tokio::time::Instant::now(), ingesting.generation.tablets.len());
         loop {
+            // The last step also frees the generation, which must not happen on a thread of the runtime.
             let step = dkc_platform::task::spawn_blocking(move || {
-                ingesting.step().map(|continues| (continues, ingesting))
+                ingesting.step().map(|continues| continues.then_some(ingesting))
             });
             let Ok(stepped) = step.await else { return Ok(()) };
-            let (continues, next) = stepped?;
-            if !continues {
-                tracing::debug!(
-                    tablets = next.generation.tablets.len(),
-                    took_ms = since.elapsed().as_millis(),
-                    "rows ingested"
-                );
+            let Some(next) = stepped? else {
+                tracing::debug!(tablets, took_ms = since.elapsed().as_millis(), "rows ingested");
                 return Ok(());
-            }
+            };
             ingesting = next;
         }
     }
@@ -347,12 +347,11 @@ fn next_rows(
         let Some(smallest) = smallest.filter(|row| range.holds(row)) else { return (rows, None) };
         // Two tablets have the same row only if the parent's generation still has a row that it gave to the
         // child. The parent's version is never the newer one.
-        let found: Vec<_> =
-            layers.iter_mut().filter_map(|layer| layer.next_if(|(row, _)| *row == smallest)).collect();
-        let Some((row, value)) = found.last() else { return (rows, None) };
-        let row = *row;
+        let found =
+            layers.iter_mut().fold(None, |found, layer| layer.next_if(|(row, _)| *row == smallest).or(found));
+        let Some((row, value)) = found else { return (rows, None) };
         bytes += row.len() + value.as_ref().map_or(0, Bytes::len);
-        rows.push((range.key(row), (*value).clone()));
+        rows.push((range.key(row), value.clone()));
         last = Some(row);
     }
     (rows, last.map(|row| row.to_vec()))

@@ -14,7 +14,12 @@ use crate::engine::Ingestion;
 use crate::position::Position;
 use crate::row::check_row;
 use crate::row_prefix::RowLocation;
+use crate::scale::scaled;
 use crate::tablet::TabletStore;
+use crate::throttle::delay_of;
+
+/// A snapshot is ingested in parts of this size. One compaction would otherwise have to rewrite all of it.
+const PART_BYTES: u64 = 128 << 20;
 
 /// The installation of an incoming Raft snapshot. It has no effect if it is dropped before
 /// [`Install::finish`].
@@ -23,6 +28,8 @@ pub struct Install {
     location: RowLocation,
     ingestion: Option<Box<dyn Ingestion>>,
     last_row: Option<Bytes>,
+    /// The size of the rows in `ingestion`.
+    part_bytes: u64,
     is_state: bool,
 }
 
@@ -36,7 +43,7 @@ impl Install {
             RowLocation::unshared(store.shared().new_incarnation()?)
         };
         let ingestion = Some(store.shared().engine.begin()?);
-        Ok(Install { store, location, ingestion, last_row: None, is_state: false })
+        Ok(Install { store, location, ingestion, last_row: None, part_bytes: 0, is_state: false })
     }
 
     /// Adds rows, which must ascend across all chunks. Blocks while the disk catches up.
@@ -48,9 +55,18 @@ impl Install {
             }
             self.last_row = Some(row.clone());
         }
+        let bytes = rows.iter().map(|(row, value)| (row.len() + value.len()) as u64).sum();
         let rows = rows.into_iter().map(|(row, value)| (self.location.key(&row), Some(value))).collect();
         let ingestion = self.ingestion.as_mut().ok_or_else(ended_error)?;
-        ingestion.write(rows)
+        ingestion.write(rows)?;
+        let shared = self.store.shared();
+        self.part_bytes += bytes;
+        if self.part_bytes >= scaled(PART_BYTES) {
+            self.ingestion.take().ok_or_else(ended_error)?.finish()?;
+            (self.ingestion, self.part_bytes) = (Some(shared.engine.begin()?), 0);
+        }
+        std::thread::sleep(delay_of(bytes, shared.pressure()));
+        Ok(())
     }
 
     /// Makes the new rows the state of the group, durably.

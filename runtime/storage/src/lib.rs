@@ -51,6 +51,7 @@
 //! 2. `ingest.rs` makes a generation durable, in steps that are each safe against a crash.
 //! 3. [`incarnation`] and [`catalog`] decide which rows on disk are live.
 //! 4. [`engine`] lists what the store needs from the LSM tree. `disk/` implements it with fjall.
+//!    `disk/compaction.rs` owns all compactions, and `throttle.rs` slows writers while they fall behind.
 //! 5. `space/` decides when to compact tables and move values to free disk space.
 //! 6. `disk/repair/` checks the engine's files before the engine opens them.
 
@@ -73,12 +74,14 @@ mod position;
 mod prefetch;
 mod row;
 mod row_prefix;
+mod scale;
 mod snapshot;
 mod space;
 mod split;
 mod tablet;
 #[cfg(all(test, not(feature = "simulation")))]
 mod tests;
+mod throttle;
 mod timed;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,7 +98,7 @@ use dkc_platform::blocking::{LongMutex, in_place};
 use engine::Engine;
 pub use error::StorageError;
 use incarnation::{Incarnation, Incarnations, Part};
-use ingest::Generation;
+use ingest::{GENERATION_MAX_BYTES, Generation};
 pub use install::Install;
 use memory::budget::Budget;
 pub use memory::budget::Usage;
@@ -110,6 +113,7 @@ use space::dead_entries::DeadEntries;
 pub use space::reclaim::ReclaimOutcome;
 pub use split::NewTablet;
 pub use tablet::{CacheMiss, TabletStore};
+use throttle::Throttle;
 pub use timed::{LongWorkPolicy, TimedRows};
 
 /// A generation is also full when its replay cost reaches this multiple of its memory limit. A row that is
@@ -123,7 +127,7 @@ pub struct StorageOptions {
     pub cache_bytes: u64,
     /// Memory for the row cache, which all groups share. It also gets the unused part of `memtable_bytes`.
     pub group_row_cache_bytes: u64,
-    /// Memory for rows that are not ingested yet. The growing and the frozen generation each get half.
+    /// Memory for rows that are not ingested yet. The growing and the frozen generation each get up to half.
     pub memtable_bytes: u64,
 }
 
@@ -152,6 +156,7 @@ struct Shared {
     catalog: LongMutex<CatalogFile>,
     incarnations: Arc<Incarnations>,
     budget: Budget,
+    throttle: Throttle,
     row_cache: Arc<NodeCache>,
     memtable_bytes: u64,
     prefetcher: Prefetcher,
@@ -207,13 +212,14 @@ impl Storage {
         let kept: Vec<(GroupId, RowLocation)> =
             catalog.groups.iter().map(|(group, entry)| (*group, location_of(entry, &incarnations))).collect();
         incarnations.end_gaps(catalog.incarnations);
-        let generation_bytes = (options.memtable_bytes / GENERATION_DIVISOR).max(1);
+        let generation_bytes = (options.memtable_bytes / GENERATION_DIVISOR).clamp(1, GENERATION_MAX_BYTES);
         let shared = Arc::new(Shared {
             directory: directory.into(),
             engine: disk::open(directory, &options, incarnations.clone())?,
             catalog: LongMutex::new(catalog),
             incarnations,
             budget: Budget::new(generation_bytes, generation_bytes * REPLAY_PER_GENERATION),
+            throttle: Throttle::default(),
             row_cache: NodeCache::new(options.group_row_cache_bytes),
             memtable_bytes: options.memtable_bytes,
             prefetcher: Prefetcher::new(),
@@ -322,6 +328,21 @@ impl Storage {
         self.shared.budget.usage()
     }
 
+    /// Estimates the bytes that compaction must write to catch up.
+    pub fn compaction_debt_bytes(&self) -> u64 {
+        self.shared.engine.debt_bytes()
+    }
+
+    /// Returns the total time by which the store has slowed writers, so that the disk keeps up.
+    pub fn write_delay(&self) -> std::time::Duration {
+        self.shared.throttle.total_delay()
+    }
+
+    /// Returns whether the store has slowed a writer in the last seconds.
+    pub fn is_slowing_writes(&self) -> bool {
+        self.shared.throttle.is_slowing()
+    }
+
     /// Returns the format version of the catalog on disk.
     pub fn format_version(&self) -> u32 {
         self.shared.catalog.lock().format_version()
@@ -385,6 +406,12 @@ fn location_of(entry: &CatalogEntry, incarnations: &Arc<Incarnations>) -> RowLoc
 }
 
 impl Shared {
+    /// Returns the pressure on writers (see `throttle.rs`).
+    fn pressure(&self) -> f64 {
+        let Usage { growing_bytes, frozen_bytes, .. } = self.budget.usage();
+        self.engine.pressure(growing_bytes + frozen_bytes).max(self.budget.pressure())
+    }
+
     /// Lends the memory that the memtables do not use to the row cache. Their rows count twice, because
     /// ingesting and compacting them needs memory too.
     fn resize_row_cache(&self) {

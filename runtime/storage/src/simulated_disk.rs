@@ -13,7 +13,7 @@ use dkc_platform::simulation::process::Process;
 use dkc_platform::simulation::world;
 
 use crate::catalog::{CatalogEntry, CatalogFile};
-use crate::engine::{Engine, IngestedRow, Ingestion, KeyRanges, Sizes, View, Visit};
+use crate::engine::{Engine, IngestedRow, Ingestion, Sizes, View, Visit};
 use crate::incarnation::Incarnations;
 use crate::row::APPLIED_ROW;
 use crate::{StorageError, StorageOptions, incarnation};
@@ -92,7 +92,7 @@ impl View for SimulatedEngine {
 }
 
 impl Engine for SimulatedEngine {
-    fn view(&self, _: KeyRanges) -> Box<dyn View> {
+    fn view(&self) -> Box<dyn View> {
         Box::new(SimulatedSnapshot(self.rows()))
     }
 

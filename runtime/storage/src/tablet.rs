@@ -46,6 +46,8 @@ struct Inner {
     shared: Arc<Shared>,
     state: LongRwLock<State>,
     rows_visited: AtomicU64,
+    /// The bytes that were committed since the last call of [`TabletStore::room`].
+    unpaid_bytes: AtomicU64,
 }
 
 struct State {
@@ -99,7 +101,8 @@ impl TabletStore {
             durable,
             split,
         });
-        Ok(TabletStore { inner: Arc::new(Inner { group, shared, state, rows_visited: AtomicU64::new(0) }) })
+        let (rows_visited, unpaid_bytes) = Default::default();
+        Ok(TabletStore { inner: Arc::new(Inner { group, shared, state, rows_visited, unpaid_bytes }) })
     }
 
     pub fn group(&self) -> GroupId {
@@ -177,6 +180,9 @@ impl TabletStore {
         state.position.commits += 1;
         state.position.applied = Some(applied);
         state.position.membership = membership.or(state.position.membership.take());
+        self.inner
+            .unpaid_bytes
+            .fetch_add(growth.replay_bytes.max(growth.memory_bytes.max(0) as u64), Ordering::Relaxed);
         self.inner.shared.budget.grow(growth);
         self.inner.shared.resize_row_cache();
     }
@@ -250,9 +256,15 @@ impl TabletStore {
     }
 
     /// Waits until the memory budget allows more commits, which it does not while two generations are full.
+    /// A tablet is also delayed a little while the disk falls behind.
+    ///
     /// Do not hold a lock while waiting, because the ingestion that makes room may need it.
     pub async fn room(&self) {
-        self.inner.shared.budget.wait_for_room().await;
+        let (shared, bytes) = (&self.inner.shared, self.inner.unpaid_bytes.swap(0, Ordering::Relaxed));
+        if self.inner.group != GroupId::META && shared.budget.is_enforced() {
+            shared.throttle.pay(bytes, shared.pressure()).await;
+        }
+        shared.budget.wait_for_room().await;
     }
 
     /// Returns [`StorageError::Unreadable`] if the group has lost rows. This is cheap in a healthy store.
@@ -323,7 +335,10 @@ impl TabletStore {
         let mut state = self.write();
         let location = self.live(&state)?.clone();
         let layers = state.memtable.snapshot();
-        let view = self.inner.shared.engine.view(location.owned_keys());
+        if state.memtable.has_many_layers() {
+            self.inner.shared.budget.hurry();
+        }
+        let view = self.inner.shared.engine.view_of(location.owned_keys());
         Ok(TabletSnapshot::new(location, layers, view, state.position.clone()))
     }
 

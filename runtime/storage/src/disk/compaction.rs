@@ -1,202 +1,291 @@
-//! Runs the compactions that the store requests in addition to the engine's own, and measures the engine's
-//! files.
+//! Runs all compactions, one at a time. fjall has no threads of its own here, because it makes only one step
+//! for each ingestion, however much is due.
+//!
+//! A thread makes the steps that `levels.rs` plans, until no debt is left. To reclaim space, the store can
+//! also request a *sweep*, which moves the rows of every level into the last one.
 //!
 //! The code relies on this behaviour, verified in lsm-tree 3.1.10:
 //!
-//! - The files that a compaction replaced still belong to the previous version of the manifest, so that older
-//!   snapshots can read them.
-//! - A manifest version is dropped by the next compaction that is given a later sequence number.
+//! - A compaction with the highest sequence number drops all replaced rows and earlier manifest versions.
+//!   Every read must therefore use that number too, and a snapshot must hold its own files (`pinned.rs`).
 //! - When a compaction finds that a blob file has no live value, the following compaction drops the file.
-//!
-//! *Invariant:* no compaction is given a sequence number that is later than the oldest open snapshot. The
-//! engine panics if a snapshot's version is gone.
 
-use std::collections::BTreeMap;
-use std::fs;
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
-use fjall::{AbstractTree, Database, Keyspace};
-use lsm_tree::compaction::{Leveled, PullDown};
-use parking_lot::Mutex;
+use dkc_cluster::control::StateSize;
+use fjall::{AbstractTree, Keyspace};
+use lsm_tree::SeqNo;
+use lsm_tree::compaction::PullDown;
+use parking_lot::{Condvar, FairMutex, FairMutexGuard, Mutex};
 
-use crate::StorageError;
-use crate::space::blob_files::SMALLER;
-use crate::space::reclaim::MERGED_AT_ONCE_BYTES;
+use super::levels::{DUE_BYTES, DUE_RUNS, LAST, Planner, TABLE_MIN_BYTES};
+use super::tree::Tree;
+use crate::ingest::{GENERATION_MAX_BYTES, MANIFEST_ROOM_BYTES};
+use crate::scale::scaled;
+use crate::space::reclaim::is_merged_at_once;
+use crate::throttle::pressure_between;
 
-/// The engine's subdirectories of a keyspace, for tables and for blob files (separated values).
-pub const TABLES_DIRECTORY: &str = "tables";
-pub const VALUES_DIRECTORY: &str = "blobs";
-const TABLE_BYTES: u64 = 16 << 20;
-/// The most compactions in one call of `compact_with_strategy`. Each one moves a few tables to the next
-/// level.
-const STEPS_MAX: usize = 8;
-/// The engine compacts level 0 when it has this many tables. Each such compaction rewrites the next level,
-/// even if the new tables have few rows, as after a split.
-pub const INGESTED_TABLES: u8 = 8;
-/// The table size of the *front* level, a small level that absorbs small ingestions. It has two such tables.
-/// The level after it gets the size that the engine gives its first level.
-const FRONT_TABLE_BYTES: u64 = TABLE_BYTES / SMALLER;
-const FRONT_TABLES: u8 = 2;
-const FRONT_BYTES: u64 = FRONT_TABLES as u64 * FRONT_TABLE_BYTES;
-const FRONT_RATIOS: [f32; 2] = [16.0, 10.0];
-/// The levels between the first and the last. The engine fills them from the last one upwards.
-const INNER_LEVELS: std::ops::RangeInclusive<u8> = 1..=5;
+/// The pressure on writers rises from 0 to 1 between these sizes of the rows that wait in level 0 and in
+/// memory. A step rewrites level 0 with a top that is no larger, and so stays within the disk's reserve.
+const WAITING_BYTES: Range<u64> = DUE_BYTES + GENERATION_MAX_BYTES..StateSize::COMPACTION_RESERVE_BYTES.1 / 2;
+/// The same for the sorted runs of level 0, each of which makes every read slower.
+const WAITING_RUNS: Range<u64> = 2 * DUE_RUNS..4 * DUE_RUNS;
+/// The steps of a sweep that one call makes.
+const SWEEP_STEPS: usize = 8;
+/// The nice value of a large store's compactions while no writer waits, so that requests get the processor
+/// first.
+const NICENESS: i32 = 10;
+/// While a step lacks disk space, it is tried again at this interval.
+const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The registry of open engine snapshots, which the code calls moments. All other reads see the newest rows.
-#[derive(Default)]
-pub struct SnapshotRegistry {
-    /// The number of open snapshots at each sequence number.
-    open: Mutex<BTreeMap<u64, usize>>,
-    spares_files: AtomicBool,
-    is_large: AtomicBool,
+pub struct Compactor {
+    pub tree: Tree,
+    /// Held during a step. It is fair, so that a sweep and the thread take turns.
+    turn: FairMutex<()>,
+    state: Mutex<State>,
+    wake: Condvar,
+    /// The size and the runs of level 0 while there is debt, without the tables of the current step.
+    waiting_bytes: AtomicU64,
+    waiting_runs: AtomicU64,
+    has_failed: AtomicBool,
 }
 
-impl SnapshotRegistry {
-    pub fn open(&self, database: &Database) -> fjall::Snapshot {
-        // Take the lock first, so that `earliest` cannot return a later number than a snapshot that is being
-        // opened.
-        let mut open = self.open.lock();
-        let snapshot = database.snapshot();
-        *open.entry(snapshot.seqno()).or_default() += 1;
-        snapshot
+struct State {
+    planner: Planner,
+    /// The size and the runs of level 0 that the current step has taken.
+    taken: (u64, u64),
+    /// The ranges of abandoned rows whose tables have yet to be dropped.
+    abandoned: Vec<Range<Vec<u8>>>,
+    /// The level that a sweep has reached, and the bytes that it has yet to move out of it.
+    sweep: (usize, u64),
+    has_news: bool,
+    is_closing: bool,
+}
+
+impl Compactor {
+    pub fn new(rows: Keyspace) -> Compactor {
+        let tree = Tree::new(rows);
+        let state = State {
+            planner: Planner::new(tree.shape()),
+            taken: (0, 0),
+            abandoned: Vec::new(),
+            sweep: (LAST, 0),
+            has_news: true,
+            is_closing: false,
+        };
+        Compactor {
+            tree,
+            turn: FairMutex::new(()),
+            state: Mutex::new(state),
+            wake: Condvar::new(),
+            waiting_bytes: AtomicU64::new(0),
+            waiting_runs: AtomicU64::new(0),
+            has_failed: AtomicBool::new(false),
+        }
     }
 
-    pub fn close(&self, snapshot: &fjall::Snapshot) {
-        let mut open = self.open.lock();
-        if let Some(count) = open.get_mut(&snapshot.seqno()) {
-            *count -= 1;
-            if *count == 0 {
-                open.remove(&snapshot.seqno());
+    /// Pays the debt until [`Compactor::close`] is called or a step fails.
+    pub fn run(&self) {
+        while self.wait_for_news() {
+            if let Err(error) = self.catch_up() {
+                tracing::error!(%error, "a compaction has failed");
+                self.has_failed.store(true, Ordering::Relaxed);
+                return;
             }
         }
     }
 
-    pub fn is_any_open(&self) -> bool {
-        !self.open.lock().is_empty()
+    fn wait_for_news(&self) -> bool {
+        let mut state = self.state.lock();
+        if state.planner.next_level(&self.tree.shape()).is_some() {
+            self.wake.wait_while_for(
+                &mut state,
+                |state| !state.has_news && !state.is_closing,
+                ROOM_POLL_INTERVAL,
+            );
+        } else {
+            self.wake.wait_while(&mut state, |state| !state.has_news && !state.is_closing);
+        }
+        state.has_news = false;
+        !state.is_closing
     }
 
-    /// Makes compactions keep abandoned rows whenever an engine snapshot is open, so that dropping them
-    /// cannot make a blob file partly dead. In stores that older releases created, the engine rewrites such
-    /// files, and can panic if a snapshot is open meanwhile.
-    pub fn keep_files(&self) {
-        self.spares_files.store(true, Ordering::Relaxed);
+    /// Tells the thread and the writers that the levels have changed.
+    pub fn notify(&self) {
+        self.update(|state| state.has_news = true);
     }
 
-    /// Records the size of the tables. Only a large store compacts at a low priority. The compactions of a
-    /// small store are short, and an ingestion may be waiting for them.
-    pub fn note_size(&self, tables_bytes: u64) {
-        self.is_large.store(tables_bytes > MERGED_AT_ONCE_BYTES, Ordering::Relaxed);
+    pub fn close(&self) {
+        self.update(|state| state.is_closing = true);
     }
 
-    pub fn is_large(&self) -> bool {
-        self.is_large.load(Ordering::Relaxed)
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        let mut state = self.state.lock();
+        change(&mut state);
+        let shape = self.tree.shape();
+        let (bytes, runs) = state.planner.next_level(&shape).map_or((0, 0), |_| (shape.bytes[0], shape.runs));
+        self.waiting_bytes.store(bytes.saturating_sub(state.taken.0), Ordering::Relaxed);
+        self.waiting_runs.store(runs.saturating_sub(state.taken.1), Ordering::Relaxed);
+        self.wake.notify_one();
     }
 
-    pub fn are_files_kept(&self) -> bool {
-        self.spares_files.load(Ordering::Relaxed) && self.is_any_open()
+    pub fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
     }
 
-    /// Returns the lowest sequence number that any current or future snapshot reads.
-    fn earliest(&self, database: &Database) -> u64 {
-        let open = self.open.lock();
-        open.keys().next().copied().unwrap_or_else(|| database.snapshot().seqno())
+    pub fn debt_bytes(&self) -> u64 {
+        self.state.lock().planner.debt_bytes(&self.tree.shape())
     }
-}
 
-/// Returns the size of the tables, without the blob files.
-pub fn table_bytes(rows: &Keyspace) -> u64 {
-    match &rows.tree {
-        lsm_tree::AnyTree::Blob(tree) => tree.index.disk_space(),
-        tree @ lsm_tree::AnyTree::Standard(_) => tree.disk_space(),
+    /// Implements [`crate::engine::Engine::pressure`].
+    pub fn pressure(&self, memory_bytes: u64) -> f64 {
+        let runs = self.waiting_runs.load(Ordering::Relaxed);
+        if runs == 0 {
+            return 0.0;
+        }
+        let bytes = self.waiting_bytes.load(Ordering::Relaxed) + memory_bytes;
+        pressure_between(bytes, scaled(WAITING_BYTES.start), scaled(WAITING_BYTES.end)).max(pressure_between(
+            runs,
+            WAITING_RUNS.start,
+            WAITING_RUNS.end,
+        ))
     }
-}
 
-/// Returns the size of all table and blob files, including files that belong only to earlier manifest
-/// versions.
-pub fn files_bytes(rows: &Keyspace) -> Result<u64, StorageError> {
-    let mut bytes = 0;
-    for directory in [TABLES_DIRECTORY, VALUES_DIRECTORY].map(|name| rows.path().join(name)) {
-        let fail = || StorageError::io("look at", &directory);
-        for file in fs::read_dir(&directory).map_err(fail())? {
-            // The engine may have just removed the file.
-            bytes += file.map_err(fail())?.metadata().map_or(0, |metadata| metadata.len());
+    /// Makes steps until no debt is left, or the disk has no room for the next one.
+    pub fn catch_up(&self) -> fjall::Result<()> {
+        loop {
+            let _turn = self.turn.lock();
+            self.drop_abandoned()?;
+            let next_level = || {
+                let state = self.state.lock();
+                state.planner.next_level(&self.tree.shape()).filter(|_| !state.is_closing)
+            };
+            let Some(level) = next_level() else { return Ok(()) };
+            if !self.step(level, self.pressure(scaled(GENERATION_MAX_BYTES)) > 0.0)?
+                && next_level() == Some(level)
+            {
+                return Ok(());
+            }
         }
     }
-    Ok(bytes)
-}
 
-/// Compacts tables, so that replaced and deleted rows are dropped. A small store is compacted completely, and
-/// a large one only in part.
-pub fn merge(database: &Database, rows: &Keyspace, moments: &SnapshotRegistry) -> fjall::Result<()> {
-    if table_bytes(rows) <= MERGED_AT_ONCE_BYTES {
-        rows.tree.major_compact(TABLE_BYTES, moments.earliest(database))?;
-        return Ok(());
+    /// Moves rows of `level` downwards, and returns whether that was possible. The caller has the turn.
+    fn step(&self, level: usize, is_awaited: bool) -> fjall::Result<bool> {
+        let (shape, version, started) = (self.tree.shape(), self.tree.tables().version, Instant::now());
+        let (steps, mut has_changed) = (self.state.lock().planner.steps(&shape, level), false);
+        for (number, step) in steps.into_iter().enumerate() {
+            // The usual step is far below its bound, and must work within the reserve.
+            let reserve = if number == 0 { StateSize::COMPACTION_RESERVE_BYTES.1 } else { u64::MAX };
+            let needed_bytes = step.bytes_max.min(reserve) + MANIFEST_ROOM_BYTES;
+            if has_changed || self.tree.free_bytes().is_ok_and(|free_bytes| free_bytes < needed_bytes) {
+                break;
+            }
+            self.update(|state| state.taken = if level == 0 { (shape.bytes[0], shape.runs) } else { (0, 0) });
+            self.on_thread(is_awaited, |rows| rows.tree.compact(step.strategy, SeqNo::MAX))?;
+            has_changed = self.tree.tables().version != version;
+        }
+        self.update(|state| {
+            state.taken = (0, 0);
+            state.planner.record(level, shape, has_changed);
+        });
+        tracing::debug!(level, ?shape, has_changed, took_ms = started.elapsed().as_millis(), "compacted");
+        Ok(has_changed)
     }
-    // With these settings, every level except the last is limited to the size of one table.
-    let strategy = Leveled::default()
-        .with_l0_threshold(1)
-        .with_table_target_size(TABLE_BYTES)
-        .with_level_ratio_policy(vec![1.0]);
-    compact_with_strategy(strategy, database, rows, moments)
-}
 
-/// Returns whether the next ingestion would make the engine rewrite a large level for only a few rows. The
-/// engine's first level holds up to 512 MB. An ingestion's tables may have only a megabyte or two if values
-/// are separated or writes are rare.
-pub fn is_front_due(rows: &Keyspace) -> bool {
-    let version = rows.tree.current_version();
-    let ingested = version.l0();
-    ingested.table_count() + 1 >= usize::from(INGESTED_TABLES)
-        && ingested.size() <= FRONT_BYTES
-        && table_bytes(rows) > 2 * FRONT_BYTES + ingested.size()
-}
+    /// Runs a compaction on a new thread, because a thread that has lowered its priority cannot raise it.
+    fn on_thread(
+        &self,
+        is_awaited: bool,
+        compact: impl FnOnce(&Keyspace) -> lsm_tree::Result<()> + Send,
+    ) -> fjall::Result<()> {
+        let is_hurried = is_awaited || is_merged_at_once(self.tree.shape().total_bytes());
+        let run = || {
+            if !is_hurried && let Err(error) = rustix::process::nice(NICENESS) {
+                tracing::debug!(%error, "cannot lower the priority of compaction");
+            }
+            Ok(self.tree.change(compact)?)
+        };
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().name("state-merge".into()).spawn_scoped(scope, run)?;
+            thread.join().unwrap_or(Err(fjall::Error::Poisoned))
+        })
+    }
 
-/// Compacts level 0 into the small front level, and moves that level's excess into the next one.
-pub fn compact_front(database: &Database, rows: &Keyspace, moments: &SnapshotRegistry) -> fjall::Result<()> {
-    let strategy = Leveled::default()
-        .with_l0_threshold(FRONT_TABLES)
-        .with_table_target_size(FRONT_TABLE_BYTES)
-        .with_level_ratio_policy(FRONT_RATIOS.to_vec());
-    compact_with_strategy(strategy, database, rows, moments)?;
-    // The engine attempts one compaction for each ingestion, and skips it if the levels are busy. The
-    // compactions above may have caused such a skip, so run the engine's own strategy once.
-    rows.tree.compact(rows.config.compaction_strategy.clone(), moments.earliest(database))?;
-    Ok(())
-}
-
-/// Compacts with `strategy` until it has nothing to do, at most `STEPS_MAX` times. The strategy picks its
-/// tables under the engine's lock, so this can run alongside the engine's own compactions.
-fn compact_with_strategy(
-    strategy: Leveled,
-    database: &Database,
-    rows: &Keyspace,
-    moments: &SnapshotRegistry,
-) -> fjall::Result<()> {
-    let strategy = Arc::new(strategy);
-    for _ in 0..STEPS_MAX {
-        let before = rows.tree.current_version().id();
-        rows.tree.compact(strategy.clone(), moments.earliest(database))?;
-        if rows.tree.current_version().id() == before {
-            break;
+    /// Takes the turn, unless a large store is in a step, which may last for many seconds.
+    fn turn_if_soon(&self) -> Option<FairMutexGuard<'_, ()>> {
+        if is_merged_at_once(self.tree.shape().total_bytes()) {
+            Some(self.turn.lock())
+        } else {
+            self.turn.try_lock()
         }
     }
-    Ok(())
-}
 
-/// Removes obsolete files by running two empty compactions. The first drops the old manifest versions and
-/// takes dead blob files out of the manifest. The second drops the version that still listed those files.
-pub fn release(database: &Database, rows: &Keyspace, moments: &SnapshotRegistry) -> fjall::Result<()> {
-    for _ in 0..2 {
-        // The strategy rewrites all tables of its level, for which the disk may have no room. If every level
-        // has tables, the next ordinary compaction removes the files.
-        let version = rows.tree.current_version();
-        let is_empty = |level: &u8| version.level(usize::from(*level)).is_some_and(|level| level.is_empty());
-        let Some(level) = INNER_LEVELS.clone().find(is_empty) else { break };
-        // The version would keep its files.
-        drop(version);
-        let no_op = Arc::new(PullDown(level, level));
-        rows.tree.compact(no_op, moments.earliest(database))?;
+    /// Drops the tables that lie within `range`: at once, or after the current step.
+    pub fn forget(&self, range: Range<Vec<u8>>) -> fjall::Result<()> {
+        self.state.lock().abandoned.push(range);
+        let dropped = self.turn_if_soon().map_or(Ok(()), |_turn| self.drop_abandoned());
+        self.notify();
+        dropped
     }
-    Ok(())
+
+    fn drop_abandoned(&self) -> fjall::Result<()> {
+        let abandoned = std::mem::take(&mut self.state.lock().abandoned);
+        abandoned.into_iter().try_for_each(|range| {
+            self.on_thread(true, |rows| rows.tree.drop_range(range)).inspect(|()| self.notify())
+        })
+    }
+
+    /// Compacts a small store completely. In a large store, begins a sweep.
+    pub fn merge(&self, is_awaited: bool) -> fjall::Result<()> {
+        if !is_merged_at_once(self.tree.shape().total_bytes()) {
+            self.state.lock().sweep = (0, 1);
+            return self.sweep(is_awaited);
+        }
+        let _turn = self.turn.lock();
+        self.on_thread(is_awaited, |rows| rows.tree.major_compact(scaled(TABLE_MIN_BYTES), SeqNo::MAX))?;
+        self.update(|state| state.sweep = (LAST, 0));
+        self.remove_obsolete_files()
+    }
+
+    pub fn is_sweeping(&self) -> bool {
+        self.state.lock().sweep.0 < LAST
+    }
+
+    /// Makes the next steps of a sweep. It moves as much out of a level as it finds there, so it ends even
+    /// while rows are added.
+    pub fn sweep(&self, is_awaited: bool) -> fjall::Result<()> {
+        let (mut level, mut left_bytes) = self.state.lock().sweep;
+        let mut steps = 0;
+        while level < LAST && steps < SWEEP_STEPS {
+            let _turn = self.turn.lock();
+            let before = self.tree.shape().bytes[level];
+            let has_changed = before > 0 && self.step(level, is_awaited)?;
+            let after = self.tree.shape().bytes;
+            steps += usize::from(has_changed);
+            left_bytes = left_bytes.saturating_sub(before.saturating_sub(after[level]).max(1));
+            if !has_changed || left_bytes == 0 {
+                (level, left_bytes) = (level + 1, after[level + 1]);
+            }
+        }
+        self.state.lock().sweep = (level, left_bytes);
+        self.notify();
+        let _turn = self.turn.lock();
+        self.remove_obsolete_files()
+    }
+
+    /// Removes obsolete files, unless a step is under way, which will do so.
+    pub fn release(&self) -> fjall::Result<()> {
+        self.turn_if_soon().map_or(Ok(()), |_turn| self.remove_obsolete_files())
+    }
+
+    /// Runs an empty compaction. If every level has tables, the next ordinary one removes the files.
+    fn remove_obsolete_files(&self) -> fjall::Result<()> {
+        let shape = self.tree.shape();
+        let Some(level) = (1..LAST).find(|level| shape.bytes[*level] == 0) else { return Ok(()) };
+        let nothing = Arc::new(PullDown(level as u8, level as u8));
+        Ok(self.tree.change(|rows| rows.tree.compact(nothing, SeqNo::MAX))?)
+    }
 }

@@ -1,7 +1,6 @@
 //! Opens and configures fjall's database and its only keyspace, and defines the compaction filter that
 //! removes abandoned rows. Also reads and writes the catalog file.
 
-use std::cell::Cell;
 use std::fs;
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -14,9 +13,9 @@ use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparatio
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 use nix::sys::resource::{Resource, getrlimit};
 
-use super::compaction::{INGESTED_TABLES, SnapshotRegistry};
 use crate::incarnation::{Incarnations, number_of};
-use crate::space::blob_files::{SEPARATE_FROM_BYTES, SMALLER};
+use crate::scale::scaled;
+use crate::space::blob_files::SEPARATE_FROM_BYTES;
 use crate::{StorageError, StorageOptions};
 
 pub const ENGINE_DIRECTORY: &str = "fjall";
@@ -25,26 +24,20 @@ pub const KEYSPACES_DIRECTORY: &str = "keyspaces";
 pub const ROWS_KEYSPACE: &str = "rows";
 const CATALOG_FILE: &str = "catalog";
 const CATALOG_MODE: u32 = 0o600;
-/// The number of the engine's threads. Of several threads, fjall 3.1.13 reserves the first for flushes, which
-/// this store never needs. That thread puts each request for a compaction back into the queue, and so uses a
-/// whole processor while the others are busy.
-const WORKER_THREADS: usize = 1;
-/// The nice value of the compaction threads of a large store, so that client requests get the processor
-/// first.
-const COMPACTION_NICENESS: i32 = 10;
+/// The threshold of the keyspace's stored strategy. Releases up to 0.3.0 use it after a rollback.
+const INGESTED_TABLES: u8 = 8;
 /// The engine keeps table and blob files open up to this fraction (1/n) of the process's file limit, within
 /// the bounds of `OPEN_FILES`. It opens any other file for each read.
 const OPEN_FILES_DIVISOR: u64 = 8;
 const OPEN_FILES: RangeInclusive<u64> = 256..=8192;
 /// The target size of a blob file, which holds separated values in key order. A small file covers few slots,
 /// so it can be deleted soon after `reclaim.rs` starts to move their live values.
-const VALUE_FILE_BYTES: u64 = (8 << 20) / SMALLER;
+const VALUE_FILE_BYTES: u64 = 8 << 20;
 /// A staleness ratio that no blob file can reach, which turns off the engine's own rewriting of partly dead
 /// blob files.
 ///
-/// That rewriting skips files to which tables outside the compaction refer, which is nearly all files. It
-/// also panics if two such files have the same key and both versions are newer than an open snapshot. Stores
-/// that older releases created still have it turned on (see [`SnapshotRegistry::keep_files`]).
+/// That rewriting skips files to which tables outside the compaction refer, which is nearly all files.
+/// Stores that older releases created still have it turned on.
 const NEVER_STALE: f32 = 2.0;
 
 pub fn open_database(
@@ -52,6 +45,8 @@ pub fn open_database(
     options: &StorageOptions,
     rules: Option<CompactionRules>,
 ) -> Result<Database, StorageError> {
+    // With the rules comes the store's own compactor. Only the conversion of format 1 needs fjall's thread.
+    let threads = usize::from(rules.is_none());
     let factory = rules.map(Arc::new);
     let factory_of = move |name: &str| {
         let factory = factory.clone().filter(|_| name == ROWS_KEYSPACE);
@@ -59,7 +54,7 @@ pub fn open_database(
     };
     Database::builder(directory.join(ENGINE_DIRECTORY))
         .cache_size(options.cache_bytes)
-        .worker_threads(WORKER_THREADS)
+        .worker_threads_unchecked(threads)
         .max_cached_files(Some(open_files_max()))
         .with_compaction_filter_factories(Arc::new(factory_of))
         .open()
@@ -74,7 +69,7 @@ fn open_files_max() -> usize {
 pub fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageError> {
     let separation = KvSeparationOptions::default()
         .separation_threshold(SEPARATE_FROM_BYTES)
-        .file_target_size(VALUE_FILE_BYTES)
+        .file_target_size(scaled(VALUE_FILE_BYTES))
         .staleness_threshold(NEVER_STALE);
     let strategy = Arc::new(Leveled::default().with_l0_threshold(INGESTED_TABLES));
     let options = || {
@@ -96,7 +91,8 @@ pub fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageError> {
     opened.map_err(StorageError::engine("open a keyspace"))
 }
 
-/// Writes a placeholder row into an empty store, so that no engine snapshot ever has sequence number 0.
+/// Writes a placeholder row into an empty store, so that no snapshot of fjall ever has sequence number 0.
+/// Releases up to 0.3.0 take such snapshots after a rollback.
 ///
 /// `SnapshotTracker::gc` in fjall 3.1.13 takes 0 to mean that no snapshot is open. While such a snapshot
 /// exists, the engine loses track of later snapshots, removes their data, and panics when they read again.
@@ -110,11 +106,6 @@ fn skip_sequence_zero(rows: &Keyspace) -> fjall::Result<()> {
     // store needs no write and works on a full disk.
     ingestion.write([0], [])?;
     ingestion.finish()
-}
-
-/// Returns whether this store was created with the engine's own rewriting of blob files turned on.
-pub fn empties_files(rows: &Keyspace) -> bool {
-    rows.config.kv_separation_opts.as_ref().is_some_and(|options| options.staleness_threshold < NEVER_STALE)
 }
 
 pub fn read_catalog(directory: &Path) -> Result<Option<String>, StorageError> {
@@ -134,7 +125,6 @@ pub fn write_catalog(directory: &Path, text: &str) -> Result<(), StorageError> {
 /// slots that no tablet claims after a split.
 pub struct CompactionRules {
     pub incarnations: Arc<Incarnations>,
-    pub moments: Arc<SnapshotRegistry>,
 }
 
 impl std::panic::RefUnwindSafe for CompactionRules {}
@@ -144,36 +134,13 @@ impl Factory for CompactionRules {
         "incarnations"
     }
 
-    /// Also lowers the thread's priority if the store is large. The engine calls this at the start of each
-    /// compaction, on the compaction's thread.
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        if self.moments.is_large() {
-            lower_priority();
-        }
-        let keeps_all = self.moments.are_files_kept();
-        Box::new(Filter { incarnations: self.incarnations.clone(), keeps_all, last: None })
-    }
-}
-
-thread_local!(static IS_PRIORITY_SET: Cell<bool> = const { Cell::new(false) });
-
-/// Prevents compactions on the calling thread from lowering its priority.
-pub fn keep_priority() {
-    IS_PRIORITY_SET.set(true);
-}
-
-/// Lowers the priority of the calling thread, once. On Linux each thread has its own nice value.
-fn lower_priority() {
-    if !IS_PRIORITY_SET.replace(true)
-        && let Err(error) = rustix::process::nice(COMPACTION_NICENESS)
-    {
-        tracing::debug!(%error, "cannot lower the priority of compaction");
+        Box::new(Filter { incarnations: self.incarnations.clone(), last: None })
     }
 }
 
 struct Filter {
     incarnations: Arc<Incarnations>,
-    keeps_all: bool,
     /// The decision for the previous row's incarnation. Rows arrive in order, so this saves nearly all
     /// lookups for incarnations that are not shared.
     last: Option<(u64, bool)>,
@@ -182,7 +149,7 @@ struct Filter {
 impl CompactionFilter for Filter {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
         let key = item.key();
-        let Some(number) = number_of(key).filter(|_| !self.keeps_all) else { return Ok(Verdict::Keep) };
+        let Some(number) = number_of(key) else { return Ok(Verdict::Keep) };
         let is_kept = match self.last {
             Some((last, is_kept)) if last == number => is_kept,
             _ => match self.incarnations.keeps_all(number) {

@@ -8,22 +8,28 @@
 use std::ops::Bound;
 
 use fjall::{AbstractTree, Keyspace, Slice};
-use lsm_tree::ValueType;
 use lsm_tree::merge::Merger;
+use lsm_tree::{Guard, IterGuardImpl, SeqNo, ValueType};
 
+use super::bounds;
+use super::tree::{Tree, overlapping};
 use crate::engine::VisitEntry;
 
 type Bounds<'k> = (Bound<&'k [u8]>, Bound<&'k [u8]>);
+pub type LiveRows = Box<dyn DoubleEndedIterator<Item = IterGuardImpl> + Send>;
+
+/// Returns the newest rows. `Keyspace::range` would panic if a compaction ended while it starts.
+pub fn live_rows(rows: &Keyspace, bounds: Bounds<'_>) -> LiveRows {
+    rows.tree.range::<&[u8], _>(bounds, SeqNo::MAX, None)
+}
 
 /// Implements [`crate::engine::View::scan_entries`].
-pub fn scan(rows: &Keyspace, bounds: Bounds<'_>, visit: VisitEntry<'_>) -> fjall::Result<()> {
-    let version = rows.tree.current_version();
-    let range = &(bounds.0.map(Slice::from), bounds.1.map(Slice::from));
-    let runs = version.iter_levels().flat_map(|level| level.iter()).filter_map(|run| {
-        let (first, last) = run.range_overlap_indexes(range)?;
-        Some(run.get(first..=last)?.iter().flat_map(move |table| table.range(range.clone())))
-    });
-    let mut values = SeparateValues { rows, end: bounds.1, cursor: None };
+pub fn scan(tree: &Tree, from: &[u8], to: &[u8], visit: VisitEntry<'_>) -> fjall::Result<()> {
+    let (list, (start, end)) = (tree.tables(), bounds(from, to));
+    let range = &(start.map(Slice::from), end.map(Slice::from));
+    let runs = list.runs.iter().map(|run| overlapping(run, from, to)).filter(|run| !run.is_empty());
+    let runs = runs.map(|run| run.iter().flat_map(move |table| table.range(range.clone())));
+    let mut values = SeparateValues { rows: &tree.rows, end, cursor: None };
     let mut previous: Option<Slice> = None;
     // The newest version of a key comes first.
     for entry in Merger::new(runs.collect()) {
@@ -48,7 +54,7 @@ pub fn scan(rows: &Keyspace, bounds: Bounds<'_>, visit: VisitEntry<'_>) -> fjall
 struct SeparateValues<'r> {
     rows: &'r Keyspace,
     end: Bound<&'r [u8]>,
-    cursor: Option<fjall::Iter>,
+    cursor: Option<LiveRows>,
 }
 
 impl SeparateValues<'_> {
@@ -56,7 +62,7 @@ impl SeparateValues<'_> {
     /// ascend from call to call.
     fn get(&mut self, key: &Slice) -> fjall::Result<Option<Slice>> {
         let range = (Bound::Included(&key[..]), self.end);
-        for entry in self.cursor.get_or_insert_with(|| self.rows.range::<&[u8], _>(range)) {
+        for entry in self.cursor.get_or_insert_with(|| live_rows(self.rows, range)) {
             let (found, value) = entry.into_inner_if(|found| found == key)?;
             if found == *key {
                 return Ok(value);

@@ -11,22 +11,22 @@
 //! - Keys must be written in ascending order. Otherwise the engine panics.
 //! - `drop_range` leaves counts of deleted blob files behind, which are harmless until their ids are used
 //!   again after a restart. `repair/` removes them before the engine opens.
-//! - A failed compaction of the engine's own shows only as `Poisoned`, without its cause.
 
-#[expect(dead_code, reason = "no snapshot registers in `SnapshotRegistry` any more")]
 mod compaction;
 pub(super) mod database;
 mod entries;
 mod format_migration;
+mod levels;
 mod pinned;
 pub(super) mod repair;
+mod tree;
 
 use std::fs::{self, File};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -34,18 +34,22 @@ use bytes::Bytes;
 use dkc_cluster::control::StateSize;
 use dkc_platform::durable_file;
 use dkc_platform::retry::Retry;
-use fjall::{AbstractTree, Database, Keyspace, PersistMode};
+use fjall::{AbstractTree, Database, Keyspace};
+use lsm_tree::Guard;
 use parking_lot::Mutex;
 
 use crate::engine::{Engine, EntryCounts, IngestedRow, Ingestion, KeyRanges, Sizes, View, Visit, VisitEntry};
 use crate::incarnation::Incarnations;
+use crate::space::reclaim::is_merged_at_once;
 use crate::{CatalogFile, MayLoseRows, StorageError, StorageOptions};
-use compaction::{SnapshotRegistry, VALUES_DIRECTORY};
+use compaction::Compactor;
 use database::{
-    CompactionRules, ENGINE_DIRECTORY, ROWS_KEYSPACE, empties_files, keep_priority, open_database,
-    read_catalog, rows_keyspace, write_catalog,
+    CompactionRules, ENGINE_DIRECTORY, ROWS_KEYSPACE, open_database, read_catalog, rows_keyspace,
+    write_catalog,
 };
+use entries::{LiveRows, live_rows};
 use pinned::Pins;
+use tree::VALUES_DIRECTORY;
 
 /// The longest key. The engine panics on a longer one, even in a read.
 const KEY_MAX_BYTES: usize = u16::MAX as usize;
@@ -55,10 +59,8 @@ const COPY_BELOW_BYTES: usize = 4096;
 const QUICK_VALUE_MAX_BYTES: usize = 8 * 1024 * 1024;
 /// How long after the last use of a large value lookups count as slow.
 const LARGE_VALUES_EXPECTED: Duration = Duration::from_secs(600);
-/// An ingestion waits while level 0 of the LSM tree has this many sorted runs, because each one makes every
-/// read slower.
-const WAITING_RUNS_MAX: usize = 20;
-/// The longest time that an ingestion waits for compaction before it proceeds anyway.
+/// The longest time that an ingestion waits for compaction at full pressure. It then proceeds, because a full
+/// disk can stop compaction, and only an ingestion lets the log shrink.
 const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(20);
 const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The length of the loader thread's queue. To bound memory, only one batch of rows waits while another is
@@ -95,9 +97,15 @@ pub fn open(
     options: &StorageOptions,
     incarnations: Arc<Incarnations>,
 ) -> Result<Arc<dyn Engine>, StorageError> {
-    let moments = Arc::new(SnapshotRegistry::default());
-    let rules = CompactionRules { incarnations, moments: moments.clone() };
-    let database = open_database(directory, options, Some(rules))?;
+    Ok(Arc::new(open_fjall(directory, options, incarnations)?))
+}
+
+fn open_fjall(
+    directory: &Path,
+    options: &StorageOptions,
+    incarnations: Arc<Incarnations>,
+) -> Result<Fjall, StorageError> {
+    let database = open_database(directory, options, Some(CompactionRules { incarnations }))?;
     // A crash during the conversion from format 1 may have left old keyspaces.
     format_migration::remove_keyspaces(&database, |name| name != ROWS_KEYSPACE)?;
     let rows = rows_keyspace(&database)?;
@@ -105,30 +113,34 @@ pub fn open(
     for created in [rows.path(), &directory.join(ENGINE_DIRECTORY), directory] {
         durable_file::sync_directory_of(created).map_err(StorageError::io("sync the parent of", created))?;
     }
-    if empties_files(&rows) {
-        moments.keep_files();
-    }
-    Ok(Arc::new(Fjall {
+    let compactor = Arc::new(Compactor::new(rows));
+    let running = compactor.clone();
+    let thread = std::thread::Builder::new().name("state-compact".into()).spawn(move || running.run());
+    Ok(Fjall {
         pins: Pins::default(),
-        rows,
-        database,
+        thread: Some(thread.map_err(StorageError::io("start a thread for", "the state store"))?),
+        compactor,
         directory: directory.into(),
-        moments,
-        changing: Arc::default(),
         large_values: Arc::default(),
-    }))
+        _database: database,
+    })
 }
 
 struct Fjall {
     pins: Pins,
-    database: Database,
-    rows: Keyspace,
+    compactor: Arc<Compactor>,
+    thread: Option<JoinHandle<()>>,
     directory: PathBuf,
-    moments: Arc<SnapshotRegistry>,
-    /// A clone of this exists while we make the engine change its manifest. The engine holds a lock that
-    /// blocks all reads while it syncs the manifest. See [`Engine::may_block`].
-    changing: Arc<()>,
     large_values: Arc<LargeValues>,
+    _database: Database,
+}
+
+impl Drop for Fjall {
+    fn drop(&mut self) {
+        self.compactor.close();
+        // A panic of the thread has been reported already.
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
 }
 
 /// Records whether a large value has been written or read recently. A lookup learns the size of a value only
@@ -161,23 +173,24 @@ impl LargeValues {
 
 impl View for Fjall {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        look_up(key, |key| self.rows.get(key)).inspect(|value| self.large_values.note(value.as_ref()))
+        look_up(key, |key| self.compactor.tree.get(key))
+            .inspect(|value| self.large_values.note(value.as_ref()))
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
-        visit_all(self.rows.range::<&[u8], _>(bounds(from, to)), visit)
+        visit_all(live_rows(self.rows(), bounds(from, to)), visit)
     }
 
     fn scan_entries(&self, from: &[u8], to: &[u8], visit: VisitEntry<'_>) -> Result<(), StorageError> {
-        entries::scan(&self.rows, bounds(from, to), visit).map_err(StorageError::engine("read a row"))
+        entries::scan(&self.compactor.tree, from, to, visit).map_err(StorageError::engine("read a row"))
     }
 
     fn first_key(&self, from: &[u8], to: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        first_key(self.rows.range::<&[u8], _>(bounds(from, to))).map_err(self.fatal_error("read a key"))
+        first_key(live_rows(self.rows(), bounds(from, to))).map_err(self.fatal_error("read a key"))
     }
 }
 
-fn first_key(mut rows: fjall::Iter) -> fjall::Result<Option<Vec<u8>>> {
+fn first_key(mut rows: LiveRows) -> fjall::Result<Option<Vec<u8>>> {
     rows.next().map(|row| Ok(row.key()?.to_vec())).transpose()
 }
 
@@ -201,9 +214,10 @@ fn bounds<'k>(from: &'k [u8], to: &'k [u8]) -> (Bound<&'k [u8]>, Bound<&'k [u8]>
     (start, prefix(to).map_or(Bound::Excluded(to), Bound::Included))
 }
 
-fn visit_all(rows: fjall::Iter, visit: Visit<'_>) -> Result<(), StorageError> {
+fn visit_all(rows: LiveRows, visit: Visit<'_>) -> Result<(), StorageError> {
     for pair in rows {
-        let (key, value) = pair.into_inner().map_err(StorageError::engine("read a row"))?;
+        let (key, value) =
+            pair.into_inner().map_err(|error| StorageError::engine("read a row")(error.into()))?;
         if !visit(&key, &value) {
             break;
         }
@@ -217,23 +231,21 @@ fn to_bytes(value: fjall::Slice) -> Bytes {
 }
 
 impl Engine for Fjall {
-    fn view(&self, ranges: KeyRanges) -> Box<dyn View> {
-        self.pins.view(&self.rows, ranges)
+    fn view(&self) -> Box<dyn View> {
+        self.view_of(std::iter::once(Vec::new()..vec![u8::MAX; KEY_MAX_BYTES + 1]).collect())
+    }
+
+    fn view_of(&self, ranges: KeyRanges) -> Box<dyn View> {
+        self.pins.view(self.rows(), ranges)
     }
 
     fn begin(&self) -> Result<Box<dyn Ingestion>, StorageError> {
         self.wait_for_compaction()?;
-        Ok(Box::new(TableLoader::begin(
-            self.rows.clone(),
-            Arc::downgrade(&self.changing),
-            self.large_values.clone(),
-        )?))
+        Ok(Box::new(TableLoader::begin(self.compactor.clone(), self.large_values.clone())?))
     }
 
     fn forget(&self, from: &[u8], to: &[u8]) -> Result<(), StorageError> {
-        let _changing = self.changing.clone();
-        let forgotten = self.rows.tree.drop_range::<&[u8], _>(from..to);
-        forgotten.map_err(|source| self.fatal_error("forget rows")(source.into()))
+        self.compactor.forget(from.to_vec()..to.to_vec()).map_err(self.fatal_error("forget rows"))
     }
 
     fn write_catalog(&self, text: &str) -> Result<(), StorageError> {
@@ -241,59 +253,70 @@ impl Engine for Fjall {
     }
 
     fn free_bytes(&self) -> Result<u64, StorageError> {
-        let disk = nix::sys::statvfs::statvfs(&self.directory)
-            .map_err(|errno| StorageError::io("inspect the disk of", &self.directory)(errno.into()))?;
-        Ok(disk.blocks_available() as u64 * disk.fragment_size() as u64)
+        self.compactor.tree.free_bytes()
     }
 
     fn sizes(&self) -> Result<Sizes, StorageError> {
-        let tables_bytes = compaction::table_bytes(&self.rows);
-        self.moments.note_size(tables_bytes);
-        let values_bytes = self.rows.disk_space().saturating_sub(tables_bytes);
-        let pinned_bytes = self.pins.trim(&self.rows);
-        let files_bytes = compaction::files_bytes(&self.rows)?.saturating_sub(pinned_bytes);
+        let tables_bytes = self.compactor.tree.shape().total_bytes();
+        let values_bytes = self.rows().disk_space().saturating_sub(tables_bytes);
+        let pinned_bytes = self.pins.trim(self.rows());
+        let files_bytes = self.compactor.tree.files_bytes()?.saturating_sub(pinned_bytes);
         Ok(Sizes { files_bytes, tables_bytes, values_bytes })
     }
 
     fn entry_counts(&self) -> EntryCounts {
-        EntryCounts { all: self.rows.approximate_len() as u64, tombstones: self.rows.tree.tombstone_count() }
+        EntryCounts {
+            all: self.rows().approximate_len() as u64,
+            tombstones: self.rows().tree.tombstone_count(),
+        }
     }
 
     fn is_pinned(&self) -> bool {
-        let room_bytes = || 2 * self.rows.disk_space().min(StateSize::COMPACTION_RESERVE_BYTES.1);
+        let room_bytes = || 2 * self.rows().disk_space().min(StateSize::COMPACTION_RESERVE_BYTES.1);
         self.pins.is_any_open() && self.free_bytes().is_ok_and(|free_bytes| free_bytes < room_bytes())
     }
 
     fn merge(&self, is_awaited: bool) -> Result<(), StorageError> {
-        self.compact_on_thread(|| {
-            if is_awaited {
-                keep_priority();
-            }
-            compaction::merge(&self.database, &self.rows, &self.moments)?;
-            compaction::release(&self.database, &self.rows, &self.moments)
-        })
+        self.compactor.merge(is_awaited).map_err(self.fatal_error("compact"))
+    }
+
+    fn is_merging(&self) -> bool {
+        self.compactor.is_sweeping()
+    }
+
+    fn merge_further(&self, is_awaited: bool) -> Result<(), StorageError> {
+        self.compactor.sweep(is_awaited).map_err(self.fatal_error("compact"))
     }
 
     fn compact_early(&self) -> Result<(), StorageError> {
-        if !compaction::is_front_due(&self.rows) {
+        if !is_merged_at_once(self.compactor.tree.shape().total_bytes()) {
             return Ok(());
         }
-        self.compact_on_thread(|| compaction::compact_front(&self.database, &self.rows, &self.moments))
+        self.compactor.catch_up().map_err(self.fatal_error("compact"))
+    }
+
+    fn debt_bytes(&self) -> u64 {
+        self.compactor.debt_bytes()
+    }
+
+    fn pressure(&self, memory_bytes: u64) -> f64 {
+        self.compactor.pressure(memory_bytes)
     }
 
     fn may_block(&self) -> bool {
-        Arc::strong_count(&self.changing) > 1
-            || self.database.active_compactions() > 0
-            || self.large_values.are_expected(Instant::now)
+        self.compactor.tree.may_block() || self.large_values.are_expected(Instant::now)
     }
 
     fn release(&self) -> Result<(), StorageError> {
-        let _changing = self.changing.clone();
-        compaction::release(&self.database, &self.rows, &self.moments).map_err(self.fatal_error("compact"))
+        self.compactor.release().map_err(self.fatal_error("compact"))
     }
 }
 
 impl Fjall {
+    fn rows(&self) -> &Keyspace {
+        &self.compactor.tree.rows
+    }
+
     /// Converts an error after which the process ends. Its cause may be a damaged table, on which the engine
     /// would fail again, so the next start is asked to check all tables. A failed background compaction only
     /// shows as a poisoned engine.
@@ -308,26 +331,13 @@ impl Fjall {
         }
     }
 
-    /// Runs a compaction on a new thread and waits for it. The compaction may lower its thread's priority,
-    /// which must not affect a pooled thread.
-    fn compact_on_thread(
-        &self,
-        compact: impl FnOnce() -> fjall::Result<()> + Send,
-    ) -> Result<(), StorageError> {
-        let _changing = self.changing.clone();
-        std::thread::scope(|scope| {
-            let merging = std::thread::Builder::new().name("state-merge".into()).spawn_scoped(scope, compact);
-            let merging = merging.map_err(StorageError::io("start a thread for", "the state store"))?;
-            merging.join().unwrap_or(Err(fjall::Error::Poisoned)).map_err(self.fatal_error("compact"))
-        })
-    }
-
     fn wait_for_compaction(&self) -> Result<(), StorageError> {
         let mut retry = Retry::within(COMPACTION_WAIT_MAX, COMPACTION_POLL_INTERVAL);
         loop {
-            // The journal is empty, so this call only reports whether a background compaction has failed.
-            self.database.persist(PersistMode::Buffer).map_err(self.fatal_error("compact"))?;
-            if self.rows.tree.l0_run_count() < WAITING_RUNS_MAX || !retry.pause_blocking() {
+            if self.compactor.has_failed() {
+                return Err(self.fatal_error("compact")(fjall::Error::Poisoned));
+            }
+            if self.pressure(0) < 1.0 || !retry.pause_blocking() {
                 return Ok(());
             }
         }
@@ -350,15 +360,11 @@ struct TableLoader {
 }
 
 impl TableLoader {
-    fn begin(
-        rows: Keyspace,
-        changing: Weak<()>,
-        large_values: Arc<LargeValues>,
-    ) -> Result<TableLoader, StorageError> {
+    fn begin(compactor: Arc<Compactor>, large_values: Arc<LargeValues>) -> Result<TableLoader, StorageError> {
         let (pieces, receiver) = sync_channel(LOADER_QUEUE_LENGTH);
         let loader = std::thread::Builder::new()
             .name("state-ingest".into())
-            .spawn(move || load(&rows, &receiver, &changing))
+            .spawn(move || load(&compactor, &receiver))
             .map_err(StorageError::io("start a thread for", "the state store"))?;
         Ok(TableLoader { large_values, pieces: Some(pieces), loader: Some(loader) })
     }
@@ -379,7 +385,8 @@ fn loader_ended() -> StorageError {
     StorageError::InstallFailed("the loader has ended".into())
 }
 
-fn load(rows: &Keyspace, pieces: &Receiver<Piece>, changing: &Weak<()>) -> Result<(), StorageError> {
+fn load(compactor: &Compactor, pieces: &Receiver<Piece>) -> Result<(), StorageError> {
+    let rows = &compactor.tree.rows;
     let error = || StorageError::engine("ingest rows");
     let mut ingestion = rows.start_ingestion().map_err(error())?;
     loop {
@@ -401,8 +408,8 @@ fn load(rows: &Keyspace, pieces: &Receiver<Piece>, changing: &Weak<()>) -> Resul
     let blobs = rows.path().join(VALUES_DIRECTORY);
     let synced = File::open(&blobs).and_then(|directory| directory.sync_all());
     synced.map_err(StorageError::io("sync", blobs))?;
-    let _changing = changing.upgrade();
-    ingestion.finish().map_err(error())?;
+    compactor.tree.change(|_| ingestion.finish()).map_err(error())?;
+    compactor.notify();
     Ok(())
 }
 
@@ -448,19 +455,7 @@ mod tests {
     fn open_at(directory: tempfile::TempDir) -> TestEngine {
         let (options, incarnations) = (StorageOptions::default(), Arc::new(Incarnations::default()));
         prepare(directory.path(), &options, &|_| false).unwrap();
-        let moments = Arc::new(SnapshotRegistry::default());
-        let rules = CompactionRules { incarnations: incarnations.clone(), moments: moments.clone() };
-        let database = open_database(directory.path(), &options, Some(rules)).unwrap();
-        let rows = rows_keyspace(&database).unwrap();
-        let engine = Fjall {
-            pins: Pins::default(),
-            large_values: Arc::default(),
-            changing: Arc::default(),
-            rows,
-            database,
-            directory: directory.path().into(),
-            moments,
-        };
+        let engine = open_fjall(directory.path(), &options, incarnations.clone()).unwrap();
         TestEngine { _directory: directory, incarnations, engine }
     }
 
@@ -479,13 +474,14 @@ mod tests {
         }
 
         fn view(&self) -> Box<dyn View> {
-            self.engine.view(std::iter::once(Vec::new()..vec![0xFF]).collect())
+            self.engine.view()
         }
 
         fn forget_ended(&self) {
             for (first, last) in self.incarnations.take_ended() {
                 self.engine.forget(&prefix(first), &prefix(last + 1)).unwrap();
             }
+            self.engine.compactor.catch_up().unwrap();
         }
     }
 
@@ -531,7 +527,7 @@ mod tests {
         let before = place.view();
         held.remove(1).forget();
         place.forget_ended();
-        place.engine.rows.major_compact().unwrap();
+        place.engine.merge(true).unwrap();
         assert_eq!(row_counts(&place.engine), [(1, ROWS), (3, ROWS)]);
         assert_eq!(row_counts(&*before), [(1, ROWS), (2, ROWS), (3, ROWS)], "a view is of its moment");
     }
@@ -550,7 +546,7 @@ mod tests {
         }
         while views.len() > 1 {
             place.ingest(&held[..1]);
-            place.engine.rows.major_compact().unwrap();
+            place.engine.merge(true).unwrap();
             for (count, view) in &views {
                 let want: Vec<(u64, u32)> = (1..=*count).map(|number| (number, ROWS)).collect();
                 assert_eq!(row_counts(&**view), want);

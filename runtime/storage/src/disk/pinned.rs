@@ -23,6 +23,7 @@ use lsm_tree::{BlobFile, CompressionType, GlobalTableId, InternalValue, SeqNo, T
 use parking_lot::Mutex;
 
 use super::repair::{self, blob_files};
+use super::tree::overlapping;
 use super::{bounds, look_up};
 use crate::StorageError;
 use crate::engine::{KeyRanges, Verifier, View, Visit};
@@ -33,7 +34,7 @@ use crate::engine::{KeyRanges, Verifier, View, Visit};
 pub struct Pins(Mutex<Vec<Arc<PinnedFiles>>>);
 
 impl Pins {
-    /// Implements [`crate::engine::Engine::view`]. It reads no file.
+    /// Implements [`crate::engine::Engine::view_of`]. It reads no file.
     pub fn view(&self, rows: &Keyspace, ranges: KeyRanges) -> Box<dyn View> {
         let version = rows.tree.current_version();
         let pin = |run: &[Table]| {
@@ -80,12 +81,6 @@ impl Pins {
         }
         tables.values().chain(values.values()).sum()
     }
-}
-
-/// Returns the tables of a sorted run that may have keys in `from..to`.
-fn overlapping<'r>(run: &'r [Table], from: &[u8], to: &[u8]) -> &'r [Table] {
-    let rest = &run[run.partition_point(|table| table.metadata.key_range.max()[..] < *from)..];
-    &rest[..rest.partition_point(|table| table.metadata.key_range.min()[..] < *to)]
 }
 
 struct PinnedFiles {

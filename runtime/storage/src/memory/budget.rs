@@ -13,9 +13,12 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::memtable::Growth;
+use crate::throttle::pressure_between;
 
 /// A task that waits for room checks again at this interval, even without a notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A smaller generation is ingested so quickly that writers can simply wait for it.
+const SLOWED_GENERATION_MIN_BYTES: u64 = 128 << 20;
 
 #[derive(Default)]
 pub struct Budget {
@@ -109,17 +112,31 @@ impl Budget {
 
     /// Returns how many full generations the growing rows amount to, by memory or by replay cost.
     fn fullness(&self) -> u64 {
+        self.fullness_percent() / 100
+    }
+
+    fn fullness_percent(&self) -> u64 {
         let read = |bytes: &AtomicI64| bytes.load(Ordering::Relaxed).max(0) as u64;
-        let memory =
-            (read(&self.growing_bytes) + read(&self.large_value_bytes)) / self.generation_bytes_max.max(1);
-        memory.max(self.replay_bytes.load(Ordering::Relaxed) / self.replay_bytes_max.max(1))
+        let memory_bytes = read(&self.growing_bytes) + read(&self.large_value_bytes);
+        (100 * memory_bytes / self.generation_bytes_max.max(1))
+            .max(100 * self.replay_bytes.load(Ordering::Relaxed) / self.replay_bytes_max.max(1))
+    }
+
+    /// Returns the pressure on writers, which rises while they fill the last quarter of a generation before
+    /// the previous one is ingested.
+    pub fn pressure(&self) -> f64 {
+        let is_slow = self.frozen_bytes.load(Ordering::Relaxed) >= SLOWED_GENERATION_MIN_BYTES;
+        if is_slow { pressure_between(self.fullness_percent(), 75, 100) } else { 0.0 }
+    }
+
+    /// Returns whether writers may be made to wait. They may not while the server starts or stops.
+    pub fn is_enforced(&self) -> bool {
+        self.is_attended.load(Ordering::Relaxed) && !self.is_closing.load(Ordering::Relaxed)
     }
 
     fn has_room(&self) -> bool {
         let most = if self.frozen_bytes.load(Ordering::Relaxed) > 0 { 1 } else { 2 };
-        self.fullness() < most
-            || self.is_closing.load(Ordering::Relaxed)
-            || !self.is_attended.load(Ordering::Relaxed)
+        self.fullness() < most || !self.is_enforced()
     }
 
     /// Waits until the generation is full or an ingestion is requested. The caller must then ingest it.
@@ -194,6 +211,22 @@ mod tests {
         budget.release_frozen();
         assert!(budget.has_room());
         assert_eq!(budget.usage(), Usage { growing_bytes: 100, ..Usage::default() });
+    }
+
+    #[test]
+    fn writers_are_slowed_before_they_must_wait_for_a_large_ingestion() {
+        const BYTES: u64 = 200 << 20;
+        let budget = Budget::new(BYTES, 2 * BYTES);
+        grown(&budget, BYTES as i64, 0);
+        assert_eq!(budget.pressure(), 0.0);
+        budget.frozen(BYTES);
+        let pressures = [150, 20, 30].map(|megabytes| {
+            grown(&budget, megabytes << 20, 0);
+            budget.pressure()
+        });
+        assert_eq!(pressures, [0.0, 0.4, 1.0]);
+        budget.release_frozen();
+        assert_eq!(budget.pressure(), 0.0);
     }
 
     #[test]

@@ -25,7 +25,7 @@ use crate::row_prefix::RowLocation;
 use crate::split::PendingTablet;
 
 /// The memory of a row apart from its bytes: its entry, both indexes and the headers of two allocations.
-const ROW_OVERHEAD_BYTES: usize = 160;
+const ROW_OVERHEAD_BYTES: usize = 176;
 /// Larger values count twice towards a full generation. They do not fit into the gaps that freed rows leave
 /// among cached blocks, and their frames and log entries are large too.
 const SMALL_VALUE_MAX_BYTES: usize = 16 << 10;
@@ -35,9 +35,11 @@ const ROW_REPLAY_BYTES: usize = 128;
 /// and its row keys. Replay reads the entry from the disk, but builds the values by copying memory. This
 /// matters for a small command that rewrites whole pages of a collection.
 const VALUE_REPLAY_DIVISOR: usize = 16;
-/// The most sealed (read-only) layers in one generation, beyond which they are merged into one. Each
+/// Beyond this many sealed (read-only) layers in one generation, the newest ones are merged. Each
 /// `TabletSnapshot` seals the growing layer.
 const SEALED_MAX: usize = 4;
+/// The most rows of such a merge, which holds up the group's reads and writes.
+const MERGED_ROWS_MAX: usize = 4096;
 
 /// The effects of splits that take place when their generation is ingested.
 #[derive(Default)]
@@ -165,8 +167,17 @@ impl Memtables {
             self.sealed.insert(0, Arc::new(layer));
         }
         if self.sealed.len() > SEALED_MAX {
-            self.sealed = vec![Arc::new(MergedRows::new(&self.sealed, Bound::Unbounded).collect())];
+            let rows_of = |count: usize| self.sealed[..count].iter().map(|layer| layer.len()).sum::<usize>();
+            if let Some(count) = (2..=self.sealed.len()).rfind(|count| rows_of(*count) <= MERGED_ROWS_MAX) {
+                let merged = Arc::new(MergedRows::new(&self.sealed[..count], Bound::Unbounded).collect());
+                self.sealed.splice(..count, [merged]);
+            }
         }
+    }
+
+    /// Returns whether large layers slow down reads so much that the generation should be ingested now.
+    pub fn has_many_layers(&self) -> bool {
+        self.sealed.len() > 2 * SEALED_MAX
     }
 
     /// Freezes the growing generation and starts a new one. The previous frozen generation must have been
@@ -246,5 +257,29 @@ impl<'l> Iterator for MergedRows<'l> {
             newest = newest.or(found);
         }
         newest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::cache::NodeCache;
+    use super::*;
+
+    #[test]
+    fn snapshots_never_copy_a_large_layer() {
+        let (mut memtable, cache) = (Memtables::default(), RowCache::new(NodeCache::new(0)));
+        let mut write_and_seal = |rows: usize, value: u8| {
+            let changes = (0..rows).map(|row| (row.to_be_bytes().to_vec(), Some(Bytes::from(vec![value]))));
+            memtable.commit(changes.collect(), None, &cache);
+            let layers = memtable.snapshot();
+            assert_eq!(memtable.get(HashedRow::new(&0_usize.to_be_bytes())), Some(Some(vec![value].into())));
+            (layers, memtable.has_many_layers())
+        };
+        let large = write_and_seal(MERGED_ROWS_MAX, 0).0.remove(0);
+        for value in 1..50 {
+            let (layers, _) = write_and_seal(3, value);
+            assert!(layers.len() <= SEALED_MAX && Arc::ptr_eq(layers.last().unwrap(), &large));
+        }
+        assert!((0..2 * SEALED_MAX).any(|_| write_and_seal(MERGED_ROWS_MAX, 0).1));
     }
 }

@@ -15,6 +15,7 @@ use crate::incarnation::Loss;
 use crate::incarnation::PREFIX_BYTES;
 use crate::ingest::IngestionGuard;
 use crate::row_prefix::scan_repeatedly;
+use crate::scale::scaled;
 use crate::{Shared, Storage, StorageError};
 
 /// Values of at least this size go into blob files, which a compaction of the keys does not copy. A store
@@ -23,10 +24,11 @@ use crate::{Shared, Storage, StorageError};
 /// With 5 million values of 1,000 bytes, separation halves both the bytes written and the processor time of a
 /// read. A scan takes 1.5 times as much processor time.
 pub const SEPARATE_FROM_BYTES: u32 = if cfg!(feature = "simulation") { 1 } else { 512 };
-/// The factor by which unit tests scale down all sizes, so that the space tests take only seconds.
-pub const SMALLER: u64 = if cfg!(test) { 16 } else { 1 };
 /// The bytes of values that one step moves. This bounds how long a step delays the ingestion of new rows.
-pub const STEP_BYTES: u64 = if cfg!(feature = "simulation") { 1 << 10 } else { (32 << 20) / SMALLER };
+pub fn step_bytes() -> u64 {
+    if cfg!(feature = "simulation") { 1 << 10 } else { scaled(32 << 20) }
+}
+
 /// The most rows that one step examines. Many of them may be too small to be moved.
 const STEP_ROWS: usize = 200_000;
 /// The bytes of values that are passed to the engine in one write.
@@ -81,7 +83,7 @@ impl Shared {
         while !is_full {
             let scanned = scan_repeatedly(&mut from, scan, &mut |key, value| {
                 let Some(value) = value else { return true };
-                is_full = bytes >= STEP_BYTES || visited >= STEP_ROWS;
+                is_full = bytes >= step_bytes() || visited >= STEP_ROWS;
                 if is_full {
                     return false;
                 }

@@ -9,23 +9,21 @@
 //! new blob files, one key range at a time (`blob_files.rs`). Tables are also merged when they hold many
 //! tombstones (`dead_entries.rs`).
 //!
-//! *Invariant:* only one short task runs at a time, and the caller can pause between tasks. No task starts
-//! while a snapshot is open, because the snapshot would keep the old files. No task starts on a disk that has
-//! no room for it.
+//! *Invariant:* only one short task runs at a time, and the caller can pause between tasks. No task starts on
+//! a disk that has no room for it.
 
 use std::sync::atomic::Ordering;
 
-use super::blob_files::{SMALLER, STEP_BYTES};
+use super::blob_files::step_bytes;
 use crate::engine::Sizes;
 use crate::ingest::{IngestionGuard, MANIFEST_ROOM_BYTES};
+use crate::scale::scaled;
 use crate::{Storage, StorageError};
 
-/// A reclaim run starts when the files exceed this percentage of the live data, plus `NEGLIGIBLE_BYTES`.
+/// A reclaim run starts when the files exceed this percentage of the live data, plus `negligible_bytes()`.
 const BEGIN_PERCENT: u64 = 175;
 /// A reclaim run ends when the files have shrunk to this percentage of the live data.
 const END_PERCENT: u64 = 160;
-/// An amount of wasted space that is too small to be worth reclaiming.
-const NEGLIGIBLE_BYTES: u64 = if cfg!(feature = "simulation") { 1 << 10 } else { (16 << 20) / SMALLER };
 /// While the files exceed this percentage of the live data, reclaiming continues without pauses and at normal
 /// CPU priority.
 const URGENT_PERCENT: u64 = 200;
@@ -43,10 +41,19 @@ const KEEP_FREE_BYTES: u64 = 64 << 20;
 /// reclaim run then starts as soon as the files exceed the live data by about a sixth.
 const NEARLY_FULL_BYTES: u64 = 256 << 20;
 
-/// Tables up to this total size are merged into one level in a single compaction, which takes about a second.
-pub const MERGED_AT_ONCE_BYTES: u64 = 128 << 20;
 /// The most bytes that one compaction writes, because the engine compacts at most fifty tables together.
 const MERGE_BYTES_MAX: u64 = dkc_cluster::control::StateSize::COMPACTION_RESERVE_BYTES.1;
+
+/// Returns an amount of wasted space that is too small to be worth reclaiming.
+fn negligible_bytes() -> u64 {
+    if cfg!(feature = "simulation") { 1 << 10 } else { scaled(16 << 20) }
+}
+
+/// Returns whether tables of this total size are merged into one level in a single compaction, which takes
+/// about a second.
+pub fn is_merged_at_once(tables_bytes: u64) -> bool {
+    tables_bytes <= scaled(128 << 20)
+}
 
 /// The outcome of one call of [`Storage::reclaim`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +69,8 @@ pub enum ReclaimOutcome {
 enum Task {
     /// Compacts tables, so that replaced and deleted rows are dropped.
     Merge,
+    /// Continues the merge of a large store.
+    MergeFurther,
     /// Moves some live values into new blob files.
     Move,
 }
@@ -90,7 +99,7 @@ fn part_of(live_bytes: u64, percent: u64) -> u64 {
 impl ReclaimRun {
     fn is_due(&self, live_bytes: u64, sizes: Sizes) -> bool {
         let percent = BEGIN_PERCENT.max(self.needed_percent.unwrap_or(0) * 5 / 4);
-        self.is_on || sizes.files_bytes > part_of(live_bytes, percent) + NEGLIGIBLE_BYTES
+        self.is_on || sizes.files_bytes > part_of(live_bytes, percent) + negligible_bytes()
     }
 
     /// Returns the next task, or `None` if the run is over.
@@ -101,11 +110,11 @@ impl ReclaimRun {
             (self.is_on, self.moved_bytes, self.rounds) = (true, None, 0);
             return Some(Task::Merge);
         }
-        self.part_bytes = (live_bytes / PARTS).min(room_bytes / 2).max(STEP_BYTES);
+        self.part_bytes = (live_bytes / PARTS).min(room_bytes / 2).max(step_bytes());
         if self.moved_bytes.is_some() {
             return Some(if self.is_merge_due() { Task::Merge } else { Task::Move });
         }
-        let is_enough = sizes.files_bytes <= part_of(live_bytes, END_PERCENT) + NEGLIGIBLE_BYTES / 2;
+        let is_enough = sizes.files_bytes <= part_of(live_bytes, END_PERCENT) + negligible_bytes() / 2;
         let is_all = self.rounds >= ROUNDS_MAX || sizes.values_bytes < sizes.files_bytes / BLOB_SHARE_DIVISOR;
         if is_all && !is_enough {
             self.needed_percent = Some(percent);
@@ -115,7 +124,7 @@ impl ReclaimRun {
     }
 
     fn is_merge_due(&self) -> bool {
-        let is_part = |moved_bytes| moved_bytes + STEP_BYTES / 2 >= self.part_bytes;
+        let is_part = |moved_bytes| moved_bytes + step_bytes() / 2 >= self.part_bytes;
         self.moved_bytes.is_some_and(|moved_bytes| is_part(moved_bytes) || self.rounds >= ROUNDS_MAX)
     }
 
@@ -148,8 +157,7 @@ struct ReclaimDecision {
 
 impl Storage {
     /// Compacts tables or moves some values if the files are much larger than `live_bytes`, or hold too many
-    /// tombstones. A small store may do both in one call. Before that, it compacts recent ingestions early if
-    /// that saves writes. Calls must not overlap.
+    /// tombstones. A small store may do both in one call. Calls must not overlap.
     pub async fn reclaim(&self, live_bytes: u64) -> Result<ReclaimOutcome, StorageError> {
         let mut guard = None;
         loop {
@@ -170,12 +178,14 @@ impl Storage {
             let since = tokio::time::Instant::now();
             // Moving values always needs the ingestion lock. A short compaction takes it too, because
             // otherwise the writers of a small store would create garbage faster than it is reclaimed.
-            let is_short = sizes.tables_bytes <= MERGED_AT_ONCE_BYTES;
+            let is_short = is_merged_at_once(sizes.tables_bytes);
             if guard.is_none() && (is_short || task == Task::Move) {
                 guard = Some(self.shared.ingestion_lock.clone().lock_owned().await);
             }
             match task {
-                Task::Merge => self.merge(guard.take(), is_short || is_urgent).await?,
+                Task::Merge | Task::MergeFurther => {
+                    self.merge(task, guard.take(), is_short || is_urgent).await?
+                }
                 Task::Move => guard = self.move_values(guard.take()).await?,
             }
             tracing::debug!(
@@ -191,12 +201,21 @@ impl Storage {
         }
     }
 
-    async fn merge(&self, guard: Option<IngestionGuard>, is_awaited: bool) -> Result<(), StorageError> {
+    async fn merge(
+        &self,
+        task: Task,
+        guard: Option<IngestionGuard>,
+        is_awaited: bool,
+    ) -> Result<(), StorageError> {
         let shared = self.shared.clone();
         let merging = dkc_platform::task::spawn_blocking(move || {
             let _turn = guard;
             let before = shared.engine.entry_counts();
-            shared.engine.merge(is_awaited)?;
+            if task == Task::Merge {
+                shared.engine.merge(is_awaited)?
+            } else {
+                shared.engine.merge_further(is_awaited)?
+            }
             shared.dead_entries.note_merge(before, shared.engine.entry_counts());
             Ok::<(), StorageError>(())
         });
@@ -208,7 +227,7 @@ impl Storage {
     /// Returns the free space that one step of reclaiming may need, based on the last measurement of the
     /// files.
     pub fn reclaim_room_bytes(&self) -> u64 {
-        self.shared.tables_bytes.load(Ordering::Relaxed).clamp(2 * STEP_BYTES, MERGE_BYTES_MAX)
+        self.shared.tables_bytes.load(Ordering::Relaxed).clamp(2 * step_bytes(), MERGE_BYTES_MAX)
     }
 
     fn sizes(&self) -> Result<Sizes, StorageError> {
@@ -238,14 +257,19 @@ impl Storage {
     }
 
     fn choose(&self, live_bytes: u64) -> Result<Option<ReclaimDecision>, StorageError> {
-        let (engine, mut run) = (&self.shared.engine, self.shared.reclaiming.lock());
-        let mut sizes = self.sizes()?;
+        let (engine, mut sizes) = (&self.shared.engine, self.sizes()?);
+        if engine.debt_bytes() > 0 && !is_merged_at_once(sizes.tables_bytes) {
+            // The files that a compaction is writing are no waste.
+            let current_bytes = sizes.tables_bytes + sizes.values_bytes;
+            sizes.files_bytes = current_bytes.max(sizes.files_bytes.saturating_sub(scaled(MERGE_BYTES_MAX)));
+        }
+        let mut run = self.shared.reclaiming.lock();
         let is_pressed = engine.free_bytes()? < self.reclaim_room_bytes() + NEARLY_FULL_BYTES;
         let live_bytes = if is_pressed { live_bytes / 3 * 2 } else { live_bytes };
         if !run.is_due(live_bytes, sizes) || engine.is_pinned() {
             return Ok(None);
         }
-        let is_waste = sizes.files_bytes > sizes.tables_bytes + sizes.values_bytes + NEGLIGIBLE_BYTES / 2;
+        let is_waste = sizes.files_bytes > sizes.tables_bytes + sizes.values_bytes + negligible_bytes() / 2;
         if is_waste && engine.free_bytes()? > MANIFEST_ROOM_BYTES {
             engine.release()?;
             sizes = self.sizes()?;
@@ -259,8 +283,10 @@ impl Storage {
             tracing::debug!(room_bytes, needed_bytes, "no room to reclaim space");
             return Ok(None);
         }
-        let is_urgent = sizes.files_bytes > part_of(live_bytes, URGENT_PERCENT) + NEGLIGIBLE_BYTES;
-        Ok(run.next(live_bytes, sizes, room_bytes).map(|task| ReclaimDecision { task, sizes, is_urgent }))
+        let is_urgent = sizes.files_bytes > part_of(live_bytes, URGENT_PERCENT) + negligible_bytes();
+        let further = (run.is_on && engine.is_merging()).then_some(Task::MergeFurther);
+        let task = further.or_else(|| run.next(live_bytes, sizes, room_bytes));
+        Ok(task.map(|task| ReclaimDecision { task, sizes, is_urgent }))
     }
 }
 

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::reads::Reads;
 use crate::StorageError;
-use crate::disk::compaction::VALUES_DIRECTORY;
+use crate::disk::tree::VALUES_DIRECTORY;
 
 const TOTALS_SECTION: &[u8] = b"meta";
 const TOTALS_MAGIC: &[u8] = b"META";

@@ -17,7 +17,7 @@ use super::manifest::{ListedTable, Manifest};
 use super::numbered_files;
 use super::reads::{Reads, disk_failure, engine_error};
 use crate::StorageError;
-use crate::disk::compaction::TABLES_DIRECTORY;
+use crate::disk::tree::TABLES_DIRECTORY;
 
 const CACHE_BYTES: u64 = 4 << 20;
 const OPEN_FILES: usize = 32;

@@ -1,0 +1,238 @@
+//! Decides which level of the LSM tree to compact next, and measures the debt. It reads no file.
+//!
+//! Ingestions add sorted runs to level 0. The other levels fill from the last one upwards, and the highest
+//! level in use is the *top*. Their target sizes follow from the store's size: they fall by one ratio, from
+//! the last level to a top that is about as large as level 0. Obsolete rows thus stay a small share of the
+//! store, and a small ingestion rewrites only a small level.
+//!
+//! lsm-tree 3.1.10 does not let other crates implement a strategy. Each step therefore configures its
+//! `Leveled` strategy so that the wanted level has the highest score. Level 0 scores its tables divided by
+//! the threshold. Another level scores its size divided by a limit, which is the threshold times the table
+//! size for the top. If an ingestion changes the scores meanwhile, the engine makes another valid step.
+
+use std::sync::Arc;
+
+use lsm_tree::compaction::{CompactionStrategy, Leveled, MoveDown};
+
+use crate::scale::scaled;
+
+pub const LAST: usize = 6;
+/// Level 0 is compacted when it has this many runs, or this size.
+pub const DUE_RUNS: u64 = 7;
+pub const DUE_BYTES: u64 = 512 << 20;
+const TOP_MIN_BYTES: u64 = 32 << 20;
+/// The bounds of the ratio between the sizes of two levels. A level is added at the upper one.
+const RATIO_MIN: f64 = 4.0;
+const RATIO_MAX: f64 = 10.0;
+pub const TABLE_MIN_BYTES: u64 = 16 << 20;
+const TABLE_BYTES: u64 = 64 << 20;
+const TABLE_MAX_BYTES: u64 = 256 << 20;
+/// Tables grow beyond `TABLE_BYTES` to keep a level within this many. The engine's time for a step grows with
+/// the cube of the source level's tables, and with the square of the destination's.
+const INNER_TABLES: u64 = 512;
+const LAST_TABLES: u64 = 2048;
+/// One step reads at most this many tables of the destination's table size.
+const STEP_TABLES: u64 = 51;
+/// A limit that no level reaches.
+const NO_LIMIT: f64 = 1e18;
+
+/// The sizes of the levels.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Shape {
+    pub bytes: [u64; LAST + 1],
+    /// The sorted runs and the tables of level 0.
+    pub runs: u64,
+    pub tables: u64,
+}
+
+type Strategy = Arc<dyn CompactionStrategy + Send + Sync>;
+
+/// One compaction, which takes all of level 0 or a few tables of another level.
+pub struct Step {
+    pub strategy: Strategy,
+    /// An upper bound on the bytes that it writes.
+    pub bytes_max: u64,
+}
+
+impl Shape {
+    pub fn total_bytes(&self) -> u64 {
+        self.bytes.iter().sum()
+    }
+
+    fn top(&self) -> usize {
+        (1..LAST).find(|level| self.bytes[*level] > 0).unwrap_or(LAST)
+    }
+
+    /// Returns the size of the last level, or of a larger level that has yet to move there.
+    fn largest_bytes(&self) -> f64 {
+        self.bytes[1..].iter().copied().max().unwrap_or(0) as f64
+    }
+
+    fn first_score(&self) -> f64 {
+        (self.bytes[0] as f64 / scaled(DUE_BYTES) as f64).max(self.runs as f64 / DUE_RUNS as f64)
+    }
+}
+
+/// The memory of the planning between steps.
+#[derive(Clone, Copy)]
+pub struct Planner {
+    /// The shape before level 0 was last compacted.
+    earlier: Shape,
+    /// The levels in which the engine has found nothing to do. It cannot take a table that reaches beyond the
+    /// next level's keys, or overlaps too many of its tables. Further rows change that.
+    is_stuck: [bool; LAST],
+}
+
+impl Planner {
+    pub fn new(mut shape: Shape) -> Planner {
+        shape.bytes[0] = scaled(DUE_BYTES);
+        Planner { earlier: shape, is_stuck: [false; LAST] }
+    }
+
+    /// Records the outcome of a step for `level`, which was planned for the shape `before`.
+    pub fn record(&mut self, level: usize, before: Shape, has_changed: bool) {
+        if has_changed && level == 0 {
+            *self = Planner { earlier: before, is_stuck: [false; LAST] };
+        }
+        self.is_stuck[level] = !has_changed && level > 0;
+    }
+
+    fn top_bytes(&self) -> f64 {
+        self.earlier.bytes[0].clamp(scaled(TOP_MIN_BYTES), scaled(DUE_BYTES)) as f64
+    }
+
+    fn ratio(&self, shape: &Shape) -> f64 {
+        let steps = (LAST - shape.top()).max(1);
+        (shape.largest_bytes() / self.top_bytes()).powf(1.0 / steps as f64).max(RATIO_MIN)
+    }
+
+    fn target_bytes(&self, shape: &Shape, level: usize) -> u64 {
+        let bytes = shape.largest_bytes() / self.ratio(shape).powi((LAST - level) as i32);
+        (bytes as u64).max(scaled(TOP_MIN_BYTES))
+    }
+
+    fn table_bytes(&self, shape: &Shape, level: usize) -> u64 {
+        let target = self.target_bytes(shape, level);
+        let usual = (target / 8).clamp(scaled(TABLE_MIN_BYTES), scaled(TABLE_BYTES));
+        let tables = if level == LAST { LAST_TABLES } else { INNER_TABLES };
+        (target / tables).clamp(usual, scaled(TABLE_MAX_BYTES))
+    }
+
+    /// Returns the level that exceeds its target by the largest factor, or `None` if there is no debt.
+    pub fn next_level(&self, shape: &Shape) -> Option<usize> {
+        let first_score = shape.first_score();
+        let score = |level: usize| {
+            if level == 0 {
+                return first_score;
+            }
+            let score = shape.bytes[level] as f64 / self.target_bytes(shape, level) as f64;
+            // An old debt, such as an earlier release may leave, is paid in parts while writes continue.
+            let has_shrunk = shape.bytes[level] + shape.bytes[0] / 2 <= self.earlier.bytes[level];
+            let yields = first_score >= 1.0 && has_shrunk && level != shape.top();
+            if self.is_stuck[level] || yields { 0.0 } else { score }
+        };
+        (0..LAST).filter(|level| score(*level) >= 1.0).max_by(|a, b| score(*a).total_cmp(&score(*b)))
+    }
+
+    /// Estimates the bytes that compaction must write until every level is within its target.
+    pub fn debt_bytes(&self, shape: &Shape) -> u64 {
+        let mut excess = if shape.first_score() >= 1.0 { shape.bytes[0] } else { 0 };
+        let mut debt = if excess > 0 { excess + shape.bytes[shape.top()] } else { 0 };
+        for level in shape.top()..LAST {
+            let bytes = shape.bytes[level] + excess;
+            excess =
+                if self.is_stuck[level] { 0 } else { bytes.saturating_sub(self.target_bytes(shape, level)) };
+            debt += excess + (excess as f64 / bytes.max(1) as f64 * shape.bytes[level + 1] as f64) as u64;
+        }
+        debt
+    }
+
+    /// Returns the steps that can move rows of `level` downwards. The second one is for a table that overlaps
+    /// too much for the first.
+    pub fn steps(&self, shape: &Shape, level: usize) -> Vec<Step> {
+        if level == 0 {
+            return vec![Planner { earlier: *shape, ..*self }.first_step(shape)];
+        }
+        if shape.bytes[level + 1] == 0 {
+            // `Leveled` asserts that the next level has tables.
+            return vec![Step { strategy: Arc::new(MoveDown(level as u8, level as u8 + 1)), bytes_max: 0 }];
+        }
+        let sizes = [self.table_bytes(shape, level + 1), scaled(TABLE_MAX_BYTES)];
+        sizes.into_iter().filter_map(|table_bytes| inner_step(shape, level, table_bytes)).collect()
+    }
+
+    fn first_step(&self, shape: &Shape) -> Step {
+        let top = shape.top();
+        let is_small = shape.largest_bytes() <= 2.0 * self.top_bytes();
+        let needs_level = top > 1 && if top == LAST { !is_small } else { self.ratio(shape) > RATIO_MAX };
+        if needs_level && shape.bytes[top..].is_sorted() && shape.bytes[top] > scaled(TABLE_MIN_BYTES) {
+            // The engine adds a level if all exceed their limits. Each then gets the next one's limit.
+            let limits = shape.bytes[top + 1..].iter().map(|bytes| *bytes as f64 * 0.99);
+            return Step { strategy: leveled(1, scaled(TABLE_MIN_BYTES), limits), bytes_max: shape.bytes[0] };
+        }
+        let threshold = shape.tables.clamp(1, u8::MAX.into());
+        let table_bytes = self.table_bytes(shape, top).max(shape.bytes[top] / threshold + 1);
+        let strategy = leveled(threshold as u8, table_bytes, std::iter::empty());
+        Step { strategy, bytes_max: shape.bytes[0] + shape.bytes[top] }
+    }
+}
+
+fn inner_step(shape: &Shape, level: usize, table_bytes: u64) -> Option<Step> {
+    let (threshold, table_bytes) = if level == shape.top() {
+        // The top outscores level 0 only if it amounts to more tables.
+        (1, table_bytes.min(shape.bytes[level].saturating_sub(1) / shape.tables.max(1)))
+    } else {
+        (u8::MAX, table_bytes)
+    };
+    let limits = (shape.top() + 1..=level).map(|other| if other == level { 2.0 } else { NO_LIMIT });
+    (table_bytes >= scaled(TABLE_MIN_BYTES) / 4).then(|| Step {
+        strategy: leveled(threshold, table_bytes, limits),
+        bytes_max: (shape.bytes[level] + shape.bytes[level + 1]).min(STEP_TABLES * table_bytes),
+    })
+}
+
+/// Returns the strategy with these limits for the levels after the top. Further levels have no limit.
+fn leveled(threshold: u8, table_bytes: u64, limits: impl Iterator<Item = f64>) -> Strategy {
+    let mut previous = f64::from(threshold) * table_bytes as f64;
+    let ratios =
+        limits.chain([NO_LIMIT; 2]).map(|limit| (limit / std::mem::replace(&mut previous, limit)) as f32);
+    let leveled = Leveled::default()
+        .with_l0_threshold(threshold)
+        .with_table_target_size(table_bytes)
+        .with_level_ratio_policy(ratios.collect());
+    Arc::new(leveled)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shape(megabytes: [u64; LAST + 1]) -> Shape {
+        Shape { bytes: megabytes.map(|size| scaled(size << 20)), runs: 2, tables: 10 }
+    }
+
+    #[test]
+    fn there_is_debt_exactly_while_a_level_is_due() {
+        for (megabytes, want) in [
+            ([100, 0, 0, 0, 500, 3_000, 20_000], None),
+            ([600, 0, 0, 0, 500, 3_000, 20_000], Some(0)),
+            ([600, 0, 0, 0, 1_100, 3_000, 20_000], Some(4)),
+            ([100, 0, 0, 0, 500, 4_000, 20_000], Some(5)),
+            ([0, 0, 0, 0, 0, 0, 0], None),
+        ] {
+            let (shape, planner) = (shape(megabytes), Planner::new(shape(megabytes)));
+            assert_eq!(planner.next_level(&shape), want, "{megabytes:?}");
+            assert_eq!(planner.debt_bytes(&shape) > 0, want.is_some(), "{megabytes:?}");
+        }
+    }
+
+    #[test]
+    fn an_old_debt_does_not_hold_up_new_rows() {
+        let with = |inner| shape([600, 0, 0, 0, 400, inner, 20_000]);
+        let mut planner = Planner::new(with(19_000));
+        assert_eq!(planner.next_level(&with(19_000)), Some(5));
+        assert_eq!(planner.next_level(&with(18_600)), Some(0));
+        planner.record(0, with(18_600), true);
+        assert_eq!(planner.next_level(&with(18_600)), Some(5));
+    }
+}
