@@ -3,6 +3,7 @@
 mod crashes;
 mod deleted_rows;
 mod full_disk;
+mod large_store;
 mod model;
 mod row_cache;
 mod space;
