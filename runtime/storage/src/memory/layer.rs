@@ -18,8 +18,6 @@ use super::hashed_row::{HashedRow, widen_hash};
 
 /// The number of rows that [`Layer::touch`] loads. A processor overlaps about this many cache misses.
 pub const ROWS_PER_TOUCH: usize = 32;
-/// A layer with more rows is freed on a thread of its own, because that takes longer than a few milliseconds.
-const FREED_IN_PLACE_ROWS: usize = 16_384;
 
 /// Rows with their values. A value of `None` is a tombstone.
 #[derive(Debug, Default)]
@@ -177,12 +175,9 @@ impl Layer {
 /// The last holder of a layer may be a request, through a snapshot.
 impl Drop for Layer {
     fn drop(&mut self) {
-        // The entries go last. They then free the rows in the order of their allocation, which is much faster.
+        // The entries go last. They then free the rows in the order of allocation, which is much faster.
         let parts = (std::mem::take(&mut self.in_order), std::mem::take(&mut self.entries));
-        if parts.0.len() > FREED_IN_PLACE_ROWS {
-            // Without a thread, the parts are freed here.
-            let _ = std::thread::Builder::new().name("state-free".into()).spawn(move || drop(parts));
-        }
+        dkc_platform::blocking::free(parts.0.len(), parts);
     }
 }
 
