@@ -860,7 +860,7 @@ impl Machine {
 
     /// Returns the state at one applied index as a Raft snapshot. It can be streamed while further entries
     /// are applied.
-    fn snapshot(&self) -> Result<(SnapshotMeta, SnapshotData), MachineError> {
+    fn snapshot(&self) -> Result<(SnapshotMeta, SnapshotData), StorageError> {
         let state = self.lock_for_reading();
         let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
         let (bytes, slots) = match &state.kind {
@@ -1039,7 +1039,8 @@ impl RaftStateMachine<Types> for StateMachine {
     /// Returns the current state as the snapshot to send, so no snapshot has to be stored. Taking it copies
     /// no data, and it always includes the effects of all purged entries.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
-        let (meta, snapshot) = self.0.snapshot().map_err(io_error)?;
+        let (meta, machine) = (self.0.snapshot_meta(), self.0.clone());
+        let snapshot = SnapshotData::deferred(move || machine.snapshot());
         Ok(meta.last_log_id.is_some().then_some(openraft::storage::Snapshot { meta, snapshot }))
     }
 }

@@ -33,7 +33,7 @@ use openraft::type_config::alias::SnapshotOf;
 
 use crate::codec;
 use crate::snapshot::sends::{SnapshotSend, SnapshotSends};
-use crate::types::{Types, Vote};
+use crate::types::{SnapshotMeta, Types, Vote};
 
 /// A chunk ends with the row that brings it to this size.
 const CHUNK_BYTES: usize = if cfg!(feature = "simulation") { 1024 } else { 1024 * 1024 };
@@ -62,9 +62,14 @@ pub(super) mod answer {
 /// The contents of a snapshot, as openraft passes them between the state machine and the network.
 pub struct SnapshotData(Data);
 
+type TakenSnapshot = Result<(SnapshotMeta, SnapshotData), StorageError>;
+
 enum Data {
     /// The snapshot has no data and only marks a position in the log.
     None,
+    /// Takes the state once the receiver is connected. openraft asks for a snapshot before each attempt to
+    /// reach a server that is down, and each snapshot of the store costs a layer of the memtable.
+    Deferred(Box<dyn FnOnce() -> TakenSnapshot + Send>),
     /// A state to send, with its approximate size. `slots` is set if the state may also contain rows that a
     /// split gave to another tablet. Only the rows of these slots are then sent.
     Outgoing {
@@ -85,6 +90,10 @@ impl SnapshotData {
         slots: Option<RangeInclusive<SlotId>>,
     ) -> SnapshotData {
         SnapshotData(Data::Outgoing { state, bytes, slots })
+    }
+
+    pub(crate) fn deferred(take: impl FnOnce() -> TakenSnapshot + Send + 'static) -> SnapshotData {
+        SnapshotData(Data::Deferred(Box::new(take)))
     }
 
     /// Wraps a received snapshot that is not installed yet.
@@ -145,15 +154,27 @@ pub async fn send(
     snapshot: SnapshotOf<Types, SnapshotData>,
     (sending, to): (&SnapshotSends, NodeId),
 ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-    let Data::Outgoing { state, bytes, slots } = snapshot.snapshot.0 else {
+    let (meta, data) = match snapshot.snapshot.0 {
+        Data::Deferred(take) => take().map_err(|error| read_failed(group, &error))?,
+        data => (snapshot.meta.clone(), SnapshotData(data)),
+    };
+    // openraft continues after the position that it knows. The receiver skips the entries that a newer state
+    // includes, but an older state would leave a gap.
+    if meta.last_log_id < snapshot.meta.last_log_id {
+        return Err(streaming_error("the replica was replaced with an older state"));
+    }
+    if meta.last_log_id.is_some_and(|last| last.leader_id.term > vote.leader_id.term) {
+        return Err(streaming_error("this server is no longer the leader"));
+    }
+    let Data::Outgoing { state, bytes, slots } = data.0 else {
         panic!("only the state of this node can be sent")
     };
-    tracing::info!(%group, upto = ?snapshot.meta.last_log_id, "sending snapshot");
+    tracing::info!(%group, upto = ?meta.last_log_id, "sending snapshot");
     // While `in_progress` exists, a purge tries to keep the entries that follow the snapshot.
     let upto = snapshot.meta.last_log_id.map_or(0, |last| last.index);
     let in_progress = sending.begin(group, to, upto, bytes);
     let mut head = vec![step::HEAD];
-    head.extend_from_slice(&codec::encode_snapshot_head(&vote, &snapshot.meta));
+    head.extend_from_slice(&codec::encode_snapshot_head(&vote, &meta));
     if let Some(vote) = send_request(client, group, head.into(), CHUNK_TIMEOUT).await? {
         return Ok(SnapshotResponse::new(vote));
     }
