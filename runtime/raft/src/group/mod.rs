@@ -5,6 +5,7 @@
 //! to this node.
 
 mod apply_lag;
+mod backlog;
 mod election_state;
 mod feed_report;
 mod freshness;
@@ -63,6 +64,7 @@ use crate::group::write_queue::ProposerHandle;
 use crate::hibernate::Hibernation;
 use crate::machine::skipped::SkippedEntries;
 use crate::machine::{Applier, Machine, Raft, StateMachine};
+use crate::replication::catch_up::CatchUp;
 use crate::replication::log_ends::LogEnds;
 use crate::replication::log_store::LogStore;
 use crate::replication::transport::{NetworkOfGroup, Transport};
@@ -129,7 +131,7 @@ pub struct GroupContext {
 /// | splits | `group/splitting.rs` |
 /// | transactions across slots | `group/transactions.rs`, `read/locked.rs` |
 /// | hibernation | `group/idle.rs` |
-/// | log purging | `group/purge.rs` |
+/// | log purging, followers that are far behind | `group/purge.rs`, `group/backlog.rs` |
 /// | stopped replicas and rebuilds | `repair/stopped.rs`, `repair/rebuild.rs` |
 /// | comparing replicas, and messages for repairs | `repair/compare.rs`, `repair/replica_peers.rs` |
 pub struct Group {
@@ -167,6 +169,10 @@ pub struct Group {
     pub(super) proposer: ProposerHandle,
     /// Pauses writes while a consistent snapshot is taken.
     pub hold: Arc<WritePause>,
+
+    // Replication.
+    log_ends: Arc<LogEnds>,
+    catch_up: Mutex<CatchUp>,
 
     // Load and space.
     pub operations: OperationCounts,
@@ -251,7 +257,8 @@ impl Group {
         let election = ElectionState::restore(context, &machine, &log, vote_floor)
             .await
             .map_err(|error| GroupError::Start { group: id, why: error.to_string() })?;
-        let (raft, applier) = start_raft(context, &machine, log, &election).await?;
+        let log_ends = Arc::<LogEnds>::default();
+        let (raft, applier) = start_raft(context, &machine, log, log_ends.clone(), &election).await?;
         let metrics = raft.metrics();
         let (proposer, queue) = ProposerHandle::new();
         let hibernation = Arc::new(Hibernation::new(raft.clone(), context.node));
@@ -287,6 +294,8 @@ impl Group {
             transferred_in: AtomicU64::new(0),
             metrics,
             proposer,
+            log_ends,
+            catch_up: Mutex::default(),
             tasks: Vec::new(),
         };
         group.tasks = group.spawn_tasks(context, queue);
@@ -325,6 +334,7 @@ impl Group {
             splitting: self.proposer.splitting.clone(),
             read_check: self.proposer.read_check.clone(),
             lock_signals: self.proposer.lock_signals.clone(),
+            log_ends: self.log_ends.clone(),
         }
     }
 
@@ -417,11 +427,11 @@ async fn start_raft(
     context: &GroupContext,
     machine: &Arc<Machine>,
     log: GroupLog,
+    ends: Arc<LogEnds>,
     election: &ElectionState,
 ) -> Result<(Raft, Arc<Applier>), GroupError> {
     let group = log.group();
     let settings = Arc::new(openraft_config(group, &context.parameters, election.may_elect())?);
-    let ends = Arc::<LogEnds>::default();
     let network = NetworkOfGroup {
         ends: ends.clone(),
         rivals: election.tie_break.clone(),

@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
-use dkc_base::ids::NodeId;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
 
 use super::Group;
+use crate::replication::catch_up::{FollowerPosition, LogSize};
 use crate::types::{LogId, Types};
 
 /// Unless space is short, a log is purged only once it has this many durable entries in addition to
@@ -20,9 +20,8 @@ const PURGE_ENTRIES: u64 = if cfg!(feature = "simulation") { 30 } else { 20_000 
 /// a short absence.
 const KEEP_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 2_000 };
 
-/// A purge keeps at most this many durable entries for a lagging follower, because each takes about 50 bytes
-/// of memory. A follower that lags further needs a snapshot.
-const FOLLOWER_LAG_MAX: u64 = 250_000;
+/// The most that a purge keeps for a follower in a group without an assigned room, such as the meta group.
+const BACKLOG_MAX: LogSize = LogSize { entries: 250_000, bytes: u64::MAX };
 
 /// [`Group::shorten_log`] does not purge a log whose last durable index is below this. A new replica then
 /// replays that log instead of receiving a snapshot.
@@ -46,9 +45,8 @@ impl Group {
         if persisted.index < purged + grown + keep {
             return;
         }
-        let min_index = self.min_follower_index(purged).filter(|_| may_wait).unwrap_or(u64::MAX);
-        let upto =
-            (persisted.index - keep).min(min_index.max(persisted.index.saturating_sub(FOLLOWER_LAG_MAX)));
+        let needed = self.min_follower_index(purged, persisted.index).filter(|_| may_wait);
+        let upto = (persisted.index - keep).min(needed.unwrap_or(u64::MAX));
         if upto <= purged {
             return;
         }
@@ -61,27 +59,31 @@ impl Group {
         // Each call therefore purges up to the index that the previous call recorded.
         if snapshot > purged {
             let _ = self.raft.trigger().purge_log(upto).await;
+            let target = upto.min(snapshot);
+            let is_given_up = |follower: &FollowerPosition| (purged..target).contains(&follower.index);
+            for follower in self.followers_behind().into_iter().filter(is_given_up) {
+                tracing::warn!(group = %self.id, node = %follower.node, "follower too far behind; it needs a snapshot");
+                self.log_ends.abandon_up_to(target);
+            }
         }
     }
 
     /// Returns the highest index that every connected follower has, or will have from a snapshot that is
-    /// being sent. Followers that are behind `purged` are ignored. Only the leader knows this index.
+    /// being sent. Followers that are behind `purged`, or whose backlog is too large to keep, are ignored.
+    /// Only the leader knows this index.
     ///
     /// The entries after this index must be kept. Otherwise a follower that has just installed a snapshot
     /// would need another, and would never catch up under load.
-    fn min_follower_index(&self, purged: u64) -> Option<u64> {
-        let metrics = self.metrics.borrow_watched();
-        let has = |(node, matched): (&u64, &Option<LogId>)| {
-            let covered = self.transport.sending.covered(self.id, NodeId(*node)).unwrap_or(0);
-            matched.map_or(0, |matched| matched.index).max(covered)
+    fn min_follower_index(&self, purged: u64, persisted: u64) -> Option<u64> {
+        let followers = self.followers();
+        let catch_up = self.catch_up.lock();
+        let most = catch_up.backlog_max().unwrap_or(BACKLOG_MAX);
+        let fits = |has: &u64| {
+            persisted.saturating_sub(*has) <= most.entries && catch_up.backlog(*has).bytes <= most.bytes
         };
-        let is_connected = |node: &u64| {
-            *node != self.node.0
-                && self.transport.link(NodeId(*node)).is_some_and(|link| link.state().is_connected)
-        };
-        let members = metrics.replication.iter().flatten().filter(|(node, _)| is_connected(node));
         // A follower that needs purged entries gets a snapshot anyway, so keeping more would not help it.
-        let min_index = members.map(has).filter(|has| *has >= purged).min();
+        let min_index =
+            followers.iter().map(|follower| follower.index).filter(|has| *has >= purged && fits(has)).min();
         min_index.filter(|_| !mutant::is_active(Mutant::PurgeBehindSnapshot))
     }
 

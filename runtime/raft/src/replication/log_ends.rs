@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
+use super::log_growth::LogGrowth;
 use super::read_ahead::ReadAhead;
 
 /// The ends of the appended and the committed part of a log. Each is the index after the last entry.
@@ -14,7 +15,10 @@ pub struct LogEnds {
     committed: AtomicU64,
     /// The index after the last large entry that was appended, or 0 if a truncation has removed it.
     large: AtomicU64,
+    /// The end of the entries that are being purged although a connected follower lacks them.
+    abandoned: AtomicU64,
     grown: Notify,
+    pub(crate) growth: LogGrowth,
     /// Limits how much of the committed part is in memory before it is applied.
     pub(crate) read_ahead: ReadAhead,
 }
@@ -35,6 +39,14 @@ impl LogEnds {
 
     pub fn set_committed(&self, end: u64) {
         self.committed.store(end, Ordering::Relaxed);
+    }
+
+    pub(crate) fn abandon_up_to(&self, index: u64) {
+        self.abandoned.fetch_max(index + 1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_abandoned(&self, index: u64) -> bool {
+        index < self.abandoned.load(Ordering::Relaxed)
     }
 
     pub(crate) fn note_large_entry(&self, index: u64) {

@@ -165,6 +165,7 @@ impl RaftLogStorage<Types> for LogStore {
             (entry.log_id.index, codec::encode_entry(&entry))
         };
         let entries: Vec<_> = entries.into_iter().map(encode).collect();
+        self.1.growth.note_append(entries.len(), entries.iter().map(|(_, bytes)| bytes.len()).sum());
         self.0.room().await;
         let end = entries.last().map(|(index, _)| index + 1);
         self.0.append(entries, Box::new(move |result| callback.io_completed(result)));

@@ -18,7 +18,7 @@ use std::time::Duration;
 use dkc_net::LARGE_FRAME_BYTES;
 use futures::stream::{self, Stream, StreamExt};
 use openraft::LogIdOptionExt;
-use openraft::errors::RPCError;
+use openraft::errors::{NetworkError, RPCError};
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::{Instant, Sleep};
 
@@ -152,6 +152,11 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
                     return Some(answer);
                 }
                 request = request, if may_send => if let Some(request) = request {
+                    // openraft purges nothing while a stream needs it, so the stream must fail.
+                    if request.entries.first().is_some_and(|first| self.ends.is_abandoned(first.log_id.index)) {
+                        let error = NetworkError::from_string("the follower is too far behind");
+                        return Some(Err(RPCError::Network(error)));
+                    }
                     self.send(request);
                     self.is_paced = true;
                     self.due.as_mut().reset(Instant::now() + DEFER_MAX);

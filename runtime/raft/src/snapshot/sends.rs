@@ -9,6 +9,7 @@ use std::time::Duration;
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_cluster::control::Transfer;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The rate limit and the progress of outgoing snapshots, shared by all groups of a node.
@@ -25,8 +26,9 @@ struct Inner {
     taken: Mutex<BTreeMap<(GroupId, NodeId), u64>>,
 }
 
-#[derive(Clone, Copy)]
 struct SendProgress {
+    /// Whether the rate limit was lifted for this snapshot.
+    is_urgent: watch::Sender<bool>,
     started: Instant,
     /// The index of the last entry that the snapshot includes.
     upto: u64,
@@ -56,9 +58,10 @@ impl SnapshotSends {
     /// Registers a snapshot as being sent, until the returned guard is dropped. `upto` is the index of the
     /// last entry that it includes.
     pub fn begin(&self, group: GroupId, to: NodeId, upto: u64, bytes_total: u64) -> SnapshotSend {
-        let progress = SendProgress { started: Instant::now(), upto, bytes_sent: 0, bytes_total };
+        let (is_urgent, urgency) = watch::channel(false);
+        let progress = SendProgress { is_urgent, started: Instant::now(), upto, bytes_sent: 0, bytes_total };
         self.0.in_progress.lock().insert((group, to), progress);
-        SnapshotSend { sending: self.clone(), key: (group, to) }
+        SnapshotSend { sending: self.clone(), key: (group, to), urgency }
     }
 
     /// Returns the last log index of the snapshot that is being sent to this follower, or else of the last
@@ -66,6 +69,24 @@ impl SnapshotSends {
     pub fn covered(&self, group: GroupId, to: NodeId) -> Option<u64> {
         let in_progress = self.0.in_progress.lock().get(&(group, to)).map(|progress| progress.upto);
         in_progress.or_else(|| self.0.taken.lock().get(&(group, to)).copied())
+    }
+
+    /// Returns the bytes sent and the estimated size of the snapshot that is being sent to this follower.
+    pub(crate) fn progress(&self, group: GroupId, to: NodeId) -> Option<(u64, u64)> {
+        self.0
+            .in_progress
+            .lock()
+            .get(&(group, to))
+            .map(|progress| (progress.bytes_sent, progress.bytes_total))
+    }
+
+    /// Lifts the rate limit for the rest of the snapshot that is being sent to this follower.
+    pub(crate) fn lift_limit(&self, group: GroupId, to: NodeId) {
+        if let Some(progress) = self.0.in_progress.lock().get(&(group, to))
+            && !progress.is_urgent.send_replace(true)
+        {
+            tracing::warn!(%group, %to, "writes outrun the snapshot; it now exceeds merge_bytes_per_s");
+        }
     }
 
     /// Reserves bandwidth for a chunk after all earlier chunks, and returns when it may be sent.
@@ -98,6 +119,7 @@ impl SnapshotSends {
 pub struct SnapshotSend {
     sending: SnapshotSends,
     key: (GroupId, NodeId),
+    urgency: watch::Receiver<bool>,
 }
 
 impl SnapshotSend {
@@ -111,7 +133,14 @@ impl SnapshotSend {
 
     /// Waits until the rate limit allows a chunk of this size, and adds it to the bytes sent.
     pub async fn chunk(&self, bytes: usize) {
-        tokio::time::sleep_until(self.sending.reserve_bandwidth(bytes, Instant::now())).await;
+        if !*self.urgency.borrow() {
+            let mut urgency = self.urgency.clone();
+            tokio::select! {
+                biased;
+                () = tokio::time::sleep_until(self.sending.reserve_bandwidth(bytes, Instant::now())) => {}
+                Ok(()) = urgency.changed() => {}
+            }
+        }
         if let Some(progress) = self.sending.0.in_progress.lock().get_mut(&self.key) {
             progress.bytes_sent += bytes as u64;
         }

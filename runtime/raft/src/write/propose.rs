@@ -42,6 +42,7 @@ use super::unlogged::ReadCheck;
 use crate::hibernate::Hibernation;
 use crate::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use crate::machine::{Machine, Raft};
+use crate::replication::log_ends::LogEnds;
 use crate::replication::transport::Transport;
 use crate::respond::{ReplySender, limit_answer_size, write_refusal};
 use crate::ring_version::RingVersionSource;
@@ -91,6 +92,7 @@ pub struct Proposer {
     pub splitting: Arc<SplitFence>,
     pub read_check: ReadCheck,
     pub lock_signals: Arc<LockSignals>,
+    pub log_ends: Arc<LogEnds>,
 }
 
 type PendingReplies = Vec<PendingWriteReply>;
@@ -141,7 +143,9 @@ impl Proposer {
             }
             let lingers_until = locks.lingers_until(&waiting);
             let awaits_time = !waiting.is_empty() && self.clock.is_awaited();
+            let slowed_until = self.log_ends.growth.paused_until();
             while held_until.is_none()
+                && slowed_until.is_none()
                 && !awaits_time
                 && lingers_until.is_none()
                 && let Some((batch, taken, permit)) =
@@ -153,6 +157,7 @@ impl Proposer {
             is_alone &= !in_flight.is_empty();
             let time_at = awaits_time.then(|| Instant::now() + LEASE_PAUSE);
             let next_check_at = held_until
+                .or(slowed_until)
                 .or(time_at)
                 .or(lingers_until)
                 .or_else(|| pace.next_check_at(waiting.len()))

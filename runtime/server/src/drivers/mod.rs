@@ -5,6 +5,7 @@ pub mod abandoned_leave;
 pub mod address;
 mod apply_waits;
 pub mod bootstrap;
+pub(crate) mod catch_up;
 pub mod disk_space;
 pub mod drop_replicas;
 pub mod eviction;

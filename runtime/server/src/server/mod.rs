@@ -31,6 +31,7 @@ use crate::disk::Disk;
 use crate::drivers::abandoned_leave::LeaveWatcher;
 use crate::drivers::address::announce_address;
 use crate::drivers::bootstrap::Bootstrapper;
+use crate::drivers::catch_up::keep_followers_close;
 use crate::drivers::disk_space::watch_disk;
 use crate::drivers::follow_meta::{MetaFollower, targets};
 use crate::drivers::gossip::Gossip;
@@ -352,6 +353,11 @@ impl Server {
         workers.spawn(tasks, "reclaim", keep_reclaiming(disk.clone(), replicas.clone()));
         if !cfg!(feature = "simulation") {
             workers.spawn(tasks, "feed-consumers", self.feed.consumers.clone().keep_saved());
+            workers.spawn(
+                tasks,
+                "catch-up",
+                keep_followers_close(local.clone(), disk.clone(), replicas.clone()),
+            );
             workers.spawn(tasks, "replica-reports", replica_checks.clone().keep_reporting());
             workers.spawn(tasks, "replica-rebuilds", replica_checks.clone().rebuild_unreadable());
             workers.spawn(tasks, "replica-comparisons", replica_checks.clone().keep_comparing());
