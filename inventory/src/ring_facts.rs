@@ -14,6 +14,7 @@ use dkc_cluster::ring::{
 };
 use serde::Serialize;
 
+use crate::duration::duration;
 use crate::liveness::ClusterLiveness;
 use crate::model::{DEPLOYED_UNSEEN, Inventory, NodeName};
 use crate::observed::ObservedState;
@@ -50,6 +51,8 @@ pub struct RingFacts<'a> {
     bytes: BTreeMap<TabletId, u64>,
     /// The replicas that have stopped. They still vote, but are no copy of the data.
     stopped: BTreeSet<(TabletId, NodeId)>,
+    /// The voters that are still catching up, on servers that accept writes.
+    incomplete: BTreeSet<(TabletId, NodeId)>,
 }
 
 /// The predicted result and cost of a membership change.
@@ -148,7 +151,15 @@ impl<'a> RingFacts<'a> {
         let stopped = statuses.iter().flat_map(|status| {
             status.replica_problems.stopped.iter().map(|replica| (replica.tablet, status.node_id))
         });
-        Some(RingFacts { view, stopped: stopped.collect(), statuses, speaker, liveness, bytes })
+        let is_voter =
+            |tablet, node| view.ring.place_of(tablet).is_some_and(|place| place.voters.contains(&node));
+        let incomplete = statuses
+            .iter()
+            .flat_map(|status| &status.transfers)
+            .map(|transfer| (transfer.tablet, transfer.to))
+            .filter(|&(tablet, node)| is_voter(tablet, node) && liveness.takes_writes(node))
+            .collect();
+        Some(RingFacts { view, stopped: stopped.collect(), incomplete, statuses, speaker, liveness, bytes })
     }
 
     /// Looks up a member of the ring by its member number.
@@ -201,8 +212,7 @@ impl<'a> RingFacts<'a> {
 
     /// Returns the number of tablets in which fewer than a quorum of voters can accept writes.
     pub fn tablets_without_writers(&self) -> usize {
-        let placements = self.view.ring.tablets.iter();
-        placements.filter(|place| self.spare_failures(&place.voters, &[]).is_none()).count()
+        self.quorums(&|node| self.takes_writes(node)).tablets_without_quorum()
     }
 
     /// Returns the SERVICE IN members that are down.
@@ -274,19 +284,62 @@ impl<'a> RingFacts<'a> {
         self.view.ring.tablets.iter().filter(|place| up_count(place) < wanted).count()
     }
 
-    /// Returns the tablet's voters whose replica has not stopped.
+    /// Returns the tablet's voters whose replica is complete and has not stopped.
     fn intact_voters(&self, place: &'a TabletPlace) -> impl Iterator<Item = NodeId> {
-        place.voters.iter().copied().filter(|node| !self.stopped.contains(&(place.tablet, *node)))
+        place.voters.iter().copied().filter(|node| {
+            let replica = (place.tablet, *node);
+            !self.stopped.contains(&replica) && !self.incomplete.contains(&replica)
+        })
     }
 
     /// Returns how many more server failures every Raft group survives. Only servers that can accept writes
-    /// now, and replicas that have not stopped, are counted. Returns `None` if a tablet has lost its quorum.
+    /// now, and complete replicas that run, are counted. Returns `None` if a tablet has lost its quorum.
     pub fn tolerates(&self) -> Option<u32> {
-        let (ring, meta_voters) = (&self.view.ring, &self.speaker.meta_voters);
-        let can_write = &|node| self.takes_writes(node);
-        let tolerates = Quorums { ring, meta_voters, can_write, stopped: &self.stopped }.tolerates()?;
+        let tolerates = self.quorums(&|node| self.takes_writes(node)).tolerates()?;
         // The server also knows which of its peers are about to stop.
         Some(tolerates.min(self.speaker.tolerates))
+    }
+
+    fn quorums<'q>(&'q self, can_write: &'q dyn Fn(NodeId) -> bool) -> Quorums<'q> {
+        let (ring, meta_voters) = (&self.view.ring, &self.speaker.meta_voters);
+        Quorums { ring, meta_voters, can_write, stopped: &self.stopped, incomplete: &self.incomplete }
+    }
+
+    pub(crate) fn incomplete_replicas(&self) -> &BTreeSet<(TabletId, NodeId)> {
+        &self.incomplete
+    }
+
+    /// Returns the transfers to incomplete voters.
+    fn catch_up_transfers(&self) -> impl Iterator<Item = &Transfer> {
+        let transfers = self.statuses.iter().flat_map(|status| &status.transfers);
+        transfers.filter(|transfer| self.incomplete.contains(&(transfer.tablet, transfer.to)))
+    }
+
+    /// Returns the bytes that the incomplete voters have received, or `None` if all voters are complete.
+    #[doc(hidden)]
+    pub fn catch_up_bytes(&self) -> Option<u64> {
+        self.catch_up_transfers().map(|transfer| transfer.bytes_sent).reduce(u64::saturating_add)
+    }
+
+    /// Describes each member that has incomplete replicas, as in `is catching up on 2 tablets: 45 %, about
+    /// 3 min left`.
+    #[doc(hidden)]
+    pub fn catching_up(&self) -> Vec<(MemberNo, String)> {
+        let describe = |node: &Node| {
+            let each: Vec<&Transfer> = self.catch_up_transfers().filter(|it| it.to == node.node_id).collect();
+            let all = Transfer {
+                bytes_sent: each.iter().map(|transfer| transfer.bytes_sent).sum(),
+                bytes_total: each.iter().map(|transfer| transfer.bytes_total).sum(),
+                ..**each.first()?
+            };
+            let left_s =
+                |it: &&Transfer| it.bytes_total.saturating_sub(it.bytes_sent).checked_div(it.bytes_per_s);
+            let left_s = each.iter().filter_map(left_s).max().filter(|left_s| *left_s > 0);
+            let left = left_s.map(|left_s| format!(", about {} left", duration(left_s))).unwrap_or_default();
+            let (tablets, progress) = (count(each.len(), "tablet"), transfer_progress(&all));
+            Some((node.number, format!("is catching up on {tablets}: {progress}{left}")))
+        };
+        self.view.ring.nodes.iter().filter_map(describe).collect()
     }
 
     /// Returns the replicas that have stopped.
@@ -296,8 +349,9 @@ impl<'a> RingFacts<'a> {
 
     /// Returns how many more failures these voters survive, or `None` if they have no quorum. The joining
     /// members in `joining` are assumed to be up.
-    fn spare_failures(&self, voters: &[NodeId], joining: &[NodeId]) -> Option<u32> {
-        spare_voters(voters, |node| joining.contains(&node) || self.takes_writes(node))
+    fn spare_failures(&self, tablet: TabletId, voters: &[NodeId], joining: &[NodeId]) -> Option<u32> {
+        let is_able = |node| self.takes_writes(node) && !self.incomplete.contains(&(tablet, node));
+        spare_voters(voters, |node| joining.contains(&node) || is_able(node))
     }
 
     /// Predicts the placement that the meta group will compute after the members in `joining` join and those
@@ -315,22 +369,17 @@ impl<'a> RingFacts<'a> {
             Some(merge) => Assignment::clone(&merge.target),
             None => placement_after(ring, joining, leave),
         };
+        let places = ring.tablets.iter().zip(&target.tablets);
+        let spare: Vec<Option<u32>> = places
+            .map(|(place, assigned)| self.spare_failures(place.tablet, &assigned.voters, &new))
+            .collect();
         let mut reshape = RebalanceEstimate {
             tablets: 0,
             replicas: 0,
             bytes: 0,
             tolerates_now: self.tolerates(),
-            tolerates_after: target
-                .tablets
-                .iter()
-                .map(|t| self.spare_failures(&t.voters, &new))
-                .min()
-                .unwrap_or(None),
-            weak_tablets: target
-                .tablets
-                .iter()
-                .filter(|t| self.spare_failures(&t.voters, &new).is_none())
-                .count(),
+            tolerates_after: spare.iter().copied().min().unwrap_or(None),
+            weak_tablets: spare.iter().filter(|spare| spare.is_none()).count(),
             servers_after: members_after(ring, joining, leave).len(),
             target,
         };

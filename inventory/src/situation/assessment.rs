@@ -189,7 +189,7 @@ fn assess_ring(ring: &Ring) -> Assessment {
         replicas: map.tablets.iter().map(|place| place.voters.len() as u32).min().unwrap_or(0),
         replicas_wanted: map.replicas,
         tolerates: quorums.tolerates(),
-        tolerates_at_best: ring.quorums(&|_| true).tolerates().unwrap_or(0),
+        tolerates_at_best: ring.tolerates_at_best(),
         tablets_without_quorum: quorums.tablets_without_quorum(),
         groups_without_quorum: quorums.groups_without_quorum(),
         ..Assessment::default()

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_base::ids::{ClusterName, NodeId, TabletId};
+use dkc_base::ids::{ClusterName, MemberNo, NodeId, TabletId};
 use dkc_cluster::meta::{InitialMember, MemberChange, MetaCommand, MetaReply, MetaState, MoveState};
 use dkc_cluster::ring::{Node, RingMap, ServiceState, spread_voters_of_meta, voters_of_meta};
 
@@ -30,6 +30,8 @@ pub(crate) struct Ring {
     /// The hindered servers that a restart does not help, because their disk is full or their network is cut.
     stuck: BTreeSet<NodeId>,
     stopped_replicas: BTreeSet<(TabletId, NodeId)>,
+    /// The voters that are catching up. A prediction does not count on their completion.
+    incomplete_replicas: BTreeSet<(TabletId, NodeId)>,
     /// The estimated disk space of one replica of each tablet.
     tablet_bytes: BTreeMap<TabletId, u64>,
 }
@@ -93,6 +95,7 @@ impl Ring {
             up: up.iter().map(|node| node.node_id).chain(waiting.map(|server| server.node_id)).collect(),
             stuck: unwritable.iter().filter(is_stuck).map(|node| node.node_id).collect(),
             unwritable: unwritable.iter().map(|node| node.node_id).collect(),
+            incomplete_replicas: facts.incomplete_replicas().clone(),
             stopped_replicas: facts.stopped_replicas().clone(),
             tablet_bytes: map.tablets.iter().map(|place| on_disk(place.tablet)).collect(),
         }
@@ -111,6 +114,7 @@ impl Ring {
             up,
             unwritable: BTreeSet::new(),
             stuck: BTreeSet::new(),
+            incomplete_replicas: BTreeSet::new(),
             stopped_replicas: BTreeSet::new(),
             tablet_bytes: BTreeMap::new(),
         })
@@ -131,7 +135,20 @@ impl Ring {
             meta_voters: &self.meta_voters,
             can_write,
             stopped: &self.stopped_replicas,
+            incomplete: &self.incomplete_replicas,
         }
+    }
+
+    /// Returns the failures that the ring tolerates once all servers accept writes and have caught up.
+    pub fn tolerates_at_best(&self) -> u32 {
+        Quorums { incomplete: &BTreeSet::new(), ..self.quorums(&|_| true) }.tolerates().unwrap_or(0)
+    }
+
+    /// Returns the members that accept writes, but have an incomplete replica.
+    pub fn catching_up(&self) -> Vec<MemberNo> {
+        let nodes: BTreeSet<NodeId> = self.incomplete_replicas.iter().map(|(_, node)| *node).collect();
+        let able = nodes.into_iter().filter(|node| self.can_write(*node));
+        able.filter_map(|node| Some(self.map().node(node)?.number)).collect()
     }
 
     pub fn start(&mut self, node: NodeId) {

@@ -90,7 +90,8 @@ fn quorum_problem(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
             .then(|| HealthProblem::new(Severity::Outage, "", message));
     };
     let (able, all) = ring.able();
-    let count = format!("only {able} of {} can accept writes", counted(all, "server"));
+    let behind = if ring.incomplete_replicas().is_empty() { "" } else { ", and replicas are catching up" };
+    let count = format!("only {able} of {} can accept writes{behind}", counted(all, "server"));
     let message = match (ring.trouble(), ring.tablets_without_writers()) {
         (None, 0) => return None,
         (Some(text), _) => format!("is NOT fully serving: {text}, because {count}"),

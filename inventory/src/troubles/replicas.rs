@@ -1,5 +1,5 @@
 //! Detects tablets and replicas that have stopped at a log entry or cannot be read, replicas whose data
-//! differs, and frequent elections.
+//! differs or is incomplete, and frequent elections.
 
 use dkc_base::ids::MemberNo;
 use dkc_cluster::control::RECENT_ELECTIONS_S;
@@ -11,8 +11,17 @@ pub(super) fn replicas(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let tablets = context.ring.iter().flat_map(TabletReplicas::with_problems);
     tablets
         .flat_map(|replicas| tablet_problems(context, &replicas))
+        .chain(incomplete_replicas(context))
         .chain(elections_problem(context))
         .collect()
+}
+
+fn incomplete_replicas(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
+    let problem = |(number, message): (MemberNo, String)| {
+        HealthProblem::new(Severity::Weak, format!("No.{number}"), message)
+            .advise("wait, and stop no other server; a higher merge_bytes_per_s shortens a copy")
+    };
+    context.ring.iter().flat_map(|ring| ring.catching_up()).map(problem).collect()
 }
 
 fn elections_problem(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use dkc_base::ids::MemberNo;
+use dkc_base::ids::{MemberNo, NodeId, TabletId};
 use dkc_cluster::config::Setting;
-use dkc_cluster::control::{RoleStatus, RunningProgram};
+use dkc_cluster::control::{RoleStatus, RunningProgram, Transfer};
 use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation};
 use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::model::NodeName;
@@ -35,6 +35,23 @@ fn a_restart_is_refused_while_another_server_is_down() {
     let stage = Stage::three().with_server_down(2);
     let message = refused(plan::restart(&stage.inventory, &stage.observed, &restart(&[1], false)));
     assert_eq!(message, "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1");
+}
+
+#[test]
+fn only_the_server_that_catches_up_may_stop() {
+    let mut stage = Stage::three();
+    let RoleStatus::Server(leader) = &mut view(&mut stage, 0).status.as_mut().unwrap().role else {
+        panic!("a server")
+    };
+    leader.transfers =
+        vec![Transfer { tablet: TabletId(0), to: NodeId(3), bytes_sent: 1, bytes_total: 9, bytes_per_s: 1 }];
+    let stop =
+        |number| plan::stop(&stage.inventory, &stage.observed, &stop_request(servers(&[number]), "stop"));
+    let want =
+        "Refused: c0 would lose its quorum: 1 of 3 servers down and No.2 still catching up, it tolerates 1";
+    assert_eq!(refused(stop(1)), want);
+    assert_eq!(refused(plan::restart(&stage.inventory, &stage.observed, &restart(&[1], false))), want);
+    assert!(stop(2).is_ok());
 }
 
 #[test]

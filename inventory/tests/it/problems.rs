@@ -5,6 +5,7 @@ use dkc_base::ids::{MemberNo, NodeId, SlaveId, TabletId};
 use dkc_cluster::config::{Setting, layout};
 use dkc_cluster::control::{
     Blob, Health, LockedKeys, PeerHealth, RoleStatus, ServerLink, ServerStatus, SlaveStatus, TabletStatus,
+    Transfer,
 };
 use dkc_cluster::meta::{InitialMember, MetaCommand, MetaState, MetaView};
 use dkc_cluster::ring::slot_of;
@@ -182,6 +183,28 @@ fn the_oldest_locked_keys_are_named_and_escaped_with_the_state_of_their_deciding
             "which has no leader, for 2 min → bring back a majority of the servers of tablet 4"
         )
     );
+}
+
+#[test]
+fn a_replica_counts_only_when_it_is_complete() {
+    let copy = |inventory: &Inventory, observed: &mut ObservedState| {
+        let to = server_status_mut(inventory, observed, 2).node_id;
+        let transfer = |tablet, bytes_sent| Transfer {
+            tablet: TabletId(tablet),
+            to,
+            bytes_sent,
+            bytes_total: 1000,
+            bytes_per_s: 5,
+        };
+        server_status_mut(inventory, observed, 1).transfers = vec![transfer(0, 100), transfer(1, 800)];
+    };
+    let report = check(
+        copy,
+        "weak No.2: is catching up on 2 tablets: 45 %, about 3 min left → wait, and stop no other server; a \
+         higher merge_bytes_per_s shortens a copy",
+    );
+    assert_eq!((report.status, report.tolerates), (State::Degraded, Some(0)));
+    assert_eq!(report.ring.unwrap().tablets_below_replicas, 2);
 }
 
 const FULL: &str =

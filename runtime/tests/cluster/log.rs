@@ -1,11 +1,11 @@
 //! Tests that the Raft log stays small under continuous writes, because the entries that the state store has
-//! made durable are purged.
+//! made durable are purged. A follower must catch up nevertheless.
 
 use std::time::{Duration, Instant};
 
-use dkc_cluster::control::ControlReply;
+use dkc_cluster::control::{ControlReply, ControlRequest};
 
-use crate::lab::{Lab, Server};
+use crate::lab::{Lab, Server, wait_for};
 
 const VALUE_BYTES: usize = 250_000;
 const SEGMENT_BYTES: u64 = 2 << 20;
@@ -36,4 +36,50 @@ fn the_log_is_purged_during_continuous_writes() {
         largest = largest.max(log_bytes(server));
     }
     assert!(largest < LOG_MAX, "{} MB of log at {} MB written", largest >> 20, written >> 20);
+}
+
+/// At its rate limit, the snapshot would take minutes, and the log would outgrow its room many times.
+#[test]
+fn a_follower_catches_up_although_writes_outrun_the_rate_of_copies() {
+    const KEYS: usize = 32;
+    let mut lab = Lab::bootstrapped(3, 1, |parameters| {
+        parameters.log_segment_bytes = SEGMENT_BYTES;
+        parameters.persist_interval_ms = 200;
+        parameters.merge_bytes_per_s = 64 << 10;
+    });
+    let preferred = lab.servers[0].meta().ring.tablets[0].preferred_leader;
+    let leader = lab.servers.iter().position(|server| server.entry.node_id == preferred).expect("a member");
+    let away = (leader + 1) % 3;
+    let tablet = |server: &Server| server.try_status()?.tablets.pop();
+    wait_for("the follower has a log", || tablet(&lab.servers[away]).is_some_and(|it| it.applied_index > 0));
+    lab.servers[away].kill();
+    let (value, mut writes) = ("v".repeat(VALUE_BYTES), 0);
+    let mut write = |server: &Server| {
+        writes += 1;
+        assert!(matches!(server.set(&format!("k{}", writes % KEYS), &value), ControlReply::Data(_)));
+        assert!(log_bytes(server) < 2 * LOG_MAX, "{} MB of log", log_bytes(server) >> 20);
+    };
+    let is_purged = |server: &Server| {
+        let ControlReply::Text(metrics) = server.ask(&ControlRequest::Metrics) else { return false };
+        let purged = metrics.lines().filter(|line| line.starts_with("dkc_raft_purged_index"));
+        purged.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).any(|index: usize| index > KEYS)
+    };
+    wait_for("the log is purged", || {
+        write(&lab.servers[leader]);
+        lab.servers.iter().filter(|server| server.is_running()).all(is_purged)
+    });
+
+    lab.servers[away].start();
+    let (leader, away) = (&lab.servers[leader], &lab.servers[away]);
+    wait_for("the leader sends a snapshot, and does not count the replica", || {
+        let status = leader.status();
+        let is_sending = status.transfers.iter().any(|transfer| transfer.bytes_sent > 0);
+        is_sending && status.members.iter().all(|member| member.is_up) && status.tolerates == 0
+    });
+    wait_for("the follower catches up", || {
+        let before = tablet(leader).expect("a replica").last_index;
+        write(leader);
+        tablet(away).is_some_and(|replica| replica.last_index >= before)
+    });
+    wait_for("the replica counts", || leader.status().tolerates == 1);
 }

@@ -17,6 +17,7 @@ use dkc_inventory::plan::forecast::names_leave;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_platform::retry::Retry;
 
+use super::catch_up_wait::CatchUpWait;
 use super::host::{StepError, pause};
 use super::servers::{CHANGE_ANSWER_TIMEOUT, Servers};
 use crate::interrupt::Interrupt;
@@ -238,9 +239,13 @@ impl Servers<'_> {
 
     async fn wait_healthy(&self, failures: u32) -> Result<(), StepError> {
         let mut retry = Retry::within(HEALTHY_TIMEOUT, POLL_INTERVAL);
+        let mut copies = CatchUpWait::new();
         loop {
             let answers = self.poll().await;
-            let Some(unhealthy) = unhealthy_reason(answers.facts(), failures) else { return Ok(()) };
+            let Some(mut unhealthy) = unhealthy_reason(answers.facts(), failures) else { return Ok(()) };
+            if let Some(progress) = copies.progress(answers.facts().as_slice()) {
+                (retry, unhealthy) = (Retry::within(HEALTHY_TIMEOUT, POLL_INTERVAL), progress);
+            }
             if retry.is_late() {
                 return Err(StepError::Refused(format!(
                     "the ring is still incomplete after {} s: {unhealthy}",

@@ -13,11 +13,13 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::forecast::{Leave, Recheck, Turn};
 use dkc_inventory::plan::{Plan, PlanRefusals, Step};
+use dkc_inventory::ring_facts::RingFacts;
 use dkc_platform::retry::Retry;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Execution;
+use super::catch_up_wait::CatchUpWait;
 use super::host::{StepError, pause};
 use super::leave::LeaveAnswer;
 use crate::observe::{DOWN_TIMEOUT, Scope, observe_awaiting};
@@ -164,6 +166,7 @@ impl Execution<'_> {
         let (mut leave_wait, mut turn_wait) = (Retry::within(LEAVE_WAIT_MAX, POLL_INTERVAL), None);
         let (mut settled, mut unanswered) = (BTreeSet::new(), 0);
         let mut is_current = state.is_current();
+        let mut copies = CatchUpWait::new();
         while !self.interrupt.is_requested() {
             let leaves = self.guard.recheck.check_turn(turn, self.inventory, &state.observed, done);
             // All shells ask in the same order, so two plans never wait for each other.
@@ -195,6 +198,10 @@ impl Execution<'_> {
                 _ if !is_current => {}
                 Ok(None) => return Ok(()),
                 Err(refusals) => {
+                    // A server that this plan has restarted may need a copy.
+                    if copies.progress(&self.rings_of(turn, &state.observed)).is_some() {
+                        turn_wait = None;
+                    }
                     let wait = turn_wait.get_or_insert_with(|| Retry::within(TURN_WAIT_MAX, POLL_INTERVAL));
                     if wait.is_late() {
                         return Err(StepError::Unsafe(refusals));
@@ -210,6 +217,13 @@ impl Execution<'_> {
             is_current = true;
         }
         Err(StepError::Interrupted)
+    }
+
+    fn rings_of<'o>(&self, turn: &Turn, observed: &'o ObservedState) -> Vec<RingFacts<'o>> {
+        let steps = self.plan.steps.iter().filter(|step| turn.actions.contains(&step.number));
+        let clusters: BTreeSet<&ClusterName> =
+            steps.filter_map(|step| Some(step.node.as_ref()?.cluster())).collect();
+        clusters.into_iter().filter_map(|name| RingFacts::of(self.inventory, observed, name)).collect()
     }
 
     /// Ends the leaves after the last stop of a turn. Call it before the journal records the step, so that

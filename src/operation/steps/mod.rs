@@ -12,6 +12,7 @@
 
 mod backup;
 mod canary;
+mod catch_up_wait;
 mod certificates;
 mod cluster;
 mod feed_wait;

@@ -56,6 +56,8 @@ pub(super) struct Timeline {
 pub(super) struct Moment {
     /// The number of members that the plan has stopped and not started again.
     pub stopped: usize,
+    /// The members that accept writes, but have an incomplete replica.
+    pub catching_up: Vec<MemberNo>,
     pub assessment: Assessment,
 }
 
@@ -317,7 +319,7 @@ impl PredictedCluster {
         let before = situation.assess(&BTreeMap::new());
         let timeline = Timeline {
             cluster: name.clone(),
-            after: Moment { stopped: 0, assessment: Assessment::default() },
+            after: Moment { stopped: 0, catching_up: Vec::new(), assessment: Assessment::default() },
             before,
             interruptions: Vec::new(),
             merges: Vec::new(),
@@ -348,7 +350,8 @@ impl PredictedCluster {
     fn moment(&self, used_bytes: &BTreeMap<HostAddress, u64>) -> Moment {
         let members = self.situation.ring.iter().flat_map(|ring| &ring.map().nodes);
         let stopped = members.filter(|node| self.stopped.contains(&node.node_id)).count();
-        Moment { stopped, assessment: self.situation.assess(used_bytes) }
+        let catching_up = self.situation.ring.iter().flat_map(|ring| ring.catching_up()).collect();
+        Moment { stopped, catching_up, assessment: self.situation.assess(used_bytes) }
     }
 
     fn choose_meta_voters(&mut self) {

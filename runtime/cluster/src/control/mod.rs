@@ -497,7 +497,8 @@ pub struct SnapshotPage {
     pub next: Option<String>,
 }
 
-/// The progress of a Raft snapshot that this node is sending to a new or lagging replica.
+/// The progress of a Raft snapshot that this node is sending to a new or lagging replica. For a voter that is
+/// far behind, the log that it lacks is reported in the same way. The replica is incomplete meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     /// The tablet whose state is sent.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{Namespace, NodeId, NodeUuid, TabletId};
 use dkc_cluster::control::{
     MemberView, NodeStatus, QuotaStatus, ReplicaProblems, RequestCounters, RoleStatus, RollCallAnswer,
-    ServerStatus, StateSize, TabletStatus, TokensView,
+    ServerStatus, StateSize, TabletStatus, TokensView, Transfer,
 };
 use dkc_cluster::feed::FeedStatus;
 use dkc_cluster::ring::{MemberAction, Node, RingMap, TabletPlace};
@@ -110,7 +110,7 @@ impl Server {
             operation: self.meta.state().operation().cloned(),
             holder_silent_ms: self.holder_silent_ms(),
             meta_voters: self.meta.group().voters().into_iter().collect(),
-            transfers: self.transport.sending.transfers(),
+            transfers: self.transfers(),
             served: RequestCounters {
                 reads: self.requests.reads(),
                 writes: self.requests.writes(),
@@ -133,6 +133,12 @@ impl Server {
                 standby: self.standby.status(),
             },
         }
+    }
+
+    fn transfers(&self) -> Vec<Transfer> {
+        let mut transfers = self.transport.sending.transfers();
+        transfers.extend(self.replicas.tablets().iter().flat_map(|group| group.log_transfers()));
+        transfers
     }
 
     /// Returns the namespaces of the tablets on this server, in sorted order. The list can include namespaces
@@ -211,8 +217,8 @@ impl Server {
         voters.iter().filter(|node| self.liveness.is_up(**node)).count()
     }
 
-    /// Returns the tablet's voters without those whose replica is known to have stopped. Such a replica still
-    /// votes, but it is no copy of the data.
+    /// Returns the tablet's voters, except for replicas that are known to have stopped or to be incomplete.
+    /// Such a replica still votes, but it is no copy of the data.
     fn intact_voters(&self, place: &TabletPlace) -> Vec<NodeId> {
         let group = self.replicas.get(place.tablet.group());
         let has_stopped = |node: NodeId| {
@@ -221,7 +227,13 @@ impl Server {
                 .as_ref()
                 .is_some_and(|item| if is_own { item.machine.is_stopped() } else { item.is_stopped_at(node) })
         };
-        place.voters.iter().copied().filter(|node| !has_stopped(*node)).collect()
+        let incomplete = group.as_ref().map(|group| group.incomplete_replicas()).unwrap_or_default();
+        place
+            .voters
+            .iter()
+            .copied()
+            .filter(|node| !has_stopped(*node) && !incomplete.contains(node))
+            .collect()
     }
 
     fn meta_voters(&self) -> Vec<NodeId> {

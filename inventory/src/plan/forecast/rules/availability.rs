@@ -11,6 +11,7 @@ use crate::model::Inventory;
 use crate::plan::Refusal;
 use crate::plan::cluster_state::failure_count_text;
 use crate::plan::forecast::timeline::Moment;
+use crate::replicas::listed;
 
 /// The effect of a plan on a cluster's service. A number counts the failures that it still tolerates.
 #[derive(Clone, Copy)]
@@ -88,7 +89,7 @@ fn check_restarts(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, moments) = (&case.timeline.cluster, &case.timeline.interruptions);
     let outages: Vec<&Moment> = moments.iter().filter(|moment| loses_quorum(case, moment)).collect();
     let is_avoidable = |moment: &&&Moment| {
-        moment.assessment.unable > moment.stopped
+        moment.assessment.unable + moment.catching_up.len() > moment.stopped
             && (moment.assessment.running > 0 || case.accepted.is_rolling)
     };
     if let Some(moment) = outages.iter().find(is_avoidable).filter(|_| case.accepted.no_quorum != Some(true))
@@ -103,13 +104,17 @@ fn check_restarts(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     }
 }
 
-fn refuse_quorum(case: &RuleInputs<'_>, Moment { assessment, .. }: &Moment) -> Refusal {
+fn refuse_quorum(case: &RuleInputs<'_>, Moment { assessment, catching_up, .. }: &Moment) -> Refusal {
     let (name, before) = (&case.timeline.cluster, &case.timeline.before);
     let (unable, members, tolerates) = (assessment.unable, assessment.members, assessment.tolerates_at_best);
     let has_unwritable = unable + assessment.running > members;
     let state = if has_unwritable { "down or refusing writes" } else { "down" };
+    let behind = match &catching_up[..] {
+        [] => String::new(),
+        numbers => format!(" and {} still catching up", listed(numbers)),
+    };
     let message = format!(
-        "{name} would lose its quorum: {unable} of {members} servers {state}, it tolerates {tolerates}"
+        "{name} would lose its quorum: {unable} of {members} servers {state}{behind}, it tolerates {tolerates}"
     );
     let refusal = Refusal::new(error_ids::QUORUM, message);
     if case.accepted.requires_service {
@@ -119,6 +124,8 @@ fn refuse_quorum(case: &RuleInputs<'_>, Moment { assessment, .. }: &Moment) -> R
         (before.running < before.members)
             .then(|| format!("start cluster -n {name}   (start the others first)")),
         (before.unable > 0).then(|| format!("status cluster -n {name}   (says what the others need)")),
+        (before.unable == 0 && !behind.is_empty())
+            .then(|| format!("status cluster -n {name}   (shows the time left)")),
         (before.unable == 0 && tolerates > 0 && case.timeline.after.stopped > 1)
             .then(|| "name fewer servers".into()),
     ];
