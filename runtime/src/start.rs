@@ -18,6 +18,8 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+use crate::before_start::loading::StartReporter;
+
 /// The identity file is not secret. The parent directories control access to it.
 const UUID_FILE_MODE: u32 = 0o644;
 
@@ -173,9 +175,11 @@ async fn run_locked(
         Role::Server(role) => {
             fatal::set_node(format!("{}-{}", config.cluster, role.number), directory.clone());
             let ended = async {
+                let reporter = StartReporter::begin(&directory);
                 let process =
                     ServerProcess::start(directory.clone(), config, role, has_failed_before, stopped.clone())
                         .await?;
+                drop(reporter);
                 ready();
                 // An error only means that a stop can no longer be requested.
                 let _ = stopped.wait_for(|stop| *stop).await;

@@ -182,8 +182,10 @@ impl NodeLines {
             self.gave_up.is_some() || self.unit.get("ActiveState").is_some_and(|state| state == "failed");
         self.view.has_given_up = gave_up && matches!(self.view.run, RunState::Failing { .. });
         // Ignore a stale "waiting" note. A daemon that was killed while waiting leaves the note behind, and a
-        // daemon that holds its lock has finished waiting.
-        if self.daemon.is_some() || !self.view.is_running() {
+        // daemon that holds its lock waits only for its data.
+        let is_loading =
+            self.view.waits_for.as_deref().and_then(dkcd::before_start::loading::loaded_mib).is_some();
+        if self.daemon.is_some() != is_loading || !self.view.is_running() {
             self.view.waits_for = None;
         }
         self.view.restarts = match self.unit.get("NRestarts") {

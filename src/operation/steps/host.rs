@@ -15,6 +15,7 @@ use dkc_inventory::plan::{HostAction, Plan, PlanRefusals, Step};
 use dkc_inventory::render;
 use dkc_inventory::ring_facts::leaderless;
 use dkc_platform::retry::Retry;
+use dkcd::before_start::loading::loaded_mib;
 
 use super::super::journal::{Journal, JournalError};
 use super::feed_wait::wait_for_consumers;
@@ -375,6 +376,7 @@ impl HostStep<'_> {
 
     /// Polls the daemon until `unmet_condition` returns `None` for its status. Fails early if the process has
     /// exited or keeps reporting a disk problem. Time spent in `before_start_*` waits extends the timeout.
+    /// So does the progress of a server that loads its data.
     async fn wait_until(
         &self,
         dir: &str,
@@ -383,6 +385,7 @@ impl HostStep<'_> {
         let mut retry = Retry::within(READY_TIMEOUT, POLL_INTERVAL);
         let overall = Retry::within(READY_TIMEOUT + BEFORE_START_TIMEOUT, POLL_INTERVAL);
         let (mut stopped_seen, mut stopped_in_all, mut problem_since) = (0, 0, None);
+        let mut most_loaded = None;
         let mut waits_for = "no answer on its control socket".to_owned();
         while !retry.is_late() {
             match self.status(dir).await {
@@ -407,8 +410,14 @@ impl HostStep<'_> {
                         }
                     }
                     service::NodeState::Waiting(action) => {
+                        let loaded = loaded_mib(&action);
                         (stopped_seen, waits_for) = (0, action);
-                        retry = Retry::within(READY_TIMEOUT.min(overall.time_left()), POLL_INTERVAL);
+                        if loaded.is_none() {
+                            retry = Retry::within(READY_TIMEOUT.min(overall.time_left()), POLL_INTERVAL);
+                        } else if loaded > most_loaded {
+                            // A server that keeps crashing does not get further than before.
+                            (most_loaded, retry) = (loaded, Retry::within(READY_TIMEOUT, POLL_INTERVAL));
+                        }
                     }
                     service::NodeState::Running => stopped_seen = 0,
                 },
@@ -438,9 +447,12 @@ impl HostStep<'_> {
                 Ok(reply) => return check_reply(reply),
                 Err(error) => error,
             };
-            // A daemon that is still in its `before_start_*` waits reads the files afterwards.
-            if service::state(self.host, dir).await? != service::NodeState::Running {
-                return Ok(());
+            // A daemon that is still in its `before_start_*` waits reads the files afterwards. A server that
+            // loads its data has already read them.
+            match service::state(self.host, dir).await? {
+                service::NodeState::Running => {}
+                service::NodeState::Waiting(note) if loaded_mib(&note).is_some() => {}
+                _ => return Ok(()),
             }
             // Retry for a while, because the daemon may have only just started.
             if !retry.pause().await {

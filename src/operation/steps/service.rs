@@ -110,8 +110,8 @@ pub async fn remove(host: &Host, manager: ServiceManager, dir: &str) -> Result<(
 #[derive(Debug, PartialEq, Eq)]
 pub enum NodeState {
     Running,
-    /// The node's start is delayed, by a `before_start_*` parameter or by systemd. The text names the
-    /// cause.
+    /// The node's start is delayed, by a `before_start_*` parameter, by systemd or by loading its data. The
+    /// text names the cause.
     Waiting(String),
     Stopped(String),
 }

@@ -2,9 +2,12 @@
 //! another service's process, a second pause, and a command.
 //!
 //! The daemon runs these steps itself, so they behave the same under systemd, under the built-in supervisor
-//! and in the foreground.
+//! and in the foreground. `loading` reports the wait that follows them, in which a server opens its data.
 //!
 //! *Invariant:* every wait has a time limit. Stopping the node ends the wait at once and kills the command.
+
+#[doc(hidden)]
+pub mod loading;
 
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
