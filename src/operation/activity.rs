@@ -2,11 +2,11 @@
 
 use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{Activity, ControlReply, ControlRequest};
-use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::model::{Inventory, NodeName, node_dir};
 use dkc_inventory::observed::ObservedState;
 use futures::StreamExt;
 
-use crate::observe::{DOWN_TIMEOUT, WIDTH, home_of};
+use crate::observe::{DOWN_TIMEOUT, WIDTH, home_of, open};
 use crate::world::World;
 
 /// Sends `request` to those of `nodes` that have just reported their status. A node that does not reply is
@@ -20,7 +20,12 @@ pub(crate) async fn ask_running(
 ) -> Vec<(NodeName, ControlReply)> {
     nodes.retain(|node| observed.node(node).is_some_and(|item| item.status.is_some()));
     let query = async |node: NodeName| {
-        let (host, dir) = home_of(world, inventory, &node).await.ok()?;
+        let address = inventory.host_of(&node)?;
+        // The observed root saves a script. A host that has only answered a roll call reports none.
+        let (host, dir) = match observed.facts(&address).filter(|facts| !facts.root.is_empty()) {
+            Some(facts) => (open(world, inventory, &address).await.ok()?, node_dir(&facts.root, &node)),
+            None => home_of(world, inventory, &node).await.ok()?,
+        };
         Some((node, host.ask(&dir, request, DOWN_TIMEOUT).await.ok()?))
     };
     let replies: Vec<_> = futures::stream::iter(nodes).map(query).buffered(WIDTH).collect().await;

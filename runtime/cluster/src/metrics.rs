@@ -55,6 +55,10 @@ metrics! {
     STATE_FROZEN = "dkc_state_frozen_bytes", Gauge, "Memory of writes that are being flushed to table files.";
     STATE_WAITS = "dkc_state_waits_total", Counter, "Times that applying writes had to wait for a flush.";
     STATE_WAITED = "dkc_state_waited_seconds_total", Counter, "Total time that applying writes waited for flushes.";
+    COMPACTION_DEBT = "dkc_compaction_debt_bytes", Gauge, "Bytes that compaction still has to rewrite.";
+    COMPACTION_SLOWING = "dkc_compaction_slowing_writes", Gauge, "1 while the server slows writes, so that compaction keeps up.";
+    COMPACTION_DELAY = "dkc_compaction_write_delay_seconds_total", Counter, "Total time for which the server has slowed writes, so that compaction keeps up.";
+    TABLETS_SLOWED = "dkc_tablets_slowed", Gauge, "Tablets whose writes this server slows as the leader, so that a replica catches up.";
     LOG = "dkc_log_bytes", Gauge, "Size of the Raft log's segments.";
     LOG_LIVE = "dkc_log_live_bytes", Gauge, "Bytes of the Raft log that are still needed.";
     LOG_SYNCS = "dkc_log_syncs_total", Counter, "Writes of the log, each with one fdatasync.";

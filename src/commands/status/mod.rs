@@ -7,6 +7,7 @@ mod draw;
 mod drift;
 mod refusals;
 mod since;
+mod slowed_writes;
 mod wait;
 mod workers;
 
@@ -170,6 +171,8 @@ struct Reports {
     rollbacks: BTreeMap<String, RollbackReport>,
     /// The age of each cluster's last backup. Only a terminal shows it.
     backup_ages_s: BTreeMap<String, u64>,
+    /// The bytes that compaction still has to rewrite on each server.
+    compaction_debts: BTreeMap<NodeName, u64>,
     /// Empty without `--long`.
     workers: NodeWorkers,
 }
@@ -290,15 +293,19 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
     };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
     drop(waiting);
-    let clusters: Vec<_> = wanted
+    let mut clusters: Vec<_> = wanted
         .clusters
         .iter()
         .filter_map(|name| ClusterReport::of(&inventory, &observed, name))
         .map(|report| report.only(&wanted.numbers))
         .collect();
     let mut slaves = SlaveReport::all(&inventory, &observed, &wanted.slaves);
+    let mut compaction_debts = BTreeMap::new();
     if !args.quiet && !args.short {
-        refusals::add_notices(&session.world, &inventory, &observed, &mut slaves).await;
+        ((), compaction_debts) = tokio::join!(
+            refusals::add_notices(&session.world, &inventory, &observed, &mut slaves),
+            slowed_writes::add_problems(&session.world, &inventory, &observed, &mut clusters),
+        );
     }
     // Slaves that joined with a token come and go, so they affect the exit status only when named with
     // `--id`.
@@ -322,6 +329,7 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
         unknown,
         rollbacks,
         backup_ages_s,
+        compaction_debts,
         workers: NodeWorkers::of(replies.await),
     };
     if !args.id.is_empty() {
@@ -490,6 +498,11 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         let of_servers = document["server"].as_sequence_mut().into_iter().flatten();
         for (of_server, server) in of_servers.zip(&cluster.server) {
             let node = cluster.name.parse().ok().map(|name| NodeName::Server(name, server.number));
+            if let Some(bytes) =
+                node.as_ref().and_then(|node| reports.compaction_debts.get(node)).filter(|_| args.long)
+            {
+                of_server["compaction_debt_bytes"] = (*bytes).into();
+            }
             reports.workers.add_to(of_server, node);
         }
         listing.documents.push(document.into());

@@ -48,6 +48,7 @@ impl Server {
         ];
         values.into_iter().for_each(|(metric, value)| text.sample(metric, "", value));
         text.seconds(&metrics::STATE_WAITED, state.waited_ms);
+        self.slowdown_metrics(&mut text);
         self.risk_metrics(&mut text);
         self.maintenance_metrics(&mut text);
         self.health_metrics(&mut text);
@@ -63,6 +64,16 @@ impl Server {
         let directory = self.home.directory.clone();
         dkc_platform::task::spawn_blocking(move || directory_metrics::record_backup(&directory, taken_at_ms))
             .await?
+    }
+
+    /// Adds the reasons for which the server slows writes.
+    fn slowdown_metrics(&self, text: &mut Text) {
+        let (store, tablets) = (self.disk.store(), self.replicas.tablets());
+        text.sample(&metrics::COMPACTION_DEBT, "", store.compaction_debt_bytes());
+        text.sample(&metrics::COMPACTION_SLOWING, "", u64::from(store.is_slowing_writes()));
+        text.seconds(&metrics::COMPACTION_DELAY, store.write_delay().as_millis() as u64);
+        let slowed = tablets.iter().filter(|group| group.is_slowing_writes()).count();
+        text.sample(&metrics::TABLETS_SLOWED, "", slowed as u64);
     }
 
     /// Adds the disk space, the redundancy of the tablets, the time of the last backup and the expiry of

@@ -1,0 +1,93 @@
+//! Reports the compaction debt of servers, and the servers that slow their writers. Both come from the
+//! metrics, which a server of an earlier release lacks.
+
+use std::collections::BTreeMap;
+
+use dkc_base::ids::MemberNo;
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::metrics::{COMPACTION_DEBT, COMPACTION_SLOWING, Metric, TABLETS_SLOWED};
+use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::status::ClusterReport;
+use dkc_inventory::troubles::{HealthProblem, Severity};
+
+use crate::operation::ask_running;
+use crate::ui::numbers;
+use crate::world::World;
+
+/// Adds a problem for each server that slows writes, and returns each server's compaction debt in bytes.
+/// The states stay unchanged.
+pub(super) async fn add_problems(
+    world: &World,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    clusters: &mut [ClusterReport],
+) -> BTreeMap<NodeName, u64> {
+    // A host that has only answered a roll call reports no root. Asking it would need a login.
+    let is_logged_in = |node: &NodeName| {
+        inventory
+            .host_of(node)
+            .and_then(|host| observed.facts(&host))
+            .is_some_and(|facts| !facts.root.is_empty())
+    };
+    let names = inventory.clusters.keys().filter(|name| clusters.iter().any(|it| it.name == name.as_str()));
+    let servers = names.flat_map(|name| inventory.servers_of(name)).filter(is_logged_in).collect();
+    let mut debts = BTreeMap::new();
+    for (node, reply) in ask_running(world, inventory, observed, servers, &ControlRequest::Metrics).await {
+        let (NodeName::Server(name, number), ControlReply::Text(metrics)) = (&node, reply) else { continue };
+        if let Some(cluster) = clusters.iter_mut().find(|cluster| cluster.name == name.as_str()) {
+            cluster.troubles.extend(problems(*number, &metrics));
+            cluster.troubles.sort_by_key(|problem| problem.severity);
+        }
+        debts.extend(sample(&metrics, &COMPACTION_DEBT).map(|bytes| (node, bytes)));
+    }
+    debts
+}
+
+fn sample(metrics: &str, metric: &Metric) -> Option<u64> {
+    metrics.lines().find_map(|line| line.strip_prefix(metric.name)?.strip_prefix(' ')?.parse().ok())
+}
+
+fn problems(number: MemberNo, metrics: &str) -> Vec<HealthProblem> {
+    let problem = |what: String, advice: &str| HealthProblem {
+        severity: Severity::Slow,
+        subject: format!("No.{number}"),
+        what,
+        since_s: None,
+        advice: Some(advice.to_owned()),
+    };
+    let positive = |metric: &Metric| sample(metrics, metric).filter(|value| *value > 0);
+    let compaction = positive(&COMPACTION_SLOWING).map(|_| {
+        let debt = numbers::bytes(sample(metrics, &COMPACTION_DEBT).unwrap_or(0));
+        let advice = "if it lasts, give the server a faster disk or more cores, or add servers";
+        problem(format!("slows writes, because compaction is {debt} behind"), advice)
+    });
+    let catch_up = positive(&TABLETS_SLOWED).map(|tablets| {
+        let what =
+            format!("slows writes to {}, so that a replica catches up", numbers::count(tablets, "tablet"));
+        problem(what, "if it recurs, check the disk and the network of the server that is behind")
+    });
+    compaction.into_iter().chain(catch_up).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_debt_is_a_problem_only_while_writes_are_slowed() {
+        let found = |more: &str| -> Vec<String> {
+            let metrics = format!("dkc_compaction_debt_bytes 314572800\n{more}\n");
+            problems(MemberNo(1), &metrics).into_iter().map(|problem| problem.what).collect()
+        };
+        assert!(found("dkc_compaction_slowing_writes 0\ndkc_tablets_slowed 0").is_empty());
+        assert_eq!(
+            found("dkc_compaction_slowing_writes 1"),
+            ["slows writes, because compaction is 300 MiB behind"]
+        );
+        assert_eq!(
+            found("dkc_tablets_slowed 2"),
+            ["slows writes to 2 tablets, so that a replica catches up"]
+        );
+    }
+}
