@@ -38,7 +38,7 @@ const SWEEP_STEPS: usize = 8;
 /// The nice value of a large store's compactions while no writer waits, so that requests get the processor
 /// first.
 const NICENESS: i32 = 10;
-/// While a step lacks disk space, it is tried again at this interval.
+/// While a step lacks disk space, it is retried at this interval.
 const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Compactor {
@@ -61,6 +61,8 @@ struct State {
     abandoned: Vec<Range<Vec<u8>>>,
     /// The level that a sweep has reached, and the bytes that it has yet to move out of it.
     sweep: (usize, u64),
+    /// Whether a step was left out, because the disk had no room for it.
+    lacks_room: bool,
     has_news: bool,
     is_closing: bool,
 }
@@ -73,6 +75,7 @@ impl Compactor {
             taken: (0, 0),
             abandoned: Vec::new(),
             sweep: (LAST, 0),
+            lacks_room: false,
             has_news: true,
             is_closing: false,
         };
@@ -100,7 +103,8 @@ impl Compactor {
 
     fn wait_for_news(&self) -> bool {
         let mut state = self.state.lock();
-        if state.planner.next_level(&self.tree.shape()).is_some() {
+        if std::mem::take(&mut state.lacks_room) {
+            state.planner.retry_all();
             self.wake.wait_while_for(
                 &mut state,
                 |state| !state.has_news && !state.is_closing,
@@ -164,7 +168,7 @@ impl Compactor {
                 state.planner.next_level(&self.tree.shape()).filter(|_| !state.is_closing)
             };
             let Some(level) = next_level() else { return Ok(()) };
-            if !self.step(level, self.pressure(scaled(GENERATION_MAX_BYTES)) > 0.0)?
+            if !self.step(level, false, self.pressure(scaled(GENERATION_MAX_BYTES)) > 0.0)?
                 && next_level() == Some(level)
             {
                 return Ok(());
@@ -173,19 +177,24 @@ impl Compactor {
     }
 
     /// Moves rows of `level` downwards, and returns whether that was possible. The caller has the turn.
-    fn step(&self, level: usize, is_awaited: bool) -> fjall::Result<bool> {
+    fn step(&self, level: usize, wants_all: bool, is_awaited: bool) -> fjall::Result<bool> {
         let (shape, version, started) = (self.tree.shape(), self.tree.tables().version, Instant::now());
-        let (steps, mut has_changed) = (self.state.lock().planner.steps(&shape, level), false);
-        for (number, step) in steps.into_iter().enumerate() {
-            // The usual step is far below its bound, and must work within the reserve.
-            let reserve = if number == 0 { StateSize::COMPACTION_RESERVE_BYTES.1 } else { u64::MAX };
-            let needed_bytes = step.bytes_max.min(reserve) + MANIFEST_ROOM_BYTES;
-            if has_changed || self.tree.free_bytes().is_ok_and(|free_bytes| free_bytes < needed_bytes) {
-                break;
+        let (steps, mut has_changed) = (self.state.lock().planner.steps(&shape, level, wants_all), false);
+        for step in steps {
+            if self
+                .tree
+                .free_bytes()
+                .is_ok_and(|free_bytes| free_bytes < step.room_bytes + MANIFEST_ROOM_BYTES)
+            {
+                self.state.lock().lacks_room = true;
+                continue;
             }
             self.update(|state| state.taken = if level == 0 { (shape.bytes[0], shape.runs) } else { (0, 0) });
             self.on_thread(is_awaited, |rows| rows.tree.compact(step.strategy, SeqNo::MAX))?;
             has_changed = self.tree.tables().version != version;
+            if has_changed {
+                break;
+            }
         }
         self.update(|state| {
             state.taken = (0, 0);
@@ -262,7 +271,7 @@ impl Compactor {
         while level < LAST && steps < SWEEP_STEPS {
             let _turn = self.turn.lock();
             let before = self.tree.shape().bytes[level];
-            let has_changed = before > 0 && self.step(level, is_awaited)?;
+            let has_changed = before > 0 && self.step(level, true, is_awaited)?;
             let after = self.tree.shape().bytes;
             steps += usize::from(has_changed);
             left_bytes = left_bytes.saturating_sub(before.saturating_sub(after[level]).max(1));

@@ -12,7 +12,8 @@
 
 use std::sync::Arc;
 
-use lsm_tree::compaction::{CompactionStrategy, Leveled, MoveDown};
+use dkc_cluster::control::StateSize;
+use lsm_tree::compaction::{CompactionStrategy, Leveled, MoveDown, PullDown};
 
 use crate::scale::scaled;
 
@@ -33,6 +34,7 @@ const INNER_TABLES: u64 = 512;
 const LAST_TABLES: u64 = 2048;
 /// One step reads at most this many tables of the destination's table size.
 const STEP_TABLES: u64 = 51;
+const RESERVE_BYTES: u64 = StateSize::COMPACTION_RESERVE_BYTES.1;
 /// A limit that no level reaches.
 const NO_LIMIT: f64 = 1e18;
 
@@ -47,11 +49,11 @@ pub struct Shape {
 
 type Strategy = Arc<dyn CompactionStrategy + Send + Sync>;
 
-/// One compaction, which takes all of level 0 or a few tables of another level.
+/// One compaction, which takes a whole level or a few of its tables.
 pub struct Step {
     pub strategy: Strategy,
-    /// An upper bound on the bytes that it writes.
-    pub bytes_max: u64,
+    /// The free space that it needs.
+    pub room_bytes: u64,
 }
 
 impl Shape {
@@ -95,6 +97,11 @@ impl Planner {
             *self = Planner { earlier: before, is_stuck: [false; LAST] };
         }
         self.is_stuck[level] = !has_changed && level > 0;
+    }
+
+    /// Gives every level another attempt.
+    pub fn retry_all(&mut self) {
+        self.is_stuck = [false; LAST];
     }
 
     fn top_bytes(&self) -> f64 {
@@ -147,18 +154,27 @@ impl Planner {
         debt
     }
 
-    /// Returns the steps that can move rows of `level` downwards. The second one is for a table that overlaps
-    /// too much for the first.
-    pub fn steps(&self, shape: &Shape, level: usize) -> Vec<Step> {
+    /// Returns the steps that can move rows of `level` downwards, in the order in which to try them.
+    pub fn steps(&self, shape: &Shape, level: usize, wants_all: bool) -> Vec<Step> {
         if level == 0 {
             return vec![Planner { earlier: *shape, ..*self }.first_step(shape)];
         }
         if shape.bytes[level + 1] == 0 {
             // `Leveled` asserts that the next level has tables.
-            return vec![Step { strategy: Arc::new(MoveDown(level as u8, level as u8 + 1)), bytes_max: 0 }];
+            return vec![Step { strategy: Arc::new(MoveDown(level as u8, level as u8 + 1)), room_bytes: 0 }];
         }
-        let sizes = [self.table_bytes(shape, level + 1), scaled(TABLE_MAX_BYTES)];
-        sizes.into_iter().filter_map(|table_bytes| inner_step(shape, level, table_bytes)).collect()
+        let both_bytes = shape.bytes[level] + shape.bytes[level + 1];
+        // The engine cannot pick every table, so a store that fits into the reserve merges whole levels.
+        let whole = (wants_all && shape.total_bytes() <= scaled(RESERVE_BYTES)).then(|| Step {
+            strategy: Arc::new(PullDown(level as u8, level as u8 + 1)),
+            room_bytes: both_bytes,
+        });
+        // The usual step is far below its bound, and must work within the reserve.
+        let usual = inner_step(shape, level, self.table_bytes(shape, level + 1))
+            .map(|step| Step { room_bytes: step.room_bytes.min(RESERVE_BYTES), ..step });
+        // This one takes a table that overlaps too many others for the usual step.
+        let wide = inner_step(shape, level, scaled(TABLE_MAX_BYTES));
+        [whole, usual, wide].into_iter().flatten().collect()
     }
 
     fn first_step(&self, shape: &Shape) -> Step {
@@ -168,12 +184,15 @@ impl Planner {
         if needs_level && shape.bytes[top..].is_sorted() && shape.bytes[top] > scaled(TABLE_MIN_BYTES) {
             // The engine adds a level if all exceed their limits. Each then gets the next one's limit.
             let limits = shape.bytes[top + 1..].iter().map(|bytes| *bytes as f64 * 0.99);
-            return Step { strategy: leveled(1, scaled(TABLE_MIN_BYTES), limits), bytes_max: shape.bytes[0] };
+            return Step {
+                strategy: leveled(1, scaled(TABLE_MIN_BYTES), limits),
+                room_bytes: shape.bytes[0],
+            };
         }
         let threshold = shape.tables.clamp(1, u8::MAX.into());
         let table_bytes = self.table_bytes(shape, top).max(shape.bytes[top] / threshold + 1);
         let strategy = leveled(threshold as u8, table_bytes, std::iter::empty());
-        Step { strategy, bytes_max: shape.bytes[0] + shape.bytes[top] }
+        Step { strategy, room_bytes: shape.bytes[0] + shape.bytes[top] }
     }
 }
 
@@ -187,7 +206,7 @@ fn inner_step(shape: &Shape, level: usize, table_bytes: u64) -> Option<Step> {
     let limits = (shape.top() + 1..=level).map(|other| if other == level { 2.0 } else { NO_LIMIT });
     (table_bytes >= scaled(TABLE_MIN_BYTES) / 4).then(|| Step {
         strategy: leveled(threshold, table_bytes, limits),
-        bytes_max: (shape.bytes[level] + shape.bytes[level + 1]).min(STEP_TABLES * table_bytes),
+        room_bytes: (shape.bytes[level] + shape.bytes[level + 1]).min(STEP_TABLES * table_bytes),
     })
 }
 

@@ -15,7 +15,7 @@
 use std::sync::atomic::Ordering;
 
 use super::blob_files::step_bytes;
-use crate::engine::Sizes;
+use crate::engine::{EntryCounts, Sizes};
 use crate::ingest::{IngestionGuard, MANIFEST_ROOM_BYTES};
 use crate::scale::scaled;
 use crate::{Storage, StorageError};
@@ -216,7 +216,13 @@ impl Storage {
             } else {
                 shared.engine.merge_further(is_awaited)?
             }
-            shared.dead_entries.note_merge(before, shared.engine.entry_counts());
+            // Tombstones vanish only in the last level, so an unfinished merge says nothing about them.
+            let after = if shared.engine.is_merging() {
+                EntryCounts::default()
+            } else {
+                shared.engine.entry_counts()
+            };
+            shared.dead_entries.note_merge(before, after);
             Ok::<(), StorageError>(())
         });
         merging.await.unwrap_or(Ok(()))?;
@@ -249,11 +255,8 @@ impl Storage {
         let is_due = self.shared.dead_entries.is_merge_due(engine.entry_counts())
             && !engine.is_pinned()
             && engine.free_bytes()? >= self.reclaim_room_bytes() + KEEP_FREE_BYTES;
-        Ok(if is_due {
-            Some(ReclaimDecision { task: Task::Merge, sizes: self.sizes()?, is_urgent: false })
-        } else {
-            None
-        })
+        let task = if engine.is_merging() { Task::MergeFurther } else { Task::Merge };
+        Ok(if is_due { Some(ReclaimDecision { task, sizes: self.sizes()?, is_urgent: false }) } else { None })
     }
 
     fn choose(&self, live_bytes: u64) -> Result<Option<ReclaimDecision>, StorageError> {

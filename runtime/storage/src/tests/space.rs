@@ -220,6 +220,16 @@ async fn small_ingestions_do_not_rewrite_a_large_store_repeatedly() {
     assert!(written_bytes < 3 * store_bytes, "{written_bytes} bytes written into a store of {store_bytes}");
 }
 
+/// The tombstones are too few to fill a table, but must reach the last level.
+#[tokio::test]
+async fn deleting_a_few_large_values_frees_their_space_beside_many_small_rows() {
+    let mut load = Load::new();
+    load.write((0..25_000).map(|key| (key, Some(if key < 20 { 1 << 20 } else { 400 })))).await;
+    load.write((0..20).map(|key| (key, None))).await;
+    load.check();
+    assert!(load.disk_bytes() <= load.live_bytes() * 3 / 2, "{} bytes", load.disk_bytes());
+}
+
 /// Expired rows are removed by ordinary writes too.
 #[tokio::test]
 async fn the_space_of_deleted_rows_is_reclaimed() {
