@@ -162,6 +162,7 @@ async fn run_locked(
 ) -> Result<(), StartError> {
     check_identity(&directory, config.node_uuid)?;
     check_not_removed(&directory)?;
+    dkc_platform::watchdog::start();
     let warnings = config.warnings();
     // Log the warnings only after a successful start, so that a failed start prints one clear line.
     let ready = move || {

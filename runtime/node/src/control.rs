@@ -69,7 +69,7 @@ pub async fn serve(listener: UnixListener, handler: Arc<dyn Handler>) {
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let (stream, _) = acceptor.next(|| listener.accept()).await;
         let handler = handler.clone();
-        tokio::spawn(async move {
+        dkc_platform::task::spawn(async move {
             if let Err(error) = serve_connection(stream, &*handler).await {
                 tracing::debug!(%error, "control connection ended");
             }

@@ -55,4 +55,6 @@ pub mod logging;
 pub mod metrics_port;
 pub mod prometheus;
 pub mod slave_error;
+#[doc(hidden)]
+pub mod task_metrics;
 pub mod versions;

@@ -36,8 +36,8 @@ impl<R: AsyncRuntime> AsyncRuntime for LongTimeoutRuntime<R> {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        // The box hides the future's type, so that the runtime's task code is compiled less often.
-        R::spawn(futures::FutureExt::boxed(future))
+        // The wrapper also hides the future's type, so that the runtime's task code is compiled less often.
+        R::spawn(dkc_platform::watchdog::Watched::new(future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

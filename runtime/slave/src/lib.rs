@@ -279,6 +279,7 @@ impl Slave {
         gauges.into_iter().for_each(|(metric, value)| text.sample(metric, "", value));
         text.sample(&metrics::SLAVE_INFO, &format!("{{uuid=\"{}\"}}", self.config.node_uuid), 1);
         directory_metrics::write_certificates(&mut text, &self.directory, &self.certificates);
+        dkc_node::task_metrics::write(&mut text);
         let links = self.router.links();
         let label = |link: &ServerLink| format!("{{server=\"{}\"}}", link.number);
         for link in &links {

@@ -13,6 +13,7 @@ use std::time::Duration;
 use dkc_cluster::config::{self, Pair};
 use dkc_net::Tls;
 use dkc_platform::retry::Retry;
+use dkc_platform::watchdog::Watched;
 use dkc_platform::{accept, unix_socket};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -117,7 +118,7 @@ impl<P: Protocol> Listener<P> {
                 let handover = self.service.handover.clone();
                 connections.spawn(finish_closing(stream.boxed(), saved.output.0, noted.clone(), handover))
             } else {
-                connections.spawn(self.connection(stream, noted.clone(), Some(Box::new(saved))))
+                connections.spawn(Watched::new(self.connection(stream, noted.clone(), Some(Box::new(saved)))))
             };
             self.service.timeouts.watch(noted, task);
         }
@@ -133,7 +134,7 @@ impl<P: Protocol> Listener<P> {
                         continue;
                     }
                     let noted = Arc::new(WaitState::new(is_ending.clone()));
-                    let task = connections.spawn(self.connection(accepted, noted.clone(), None));
+                    let task = connections.spawn(Watched::new(self.connection(accepted, noted.clone(), None)));
                     self.service.timeouts.watch(noted, task);
                 }
             }

@@ -55,6 +55,7 @@ impl Server {
         self.quota_metrics(&mut text);
         self.feed_metrics(&mut text);
         self.group_metrics(&mut text);
+        dkc_node::task_metrics::write(&mut text);
         text.end()
     }
 
