@@ -19,6 +19,7 @@ use std::time::Duration;
 use dkc_base::mutant::{self, Mutant};
 use dkc_kv::OPERATIONS_MAX_BYTES;
 use dkc_kv::change::{ChangeForm, Slots};
+use dkc_platform::blocking::free;
 use dkc_tablet::{Captured, CapturedChanges};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -84,6 +85,15 @@ impl Queue {
     }
 }
 
+/// The queue of a recording that has ended. Dropping it frees the changes in the replicas.
+struct StoppedQueue(Queue);
+
+impl Drop for StoppedQueue {
+    fn drop(&mut self) {
+        self.0.shrink_to(0);
+    }
+}
+
 impl FeedBuffer {
     pub fn set_limit(&self, bytes: u64) {
         self.limit_bytes.store(bytes, Ordering::Relaxed);
@@ -138,8 +148,9 @@ impl FeedBuffer {
         let mut queue = self.queue.lock();
         queue.wanted_until.retain(|_, until| Instant::now() < *until);
         if queue.wanted_until.is_empty() && self.is_recording.swap(false, Ordering::SeqCst) {
-            queue.shrink_to(0);
-            queue.entries = VecDeque::new();
+            let stopped = StoppedQueue(std::mem::take(&mut *queue));
+            drop(queue);
+            free(stopped.0.entries.len(), stopped);
         }
     }
 }
@@ -173,6 +184,9 @@ struct State {
 impl State {
     fn forget_through(&mut self, index: u64) {
         self.complete_after = self.complete_after.max(index);
+        if self.entries.back().is_some_and(|(last, _)| *last <= index) {
+            return free(self.entries.len(), std::mem::take(&mut self.entries));
+        }
         while self.entries.pop_front_if(|(first, _)| *first <= index).is_some() {}
     }
 }

@@ -203,7 +203,10 @@ impl RecentWrites {
 
     fn drop_all(&self, written: &WriteTimes) {
         written.note_all(self.now_ms());
-        self.cache.get().into_iter().for_each(Cache::clear);
+        if let Some(cache) = self.cache.get() {
+            dkc_platform::blocking::leave_runtime_if_large(cache.weight() as usize);
+            cache.clear();
+        }
     }
 
     /// Caches a record, unless it is too large or its key may have changed since the read was sent at

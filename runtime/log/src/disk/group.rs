@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
+use dkc_platform::blocking::free;
 
 use crate::GroupState;
 
@@ -58,6 +59,7 @@ impl Tail {
 
     /// Clears the state, because the group has left this server.
     pub fn forget(&mut self) {
+        free(self.payloads.len(), std::mem::take(&mut self.payloads));
         *self = Tail { truncations: self.truncations + 1, ..Tail::default() };
     }
 
@@ -130,10 +132,11 @@ impl Tail {
     }
 
     pub fn purge_to(&mut self, index: u64, marker: Bytes) {
-        while !self.payloads.is_empty() && self.first <= index {
-            self.cached_bytes -= self.payloads.pop_front().flatten().map_or(0, |p| p.len());
-            self.first += 1;
-        }
+        let count = (index.saturating_add(1).saturating_sub(self.first) as usize).min(self.payloads.len());
+        let cached: Vec<Bytes> = self.payloads.drain(..count).flatten().collect();
+        self.cached_bytes -= cached.iter().map(Bytes::len).sum::<usize>();
+        self.first += count as u64;
+        free(cached.len(), cached);
         self.cached_from = self.cached_from.max(self.first);
         self.written_below = self.written_below.max(self.first);
         debug_assert!(
@@ -159,10 +162,13 @@ impl Tail {
         self.assert_order();
     }
 
-    /// Returns the existing entries in `range`, each with its payload if that is in memory.
-    pub fn read(&self, range: Range<u64>) -> Vec<(u64, Option<Bytes>)> {
+    /// Returns the first `count_max` existing entries in `range`, each with its payload if that is in memory.
+    pub fn read(&self, range: Range<u64>, count_max: usize) -> Vec<(u64, Option<Bytes>)> {
         let (from, to) = (range.start.max(self.first), range.end.min(self.next()));
-        (from..to).map(|index| (index, self.payloads[(index - self.first) as usize].clone())).collect()
+        (from..to)
+            .take(count_max)
+            .map(|index| (index, self.payloads[(index - self.first) as usize].clone()))
+            .collect()
     }
 
     pub fn state(&self) -> GroupState {

@@ -28,6 +28,9 @@ use segment::{SegmentFile, SegmentPool};
 
 use crate::{Done, GroupState, LogError, LogOptions, LogUsage, SyncTimes};
 
+/// The most entries that a read looks up at a time.
+const READ_STEP_ENTRIES: usize = if cfg!(test) { 3 } else { 1024 };
+
 /// The largest payload, chosen so that record offsets fit into 32 bits.
 const PAYLOAD_MAX_BYTES: usize = 1 << 30;
 
@@ -300,11 +303,11 @@ impl GroupLog {
     /// removes an entry before it is read.
     pub fn read_up_to(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<(u64, Bytes)>> {
         loop {
-            let (found, truncations, purged) = {
+            let (truncations, purged) = {
                 let tail = self.tail.lock();
-                (tail.read(range.clone()), tail.truncations, tail.purged_to())
+                (tail.truncations, tail.purged_to())
             };
-            let entries = self.payloads(found, bytes_max);
+            let entries = self.payloads(range.clone(), bytes_max);
             let tail = self.tail.lock();
             let is_complete = entries.is_ok() || tail.purged_to() == purged;
             if tail.truncations == truncations && is_complete {
@@ -313,20 +316,32 @@ impl GroupLog {
         }
     }
 
-    fn payloads(&self, found: Vec<(u64, Option<Bytes>)>, bytes_max: usize) -> io::Result<Vec<(u64, Bytes)>> {
-        let (mut entries, mut bytes) = (Vec::with_capacity(found.len()), 0);
-        for (index, payload) in found {
-            if bytes >= bytes_max {
-                break;
+    /// Reads in steps, so that neither the work nor the time under the lock grows with the rest of the range.
+    fn payloads(&self, mut range: Range<u64>, bytes_max: usize) -> io::Result<Vec<(u64, Bytes)>> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        loop {
+            let found = self.tail.lock().read(range.clone(), READ_STEP_ENTRIES);
+            let is_last_step = found.len() < READ_STEP_ENTRIES;
+            entries.reserve(found.len());
+            for (index, payload) in found {
+                if bytes >= bytes_max {
+                    return Ok(entries);
+                }
+                if !entries.is_empty() && index != range.start {
+                    return Err(io::Error::new(io::ErrorKind::NotFound, "entries were purged while reading"));
+                }
+                let payload = match payload {
+                    Some(payload) => payload,
+                    None => self.open.shared.read_from_segment(self.group, index)?,
+                };
+                bytes += payload.len();
+                entries.push((index, payload));
+                range.start = index + 1;
             }
-            let payload = match payload {
-                Some(payload) => payload,
-                None => self.open.shared.read_from_segment(self.group, index)?,
-            };
-            bytes += payload.len();
-            entries.push((index, payload));
+            if is_last_step {
+                return Ok(entries);
+            }
         }
-        Ok(entries)
     }
 
     /// Returns the group's current state, including changes that are not durable yet.

@@ -68,6 +68,8 @@ impl LogStore {
         };
         let mut entries = read_step(from)?;
         while let Some(next) = entries.last().map(|last| last.log_id.index + 1).filter(|next| *next < to) {
+            // A replica that is far behind reads its whole backlog here.
+            leave_runtime();
             let step = read_step(next)?;
             if step.is_empty() {
                 break;
