@@ -494,10 +494,16 @@ pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
 async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
     let mut taken = BytesMut::new();
     let mut lone_frames = LONE_FRAMES_UNTIL_IDLE;
+    let has_one_worker = dkc_platform::blocking::worker_count() == 1;
     loop {
         shared.work.notified().await;
         // Let other ready tasks queue their frames too, so that all frames share one write.
-        yield_to_ready_tasks().await;
+        if has_one_worker {
+            yield_to_ready_tasks().await;
+        } else {
+            // A task in the run queue would wake an idle worker, which costs more than polling the sockets.
+            tokio::task::yield_now().await;
+        }
         // A lone request does not wait for others.
         if lone_frames < LONE_FRAMES_UNTIL_IDLE || shared.queue.lock().has_several_frames {
             collect_frames(&shared).await;
