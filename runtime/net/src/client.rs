@@ -23,6 +23,7 @@ use tokio::time::Instant;
 
 use crate::connection::{FrameReader, HelloError, Sender};
 use crate::identity::Identity;
+use crate::lanes::{LANE_HELLO, Lanes};
 use crate::progress::{Confirmations, ExtensionLimits};
 use crate::quality::{Quality, QualitySampler};
 use crate::script_sources::ScriptSources;
@@ -187,6 +188,7 @@ struct Shared {
     peer: Identity,
     hello: Hello,
     incarnation: u64,
+    lanes: Option<Arc<Lanes<Client>>>,
     address: SocketAddr,
     /// True if nothing has arrived for `SILENT_TICKS` ticks, not even the reply to a Ping.
     is_silent: AtomicBool,
@@ -224,7 +226,7 @@ impl Client {
         quality: Arc<Quality>,
     ) -> Result<Client, NetError> {
         let is_taken = AtomicBool::new(false);
-        let connecting = connect(tls, alpn, target, hello, (&quality, &is_taken));
+        let connecting = connect(tls, alpn, target, (hello, GroupId::META), (&quality, &is_taken));
         match tokio::time::timeout(CONNECT_MAX, connecting).await {
             Ok(result) => {
                 // The attempt ended in time, even if with a refusal, so the server is not hanging.
@@ -240,6 +242,44 @@ impl Client {
                 )))
             }
         }
+    }
+
+    /// Opens a lane. A failure says nothing about the server's health, so it is not recorded in `quality`.
+    pub(crate) async fn connect_lane(
+        tls: &Tls,
+        alpn: Alpn,
+        target: &Target,
+        hello: &Hello,
+        quality: &Arc<Quality>,
+    ) -> Option<Client> {
+        let is_taken = AtomicBool::new(false);
+        let connecting = connect(tls, alpn, target, (hello, LANE_HELLO), (quality, &is_taken));
+        let connected = tokio::time::timeout(CONNECT_MAX, connecting).await.ok()?;
+        connected.inspect_err(|error| tracing::debug!(%error, "lane not opened")).ok()
+    }
+
+    pub(crate) fn lanes(&self) -> Option<Arc<Lanes<Client>>> {
+        self.shared.lanes.clone()
+    }
+
+    /// Returns the lane for requests that were started together at this time, or else this connection.
+    pub fn lane_at(self, started: Instant) -> Client {
+        let lane = self.shared.lanes.as_ref().and_then(|lanes| lanes.at(started));
+        lane.filter(Client::is_answering).unwrap_or(self)
+    }
+
+    /// Returns the lane of a Raft group, if it has one now.
+    pub fn lane_of(&self, group: GroupId) -> Option<Client> {
+        self.shared.lanes.as_ref()?.of_group(group).filter(Client::is_answering)
+    }
+
+    /// Returns a number that is unique among the connections of this process.
+    pub fn number(&self) -> u64 {
+        self.shared.sender.number()
+    }
+
+    fn is_answering(&self) -> bool {
+        self.is_open() && !self.is_silent()
     }
 
     /// Registers the receiver of pushed messages. Call it before the first request. Without a receiver,
@@ -401,7 +441,7 @@ async fn connect(
     tls: &Tls,
     alpn: Alpn,
     target: &Target,
-    hello: &Hello,
+    hello: (&Hello, GroupId),
     (quality, is_taken): (&Arc<Quality>, &AtomicBool),
 ) -> Result<Client, NetError> {
     let at = |reason: String| NetError::not_sent(format_args!("{}: {reason}", target.address));
@@ -420,7 +460,7 @@ async fn connect(
             _ => at(format!("node {} answered, expected node {wanted}", peer.node)),
         });
     }
-    let (peer_hello, incarnation) = greeted.map_err(|error| match error {
+    let (peer_hello, accepted) = greeted.map_err(|error| match error {
         NetError::Refused(refusal) => NetError::Refused(refusal),
         other => at(other.to_string()),
     })?;
@@ -430,7 +470,8 @@ async fn connect(
         pending: Default::default(),
         peer,
         hello: peer_hello,
-        incarnation,
+        incarnation: accepted.id,
+        lanes: Lanes::new(accepted.group.0),
         address,
         is_silent: AtomicBool::new(false),
         quality: quality.clone(),
@@ -442,21 +483,21 @@ async fn connect(
     Ok(Client { shared, _guard: Arc::new(CloseOnDrop(sender)) })
 }
 
-/// Returns the server's Hello and its incarnation.
+/// Returns the server's Hello and its frame, whose header has the incarnation and the offer of lanes.
 async fn exchange_hello(
     frames: &mut FrameReader,
     sender: &Sender,
-    hello: &Hello,
+    (hello, group): (&Hello, GroupId),
     peer: Identity,
-) -> Result<(Hello, u64), NetError> {
-    sender.send(Kind::Hello, 0, GroupId::META, &hello.encode())?;
+) -> Result<(Hello, Frame), NetError> {
+    sender.send(Kind::Hello, 0, group, &hello.encode())?;
     let answer = match frames.next_frame().await {
         Ok(frame) => frame,
         Err(HelloError::Net(error)) => return Err(error),
         Err(HelloError::Frame(error)) => return Err(NetError::not_sent(error)),
     };
     match answer.kind {
-        Kind::HelloAccepted => Ok((parse_accepted(&answer.body, peer)?, answer.id)),
+        Kind::HelloAccepted => Ok((parse_accepted(&answer.body, peer)?, answer)),
         Kind::Refused => {
             let refusal = Refusal::decode(&answer.body);
             Err(NetError::Refused(

@@ -2,6 +2,7 @@
 //!
 //! Each admitted connection occupies one slot. Each connecting node has its own limit. Slaves together cannot
 //! use all `connections_max` slots, and the slaves of one host can use only half of the slots for slaves.
+//! Lanes (`lanes.rs`) are counted separately, so they never displace a main connection.
 //!
 //! *Invariant:* a server gets a slot however many connections slaves open, because their connections are not
 //! counted when it asks for one. A node that opens too many connections evicts its own oldest connection.
@@ -25,6 +26,8 @@ pub(super) const CONNECTIONS_PER_IDENTITY_MAX: usize = 8;
 /// The maximum number of slots reserved for servers. The reserve is a quarter of `connections_max`, up to
 /// this number.
 pub(super) const RESERVED_FOR_SERVERS_MAX: u32 = 256;
+/// The servers together may have `connections_max` divided by this number of lanes, and so may the slaves.
+const LANES_DIVISOR: u32 = 8;
 
 /// All admitted connections of a listener.
 #[derive(Clone)]
@@ -44,6 +47,7 @@ struct Occupancy {
     slaves: u32,
     slaves_by_source: HashMap<IpAddr, u32>,
     by_identity: HashMap<(Identity, Alpn), Vec<SlotHolder>>,
+    lanes: HashMap<NodeRole, u32>,
 }
 
 /// A live view of the slaves that are connected to a listener.
@@ -152,13 +156,29 @@ impl ConnectionSlots {
         same.push(SlotHolder { number, sender: sender.clone(), source, until_s, access });
         self.0.count.fetch_add(1, Ordering::Relaxed);
         drop(taken);
-        Ok(ConnectionSlot { number, peer, alpn, source, slots: self.clone() })
+        Ok(ConnectionSlot { number: Some(number), peer, alpn, source, slots: self.clone() })
+    }
+
+    /// Takes a slot for a lane of a peer that has a main connection.
+    pub fn take_lane(&self, peer: Identity, alpn: Alpn, source: IpAddr) -> Result<ConnectionSlot, Refusal> {
+        let mut taken = self.0.taken.lock();
+        if !taken.by_identity.contains_key(&(peer, alpn)) {
+            return Err(Refusal::Other("a lane needs a main connection".into()));
+        }
+        let connections_max = self.0.connections_max.load(Ordering::Relaxed);
+        let lanes = taken.lanes.entry(peer.role).or_default();
+        if *lanes >= connections_max / LANES_DIVISOR {
+            return Err(Refusal::Full { connections_max });
+        }
+        *lanes += 1;
+        Ok(ConnectionSlot { number: None, peer, alpn, source, slots: self.clone() })
     }
 }
 
 /// One connection slot. Dropping it releases the slot.
 pub(super) struct ConnectionSlot {
-    number: u64,
+    /// The number of its `SlotHolder`. A lane has none.
+    number: Option<u64>,
     peer: Identity,
     alpn: Alpn,
     source: IpAddr,
@@ -168,6 +188,10 @@ pub(super) struct ConnectionSlot {
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut taken = self.slots.0.taken.lock();
+        let Some(number) = self.number else {
+            taken.lanes.entry(self.peer.role).and_modify(|lanes| *lanes -= 1);
+            return;
+        };
         self.slots.0.count.fetch_sub(1, Ordering::Relaxed);
         if self.peer.role == NodeRole::Slave {
             taken.slaves -= 1;
@@ -179,7 +203,7 @@ impl Drop for ConnectionSlot {
             }
         }
         if let Some(same) = taken.by_identity.get_mut(&(self.peer, self.alpn)) {
-            same.retain(|taker| taker.number != self.number);
+            same.retain(|taker| taker.number != number);
             if same.is_empty() {
                 taken.by_identity.remove(&(self.peer, self.alpn));
             }

@@ -24,6 +24,8 @@
 //!   +------- Tls, kept valid by Certificates --------+
 //! ```
 //!
+//! A busy connection to a server with many threads gets further connections (`lanes.rs`).
+//!
 //! Apart from that, `redis_client.rs` connects to the Redis or memcached from which data moves into dkc.
 //!
 //! The `simulation` feature replaces only the stream layer. Frames, Hello and timeouts stay the same.
@@ -61,6 +63,8 @@ mod handshakes;
 pub mod http;
 pub mod identity;
 mod incarnations;
+mod lane_keeper;
+mod lanes;
 mod large_frames;
 pub mod listener;
 mod newcomer;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeAddress};
 use dkc_cluster::wire::{BadFrame, EnrolAnswer, EnrolRequest, Hello, Kind, Refusal, WIRE_VERSION};
-use dkc_platform::accept;
+use dkc_platform::{accept, blocking};
 use futures::future::BoxFuture;
 
 use crate::connection::{Connection, FrameReader, HelloError, Sender};
@@ -23,7 +23,7 @@ use crate::identity::{NodeRole, Peer};
 use crate::stream::{IncomingStream, Socket, Stream};
 use crate::tls::{Alpn, Caller, Tls, TlsError};
 use crate::trust::TrustWatch;
-use crate::{NetError, connection, download, newcomer, refusal_words, stream};
+use crate::{NetError, connection, download, lanes, newcomer, refusal_words, stream};
 
 /// The combined timeout for the TLS handshake and the Hello exchange.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -241,20 +241,26 @@ impl Handshake {
             refuse(sender, refusal);
             TlsError::Handshake(format!("{peer}: {message}"))
         };
-        let hello = read_hello(frames).await.map_err(refused)?;
+        let (hello, is_lane) = read_hello(frames).await.map_err(refused)?;
         let identity = peer.identity;
         if hello.cluster != identity.cluster || hello.node != identity.node {
             return Err(refused(Refusal::Other("Hello names another node than the certificate".into())));
         }
-        let place = self.slots.take(peer, alpn, address.ip(), sender).map_err(refused)?;
+        let (place, offer) = if is_lane {
+            (self.slots.take_lane(identity, alpn, address.ip()), 0)
+        } else {
+            (self.slots.take(peer, alpn, address.ip(), sender), lanes::offer(blocking::worker_count()))
+        };
+        let place = place.map_err(refused)?;
         let own_hello = admit.admit(peer, alpn, &hello).map_err(refused)?;
-        let sent = sender.send(Kind::HelloAccepted, admit.incarnation(), GroupId::META, &own_hello.encode());
+        let sent = sender.send(Kind::HelloAccepted, admit.incarnation(), GroupId(offer), &own_hello.encode());
         sent.map_err(|error: NetError| TlsError::Handshake(error.to_string()))?;
         Ok(place)
     }
 }
 
-async fn read_hello(frames: &mut FrameReader) -> Result<Hello, Refusal> {
+/// Returns the peer's Hello, and whether the connection is a lane.
+async fn read_hello(frames: &mut FrameReader) -> Result<(Hello, bool), Refusal> {
     let frame = match frames.next_frame().await {
         Ok(frame) => frame,
         Err(HelloError::Frame(BadFrame::Version { .. })) => {
@@ -265,7 +271,8 @@ async fn read_hello(frames: &mut FrameReader) -> Result<Hello, Refusal> {
     if frame.kind != Kind::Hello {
         return Err(Refusal::Other(format!("expected Hello, received {:?}", frame.kind)));
     }
-    Hello::decode(&frame.body).map_err(|_| Refusal::Other("invalid Hello".into()))
+    let hello = Hello::decode(&frame.body).map_err(|_| Refusal::Other("invalid Hello".into()))?;
+    Ok((hello, frame.group == lanes::LANE_HELLO))
 }
 
 fn refusal_of(error: &TlsError) -> Refusal {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use dkc_cluster::config::MovedAddresses;
 use dkc_cluster::wire::{Hello, Refusal};
 use dkc_platform::retry::backoff;
-use futures::future::{join_all, select_ok};
+use futures::future::{TryFutureExt, join_all, select_ok};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ use crate::quality::{LinkMeasurements, Quality};
 use crate::target::Target;
 use crate::tls::{Alpn, Tls};
 use crate::trust::TrustWatch;
-use crate::{NetError, is_revocation, refusal_words};
+use crate::{NetError, is_revocation, lane_keeper, refusal_words};
 
 /// The backoff after the first failure. It doubles up to `BACKOFF_MAX`.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -392,13 +392,32 @@ impl Link {
         let moved = moved
             .map(|address| Target { address, node: self.target.node })
             .filter(|moved| *moved != self.target);
-        let connect =
-            |target| Box::pin(Client::connect_measured(tls, alpn, target, &hello, self.quality.clone()));
-        let (client, _) = select_ok([&self.target].into_iter().chain(&moved).map(connect)).await?;
+        let connect = |target| {
+            let connecting = Client::connect_measured(tls, alpn, target, &hello, self.quality.clone());
+            Box::pin(connecting.map_ok(move |client| (client, target)))
+        };
+        let ((client, reached), _) = select_ok([&self.target].into_iter().chain(&moved).map(connect)).await?;
         self.shared.incarnations.note(client.peer().node, client.incarnation());
         self.shared.unrequested.iter().for_each(|unrequested| client.listen(unrequested.clone()));
         self.replace_when_outdated(&client, trust);
+        self.keep_lanes(&client, reached);
         Ok(client)
+    }
+
+    /// Gives a connection lanes while it is busy, if its server offers them.
+    fn keep_lanes(&self, main: &Client, target: &Target) {
+        let Some(lanes) = main.lanes() else { return };
+        let server_of = |client: &Client| (client.peer(), client.incarnation(), client.wire_version());
+        let (server, parts) = (server_of(main), (self.shared.clone(), target.clone(), self.quality.clone()));
+        dkc_platform::task::spawn(lane_keeper::keep(lanes, main.sender(), move || {
+            let (shared, target, quality) = parts.clone();
+            async move {
+                let hello = (shared.hello)();
+                let lane = Client::connect_lane(&shared.tls, shared.alpn, &target, &hello, &quality).await?;
+                shared.unrequested.iter().for_each(|unrequested| lane.listen(unrequested.clone()));
+                (server_of(&lane) == server).then_some(lane)
+            }
+        }));
     }
 
     /// Reconnects when an authority changes, before either side closes the connection for that reason.

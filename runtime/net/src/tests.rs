@@ -66,6 +66,53 @@ async fn outcome(tls: &Tls, alpn: Alpn, address: SocketAddr) -> String {
     }
 }
 
+/// Keeps a connection busy until it has this many lanes, and returns them.
+async fn busy_lanes(main: &Client, count: usize) -> Vec<Client> {
+    let opening = async {
+        loop {
+            let groups = (0..lane_keeper::BUSY_REQUESTS as u16).map(GroupId);
+            let mut lanes: Vec<Client> = groups.filter_map(|group| main.lane_of(group)).collect();
+            lanes.sort_by_key(Client::number);
+            lanes.dedup_by_key(|lane| lane.number());
+            if lanes.len() == count {
+                return lanes;
+            }
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    tokio::time::timeout(6 * LIMIT, opening).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn lanes_follow_the_load_within_their_own_limit_and_end_with_the_main_connection() {
+    let authority = Authority::new();
+    let (address, tls) = (echo(authority.tls(NodeRole::Server), 24).await, authority.tls(NodeRole::Slave));
+    let identity = tls.identity();
+    let peers = Peers::new(tls, Alpn::Slave, Arc::new(move || hello_of(identity)));
+    let main = peers.link(&target(address)).client().await.unwrap();
+    let until_closed = async |lanes: Vec<Client>| {
+        for lane in lanes {
+            tokio::time::timeout(6 * LIMIT, lane.sender().until_closed()).await.unwrap();
+        }
+    };
+    assert_eq!(main.clone().lane_at(Instant::now()).number(), main.number());
+
+    // The server offers four lanes, but has room for three.
+    let lost = busy_lanes(&main, 3).await.remove(0);
+    assert_eq!(request(&lost, b"x").await.unwrap(), "x");
+    assert_eq!(outcome(&authority.tls(NodeRole::Slave), Alpn::Slave, address).await, "welcome");
+    lost.close("lost");
+    let lanes = busy_lanes(&main, 3).await;
+    assert!(lanes.iter().all(|lane| lane.number() != lost.number()));
+
+    until_closed(lanes).await;
+    assert_eq!(request(&main.clone().lane_at(Instant::now()), b"calm").await.unwrap(), "calm");
+    let lanes = busy_lanes(&main, 3).await;
+    main.close("ended");
+    busy_lanes(&main, 0).await;
+    until_closed(lanes).await;
+}
+
 #[tokio::test]
 async fn small_frames_reuse_the_first_buffer_page_without_overwriting_frames_in_use() {
     let authority = Authority::new();

@@ -69,6 +69,7 @@ impl Router {
             positions.clone().for_each(|at| frame_of_key[at] = index as u32);
             let (shared, state, batch) = (shared.clone(), route.state.clone(), batch.clone());
             let receiver = Box::new(FrameInFlight { shared, state, node, deadline, batch, index });
+            let client = client.lane_at(started);
             client.submit(Kind::Reads, route.place.tablet.group(), started + timeout, receiver, |out| {
                 let timeout_ms = timeout.as_millis().max(1) as u32;
                 encode_gets(route.place.epoch, timeout_ms, namespace, positions.map(|at| keys[at]), out);

@@ -82,7 +82,7 @@ pub(super) fn send(
                         is_leader_slow: false,
                         batch,
                     };
-                    batched.submit(&client, &route);
+                    batched.submit(&client.clone().lane_at(started), &route);
                 }
             }
             None => rest.extend(calls),

@@ -61,6 +61,15 @@ pub trait Follower: Send + Sync {
         self.send(&request)
     }
 
+    /// Returns whether the next request should take another connection. It then waits for all earlier
+    /// replies, so that it cannot overtake a request.
+    fn wants_other_connection(&self) -> bool {
+        false
+    }
+
+    /// Chooses the connection for the next requests. No request is in flight.
+    fn choose_connection(&mut self) {}
+
     /// Returns the minimum time between two requests. Only the meta group's learners in a large ring have
     /// such a pause, which is harmless because no commit waits for a learner.
     fn pause(&self) -> Option<Duration> {
@@ -124,7 +133,9 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
         loop {
             let is_idle = self.in_flight.is_empty();
             let in_flight_max = if self.sent_bytes > LARGE_FRAME_BYTES { 1 } else { IN_FLIGHT_MAX };
-            let may_send = !self.requests.is_done() && self.in_flight.len() < in_flight_max;
+            let may_send = !self.requests.is_done()
+                && self.in_flight.len() < in_flight_max
+                && (is_idle || !self.follower.wants_other_connection());
             let is_spare = self.late_answers >= LATE_ANSWERS && self.sent_bytes <= DEFER_BYTES_MAX;
             let request = async {
                 if self.is_paced {
@@ -153,9 +164,13 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
                 }
                 request = request, if may_send => if let Some(request) = request {
                     // openraft purges nothing while a stream needs it, so the stream must fail.
-                    if request.entries.first().is_some_and(|first| self.ends.is_abandoned(first.log_id.index)) {
+                    let first = request.entries.first();
+                    if first.is_some_and(|first| self.ends.is_abandoned(first.log_id.index)) {
                         let error = NetworkError::from_string("the follower is too far behind");
                         return Some(Err(RPCError::Network(error)));
+                    }
+                    if is_idle {
+                        self.follower.choose_connection();
                     }
                     self.send(request);
                     self.is_paced = true;
@@ -227,10 +242,15 @@ mod tests {
     impl Leader {
         /// Creates a leader with one entry in flight.
         fn new() -> Leader {
+            Leader::of(|unanswered| unanswered)
+        }
+
+        fn of<F: Follower + 'static>(follower: fn(Unanswered) -> F) -> Leader {
             let ((requests, received), unanswered, ends) =
                 (mpsc::unbounded(), Unanswered::default(), Arc::<LogEnds>::default());
             ends.set_appended(2);
-            let answers = replicate(append(1..2), received, unanswered.clone(), ends.clone()).boxed();
+            let answers =
+                replicate(append(1..2), received, follower(unanswered.clone()), ends.clone()).boxed();
             Leader { requests, unanswered, ends, answers }
         }
 
@@ -253,6 +273,36 @@ mod tests {
             assert!(tokio::time::timeout(DEFER_MAX * 2, self.answers.next()).await.is_err());
             self.unanswered.lock().len()
         }
+    }
+
+    /// A follower that wants another connection until it has chosen one.
+    struct Moving(Unanswered, bool);
+
+    impl Follower for Moving {
+        type Answer = BoxFuture<'static, AppendResult>;
+
+        async fn ready(&self) {}
+
+        fn send(&self, request: &Append) -> Self::Answer {
+            self.0.send(request)
+        }
+
+        fn wants_other_connection(&self) -> bool {
+            self.1
+        }
+
+        fn choose_connection(&mut self) {
+            assert!(self.0.lock().is_empty());
+            self.1 = false;
+        }
+    }
+
+    #[tokio::test]
+    async fn appends_change_their_connection_only_after_all_replies() {
+        let mut leader = Leader::of(|unanswered| Moving(unanswered, true));
+        assert_eq!((leader.offer(1), leader.offer(1)), (1, 1));
+        assert!(leader.answer());
+        assert_eq!(leader.offer(1), 3);
     }
 
     #[tokio::test]

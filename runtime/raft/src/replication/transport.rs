@@ -1,5 +1,6 @@
 //! Carries Raft messages to other servers. All groups share one multiplexed connection to each server.
-//! Snapshots and large entries use separate connections, so that no heartbeat is queued behind them.
+//! Snapshots and large entries use separate connections, so that no heartbeat is queued behind them. Under
+//! load, all entries for a server with many threads do so too, each group on one lane (see `dkc-net`).
 //!
 //! The code works around two properties of openraft:
 //!
@@ -382,6 +383,8 @@ fn append_timeout(bytes: usize) -> Duration {
 /// A follower of one group, reached over an established connection.
 struct ConnectedFollower {
     client: Client,
+    /// The first request of a stream takes no lane, so heartbeats stay on the main connection.
+    lane: Option<Client>,
     transport: Arc<Transport>,
     group: GroupId,
     node: NodeId,
@@ -391,7 +394,15 @@ impl Follower for ConnectedFollower {
     type Answer = BoxFuture<'static, AppendResult>;
 
     async fn ready(&self) {
-        self.client.ready().await;
+        self.lane.as_ref().unwrap_or(&self.client).ready().await;
+    }
+
+    fn wants_other_connection(&self) -> bool {
+        self.client.lane_of(self.group).as_ref().map(Client::number) != self.lane.as_ref().map(Client::number)
+    }
+
+    fn choose_connection(&mut self) {
+        self.lane = self.client.lane_of(self.group);
     }
 
     fn pause(&self) -> Option<Duration> {
@@ -399,7 +410,7 @@ impl Follower for ConnectedFollower {
     }
 
     fn send(&self, request: &Append) -> Self::Answer {
-        send_append(&self.client, self.group, request)
+        send_append(self.lane.as_ref().unwrap_or(&self.client), self.group, request)
     }
 
     fn send_large(&self, request: Append) -> Self::Answer {
@@ -457,6 +468,7 @@ impl RaftNetworkV2<Types> for Network {
             client.ready().await;
             let follower = ConnectedFollower {
                 client,
+                lane: None,
                 transport: self.transport.clone(),
                 group: self.group,
                 node: self.target,

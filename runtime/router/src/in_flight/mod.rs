@@ -230,6 +230,7 @@ impl InFlightCommand {
             let reads = self.shared.reads_any.fetch_add(1, Ordering::Relaxed);
             if let Some((node, client)) = nearest_replica::choose(&view, &route.place.voters, reads) {
                 self.node = node;
+                let client = self.choose_lane(client);
                 return self.send_follower_read(&client, route.place.tablet, until, staleness_max_ms);
             }
         }
@@ -244,6 +245,15 @@ impl InFlightCommand {
                 .of_tablet(tablet)
                 .ok_or_else(|| RouteError::Refused(format!("there is no tablet {tablet}"))),
             (None, None) => Err(RouteError::Refused("the command names neither key nor tablet".into())),
+        }
+    }
+
+    /// Commands that were started together share a lane, so they arrive in order. A read that may wait for a
+    /// message stays on the main connection, because it would keep an unneeded lane open.
+    fn choose_lane(&self, main: Client) -> Client {
+        match self.request.command {
+            Command::Read(Read::Channels(_)) => main,
+            _ => main.lane_at(self.started),
         }
     }
 
@@ -284,7 +294,7 @@ impl InFlightCommand {
             });
         }
         self.relay = None;
-        match link.current() {
+        match link.current().map(|client| self.choose_lane(client)) {
             Ok(_) if self.is_for_destroyed_cluster() => self.give_up(CREATED_AGAIN.into()),
             Ok(client) => {
                 self.set_tracking_flag(Some(&client));
