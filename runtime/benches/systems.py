@@ -1,4 +1,4 @@
-"""Starts the systems that `overview` and `transactions` compare, on loopback, and measures their processor time."""
+"""Starts the systems that the benchmarks compare, on loopback, and measures their processor time."""
 
 import itertools
 import os
@@ -43,6 +43,11 @@ def scratch_directory(stack: ExitStack) -> Path:
     return Path(stack.enter_context(tempfile.TemporaryDirectory()))
 
 
+def processor_seconds(pid: int) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
 @dataclass
 class Endpoint:
     """A port for clients, and the processes that serve it."""
@@ -55,14 +60,13 @@ class Endpoint:
         return f"{self.scheme}127.0.0.1:{self.port}"
 
     def processor_seconds(self) -> float:
-        stats = (Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1].split() for pid in self.pids)
-        return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+        return sum(map(processor_seconds, self.pids))
 
 
 class Cluster:
     """Three servers and a slave, with a spread pair and a one-slot Redis pair."""
 
-    def __init__(self, stack: ExitStack, program: Path, spread_protocol: str = "memcache") -> None:
+    def __init__(self, stack: ExitStack, program: Path, spread_protocol: str = "memcache", options: Sequence[object] = ()) -> None:
         self.program, self.directory = program, scratch_directory(stack)
         self.data = self.directory / "data"
         self.data.mkdir()
@@ -70,7 +74,7 @@ class Cluster:
         scheme = "redis://" if spread_protocol == "redis" else ""
         self.spread, self.one_slot = Endpoint(scheme, next(PORTS), []), Endpoint("redis://", next(PORTS), [])
         self.shell("register host --local --data-dir", self.data, "127.0.0.1")
-        self.shell("register cluster -n c0", *new_members())
+        self.shell("register cluster -n c0", *options, *new_members())
         self.shell("register slave --cluster c0 --host 127.0.0.1 --id 1")
         self.shell("register pair --id 1 --protocol", spread_protocol, "--listen", f"127.0.0.1:{self.spread.port}")
         self.shell("register pair --id 1 --protocol redis --namespace app --one-slot --listen", f"127.0.0.1:{self.one_slot.port}")
@@ -93,6 +97,9 @@ class Cluster:
         for deployed in {path.resolve() for path in self.data.rglob("dkcd")}:
             deployed.unlink()
             shutil.copy(program, deployed)
+
+    def server_pid(self, number: int) -> int:
+        return int((self.data / f"c0-{number}/run/daemon.lock").read_text().split()[0])
 
     def kill_server(self, number: int) -> None:
         """Kills a server and its supervisor, so that it stays down until the next `start`."""
