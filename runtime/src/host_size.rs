@@ -28,6 +28,7 @@ impl SizeSource {
             let cores = cores.parse().ok().filter(|cores| *cores > 0)?;
             Some(SizeSource::Assumed(HostSize { cores, memory_bytes: parse_size(memory).ok()? }))
         };
+        let text = text.trim();
         match text {
             "" => Ok(SizeSource::Hosts),
             "off" => Ok(SizeSource::Off),
@@ -87,6 +88,7 @@ mod tests {
     fn the_variable_is_empty_or_off_or_a_size() {
         let size = HostSize { cores: 4, memory_bytes: 1 << 34 };
         assert_eq!(SizeSource::parse("4,16GiB"), Ok(SizeSource::Assumed(size)));
+        assert_eq!(SizeSource::parse(" off\n"), Ok(SizeSource::Off));
         assert!(["4", "0,1GiB", "4,much"].iter().all(|text| SizeSource::parse(text).is_err()));
     }
 
