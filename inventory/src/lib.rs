@@ -72,6 +72,7 @@ mod duration;
 pub mod edit;
 pub mod enrolled;
 pub mod error_ids;
+pub mod fitted;
 pub mod generation;
 mod hidden;
 mod listeners;

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_base::text::{count, join};
 use dkc_base::units::{Unit, format_size};
-use dkc_cluster::config::sizing::{self, Fit, HostSize, SharedHost, is_fitted};
+use dkc_cluster::config::sizing::{self, Fit, HostSize, SharedHost};
 use dkc_cluster::config::{Parameter, Parameters, Setting};
 
 use crate::check::{Finding, Grade};
 use crate::edit::{EditOutcome, TABLETS_MAX, default_tablets};
+use crate::fitted;
 use crate::model::{Cluster, Inventory, Overrides};
 use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
@@ -62,15 +63,15 @@ fn shared_host(
 
 /// Returns the cluster with the parameters that suit its hosts, or `None` if a size is unknown. It drops
 /// values that were fitted to other hosts, such as the values that a standby has copied from its primary.
-fn fitted(inventory: &Inventory, name: &ClusterName, sizes: &HostSizes) -> Option<(Cluster, Fit)> {
+fn refit(inventory: &Inventory, name: &ClusterName, sizes: &HostSizes) -> Option<(Cluster, Fit)> {
     let mut cluster = inventory.clusters.get(name)?.clone();
-    cluster.parameters.retain(|name, value| !is_fitted(name, value));
+    cluster.parameters = fitted::chosen(&cluster.parameters);
     let hosts = inventory.hosts_of(inventory.servers_of(name));
     let hosts = hosts.iter().map(|host| Some(shared_host(inventory, name, host, *sizes.get(host)?)));
     let hosts: Vec<SharedHost> = hosts.collect::<Option<_>>()?;
     let mut fit = sizing::fit(&hosts, cluster.replicas, &inventory.overrides_of(&cluster))?;
     fit.tablets = fit.tablets.min(TABLETS_MAX.into());
-    cluster.parameters.extend(fit.parameters.clone());
+    fitted::record(&mut cluster.parameters, fit.parameters.clone());
     Some((cluster, fit))
 }
 
@@ -82,7 +83,7 @@ pub fn fit_cluster(
     keeps_tablets: bool,
 ) -> EditOutcome {
     let mut after = inventory.clone();
-    let Some((mut cluster, fit)) = fitted(inventory, name, sizes) else {
+    let Some((mut cluster, fit)) = refit(inventory, name, sizes) else {
         let line =
             format!("{name} is not fitted to its hosts, because not all of them have reported their size");
         return EditOutcome::from(inventory, after, vec![line]);
@@ -135,7 +136,8 @@ pub fn small_host(
     if budget <= available / 3 * 2 || matches!(suited, Setting::Number(bytes) if bytes >= budget) {
         return None;
     }
-    let is_refused = budget > available && is_fitted(MEMORY, &Setting::Number(budget));
+    let is_refused =
+        budget > available && fitted::values(&inventory.clusters.get(name)?.parameters).contains_key(MEMORY);
     Some(Finding {
         host: address.clone(),
         grade: if is_refused { Grade::Fail } else { Grade::Warn },
@@ -161,7 +163,7 @@ pub fn findings(
     }
     let small = sizes.iter().filter_map(|(address, size)| small_host(inventory, name, address, *size));
     let mut all = Vec::from_iter(small.map(|found| Finding { grade: Grade::Warn, ..found }));
-    let Some(((_, mut fit), host)) = fitted(inventory, name, sizes).zip(sizes.keys().next()) else {
+    let Some(((_, mut fit), host)) = refit(inventory, name, sizes).zip(sizes.keys().next()) else {
         return all;
     };
     let mut add = |grade, what, advice| {

@@ -27,19 +27,20 @@ fn a_new_cluster_fits_its_hosts_and_then_keeps_its_sizes() {
 
     loopback.ok("register config -n prod connections_max=500 worker_threads=7");
     loopback.ok(&format!("register cluster -n c0 --replicas 1 --config prod {first}"));
-    says(&loopback, large, "deploy --yes", 0, "connections_max=500 memory_bytes=4097MiB");
+    says(&loopback, large, "deploy --yes", 0, "connections_max=500 memory_bytes=4GiB");
     let file = std::fs::read_to_string(loopback.dir("c0-0").join("node.yaml")).unwrap();
-    assert!(file.contains("memory_bytes: 4296015872") && file.contains("tablets: 4"), "{file}");
+    assert!(file.contains("memory_bytes: 4294967296") && file.contains("tablets: 4"), "{file}");
+    assert!(file.contains("fitted_parameters: "), "{file}");
     says(&loopback, "2,2GiB", "deploy --dry-run --exit-code", 0, "");
     loopback.ok("start cluster -n c0 --yes");
     let threads = std::fs::read_dir(format!("/proc/{}/task", loopback.pid(0))).unwrap().flatten();
     let names = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
     assert!(names.filter(|name| name.starts_with("tokio")).count() >= 7);
 
-    says(&loopback, "16,64GiB", "check cluster -n c0", 0, "modify config -c c0 memory_bytes=8193MiB");
+    says(&loopback, "16,64GiB", "check cluster -n c0", 0, "modify config -c c0 memory_bytes=8GiB");
     says(&loopback, "2,2GiB", "check cluster -n c0", 0, "may run out of memory");
     let grow = format!("grow -n c0 {second} --dry-run");
-    says(&loopback, "2,4GiB", &grow, 4, "modify config -c c0 memory_bytes=513MiB");
+    says(&loopback, "2,4GiB", &grow, 4, "modify config -c c0 memory_bytes=512MiB");
     says(&loopback, "2,4GiB", &format!("{grow} --skip-checks"), 0, "may run out of memory");
 
     let (path, description) = (loopback.stage.state().join("c0.yaml"), loopback.ok("show cluster c0 --spec"));

@@ -15,6 +15,7 @@ use super::value_limits::{
     remove_initial_limits,
 };
 use super::{Change, EditError, EditOutcome, UuidSource, counted, known_cluster};
+use crate::fitted;
 use crate::model::{Cluster, Host, Inventory, Overrides, Server};
 
 /// The default number of replicas, which tolerates the failure of one server.
@@ -281,7 +282,8 @@ fn check_same(
             None => "it is attached to no configuration group".into(),
         });
     }
-    for (name, value) in &request.parameters {
+    // The request for a standby has its primary's fitted values, which the first attempt has replaced.
+    for (name, value) in &fitted::chosen(&request.parameters) {
         if present.parameters.get(name) != Some(value) {
             differences.push(format!("{name} differs"));
         }

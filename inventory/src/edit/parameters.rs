@@ -1,11 +1,11 @@
 //! Validates and applies parameter changes, for both configuration groups and clusters.
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::config::sizing::is_fitted;
 use dkc_cluster::config::{Parameter, Parameters};
 
 use super::EditError;
 use super::next_command::NextCommand;
+use crate::fitted;
 use crate::model::{Inventory, Overrides};
 
 /// Validates the parameters' names, their values and their combination.
@@ -16,14 +16,15 @@ pub(crate) fn check_parameters(parameters: &Overrides) -> Result<(), EditError> 
 /// Validates values that are being set now. The rules are stricter than for stored values, which an earlier
 /// release may have accepted.
 pub(super) fn check_new(set: &Overrides) -> Result<(), EditError> {
-    Parameters::check_new(set).map_err(parameter_error)
+    Parameters::check_new(set).and(fitted::check(set)).map_err(parameter_error)
 }
 
 fn parameter_error(rule: String) -> EditError {
     EditError::BadValue { what: "parameter".into(), rule }
 }
 
-/// Applies `unset` and then `set` to `overrides`. Unknown names in `unset` are refused.
+/// Applies `unset` and then `set` to `overrides`. Unknown names in `unset` are refused. An assigned value
+/// no longer counts as fitted, unless `set` has its own record.
 pub(super) fn change(overrides: &mut Overrides, set: &Overrides, unset: &[String]) -> Result<(), EditError> {
     for name in unset {
         if Parameter::named(name).is_none() {
@@ -34,6 +35,7 @@ pub(super) fn change(overrides: &mut Overrides, set: &Overrides, unset: &[String
         overrides.remove(name);
     }
     check_new(set)?;
+    fitted::unmark(overrides, set);
     overrides.extend(set.clone());
     Ok(())
 }
@@ -41,7 +43,9 @@ pub(super) fn change(overrides: &mut Overrides, set: &Overrides, unset: &[String
 /// Removes the values that dkc has fitted to a cluster's hosts and that its group now sets.
 pub(super) fn prefer_group(inventory: &mut Inventory, name: &ClusterName, of_group: &Overrides) {
     if let Some(cluster) = inventory.clusters.get_mut(name) {
-        cluster.parameters.retain(|name, value| !(of_group.contains_key(name) && is_fitted(name, value)));
+        let values = fitted::values(&cluster.parameters);
+        cluster.parameters.retain(|name, _| !(of_group.contains_key(name) && values.contains_key(name)));
+        fitted::unmark(&mut cluster.parameters, of_group);
     }
 }
 

@@ -1,11 +1,11 @@
 //! Implements `show cluster` and `list cluster`.
 
 use dkc_base::ids::{ClusterName, HostAddress};
-use dkc_cluster::config::sizing::is_fitted;
 
 use super::{ShowOutput, field};
 use crate::document::Document;
 use crate::edit::{EditError, known_cluster, remove_initial_limits};
+use crate::fitted;
 use crate::model::{Cluster, Inventory, Server};
 
 /// Selects the clusters that match all fields that are set.
@@ -59,9 +59,8 @@ fn fields(name: &ClusterName, cluster: &Cluster) -> Vec<(String, Document)> {
         field("replicas", cluster.replicas),
         field("tablets", cluster.tablets),
     ];
-    let mut chosen = cluster.parameters.clone();
+    let mut chosen = fitted::chosen(&cluster.parameters);
     remove_initial_limits(&mut chosen);
-    chosen.retain(|name, value| !is_fitted(name, value));
     let set = chosen.iter().map(|(name, value)| field(name, value.clone()));
     let set = (!chosen.is_empty()).then(|| Document::Map(set.collect()));
     match (&cluster.config, &set) {

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_base::units::Unit;
-use dkc_cluster::config::sizing::is_fitted;
 use dkc_cluster::config::{Pair, Parameter, Setting};
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use serde::Serialize;
@@ -12,6 +11,7 @@ use serde::Serialize;
 use super::QUOTAS;
 use crate::document::Document;
 use crate::edit::{EditError, known_cluster, remove_initial_limits};
+use crate::fitted;
 use crate::model::{Cluster, Host, Inventory, this_machine};
 
 type Fields = Vec<(String, Document)>;
@@ -85,9 +85,9 @@ fn parameter_fields(inventory: &Inventory, cluster: &Cluster) -> Fields {
         };
         (name, value.into())
     };
-    let mut chosen = inventory.overrides_of(cluster);
+    let parameters = fitted::chosen(&cluster.parameters);
+    let mut chosen = inventory.overrides_of(&Cluster { parameters, ..cluster.clone() });
     remove_initial_limits(&mut chosen);
-    chosen.retain(|name, value| !(cluster.parameters.contains_key(name) && is_fitted(name, value)));
     chosen.into_iter().filter(|(name, _)| name != QUOTAS).map(spelled).collect()
 }
 

@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
-use dkc_cluster::config::sizing::is_fitted;
 use dkc_cluster::config::{AddedParameters, Pair, Parameters, PasswordHash, Setting};
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use dkc_kv::VALUE_MAX_BYTES_LIMIT;
@@ -17,6 +16,7 @@ use crate::edit::{
     add_members, apply_to_host, check_free, check_host, check_listen, is_same_listener, kept_settings,
     modify_cluster, register_cluster, unregister_slave, validate_pairs,
 };
+use crate::fitted;
 use crate::model::{Host, Inventory, Slave, THIS_MACHINE, this_machine};
 use crate::siblings::adopt_password;
 
@@ -168,17 +168,21 @@ fn match_settings(inventory: &Inventory, spec: &ClusterSpec) -> Result<EditOutco
     }
     // Commands such as `upgrade` set added parameters, so they stay unless the description names them. So do
     // the values that were fitted to the hosts.
-    let fitted = cluster.parameters.clone().into_iter().filter(|(name, value)| is_fitted(name, value));
+    let sizes = fitted::values(&cluster.parameters);
     let added = inventory.added_parameters_of(cluster);
-    for (name, value) in added.overrides().chain(fitted) {
+    for (name, value) in added.overrides().chain(sizes.clone()) {
         set.entry(name).or_insert(value);
     }
     if Parameters::with_overrides(&set).as_ref() != Ok(&now) || AddedParameters::in_overrides(&set) != added {
         request.unset = cluster.parameters.keys().cloned().collect();
+        fitted::unmark(&mut set, &spec.parameters);
         request.set = set;
         request.config = Change::Reset;
         let detached = |group| format!("{} leaves the configuration group {group}", spec.cluster);
         lines.extend(cluster.config.as_ref().map(detached));
+    } else {
+        // A fitted value that the description repeats becomes the operator's choice.
+        request.set = sizes.into_iter().filter(|(name, _)| spec.parameters.contains_key(name)).collect();
     }
     Ok(EditOutcome { lines, ..modify_cluster(inventory, &request)? })
 }

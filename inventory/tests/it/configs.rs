@@ -1,11 +1,12 @@
 //! Tests configuration groups: which value takes precedence, what is refused, and how a change to a group
 //! affects its clusters.
 
+use dkc_cluster::config::{NodeFile, Vocabulary};
 use dkc_inventory::edit::{self, Change, EditError, ModifyCluster, ModifyConfig, RegisterConfig};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::{render, yaml};
 
-use crate::lab::three_servers;
+use crate::lab::{fitted, three_servers};
 
 fn overrides(assignments: &str) -> dkc_inventory::model::Overrides {
     let pair = |word: &str| {
@@ -168,6 +169,36 @@ fn an_attached_group_cannot_be_removed_or_lower_the_value_limit_of_a_bootstrappe
     assert_refused(edit::unregister_config(&gone, &prod).map(|e| e.inventory), "DKC-E0306");
 }
 
+#[test]
+fn fitted_values_give_way_to_a_group_and_to_other_hosts_until_the_operator_sets_them() {
+    let own = |inventory: &Inventory| inventory.clusters.values().next().unwrap().parameters.clone();
+    let large = fitted(&attached(), 16);
+    assert_eq!(own(&fitted(&large, 1)), own(&attached()));
+    let rest = "log_level=debug connections_max=20000 fitted_parameters=connections_max";
+    let set_group =
+        |inventory: &Inventory| modify(inventory, "prod", "memory_bytes=1073741824", &[]).unwrap();
+    assert_eq!(own(&set_group(&large)), overrides(rest));
+    for mib in [513_u64, 4096] {
+        let memory = format!("memory_bytes={}", mib << 20);
+        let chosen = cluster(&large, Change::Keep, &memory).unwrap();
+        assert_eq!(own(&fitted(&set_group(&chosen), 64)), overrides(&format!("{rest} {memory}")));
+    }
+    assert_refused(cluster(&large, Change::Keep, "fitted_parameters=quotas"), "not quotas");
+}
+
+#[test]
+fn the_record_of_fitted_values_reaches_only_the_files_of_programs_that_know_it() {
+    let large = fitted(&three_servers(), 16);
+    assert_eq!(yaml::parse(&yaml::to_text(&large), "").unwrap(), large);
+    let file = render::node_file(&large, &large.node_names()[0]).unwrap();
+    let read =
+        |vocabulary| NodeFile::parse(&render::file_text_for(&file, vocabulary, None).unwrap(), "").unwrap();
+    let record = overrides("fitted_parameters=connections_max,memory_bytes");
+    assert!(read(Vocabulary::NEWEST).added.overrides().eq(record));
+    let earlier = read(Vocabulary::EIGHTH);
+    assert_eq!((earlier.added.overrides().count(), earlier.parameters.memory_bytes), (0, 4 << 30));
+}
+
 /// Returns `three_servers` as a command registers it, with the limits of a new cluster.
 fn new_cluster() -> Inventory {
     let inventory = three_servers();
@@ -187,7 +218,7 @@ fn a_new_cluster_gets_64_mib_until_the_operator_chooses_otherwise() {
     let new = new_cluster();
     assert_eq!(limits_mib(&new), (64, 1));
     let text = render::file_text(&render::node_file(&new, &new.node_names()[0]).unwrap());
-    assert!(dkc_cluster::config::Vocabulary::EIGHTH.reads(&text), "0.3.0 reads the files");
+    assert!(Vocabulary::EIGHTH.reads(&text), "0.3.0 reads the files");
     let after = |set: &str| limits_mib(&cluster(&new, Change::Keep, set).unwrap());
     assert_eq!(after("log_level=debug"), (64, 1));
     assert_eq!(after("value_max_bytes=8388608"), (8, 8));

@@ -84,6 +84,13 @@ pub fn with_parameters(inventory: &Inventory, set: &[(&str, u64)]) -> Inventory 
     edit::modify_cluster(inventory, &change).unwrap().inventory
 }
 
+/// Returns the inventory after `c0` has been fitted to hosts with two cores and this much memory.
+pub fn fitted(inventory: &Inventory, memory_gib: u64) -> Inventory {
+    let size = dkc_cluster::config::sizing::HostSize { cores: 2, memory_bytes: memory_gib << 30 };
+    let sizes = inventory.hosts.keys().map(|host| (host.clone(), size)).collect();
+    dkc_inventory::sizing::fit_cluster(inventory, &"c0".parse().unwrap(), &sizes, false).inventory
+}
+
 /// Returns a fresh host that has no files of dkc.
 pub fn bare_host() -> HostFacts {
     HostFacts {

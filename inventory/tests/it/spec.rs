@@ -128,6 +128,28 @@ fn modify_and_status_warn_of_a_quota_that_omits_the_braces_of_a_one_slot_namespa
 }
 
 #[test]
+fn a_description_keeps_fitted_values_until_it_names_them() {
+    let apply = |inventory: &Inventory, parameters: &str| {
+        matched(inventory, &format!("cluster: c0\nservers: [a]\nparameters: {{{parameters}}}\n"))
+            .outcome
+            .inventory
+    };
+    let memory_mib = |inventory: &Inventory| {
+        inventory.parameters_of(inventory.clusters.values().next().unwrap()).unwrap().memory_bytes >> 20
+    };
+    let fitted = apply(&lab::fitted(&apply(&Inventory::empty(), ""), 16), "log_level: debug");
+    assert_eq!(memory_mib(&fitted), 4096);
+    assert!(!described(&fitted).contains("memory_bytes"));
+    for size in ["4GiB", "513MiB"] {
+        let parameters = format!("log_level: debug, memory_bytes: {size}");
+        let chosen = apply(&fitted, &parameters);
+        assert_eq!(apply(&chosen, &parameters), chosen);
+        assert!(described(&chosen).contains(size) && !described(&chosen).contains("connections_max"));
+        assert_eq!(memory_mib(&apply(&chosen, "")), 256);
+    }
+}
+
+#[test]
 fn tabs_in_json_are_not_blamed_for_a_typo() {
     for (last, cause) in
         [("\"server\": [\"a\"]", "unknown field `server`"), ("\"servers\" [\"a\"]", "expected")]

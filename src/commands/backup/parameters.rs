@@ -4,8 +4,8 @@
 //! records arrive would evict or refuse some of them, and ports or zones may not suit the new cluster.
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::config::sizing::is_fitted;
 use dkc_cluster::config::{AddedParameters, FormatHold, Parameter, Parameters, Setting};
+use dkc_inventory::fitted;
 use dkc_inventory::model::Overrides;
 
 /// This parameter cannot change once a cluster has started.
@@ -25,12 +25,12 @@ pub fn differences(
     };
     let (mut lines, mut args) = (Vec::new(), Vec::new());
     let mut added: Overrides = added.overrides().collect();
-    for (name, value) in recorded {
+    for (name, value) in &fitted::chosen(recorded) {
         // A parameter of another release cannot be set here.
         let Some(parameter) = Parameter::named(name) else { continue };
         let present = added.remove(name).unwrap_or_else(|| parameter.value_in(target));
         match value {
-            _ if present == *value || name == FormatHold::PARAMETER || is_fitted(name, value) => {}
+            _ if present == *value || name == FormatHold::PARAMETER => {}
             // `modify config` would refuse the whole command for segments that cannot hold a value.
             Setting::Number(bytes) if name == "log_segment_bytes" && !holds_values(target, *bytes) => {}
             _ if name == IMMUTABLE_PARAMETER => lines.push(format!(
@@ -74,6 +74,8 @@ mod tests {
         assert!(lines(&[("memcached_value_max_bytes", "0")]).contains("memcached_value_max_bytes=0"));
         assert_eq!(lines(&[("log_level", "debug"), ("of_a_later_release", "1")]), "");
         assert_eq!(lines(&[("hold_formats", "0.3.0"), ("log_segment_bytes", "1048576")]), "");
+        assert_eq!(lines(&[("connections_max", "20000"), ("fitted_parameters", "connections_max")]), "");
+        assert!(lines(&[("connections_max", "20001")]).contains("connections_max=20001"));
         let output =
             lines(&[("quotas", "{a}:1GB:lru"), ("script_timeout_ms", "0"), (IMMUTABLE_PARAMETER, "2048")]);
         assert!(output.contains("-c c1 quotas='{a}:1GB:lru' script_timeout_ms=0, then"), "{output}");

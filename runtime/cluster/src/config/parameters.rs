@@ -374,6 +374,9 @@ parameters! {
         slave_worker_threads = Setting::Number(0), "threads", number(0, THREADS_MAX as u64), RestartNeeded,
             "Threads on which a registered slave handles requests. 0 means the variable DKC_WORKER_THREADS, \
              or else half of the cores.";
+        fitted_parameters = Setting::Text(NONE.to_owned()), "", Range::Text { max_bytes: 256 }, Dynamic,
+            "The parameters that dkc has fitted to the hosts. dkc maintains this list. Reset it to keep \
+             their values as your own.";
     ]
 }
 

@@ -1,9 +1,5 @@
 //! Derives the sizes of a new cluster from the processors and the memory of its hosts.
 //!
-//! The results are stored as ordinary overrides, which every release reads. A *fitted* value lies one unit
-//! above a round number, such as 4097MiB. Any shell can therefore tell it from an operator's choice, even
-//! after `fetch` has rebuilt the inventory from the nodes' files.
-//!
 //! *Invariant:* a chosen value is never replaced.
 
 use std::collections::BTreeMap;
@@ -22,26 +18,25 @@ const COPY_BYTES_PER_CORE: u64 = 16 * MIB;
 /// Each tablet applies its writes in one task. More replicas than this cost more Raft rounds than they gain.
 const REPLICAS_PER_SERVER_MAX: usize = 16;
 
-/// The fitted values of a parameter: a multiple of `step` from `min` to `max`, plus `unit`.
+/// The fitted values of a parameter: a multiple of `step` from `min` to `max`.
 struct Scale {
     name: &'static str,
     step: u64,
-    unit: u64,
     min: u64,
     max: u64,
 }
 
 /// A larger budget mainly lengthens the replay after a crash.
-const MEMORY: Scale = Scale { name: "memory_bytes", step: 64 * MIB, unit: MIB, min: 64 * MIB, max: 8 * GIB };
+const MEMORY: Scale = Scale { name: "memory_bytes", step: 64 * MIB, min: 64 * MIB, max: 8 * GIB };
 /// Slaves get the same limit, and their hosts may be smaller.
-const CONNECTIONS: Scale = Scale { name: "connections_max", step: 5_000, unit: 1, min: 0, max: 20_000 };
+const CONNECTIONS: Scale = Scale { name: "connections_max", step: 5_000, min: 0, max: 20_000 };
 /// The maximum leaves room on a link of 1 Gbit/s, because virtual hosts do not report their link's speed.
-const COPIES: Scale = Scale { name: "merge_bytes_per_s", step: 32 * MIB, unit: MIB, min: 0, max: 96 * MIB };
+const COPIES: Scale = Scale { name: "merge_bytes_per_s", step: 32 * MIB, min: 0, max: 96 * MIB };
 
 impl Scale {
     /// Returns the fitted value that is nearest to `wanted`.
     fn nearest(&self, wanted: u64) -> u64 {
-        (wanted.clamp(self.min, self.max) + self.step / 2) / self.step * self.step + self.unit
+        (wanted.clamp(self.min, self.max) + self.step / 2) / self.step * self.step
     }
 
     fn default_value(&self) -> u64 {
@@ -57,13 +52,8 @@ impl Scale {
     }
 }
 
-/// Returns whether [`fit`] has chosen this value. The number of threads always counts as a choice.
-pub fn is_fitted(name: &str, value: &Setting) -> bool {
-    let Setting::Number(number) = *value else { return false };
-    [MEMORY, CONNECTIONS, COPIES]
-        .iter()
-        .any(|scale| scale.name == name && number > scale.step && scale.nearest(number) == number)
-}
+/// The parameters that [`fit`] may set.
+pub const FITTABLE: [&str; 4] = [CONNECTIONS.name, MEMORY.name, COPIES.name, AddedParameters::WORKER_THREADS];
 
 /// The processors and the memory of a host, within the limits of its cgroup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -168,7 +158,7 @@ mod tests {
     fn sizes(hosts: &[SharedHost]) -> (usize, usize, u64, u64) {
         let fit = fit(hosts, 3, &BTreeMap::new()).unwrap();
         for (name, value) in &fit.parameters {
-            assert!(is_fitted(name, value) || name == AddedParameters::WORKER_THREADS, "{name}={value}");
+            assert!(FITTABLE.contains(&name.as_str()), "{name}={value}");
         }
         let all = Parameters::with_overrides(&fit.parameters).unwrap();
         (fit.threads, fit.tablets, all.memory_bytes / MIB, all.merge_bytes_per_s / MIB)
@@ -176,17 +166,17 @@ mod tests {
 
     #[test]
     fn sizes_follow_the_smallest_share_of_a_host() {
-        assert_eq!(sizes(&[host(1, 100); 3]), (1, 3, 65, 32));
+        assert_eq!(sizes(&[host(1, 100); 3]), (1, 3, 64, 32));
         assert_eq!(sizes(&[host(2, 1024); 3]), (1, 3, 256, 32));
-        assert_eq!(sizes(&[host(4, 16_384); 3]), (3, 3, 4097, 65));
-        assert_eq!(sizes(&[host(16, 65_536); 3]), (15, 9, 8193, 97));
-        assert_eq!(sizes(&[host(4096, 1 << 30); 3]), (1024, 18, 8193, 97));
-        assert_eq!(sizes(&[host(16, 65_536), host(8, 65_536), host(16, 4096)]), (7, 6, 1025, 97));
+        assert_eq!(sizes(&[host(4, 16_384); 3]), (3, 3, 4096, 64));
+        assert_eq!(sizes(&[host(16, 65_536); 3]), (15, 9, 8192, 96));
+        assert_eq!(sizes(&[host(4096, 1 << 30); 3]), (1024, 18, 8192, 96));
+        assert_eq!(sizes(&[host(16, 65_536), host(8, 65_536), host(16, 4096)]), (7, 6, 1024, 96));
         assert_eq!(
             sizes(&[SharedHost { servers: 3, other_servers: 1, ..host(16, 16_384) }]),
-            (3, 3, 1025, 65)
+            (3, 3, 1024, 64)
         );
-        assert_eq!(sizes(&[SharedHost { other_bytes: 12 * GIB, ..host(4, 16_384) }]).2, 1025);
+        assert_eq!(sizes(&[SharedHost { other_bytes: 12 * GIB, ..host(4, 16_384) }]).2, 1024);
     }
 
     #[test]
@@ -199,10 +189,6 @@ mod tests {
         assert_eq!(set(SharedHost { servers: 2, ..large }, &none)["worker_threads"], Setting::Number(7));
         let chosen = BTreeMap::from([("memory_bytes".to_owned(), Setting::Number(256 * MIB))]);
         assert!(!set(large, &chosen).contains_key("memory_bytes"));
-        for (name, usual) in [("memory_bytes", GIB), ("connections_max", 10_000), ("merge_bytes_per_s", MIB)]
-        {
-            assert!(!is_fitted(name, &Setting::Number(usual)), "{name}");
-        }
     }
 
     #[test]
