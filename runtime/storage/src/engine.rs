@@ -77,7 +77,12 @@ pub trait Engine: View {
 
     /// Returns the free bytes on the disk.
     fn free_bytes(&self) -> Result<u64, StorageError>;
-    /// Deletes the files that only dropped snapshots have kept, and measures the others.
+    /// Deletes the files that only dropped snapshots have kept. Returns the size of the obsolete files that
+    /// open snapshots keep.
+    fn trim_pinned(&self) -> u64 {
+        0
+    }
+
     fn sizes(&self) -> Result<Sizes, StorageError>;
     /// Returns the number of entries and tombstones. An engine without tombstones may return zeros.
     fn entry_counts(&self) -> EntryCounts {
@@ -125,8 +130,7 @@ pub trait Engine: View {
 /// The disk usage of an engine, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// The size of all files, including obsolete files that are not removed yet. Obsolete files that an open
-    /// snapshot keeps do not count, because no compaction can free them.
+    /// The size of all files, including obsolete files that are not removed yet.
     pub files_bytes: u64,
     /// The size of the current tables, which hold the keys and the small values.
     pub tables_bytes: u64,

@@ -256,11 +256,14 @@ impl Engine for Fjall {
         self.compactor.tree.free_bytes()
     }
 
+    fn trim_pinned(&self) -> u64 {
+        self.pins.trim(self.rows())
+    }
+
     fn sizes(&self) -> Result<Sizes, StorageError> {
         let tables_bytes = self.compactor.tree.shape().total_bytes();
         let values_bytes = self.rows().disk_space().saturating_sub(tables_bytes);
-        let pinned_bytes = self.pins.trim(self.rows());
-        let files_bytes = self.compactor.tree.files_bytes()?.saturating_sub(pinned_bytes);
+        let files_bytes = self.compactor.tree.files_bytes()?;
         Ok(Sizes { files_bytes, tables_bytes, values_bytes })
     }
 

@@ -236,11 +236,13 @@ impl Storage {
         self.shared.tables_bytes.load(Ordering::Relaxed).clamp(2 * step_bytes(), MERGE_BYTES_MAX)
     }
 
+    /// Measures the files. The result leaves out the pinned ones, which no compaction can free.
     fn sizes(&self) -> Result<Sizes, StorageError> {
+        let pinned_bytes = self.shared.engine.trim_pinned();
         let sizes = self.shared.engine.sizes()?;
         self.shared.tables_bytes.store(sizes.tables_bytes, Ordering::Relaxed);
         self.shared.files_bytes.store(sizes.files_bytes, Ordering::Relaxed);
-        Ok(sizes)
+        Ok(Sizes { files_bytes: sizes.files_bytes.saturating_sub(pinned_bytes), ..sizes })
     }
 
     fn compact_early(&self) -> Result<(), StorageError> {

@@ -105,8 +105,8 @@ impl Load {
     }
 
     fn disk_bytes(&self) -> u64 {
-        // This deletes the files of dropped snapshots, but does not count the files of open ones.
-        self.storage.shared.engine.sizes().unwrap();
+        // This deletes the files of dropped snapshots.
+        self.storage.shared.engine.trim_pinned();
         let files = ["tables", "blobs"].map(|kind| engine_files(self.directory.path(), kind));
         files.iter().flatten().map(|(_, bytes)| bytes).sum()
     }
@@ -268,6 +268,7 @@ async fn an_open_snapshot_stays_readable_and_keeps_no_later_files() {
         assert!(found.into_iter().eq(live));
         assert!(expected.iter().all(|(row, value)| snapshot.get(row).unwrap() == *value));
         snapshot.verify(&mut |_| true).unwrap();
+        assert!(load.storage.disk_bytes() >= load.live_bytes() + pinned / 2, "pinned files are reported");
         let before = load.disk_bytes();
         drop(snapshot);
         load.reclaim().await;
