@@ -1,4 +1,4 @@
-//! Passes magazines of free blocks between threads, and limits the memory of all magazines.
+//! Passes magazines of free blocks between threads.
 //!
 //! *Invariant:* no thread waits for the depot. If a stack is locked, the thread uses the system's allocator.
 //! A forked child therefore cannot wait for a thread that it does not have.
@@ -9,16 +9,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use crate::magazine::Magazine;
 use crate::size_class::{CLASSES, SizeClass};
 
-pub const CACHED_MAX_BYTES: usize = 8 << 20;
+pub const DEPOT_MAX_BYTES: usize = 6 << 20;
 
 pub struct Depot {
     /// For each class, the top of a stack of magazines.
     stacks: [Mutex<Option<Magazine>>; CLASSES],
     /// Whether each stack has a magazine. A growing process checks this for every block.
     is_stocked: [AtomicBool; CLASSES],
-    /// The number of magazines in all stacks.
-    magazines: AtomicUsize,
-    /// The size of those magazines, plus the reservations of the threads.
+    /// The size of the magazines in all stacks.
     pub bytes: AtomicUsize,
     /// The class from which a magazine is released next.
     hand: AtomicUsize,
@@ -29,7 +27,6 @@ impl Depot {
         Depot {
             stacks: [const { Mutex::new(None) }; CLASSES],
             is_stocked: [const { AtomicBool::new(false) }; CLASSES],
-            magazines: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
             hand: AtomicUsize::new(0),
         }
@@ -44,8 +41,7 @@ impl Depot {
         let mut magazine = top.take()?;
         *top = magazine.next_mut().take();
         self.is_stocked[class.0].store(top.is_some(), Relaxed);
-        self.magazines.fetch_sub(1, Relaxed);
-        self.unreserve(magazine.size_bytes());
+        self.bytes.fetch_sub(magazine.size_bytes(), Relaxed);
         Some(magazine)
     }
 
@@ -61,38 +57,15 @@ impl Depot {
         *magazine.next_mut() = top.take();
         *top = Some(magazine);
         self.is_stocked[class.0].store(true, Relaxed);
-        self.magazines.fetch_add(1, Relaxed);
-    }
-
-    /// Returns a thread's first magazine of a class, and reserves the memory that it has when it is full.
-    #[cold]
-    pub fn reserve_magazine(&self, class: SizeClass) -> Option<Magazine> {
-        let bytes = Magazine::full_bytes(class);
-        if !self.reserve(bytes) {
-            self.release_one();
-            return None;
-        }
-        let magazine = Magazine::new(class);
-        if magazine.is_none() {
-            self.unreserve(bytes);
-        }
-        magazine
     }
 
     fn reserve(&self, bytes: usize) -> bool {
-        let grown = |before| Some(before + bytes).filter(|sum| *sum <= CACHED_MAX_BYTES);
+        let grown = |before| Some(before + bytes).filter(|sum| *sum <= DEPOT_MAX_BYTES);
         self.bytes.fetch_update(Relaxed, Relaxed, grown).is_ok()
-    }
-
-    pub fn unreserve(&self, bytes: usize) {
-        self.bytes.fetch_sub(bytes, Relaxed);
     }
 
     /// Makes room. The classes take turns, so that a size that is no longer used does not keep the room.
     fn release_one(&self) {
-        if self.magazines.load(Relaxed) == 0 {
-            return;
-        }
         let first = self.hand.load(Relaxed);
         let released = (first..first + CLASSES).find(|class| self.take(SizeClass(class % CLASSES)).is_some());
         self.hand.store(released.map_or(0, |class| (class + 1) % CLASSES), Relaxed);

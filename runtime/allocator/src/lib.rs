@@ -15,8 +15,8 @@
 //! *Invariant:* every block of a size class comes from the system's allocator with the layout of that class.
 //! Any thread can therefore reuse or free it.
 //!
-//! *Invariant:* the threads and the depot together keep at most `CACHED_MAX_BYTES`. A thread reserves the
-//! size of a full magazine before it gets one.
+//! *Invariant:* every thread gets a cache, which keeps less than 1.1 MB and ends with the thread. The depot
+//! keeps at most `DEPOT_MAX_BYTES`.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![expect(unsafe_code, reason = "an allocator works with raw memory")]
@@ -56,7 +56,7 @@ impl<'d> ThreadCache<'d> {
     /// Takes out the magazine of a class, which the caller must put back.
     #[inline]
     fn take_magazine(&self, class: SizeClass) -> Option<Magazine> {
-        self.magazines[class.0].take().or_else(|| self.depot.reserve_magazine(class))
+        self.magazines[class.0].take().or_else(|| Magazine::new(class))
     }
 
     #[inline]
@@ -90,14 +90,6 @@ impl<'d> ThreadCache<'d> {
         }
         self.magazines[class.0].set(Some(magazine));
         has_room
-    }
-}
-
-impl Drop for ThreadCache<'_> {
-    fn drop(&mut self) {
-        for magazine in self.magazines.iter().filter_map(Cell::take) {
-            self.depot.unreserve(Magazine::full_bytes(magazine.class()));
-        }
     }
 }
 

@@ -31,11 +31,6 @@ fn capacity_of(class: SizeClass) -> usize {
 }
 
 impl Magazine {
-    /// Returns the `size_bytes` of a full magazine.
-    pub fn full_bytes(class: SizeClass) -> usize {
-        size_of::<Contents>() + capacity_of(class) * class.bytes()
-    }
-
     #[cold]
     pub fn new(class: SizeClass) -> Option<Magazine> {
         // SAFETY: `Contents` is not zero-sized, and the new block has its size and alignment.

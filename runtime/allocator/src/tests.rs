@@ -1,9 +1,11 @@
-//! Tests the allocator, which is also the global allocator of these tests.
+//! Tests the allocator, which is also the global allocator of these tests. They use no other crate, so that
+//! `rustc` alone can compile them for Valgrind.
 
+use std::process::Command;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::*;
-use crate::depot::CACHED_MAX_BYTES;
+use crate::depot::DEPOT_MAX_BYTES;
 use crate::size_class::{BLOCK_MAX_BYTES, HEADER_BYTES};
 
 fn full_magazine(class: SizeClass) -> Magazine {
@@ -30,14 +32,19 @@ fn every_class_fits_its_layouts_with_little_waste() {
 
 #[test]
 fn blocks_keep_their_content_across_resizes_and_threads() {
+    let changes = if option_env!("DKC_FOR_VALGRIND").is_some() { 1_000 } else { 20_000 };
     let mut blocks = vec![Vec::new(); 251];
     for seed in 0..8 {
         let change_blocks = || {
-            let mut random = fastrand::Rng::with_seed(seed);
-            for _ in 0..20_000 {
-                let (index, size_max) =
-                    (random.u8(..251), if random.bool() { 100 } else { 2 * BLOCK_MAX_BYTES });
-                let (block, size) = (&mut blocks[usize::from(index)], random.usize(..size_max));
+            let mut state: u64 = seed;
+            let mut below = |end: usize| {
+                // Knuth's linear congruential generator.
+                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                (state >> 33) as usize % end
+            };
+            for _ in 0..changes {
+                let (index, size_max) = (below(251) as u8, [100, 2 * BLOCK_MAX_BYTES][below(2)]);
+                let (block, size) = (&mut blocks[usize::from(index)], below(size_max));
                 assert!(*block == vec![index; block.len()], "seed {seed}");
                 assert!(vec![0_u8; size] == [0; 2 * BLOCK_MAX_BYTES][..size], "seed {seed}");
                 block.resize(size, index);
@@ -71,9 +78,9 @@ fn the_depot_stays_within_its_limit_and_makes_room_for_another_size() {
     let depot = Depot::new();
     let (old, new) = (SizeClass(32), SizeClass(64));
     for class in [old, new] {
-        for _ in 0..4 * CACHED_MAX_BYTES / magazine::MAGAZINE_MAX_BYTES {
+        for _ in 0..4 * DEPOT_MAX_BYTES / magazine::MAGAZINE_MAX_BYTES {
             depot.put(full_magazine(class));
-            assert!(depot.bytes.load(Relaxed) <= CACHED_MAX_BYTES);
+            assert!(depot.bytes.load(Relaxed) <= DEPOT_MAX_BYTES);
         }
     }
     let drain = |class| std::iter::from_fn(|| depot.take(class)).count();
@@ -82,28 +89,40 @@ fn the_depot_stays_within_its_limit_and_makes_room_for_another_size() {
 }
 
 #[test]
-fn many_threads_together_keep_no_more_than_the_limit_and_release_it_when_they_end() {
-    let (depot, classes) = (Depot::new(), (2..CLASSES).map(SizeClass));
+fn each_of_many_threads_caches_every_class_within_about_a_megabyte() {
+    let depot = Depot::new();
+    let mut classes: Vec<_> =
+        (1..BLOCK_MAX_BYTES).filter_map(|size| SizeClass::of(Layout::array::<u8>(size).unwrap())).collect();
+    classes.dedup();
+    assert!(classes.iter().map(|class| full_magazine(*class).size_bytes()).sum::<usize>() < 1_100_000);
     let caches: Vec<_> = (0..20).map(|_| ThreadCache::new(&depot)).collect();
     for cache in &caches {
-        for class in classes.clone().cycle().take(100 * CLASSES) {
+        for class in classes.iter().copied().cycle().take(70 * classes.len()) {
             // SAFETY: the block is new and has the layout of the class.
-            unsafe {
-                let block = System.alloc(class.layout());
-                if !cache.push(class, block) {
-                    System.dealloc(block, class.layout());
-                }
-            }
+            assert!(unsafe { cache.push(class, System.alloc(class.layout())) });
         }
     }
-    let mut kept_bytes = 0;
-    for class in classes {
-        kept_bytes += std::iter::from_fn(|| depot.take(class)).map(|kept| kept.size_bytes()).sum::<usize>();
-    }
-    for mut cache in caches {
-        let magazines = cache.magazines.iter_mut().flat_map(Cell::get_mut);
-        kept_bytes += magazines.map(|kept| kept.size_bytes()).sum::<usize>();
-    }
-    assert!((CACHED_MAX_BYTES / 2..=CACHED_MAX_BYTES).contains(&kept_bytes), "{kept_bytes}");
+    let drained = classes.iter().flat_map(|class| std::iter::from_fn(|| depot.take(*class)));
+    let kept_bytes: usize = drained.map(|kept| kept.size_bytes()).sum();
+    assert!((DEPOT_MAX_BYTES / 2..=DEPOT_MAX_BYTES).contains(&kept_bytes), "{kept_bytes}");
     assert_eq!(depot.bytes.load(Relaxed), 0);
+}
+
+/// Valgrind cannot replace the `malloc` of a static program, so this compiles the tests once more.
+#[test]
+fn the_other_tests_pass_under_valgrind_without_errors_or_leaks() {
+    let run = |command: &mut Command| {
+        let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.success(), "{text}");
+        text
+    };
+    let program = std::env::current_exe().unwrap().with_file_name("allocator-under-valgrind");
+    run(Command::new("rustc")
+        .env("DKC_FOR_VALGRIND", "1")
+        .args(["--edition=2024", "--test", "-g", "-Copt-level=1", "src/lib.rs", "-o"])
+        .arg(&program));
+    let checks = ["--error-exitcode=1", "--leak-check=full", "--errors-for-leak-kinds=definite,indirect"];
+    let report = run(Command::new("valgrind").args(checks).arg(&program).args(["--skip", "valgrind"]));
+    assert!(!report.contains("usage: 0 allocs") && !report.contains(" 0 passed"), "{report}");
 }
