@@ -387,8 +387,11 @@ impl Client {
         Retry::within(DRAIN_TIMEOUT, TICK).until(|| !self.is_busy()).await;
     }
 
-    /// Returns true if a request is in flight.
+    /// Returns true if a request is in flight, here or on a lane.
     pub(super) fn is_busy(&self) -> bool {
+        if self.shared.lanes.as_ref().is_some_and(|lanes| lanes.any(Client::is_busy)) {
+            return true;
+        }
         let pending = self.shared.pending.lock();
         !pending.is_over && pending.len() > 0
     }

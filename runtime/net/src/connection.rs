@@ -72,6 +72,13 @@ pub struct Connection {
     pub sender: Sender,
 }
 
+impl Connection {
+    /// Returns whether this is a further connection beside the peer's main one.
+    pub fn is_lane(&self) -> bool {
+        self.frames.is_lane
+    }
+}
+
 struct Queue {
     buffer: BytesMut,
     /// The tails of frames, each with the offset in `buffer` at which it belongs.
@@ -321,6 +328,7 @@ pub struct FrameReader {
     turns: Option<Arc<LargeFrames>>,
     /// Whether the last batch had a large frame, whose turn lasts until the caller has handled it.
     must_leave_turn: bool,
+    pub(crate) is_lane: bool,
 }
 
 impl Drop for FrameReader {
@@ -480,6 +488,7 @@ pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
     let sender = Sender { shared };
     let decoder = FrameDecoder::new(wire, FRAME_MAX_BYTES_BEFORE_HELLO);
     let reader = FrameReader {
+        is_lane: false,
         read,
         buffer: BytesMut::new(),
         decoder,

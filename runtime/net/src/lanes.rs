@@ -9,6 +9,8 @@
 //!
 //! *Invariant:* no request waits or fails for lack of a lane. It takes the main connection instead.
 //!
+//! *Invariant:* a tracked read takes the main connection, because only that one receives invalidations.
+//!
 //! *Invariant:* frames keep their order only within one connection. A caller that needs an order must wait
 //! for its replies before it changes the connection.
 
@@ -75,6 +77,10 @@ impl<C: Clone> Lanes<C> {
     /// Returns how often a lane was requested since the last call.
     pub fn take_requests(&self) -> u32 {
         self.requests.swap(0, Ordering::Relaxed)
+    }
+
+    pub fn any(&self, test: impl Fn(&C) -> bool) -> bool {
+        self.open.read().iter().any(test)
     }
 
     pub fn set_open(&self, lanes: Vec<C>) {

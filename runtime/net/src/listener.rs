@@ -242,6 +242,7 @@ impl Handshake {
             TlsError::Handshake(format!("{peer}: {message}"))
         };
         let (hello, is_lane) = read_hello(frames).await.map_err(refused)?;
+        frames.is_lane = is_lane;
         let identity = peer.identity;
         if hello.cluster != identity.cluster || hello.node != identity.node {
             return Err(refused(Refusal::Other("Hello names another node than the certificate".into())));

@@ -414,7 +414,6 @@ impl Link {
             async move {
                 let hello = (shared.hello)();
                 let lane = Client::connect_lane(&shared.tls, shared.alpn, &target, &hello, &quality).await?;
-                shared.unrequested.iter().for_each(|unrequested| lane.listen(unrequested.clone()));
                 (server_of(&lane) == server).then_some(lane)
             }
         }));

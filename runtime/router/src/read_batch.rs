@@ -82,7 +82,8 @@ pub(super) fn send(
                         is_leader_slow: false,
                         batch,
                     };
-                    batched.submit(&client.clone().lane_at(started), &route);
+                    let lane = (!batched.are_tracked()).then(|| client.clone().lane_at(started));
+                    batched.submit(lane.as_ref().unwrap_or(&client), &route);
                 }
             }
             None => rest.extend(calls),
@@ -108,12 +109,16 @@ pub(super) fn leader_of(view: &View, route: &Route<'_>) -> Option<(NodeId, Clien
 }
 
 impl ReadsInFlight {
+    fn are_tracked(&self) -> bool {
+        self.calls.iter().any(|(_, call)| call.is_tracked)
+    }
+
     fn submit(self, client: &Client, route: &Route<'_>) {
         let timeout = self.shared.deadline().min(FIRST_ATTEMPT_TIMEOUT);
         let (epoch, timeout_ms) =
             (route.place.epoch, timeout.max(Duration::from_millis(1)).as_millis() as u32);
         let group = route.place.tablet.group();
-        let are_tracked = self.calls.iter().any(|(_, call)| call.is_tracked);
+        let are_tracked = self.are_tracked();
         let until = self.deadline.min(Instant::now() + timeout);
         client.submit_held(Kind::Reads, group, until, Box::new(self), |held, out| {
             let commands = held.calls.iter().map(|(_, call)| &call.command);

@@ -253,6 +253,7 @@ impl InFlightCommand {
     fn choose_lane(&self, main: Client) -> Client {
         match self.request.command {
             Command::Read(Read::Channels(_)) => main,
+            _ if self.is_cached => main,
             _ => main.lane_at(self.started),
         }
     }

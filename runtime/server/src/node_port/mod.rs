@@ -114,6 +114,7 @@ async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
         return snapshots::receive(connection, |id| port.replicas.get(id)).await;
     }
     if connection.alpn == Alpn::Peer
+        && !connection.is_lane()
         && let Some(node) = port.ring.member(connection.peer.identity.node)
     {
         dkc_platform::task::spawn(on_reconnect(port.clone(), node));
