@@ -46,11 +46,10 @@ fn tablets_are_led_in_the_zone_of_the_applications_while_a_server_is_up_there() 
     wait_for("the west leads again", || leads_all(&lab.servers[1]));
 }
 
-/// The state store syncs its directory while it holds the lock that every read of its tables needs.
+/// The state store syncs its directory while it holds the lock that every read of a blob file needs.
 #[test]
-fn a_hanging_sync_of_the_state_store_blocks_only_reads_of_its_tables() {
-    let lab = Lab::bootstrapped(1, 2, |parameters| parameters.persist_interval_ms = 200);
-    let server = &lab.servers[0];
+fn a_hanging_sync_of_the_state_store_blocks_only_reads_of_its_blob_files() {
+    let mut lab = Lab::bootstrapped(1, 2, |parameters| parameters.persist_interval_ms = 200);
     let in_tablet = |tablet: bool| {
         let is_there = |key: &String| {
             (u32::from(slot_of(&Namespace::default(), key.as_bytes()).0) >= SLOTS / 2) == tablet
@@ -58,19 +57,28 @@ fn a_hanging_sync_of_the_state_store_blocks_only_reads_of_its_tables() {
         (0..100).map(|number| format!("{{{number}}}")).find(is_there).unwrap()
     };
     let (near, other) = (&in_tablet(false), &in_tablet(true));
+    // After the restart, the values are only in the files. The large ones are too large for the row cache.
+    for (suffix, bytes) in [("", 20_000), ("1", 20_000), ("2", 1)] {
+        lab.servers[0].set(&format!("{other}{suffix}"), &"v".repeat(bytes));
+    }
+    lab.servers[0].stop();
+    lab.servers[0].start();
+    let server = &lab.servers[0];
+    for key in [near, &format!("{other}0")] {
+        wait_for("the tablet serves", || crate::lab::set_at(&server.socket(), key, "v"));
+    }
     let trace = server.directory.join("trace");
     let mut strace = Command::new("strace");
     strace.args(["-f", "-qqy", "-e", "trace=fsync", "-e", "inject=fsync:delay_enter=200s", "-o"]).arg(&trace);
     for keyspace in fs::read_dir(server.directory.join("data/state/fjall/keyspaces")).unwrap() {
         strace.arg("-P").arg(keyspace.unwrap().path());
     }
-    server.set(near, "v");
-    server.set(&format!("{other}0"), "v");
     let mut strace = strace.arg("-p").arg(server.pid().to_string()).spawn().unwrap();
     wait_for("a sync hangs", || {
         server.set(near, "v");
         fs::read_to_string(&trace).is_ok_and(|output| output.contains("fsync("))
     });
+    let from_a_table = server.try_get(&format!("{other}2"));
     std::thread::scope(|scope| {
         let reading = scope.spawn(|| server.try_get(&format!("{other}1")));
         let writing = scope.spawn(|| server.set(other, "w"));
@@ -82,5 +90,6 @@ fn a_hanging_sync_of_the_state_store_blocks_only_reads_of_its_tables() {
         strace.wait().unwrap();
         assert_eq!((is_served, have_waited), (true, [true; 2]), "{:?}", fs::read_to_string(&trace));
     });
+    assert_eq!(from_a_table.as_deref(), Some("v"));
     wait_for("the write that waited", || server.try_get(other).as_deref() == Some("w"));
 }
