@@ -127,6 +127,15 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Run { rolling, reboot, program } => roll(rolling, program, reboot),
     };
     let inventory = session.inventory()?;
+    if let [word] = &hosts.selectors[..]
+        && session.is_on_screen()
+        && !matches!(action, MaintenanceAction::Exit { .. })
+        && let [Entity::Node(node)] = &session.resolver(&inventory).meanings(word)[..]
+    {
+        session.ui.say(&format!(
+            "note: this affects the whole host of {node}; stop and restart affect only the node"
+        ));
+    }
     let hosts = selected_hosts(session, &inventory, &hosts.selectors)?;
     let request = MaintenanceRequest { operation: operation::begin(session), hosts, action };
     let (inventory, observed) = operation::observe(session, request.observed_hosts(&inventory)).await?;

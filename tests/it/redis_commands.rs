@@ -33,6 +33,8 @@ fn redis_commands_at_the_prompt_see_the_applications_data() {
     check("lpush user:1 x", "WRONGTYPE");
     check("CONFIG SET maxmemory 512mb", "modify config -c c0 'quotas={default}:512MiB:refuse'");
     check("config get maxmemory", "limits the size of each namespace with a quota");
+    check("del user:*", "* is part of the key here");
+    check("reboot c0-0 --dry-run", "this affects the whole host of c0-0");
     check("history", "for earlier commands");
     check("multi", "OK");
     check("set a 1", "QUEUED");

@@ -126,6 +126,12 @@ pub async fn run(
     args: Args,
 ) -> Result<(), CommandError> {
     let result = send(session, cluster, namespace.clone(), &args).await;
+    let has_pattern = args.words.iter().any(|word| word.contains('*'));
+    if has_pattern && (args.name() == "del" || args.name() == "unlink") && session.is_on_screen() {
+        session
+            .ui
+            .say("note: * is part of the key here; to delete by pattern, list the keys with KEYS first");
+    }
     let needs_explanation = match &result {
         Ok(()) => args.name() == "config|get" && session.is_on_screen(),
         Err(error) => args.name() == "config|set" && error.code == &codes::DATA_REFUSED,
