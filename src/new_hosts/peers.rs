@@ -2,7 +2,7 @@
 //!
 //! Each host tries only the next new server, so the work grows with the number of hosts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use dkc_base::ids::{HostAddress, NodeAddress};
@@ -52,6 +52,7 @@ impl Peers<'_> {
         let mut network = self.network;
         let surveys = hosts.iter().map(|host| host.2).chain(member.iter().map(|(_, survey)| survey));
         drop_shared_addresses(&mut options, surveys);
+        replace_shared_names(&mut options);
         if let Some(ip) = member.as_ref().and_then(|(host, _)| host.address().ip()) {
             options.iter_mut().for_each(|host| host.prefer_network_of(ip));
         }
@@ -167,6 +168,19 @@ fn drop_shared_addresses<'a>(options: &mut [Options], surveys: impl Iterator<Ite
     let all = surveys.flat_map(|survey| &survey.addresses);
     let shared: BTreeSet<&IpAddr> = all.filter(|ip| !seen.insert(*ip)).collect();
     options.iter_mut().for_each(|host| host.candidates.retain(|ip| !shared.contains(ip)));
+}
+
+/// Replaces a name that leads to different machines, as behind two jump hosts, by each machine's address.
+fn replace_shared_names(options: &mut [Options]) {
+    let mut meanings: BTreeMap<HostAddress, BTreeSet<IpAddr>> = BTreeMap::new();
+    for host in options.iter() {
+        meanings.entry(host.name.clone()).or_default().extend(host.direct.first());
+    }
+    for host in options.iter_mut().filter(|host| meanings[&host.name].len() > 1) {
+        if let Some(ip) = host.direct.first() {
+            host.name = host_address(*ip);
+        }
+    }
 }
 
 async fn test_addresses(
