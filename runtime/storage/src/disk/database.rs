@@ -45,7 +45,8 @@ pub fn open_database(
     options: &StorageOptions,
     rules: Option<CompactionRules>,
 ) -> Result<Database, StorageError> {
-    // With the rules comes the store's own compactor. Only the conversion of format 1 needs fjall's thread.
+    // A caller that passes `rules` runs all compactions itself (`compaction.rs`), so fjall gets no thread.
+    // The conversion of format 1 passes none, and keeps fjall's thread.
     let threads = usize::from(rules.is_none());
     let factory = rules.map(Arc::new);
     let factory_of = move |name: &str| {
