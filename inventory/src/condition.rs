@@ -102,7 +102,7 @@ impl NodeCondition {
         if let Some(text) = view.damaged.as_ref().filter(|_| view.status.is_none()) {
             return NodeCondition::new(State::Error, Some(text.clone()));
         }
-        match (&view.run, &view.status) {
+        match (&view.reported_run(), &view.status) {
             (RunState::Stopped, _) if !view.exists => {
                 NodeCondition::new(State::Stopped, Some("not installed".into()))
             }

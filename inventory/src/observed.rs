@@ -206,6 +206,10 @@ pub enum ServiceManager {
 
 /// The prefix of the [`RunState::Failing`] message for a node that is in a crash loop.
 pub const KEEPS_CRASHING: &str = "it keeps crashing";
+/// The prefix of the error message that a daemon prints when it exits.
+pub(crate) const DAEMON_ERROR_PREFIX: &str = "dkcd: ";
+/// A daemon in a crash loop exits at least once in this many seconds.
+const CRASH_LOOP_S: u64 = 60;
 /// The prefix of an exposure's reason if the directory's mode lets other users write. Any other reason means
 /// that the directory has another owner.
 pub const EXPOSED_BY_MODE: &str = "others may write there";
@@ -447,6 +451,24 @@ impl HostFacts {
 }
 
 impl NodeView {
+    pub(crate) fn has_ended_recently(&self) -> bool {
+        self.ended_s.is_some_and(|ago_s| ago_s < CRASH_LOOP_S)
+    }
+
+    /// Returns the state to report. A daemon that fails at every start has a process for a moment after each
+    /// restart, so its last error counts until it answers or reports progress.
+    pub(crate) fn reported_run(&self) -> RunState {
+        let is_starting = self.status.is_none() && self.waits_for.is_none() && self.has_ended_recently();
+        match (&self.run, &self.last_end) {
+            (RunState::Running { .. }, Some(reason))
+                if is_starting && reason.contains(DAEMON_ERROR_PREFIX) =>
+            {
+                RunState::Failing { message: format!("{KEEPS_CRASHING}: {reason}") }
+            }
+            (run, _) => run.clone(),
+        }
+    }
+
     /// Returns whether this is a running server that has neither created nor joined a ring.
     pub(crate) fn awaits_ring(&self) -> bool {
         self.server_status().is_some_and(|server| !server.is_founded)

@@ -37,9 +37,8 @@ use crate::render;
 /// The number of unused programs that a host keeps after an upgrade. The newest ones are kept.
 pub const PROGRAMS_KEPT: u32 = 2;
 /// A server in a crash loop runs for a moment after each restart. It still counts as down if it was restarted
-/// this often and its last crash is more recent than `CRASH_LOOP_S` seconds.
+/// this often and has crashed recently.
 const CRASH_LOOP_RESTARTS: u64 = 3;
-const CRASH_LOOP_S: u64 = 60;
 
 /// The arguments of `upgrade`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -198,8 +197,7 @@ impl<'a> NodeUpgrade<'a> {
     /// Returns whether this is a server that is not running, or that runs only between two crashes.
     fn is_server_down(&self) -> bool {
         let view = self.place.view();
-        let is_looping =
-            view.restarts >= CRASH_LOOP_RESTARTS && view.ended_s.is_some_and(|ago_s| ago_s < CRASH_LOOP_S);
+        let is_looping = view.restarts >= CRASH_LOOP_RESTARTS && view.has_ended_recently();
         self.place.node.is_server() && (!view.is_running() || is_looping)
     }
 }

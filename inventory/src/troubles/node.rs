@@ -9,7 +9,7 @@ use crate::duration::duration;
 use crate::edit::DEPLOYED_UNSEEN;
 use crate::hidden::{BlankDirectory, HiddenNode};
 use crate::model::NodeName;
-use crate::observed::{HostFacts, KEEPS_CRASHING, NodeView, ObservedState, RunState};
+use crate::observed::{DAEMON_ERROR_PREFIX, HostFacts, KEEPS_CRASHING, NodeView, ObservedState, RunState};
 use crate::plan::{CERTIFICATE_RENEW_DAYS, startable_majority};
 use crate::render;
 
@@ -18,8 +18,6 @@ pub const RESTARTED_LATELY_S: u64 = 120;
 
 /// The seconds that a node needs after its start to connect to its peers, even on busy hosts.
 const CONNECTED_WITHIN_S: u64 = 15;
-/// The prefix of the error message that a daemon prints when it exits.
-const DAEMON_ERROR_PREFIX: &str = "dkcd: ";
 /// The daemon's errors about a disk format that is too new for it contain one of these phrases.
 const UNKNOWN_FORMAT: [&str; 2] = [", this program knows ", ", which this program cannot read"];
 
@@ -171,7 +169,7 @@ pub(super) fn not_serving(
             NodeProblem::new("is not installed", deploy)
         });
     }
-    let problem = match &view.run {
+    let problem = match &view.reported_run() {
         RunState::Running { pid } | RunState::Orphaned { pid } => match &view.waits_for {
             Some(text) => NodeProblem { message: format!("waits for {text}"), since_s: None, advice: None },
             None => NodeProblem::new(

@@ -115,6 +115,20 @@ fn a_healthy_cluster_has_no_problems() {
 }
 
 #[test]
+fn a_crash_loop_has_the_same_advice_while_its_process_exists() {
+    let lines = |ended_s| {
+        let (inventory, mut observed) = well();
+        let view = view(&inventory, &mut observed, &server(1));
+        (view.status, view.meta, view.restarts, view.ended_s) = (None, None, 1, Some(ended_s));
+        view.last_end =
+            Some("exit status: 74: dkcd: data/state has state format 13, this program knows 12".into());
+        problem_lines(&inventory, &observed)
+    };
+    assert!(lines(2).contains("→ with the newest dkc: upgrade -n c0"), "{}", lines(2));
+    assert!(lines(600).contains("runs and does not answer"), "{}", lines(600));
+}
+
+#[test]
 fn a_one_slot_namespace_without_room_to_double_is_reported() {
     let warnings = |one_slot_gib: u64, spread_gib: u64, free_gib: u64| {
         let (mut inventory, mut observed) = well();
