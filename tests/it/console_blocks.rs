@@ -6,7 +6,7 @@
 //! the test do something to the hosts between two blocks. `UPDATE=1` writes the actual output to the page.
 //!
 //! `tutorial` plays the tutorial in a playground, and `procedures` plays the operations pages in one lab.
-//! `tour` plays the README's first block, `prompt.md` and `maintenance.md`. `examples` plays the applications
+//! `tour` plays the README's session, `prompt.md` and `maintenance.md`. `examples` plays the applications
 //! pages, where a block of source code names its file in its first comment.
 
 use std::path::{Path, PathBuf};
@@ -101,36 +101,20 @@ impl Page {
         self.parts.iter().filter_map(Part::step).collect()
     }
 
+    /// Returns whether this page has the commands of `full`, and differs only by omitting more output.
+    pub fn abridges(&self, full: &Page) -> bool {
+        let (steps, full_steps) = (self.steps(), full.steps());
+        steps.len() == full_steps.len()
+            && steps.iter().zip(full_steps).all(|(short, long)| {
+                short.prompt == long.prompt && short.line == long.line && is_like(&long.seen, &short.seen)
+            })
+    }
+
     /// Runs every command of the page's blocks, and compares the output.
     #[track_caller]
-    pub fn play(self, place: &mut impl Place) {
-        let all = 0..self.parts.len();
-        self.play_parts(place, all);
-    }
-
-    /// Runs the page's commands, and stops before the first command that begins with `line`.
-    #[track_caller]
-    pub fn play_before(self, line: &str, place: &mut impl Place) {
-        let end = self.position(line);
-        self.play_parts(place, 0..end);
-    }
-
-    /// Runs the page's commands, starting at the first command that begins with `line`.
-    #[track_caller]
-    pub fn play_from(self, line: &str, place: &mut impl Place) {
-        let rest = self.position(line)..self.parts.len();
-        self.play_parts(place, rest);
-    }
-
-    fn position(&self, line: &str) -> usize {
-        let is_match = |part: &Part| part.step().is_some_and(|step| step.line.starts_with(line));
-        self.parts.iter().position(is_match).unwrap_or_else(|| panic!("the page has no line {line}"))
-    }
-
-    #[track_caller]
-    fn play_parts(mut self, place: &mut impl Place, parts: std::ops::Range<usize>) {
+    pub fn play(mut self, place: &mut impl Place) {
         let is_update = std::env::var_os("UPDATE").is_some();
-        for at in parts {
+        for at in 0..self.parts.len() {
             let changed = match &self.parts[at] {
                 Part::Prose(_) => None,
                 Part::Directive(line) => {

@@ -9,13 +9,22 @@ use crate::support::lab::Lab;
 
 /// The pages that use the README's cluster, in the order in which they are played.
 pub const PAGES: [&str; 2] = ["docs/src/operations/prompt.md", "docs/src/operations/maintenance.md"];
+/// The README's session with more of its output.
+const README_SESSION: &str = "tests/it/tour.md";
+
+#[test]
+fn the_readme_abridges_the_session_that_is_played() {
+    let (readme, session) = (Page::read("README.md"), Page::read(README_SESSION));
+    assert!(readme.abridges(&session), "README.md has a command or output that {README_SESSION} lacks");
+    assert!(!session.abridges(&readme));
+}
 
 #[test]
 fn the_commands_of_the_readme_and_the_tour_work_as_documented() {
     let mut operator = Operator::at(Lab::up_strict_cloud(6));
     cloud::preinstall_on(&operator.lab, &["h1", "h2", "h3", "h4", "h5", "h6"]);
     operator.open();
-    Page::read("README.md").play_before("dkc playground", &mut operator);
+    Page::read(README_SESSION).play(&mut operator);
     assert_eq!(exchange(&operator.lab, "h4", 6379, "GET greeting\r\nQUIT\r\n"), "$5\r\nhello\r\n+OK\r\n");
     PAGES.into_iter().for_each(|path| Page::read(path).play(&mut operator));
     cloud::operate_and_destroy(&operator.lab);

@@ -1,4 +1,4 @@
-//! Runs the console blocks of the tutorial and the README in a playground, with real clients.
+//! Runs the console blocks of the tutorial in a playground, with real clients.
 
 use std::io::Read;
 use std::net::TcpListener;
@@ -173,9 +173,14 @@ fn every_line_of_the_tutorial_works_as_documented() {
 }
 
 #[test]
-fn the_session_of_the_readme_reads_a_key_after_a_server_was_killed() {
+fn the_playground_reads_a_key_after_a_server_was_killed() {
     let mut local = LocalUser::new();
-    Page::read("README.md").play_from("dkc playground", &mut local);
+    let mut run = |line: &str| local.run(&Step { prompt: "$ ".into(), line: line.into(), ..Step::default() });
+    run("dkc playground");
+    assert_eq!(run("redis-cli -p 6379 set greeting hello"), "OK\n");
+    // This ends server 1 and the supervisor that would restart it.
+    assert_eq!(run(&format!("cd {DIRECTORY}/data/c0-1/run && kill -9 $(cat dkcd.pid daemon.lock)")), "");
+    assert_eq!(run("redis-cli -p 6379 get greeting"), "\"hello\"\n");
     let terminal = local.prompt.as_mut().expect("the session starts a playground");
     let shown = terminal.run("show instance c0/1", || panic!("nothing is asked"));
     assert!(shown.contains("stopped"), "{shown}");
