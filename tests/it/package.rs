@@ -108,6 +108,41 @@ fn the_notices_match_the_dependencies_of_the_program() {
 }
 
 #[test]
+fn a_release_has_checksums_and_needs_a_clean_tagged_commit() {
+    let folder = tempfile::tempdir().unwrap();
+    commits_in(folder.path().to_str().unwrap(), 1);
+    let after = |change: &str, expected: &str| {
+        let script = format!("set -e; exec 2>&1; {change}; packaging/release v1.2.3");
+        let mut shell = Command::new("sh");
+        let ran = shell.args(["-c", &script]).env("PROJECT", PROJECT).current_dir(&folder).output().unwrap();
+        let output = String::from_utf8_lossy(&ran.stdout);
+        assert!(output.contains(expected), "{change}: {output}");
+        ran.status.success()
+    };
+    let setup = r#"mkdir -p packaging notices target/publish; cp "$PROJECT/packaging/release" packaging
+        echo 'mkdir "$2"; touch "$2/dkc.deb" "$2/dkc.oci.tar"' > packaging/build; chmod +x packaging/build
+        echo target > .gitignore; touch notices/glibc.txt target/publish/dkc-stale.deb
+        echo 'Version 1.2.3 has not been released yet.' > CHANGELOG.md
+        echo 'version = "1.2.2"' > Cargo.toml"#;
+    assert!(!after(setup, "must be v1.2.2"));
+    assert!(!after("sed -i s/1.2.2/1.2.3/ Cargo.toml", "remove that sentence"));
+    assert!(!after("echo > CHANGELOG.md", "does not have the tag"));
+    assert!(!after("git update-ref refs/tags/v1.2.3 HEAD", "uncommitted"));
+    assert!(!after("git add .; git commit --no-verify --message release", "does not have the tag"));
+    assert!(after("git update-ref refs/tags/v1.2.3 HEAD; echo newer > notices/glibc.txt", "SHA256SUMS"));
+    let verify = format!("cd '{}/target/publish'; LC_ALL=C sha256sum -c SHA256SUMS", folder.path().display());
+    assert_eq!(run("sh", &["-c", &verify]), "dkc.deb: OK\ndkc.oci.tar: OK\n");
+}
+
+#[test]
+fn the_workflows_use_the_rust_version_of_the_manifest() {
+    let version = env!("CARGO_PKG_RUST_VERSION");
+    let read = |name: &str| std::fs::read_to_string(format!("{PROJECT}/.github/workflows/{name}")).unwrap();
+    assert!(read("ci.yml").contains(&format!("RUSTUP_TOOLCHAIN: \"{version}\"")));
+    assert!(read("release.yml").contains(&format!("container: rust:{version}-")));
+}
+
+#[test]
 fn the_changelog_has_a_section_for_this_version() {
     let changelog = std::fs::read_to_string(format!("{PROJECT}/CHANGELOG.md")).unwrap();
     assert!(changelog.lines().any(|line| line == concat!("## ", env!("CARGO_PKG_VERSION"))));
