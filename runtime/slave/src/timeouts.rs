@@ -32,6 +32,10 @@ const SHORT_MAX_POLLS: u32 = 3;
 /// The timeout for a connection's TLS handshake and login together. A shorter `client_stall_timeout_ms` or
 /// `SHORT_MAX_POLLS` takes precedence. Counting in ticks adds one to two seconds.
 const LOGIN_WAIT: Duration = Duration::from_secs(10);
+/// Unless memory is short, a login gets one more tick for each group of this many open connections. A process
+/// that opens thousands of connections works on all handshakes in turn, so each takes as long as all of them.
+/// Connections that have logged in count too, or the timeout would shrink for the last ones.
+const CONNECTIONS_PER_LOGIN_TICK: usize = 200;
 
 /// The event that a connection is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -234,10 +238,13 @@ impl Timeouts {
         let is_short = self.memory.is_short();
         let limits = *self.limits.lock();
         let mut connections = self.connections.lock();
+        let extra_login_ticks =
+            if is_short { 0 } else { (connections.len() / CONNECTIONS_PER_LOGIN_TICK) as u32 };
         connections.retain(|(wait_state, task)| {
             let is_open = Arc::strong_count(wait_state) > 1;
             let (waiting, since) = wait_state.get();
-            if is_open && limits.is_over(waiting, now.saturating_sub(since), is_short) {
+            let extra_ticks = if waiting == WaitReason::Login as u8 { extra_login_ticks } else { 0 };
+            if is_open && limits.is_over(waiting, now.saturating_sub(since + extra_ticks), is_short) {
                 add(&self.traffic.counters.timed_out_connections, 1);
                 tracing::debug!(waiting, "client connection timed out");
                 task.abort();
@@ -306,6 +313,25 @@ mod tests {
         check(true, WaitReason::NotWaiting, false, [false, false]).await;
         check(true, WaitReason::Taking, false, [false, true]).await;
         check(false, WaitReason::Request, true, [false, false]).await;
+    }
+
+    #[tokio::test]
+    async fn only_the_login_timeout_grows_with_the_number_of_connections() {
+        let task = tokio::spawn(std::future::pending::<()>());
+        let ticks_until_timeout = |waiting: WaitReason, connections: usize| {
+            let limits = Limits { idle: Duration::from_secs(100), stall: Duration::from_secs(20) };
+            let timeouts = Timeouts::new(limits, Memory::new(1 << 20), Arc::default());
+            let states: Vec<Arc<WaitState>> = (0..connections).map(|_| Arc::default()).collect();
+            states.iter().for_each(|state| timeouts.watch(state.clone(), task.abort_handle()));
+            timeouts.note(&states[0], waiting);
+            (1..100).find(|_| {
+                timeouts.tick();
+                timeouts.traffic.counters.timed_out_connections.load(Ordering::Relaxed) > 0
+            })
+        };
+        assert_eq!(ticks_until_timeout(WaitReason::Login, 199), Some(12));
+        assert_eq!(ticks_until_timeout(WaitReason::Login, 15_000), Some(87));
+        assert_eq!(ticks_until_timeout(WaitReason::Rest, 15_000), Some(22));
     }
 
     #[tokio::test]
