@@ -17,7 +17,7 @@ use dkc_platform::watchdog::Watched;
 use dkc_platform::{accept, unix_socket};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -34,6 +34,8 @@ use crate::timeouts::{WaitReason, WaitState};
 
 /// The most unsent output that the TLS layer buffers, which is one TLS record.
 const TLS_OUTPUT_MAX_BYTES: usize = 16 * 1024;
+/// The most TLS handshakes that begin before the other tasks get to run.
+const HANDSHAKES_PER_TURN: usize = 32;
 /// How long clients may take to read their replies when their pair stops.
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a restart. It is shorter, because all other clients wait meanwhile.
@@ -335,13 +337,25 @@ async fn serve_with_password<P: Protocol>(
     stream.set_nodelay(true)?;
     let limited = |tls: &mut rustls::ServerConnection| tls.set_buffer_limit(Some(TLS_OUTPUT_MAX_BYTES));
     wait_state.set_idle(true);
-    let stream = match wait_state.unless_idle_at_end(pin!(tls.acceptor().accept_with(stream, limited))).await
-    {
+    let handshake = async move {
+        stream.readable().await?;
+        wait_for_handshake_turn().await;
+        tls.acceptor().accept_with(stream, limited).await
+    };
+    let stream = match wait_state.unless_idle_at_end(pin!(handshake)).await {
         Some(stream) => Box::new(stream?),
         None => return Ok(None),
     };
     wait_state.set_idle(false);
     serve_or_refuse(stream, service, Some(admission), wait_state, None).await
+}
+
+/// Keeps a burst of handshakes out of the scheduler's queue, where their cryptography would delay requests
+/// for seconds. A turn never includes a wait for the client, so a silent client delays no other.
+async fn wait_for_handshake_turn() {
+    static TURNS: Semaphore = Semaphore::const_new(HANDSHAKES_PER_TURN);
+    let _turn = TURNS.acquire().await;
+    tokio::task::yield_now().await;
 }
 
 impl Socket {
@@ -400,4 +414,27 @@ const SOCKET_MODE: u32 = 0o666;
 
 fn open_unix(path: &Path) -> io::Result<Socket> {
     Ok(Socket::Unix(unix_socket::bind(path, SOCKET_MODE)?, path.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_overtakes_most_of_a_burst_of_handshakes() {
+        const HANDSHAKES: usize = 32 * HANDSHAKES_PER_TURN;
+        let mut tasks = JoinSet::new();
+        for _ in 0..HANDSHAKES {
+            tasks.spawn(async {
+                wait_for_handshake_turn().await;
+                "handshake"
+            });
+        }
+        tasks.spawn(async {
+            tokio::task::yield_now().await;
+            "request"
+        });
+        let finished = tasks.join_all().await;
+        assert!(finished[..HANDSHAKES / 2].contains(&"request"));
+    }
 }
