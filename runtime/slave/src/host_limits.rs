@@ -45,8 +45,13 @@ impl FileLimit {
 
     /// Returns whether a new connection leaves the reserve free. The kernel assigns the lowest free number,
     /// so this counts all files of the process, and also the connections that still await their refusal.
-    pub fn admits(self, socket: BorrowedFd<'_>) -> bool {
-        socket.as_raw_fd().unsigned_abs() < self.0
+    pub fn admits(&mut self, socket: BorrowedFd<'_>) -> bool {
+        let number = socket.as_raw_fd().unsigned_abs();
+        if number >= self.0 {
+            // An operator may have raised the limit of the running process.
+            *self = FileLimit::of_process();
+        }
+        number < self.0
     }
 }
 
@@ -68,6 +73,15 @@ mod tests {
     fn the_limit_on_open_files_lowers_only_a_connection_limit_that_does_not_fit() {
         for (files, want) in [(200, 75), (1_024, 528), (20_000, 16_000), (u32::MAX, 16_000)] {
             assert_eq!(FileLimit::new(files).fit(16_000), want, "{files} files");
+        }
+    }
+
+    #[test]
+    fn the_limit_is_read_again_only_before_a_refusal() {
+        for (known, want) in [(1, 1), (0, FileLimit::of_process().0)] {
+            let mut limit = FileLimit(known);
+            assert!(limit.admits(io::stdin().as_fd()));
+            assert_eq!(limit.0, want);
         }
     }
 

@@ -125,13 +125,14 @@ impl<P: Protocol> Listener<P> {
             self.service.timeouts.watch(noted, task);
         }
         let mut acceptor = accept::Acceptor::new("client", accept::PAUSE);
+        let mut file_limit = FileLimit::of_process();
         loop {
             tokio::select! {
                 biased;
                 () = until_stopped(&mut stop) => break,
                 Some(_) = connections.join_next() => {}
                 accepted = acceptor.next(|| accept_either(&self.socket, self.second_socket.as_deref())) => {
-                    if !FileLimit::of_process().admits(accepted.socket()) {
+                    if !file_limit.admits(accepted.socket()) {
                         self.refuse_at_once(accepted);
                         continue;
                     }
