@@ -2,6 +2,8 @@
 //! snapshots, supervision, refusals and rolled-back directories.
 
 mod authority;
+#[cfg(not(feature = "simulation"))]
+mod busy_slave;
 mod certificates;
 // Enrolment needs TLS, which the simulated network does not have.
 mod consistent_snapshot;

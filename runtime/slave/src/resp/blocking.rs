@@ -1,6 +1,6 @@
 //! Implements blocking pops and blocking stream reads. A client that finds nothing joins a wait queue on the
 //! leader (`runtime/services/src/wait_queues.rs`). When the leader wakes it, the slave pops with one log
-//! entry.
+//! entry. Of many clients with the same keys, only the earliest stay in that queue (see `waiters.rs`).
 //!
 //! *Invariant:* a stopping pair cancels only the wait in the queue, never a pop.
 
@@ -19,12 +19,15 @@ use tokio::time::Instant;
 
 use super::Resp;
 use super::answer::unpack_reply;
+use super::waiters::Waiter;
 use crate::output::Output;
 use crate::timeouts::WaitState;
 
 /// How often a blocked command checks for an element if the leader refuses to put it in a wait queue, as an
 /// older release without wait queues does.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How often the rights of an ACL user are checked while its client waits without polling the leader.
+const RIGHTS_INTERVAL: Duration = Duration::from_secs(1);
 /// A blocking `XREADGROUP` that would find nothing still gets a log entry if its consumer is new, or was not
 /// seen for this long. That keeps the consumer's idle time low without an entry for each call.
 const CONSUMER_REFRESH_MS: u64 = 10_000;
@@ -114,6 +117,7 @@ impl Resp {
         let rights = |resp: &Resp| resp.user.as_ref().map(|(_, user)| user.rights());
         let (allowed_by, mut is_turn) =
             (rights(self), self.may_have_element(&blocking.operation, &checks).await);
+        let mut waiter: Option<Waiter<'_>> = None;
         loop {
             if is_turn {
                 let outcome = self.write_through(pop.clone()).await;
@@ -129,13 +133,18 @@ impl Resp {
                 self.client.shown.lock().unblock = unblock.take();
                 service.traffic.count_blocked()
             });
+            if waiter.is_none()
+                && let Some(ticket) = ticket
+            {
+                waiter = service.common.waiters.enter(&self.namespace, &checks, (ticket, self.client.id));
+            }
             let wait =
                 Wait { ticket, looks: checks.clone(), left_ms: left.map(|left| left.as_millis() as u64 + 1) };
             wait_state.set_idle(true);
             let woken = tokio::select! {
                 biased;
                 is_error = &mut unblocked => Err(is_error == Ok(true)),
-                wait_reply = self.wait_in_queue(&blocking.operation, wait) => Ok(wait_reply),
+                wait_reply = self.wait_in_queue(&blocking.operation, wait, waiter.as_ref()) => Ok(wait_reply),
             };
             wait_state.set_idle(false);
             match woken {
@@ -153,8 +162,22 @@ impl Resp {
     }
 
     /// Waits in the leader's wait queue for a limited time. Returns the ticket with which the client keeps
-    /// its place in the queue in the next call, and whether to attempt the pop now.
-    async fn wait_in_queue(&self, pop: &Operation, wait: Wait) -> Result<(Option<u64>, bool), RouteError> {
+    /// its place in the queue in the next call, and whether to attempt the pop now. A `waiter` that is not
+    /// at the front waits in the slave instead.
+    async fn wait_in_queue(
+        &self,
+        pop: &Operation,
+        wait: Wait,
+        waiter: Option<&Waiter<'_>>,
+    ) -> Result<(Option<u64>, bool), RouteError> {
+        if let Some(waiter) = waiter
+            && !waiter.is_at_front()
+        {
+            let left = wait.left_ms.map_or(Duration::MAX, Duration::from_millis);
+            let limit = if self.user.is_some() { left.min(RIGHTS_INTERVAL) } else { left };
+            let _ = tokio::time::timeout(limit, waiter.until_at_front()).await;
+            return Ok((wait.ticket, false));
+        }
         let key = Key { namespace: self.namespace.clone(), bytes: pop.key.clone() };
         let inquiry = LeaderQuery { key, question: LeaderQueryKind::Wait(wait) };
         match self.service.router.execute(Command::Read(Read::Channels(Box::new(inquiry)))).await {

@@ -24,6 +24,7 @@ mod tracking;
 mod transaction;
 mod unbatched;
 mod upstream;
+mod waiters;
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -63,6 +64,7 @@ use tracking::broadcast::Broadcasts;
 use transaction::Transaction;
 use transaction::saved::QueuedWords;
 use transaction::watch::Preamble;
+use waiters::Waiters;
 
 use crate::activity::Meter;
 use crate::admission::Admission;
@@ -92,6 +94,7 @@ pub(super) struct SharedState {
     hubs: Hubs,
     broadcasts: Broadcasts,
     clients: Clients,
+    waiters: Waiters,
     users: Settings<User>,
     libraries: Settings<Library>,
     denials: Denials,
