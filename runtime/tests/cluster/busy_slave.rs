@@ -1,6 +1,10 @@
 //! Tests a slave with many clients or many requests against a real server.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
 use dkc_cluster::config::Protocol;
+use dkc_platform::socket_table::{ESTABLISHED, TABLES, address};
 
 use crate::lab::{Lab, Server, wait_for};
 use crate::slave::Application;
@@ -25,4 +29,41 @@ fn blocked_clients_that_wait_in_the_slave_time_out_or_get_their_elements() {
     // The closed connections may still take elements.
     producer.check(&format!("RPUSH q{}\r\n", " j".repeat(150)), ":150\r\n");
     workers.iter_mut().for_each(|worker| worker.check("", "*2\r\n$1\r\nq\r\n$1\r\nj\r\n"));
+}
+
+/// Counts the connections to a server in the kernel's table, because the server's status omits lanes.
+fn connections_to(server: &Server) -> usize {
+    let listen: SocketAddr = server.entry.address.to_string().parse().expect("an IP address");
+    let table = std::fs::read_to_string(TABLES[0]).expect("the socket table");
+    let clients = table.lines().skip(1).filter_map(|line| {
+        let mut columns = line.split_ascii_whitespace().skip(1);
+        let (local, remote, state) = (columns.next()?, columns.next()?, columns.next()?);
+        (state == ESTABLISHED && address(remote) == Some(listen)).then_some(local)
+    });
+    // The kernel may repeat a line if the table changes during the read.
+    clients.collect::<BTreeSet<_>>().len()
+}
+
+#[test]
+fn a_busy_slave_opens_lanes_to_a_server_with_four_workers() {
+    const WORKERS: usize = 4;
+    const WRITES: usize = 1000;
+    let mut lab = Lab::new(1, 1, |_| {});
+    lab.servers[0].start_under(&["env", &format!("DKC_WORKER_THREADS={WORKERS}")]);
+    lab.servers[0].wait_until_responsive();
+    lab.found();
+    let (_slave, listen) = ready_slave(&lab);
+    assert!(connections_to(&lab.servers[0]) < WORKERS, "a quiet slave has no lanes");
+
+    let pipeline = (0..WRITES).map(|key| format!("INCR k{key}\r\n")).collect::<Vec<_>>().concat();
+    let (mut application, mut round) = (Application::connect(&listen), 0);
+    let mut increment_all = || {
+        round += 1;
+        application.check(&pipeline, &format!(":{round}\r\n").repeat(WRITES));
+    };
+    wait_for("a lane for each worker beside the main connection", || {
+        increment_all();
+        connections_to(&lab.servers[0]) > WORKERS
+    });
+    increment_all();
 }
