@@ -69,10 +69,12 @@ impl<P: Protocol> PipelineBatch<P> {
             *positions = positions.start - first..positions.end - first;
         }
         self.lanes.iter_mut().for_each(|lanes| lanes.tablets.clear());
+        self.summary = None;
         Some(PipelineBatch {
             calls: self.calls.split_off(first),
             touched: self.touched.split_off(first),
             roles: self.roles.split_off(first),
+            summary: None,
             answers,
             lanes: self.lanes.clone(),
             ..*self

@@ -17,10 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use dkc_base::ids::TabletId;
-use dkc_kv::{Command, Read, Write};
+use dkc_kv::{Command, Key, Read, Write};
 use dkc_router::{Call, Placement, Router};
 pub(super) use order::SMALL_MAX_BYTES;
-use order::{PredictedKeyState, Role};
+use order::{PredictedKeyState, Role, Summary};
 
 use crate::command_target::fallback_write;
 use crate::protocol::{CommandTarget, Commands, Fetch, Outcome, Part, Protocol, Request};
@@ -30,6 +30,8 @@ pub(super) const BATCH_MAX: usize = 128;
 /// The most requests in a batch. `BATCH_MAX` does not limit the requests that have no command, such as those
 /// that a transaction queues.
 const REQUESTS_MAX: usize = 8 * BATCH_MAX;
+/// In a batch with fewer commands, a search for dependencies is cheaper than a `Summary`.
+const SUMMARY_MIN: usize = 16;
 /// A batch is full once the values of its writes reach this size.
 const WRITES_MAX_BYTES: usize = 8 * 1024 * 1024;
 
@@ -42,6 +44,7 @@ pub(super) struct PipelineBatch<P: Protocol> {
     /// The key of each call, and how to fetch its reply again.
     touched: Vec<CommandTarget>,
     roles: Vec<Role>,
+    summary: Option<Box<Summary>>,
     answers: Vec<PendingRequest<P::Answer>>,
     has_writes: bool,
     /// True while all commands only read, and none is a barrier (see `Protocol::is_barrier`).
@@ -107,6 +110,7 @@ impl<P: Protocol> PipelineBatch<P> {
             calls_max,
             touched: Vec::new(),
             roles: Vec::new(),
+            summary: None,
             answers: Vec::new(),
             has_writes: false,
             has_reads_only: true,
@@ -229,6 +233,9 @@ impl<P: Protocol> PipelineBatch<P> {
         if self.leaves_messages && order::may_publish_at_once(command) {
             return false;
         }
+        if self.calls.len() >= SUMMARY_MIN && self.is_independent(role, key) {
+            return true;
+        }
         let is_before =
             |place: &usize| role.depends_on(key, self.roles[*place], self.touched[*place].key.as_ref());
         let mut before = (0..self.calls.len()).filter(is_before).peekable();
@@ -253,6 +260,15 @@ impl<P: Protocol> PipelineBatch<P> {
         });
         needed.push(tablet);
         can_follow && (lanes.open.contains(&tablet) || lanes.placement.takes_runs(key))
+    }
+
+    /// Updates the summary, and returns true if it rules out a dependency of this command.
+    fn is_independent(&mut self, role: Role, key: Option<&Key>) -> bool {
+        let summary = self.summary.get_or_insert_with(|| Box::new(Summary::with_capacity(BATCH_MAX)));
+        for place in summary.count..self.roles.len() {
+            summary.add(self.roles[place], self.touched[place].key.as_ref());
+        }
+        summary.is_independent(role, key)
     }
 
     /// Returns whether the batch has a lane, that is, dependent commands that it plans to send as a run.

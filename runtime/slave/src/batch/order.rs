@@ -10,9 +10,12 @@
 //!
 //! *Invariant:* a barrier, such as a script or a transaction, keeps its order with every other command.
 
+use std::hash::BuildHasher;
+
 use dkc_cluster::ring::slot_of;
 use dkc_kv::operation::{Act, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct};
 use dkc_kv::{Command, Expiry, Key, Operations, StoreMode, Write, channels};
+use rustc_hash::{FxBuildHasher, FxHashSet};
 
 /// An `mg` or `gat` is put into a run only if its value is expected to be at most this large. For a larger
 /// value, the commands that depend on it are executed separately, after it.
@@ -56,6 +59,43 @@ impl Role {
         let clashes = || (self.is_write() || earlier.is_write()) && key.is_some() && key == earlier_key;
         self.is_barrier || earlier.is_barrier || is_signal || clashes()
     }
+}
+
+/// Summarises the first commands of a batch, to show in constant time that a new one depends on none of them.
+pub(super) struct Summary {
+    /// The number of commands that were added.
+    pub count: usize,
+    /// One role for each combination of `kind` and `is_barrier`.
+    roles: Vec<Role>,
+    key_hashes: FxHashSet<u64>,
+}
+
+impl Summary {
+    pub fn with_capacity(commands: usize) -> Summary {
+        Summary {
+            count: 0,
+            roles: Vec::new(),
+            key_hashes: FxHashSet::with_capacity_and_hasher(commands, FxBuildHasher),
+        }
+    }
+
+    pub fn add(&mut self, role: Role, key: Option<&Key>) {
+        self.count += 1;
+        if !self.roles.iter().any(|known| (known.kind, known.is_barrier) == (role.kind, role.is_barrier)) {
+            self.roles.push(role);
+        }
+        self.key_hashes.extend(key.map(hash_of));
+    }
+
+    /// Returns true if the command certainly depends on no added command.
+    pub fn is_independent(&self, role: Role, key: Option<&Key>) -> bool {
+        !self.roles.iter().any(|earlier| role.depends_on(None, *earlier, None))
+            && key.is_none_or(|key| !self.key_hashes.contains(&hash_of(key)))
+    }
+}
+
+fn hash_of(key: &Key) -> u64 {
+    FxBuildHasher.hash_one(&key.bytes[..])
 }
 
 /// Predicts the state of a key after the batch's earlier writes, to decide whether an `mg` or `gat` of that
@@ -159,4 +199,34 @@ fn is_delete(act: &Act) -> bool {
             | Act::SortedSet(SortedSetAct::Remove { .. })
             | Act::List(ListAct::Remove { .. })
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_summary_misses_no_dependency_and_is_exact_for_a_new_key() {
+        let keys = ["a", "b", "new"].map(|name| Key { namespace: Default::default(), bytes: name.into() });
+        let [a, b, new] = keys.each_ref().map(Some);
+        let kinds = [None, Some(WriteKind::Data), Some(WriteKind::Push), Some(WriteKind::Delete)];
+        let role = |kind, is_barrier| Role { kind, is_barrier, has_sequel: false, probe_max_bytes: None };
+        let roles = kinds.map(|kind| [role(kind, false), role(kind, true)]).concat();
+        for &first in &roles {
+            for &second in &roles {
+                let mut summary = Summary::with_capacity(2);
+                summary.add(first, a);
+                summary.add(second, b);
+                for &last in &roles {
+                    let depends = last.depends_on(new, first, a) || last.depends_on(new, second, b);
+                    let independent = [a, b, new, None].map(|key| summary.is_independent(last, key));
+                    assert_eq!(
+                        independent,
+                        [false, false, !depends, !depends],
+                        "{first:?} {second:?} {last:?}"
+                    );
+                }
+            }
+        }
+    }
 }
