@@ -58,6 +58,9 @@ use crate::state::replicas::Replicas;
 /// server reads no more frames from the connection until a job finishes. Direct writes do not count, because
 /// they wait in their group's queue.
 const PENDING_JOBS_MAX: usize = 8192;
+/// The separate limit on leader queries. A blocked client of a slave can have one open all the time, so they
+/// would otherwise stop that slave's other requests.
+const PENDING_QUERIES_MAX: usize = 32_768;
 /// A ring watch (a long poll for a newer ring map) is answered after this time even if the map has not
 /// changed.
 const RING_WATCH_MAX: Duration = Duration::from_secs(25);
@@ -67,6 +70,18 @@ const GROUP_OPEN_TIMEOUT: Duration = Duration::from_millis(500);
 const OPENING_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 type Work = BoxFuture<'static, ()>;
+
+/// Counts the leader queries among a connection's unfinished jobs. Each of those jobs holds a clone.
+#[derive(Clone, Default)]
+struct QueryCounter(Arc<()>);
+
+impl QueryCounter {
+    /// Returns whether a connection with this total of jobs may read more frames.
+    fn has_room(&self, jobs: usize) -> bool {
+        let queries = Arc::strong_count(&self.0) - 1;
+        queries < PENDING_QUERIES_MAX && jobs < PENDING_JOBS_MAX + queries
+    }
+}
 
 /// The parts of the server that handle the frames of all connections. This struct only refers to them, and
 /// has no state of its own.
@@ -127,13 +142,14 @@ async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
         connection.frames.take_turns(port.large_frames.clone());
     }
     let mut work: FuturesUnordered<Work> = FuturesUnordered::new();
+    let queries = QueryCounter::default();
     let mut ring = port.ring.subscribe();
     let mut held = QueuedFrames::default();
     loop {
         tokio::select! {
             Ok(()) = takes_part.changed(), if !held.is_empty() => {
                 let batch = held.pass(Vec::new(), *takes_part.borrow_and_update());
-                dispatch_frames(&port, &connection, batch, &mut work);
+                dispatch_frames(&port, &connection, batch, &mut work, &queries);
             }
             // Check on every ring change whether the peer has lost its access, because a removed node may
             // keep an idle connection open. If so, close the connection. The peer learns the reason when its
@@ -143,14 +159,14 @@ async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
                     return connection.sender.close(&refusal_words(&refusal));
                 }
             }
-            batch = connection.frames.next_batch(), if work.len() < PENDING_JOBS_MAX => {
+            batch = connection.frames.next_batch(), if queries.has_room(work.len()) => {
                 let Ok(batch) = batch else { return };
                 connection.sender.ready().await;
                 let batch = held.pass(batch, port.rollback_check.takes_part());
                 if held.is_full() {
                     return connection.sender.close("too many messages before this server may take part");
                 }
-                dispatch_frames(&port, &connection, batch, &mut work);
+                dispatch_frames(&port, &connection, batch, &mut work, &queries);
             }
             Some(()) = work.next(), if !work.is_empty() => {}
         }
@@ -179,6 +195,7 @@ fn dispatch_frames(
     connection: &Connection,
     batch: Vec<Frame>,
     work: &mut FuturesUnordered<Work>,
+    queries: &QueryCounter,
 ) {
     let mut reads = Reads::new();
     let mut gets = GetCollector::new(&port.ring, &port.replicas, connection);
@@ -258,7 +275,11 @@ fn dispatch_frames(
         for read in reads.extract_if(.., |read| matches!(read.read, Read::Channels(_))) {
             let group = group.clone();
             let answering = dkc_platform::task::spawn(async move { group.answer_inquiry(read).await });
-            poll_or_queue(work, async move { drop(answering.await) });
+            let counted = queries.clone();
+            poll_or_queue(work, async move {
+                drop(answering.await);
+                drop(counted);
+            });
         }
         poll_or_queue(work, async move { group.read(reads).await });
     }
@@ -396,6 +417,17 @@ async fn handle_peer_control(port: Arc<NodePort>, from: NodeUuid, frame: Frame, 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn leader_queries_and_other_jobs_have_separate_limits() {
+        let has_room = |queries: usize, others: usize| {
+            let counter = QueryCounter::default();
+            let open = vec![counter.clone(); queries];
+            counter.has_room(open.len() + others)
+        };
+        assert!(has_room(15_000, PENDING_JOBS_MAX - 1));
+        assert!(!has_room(15_000, PENDING_JOBS_MAX) && !has_room(PENDING_QUERIES_MAX, 0));
+    }
 
     #[tokio::test]
     async fn a_burst_of_messages_is_queued_immediately_and_in_order() {
