@@ -91,6 +91,17 @@ impl TabletReplicas {
         sources.min_by_key(|no| Some(*no) == self.leader)
     }
 
+    /// Like [`TabletReplicas::source_for`], but skips the replicas that are still catching up.
+    #[doc(hidden)]
+    pub fn complete_source_for(&self, ring: &RingFacts<'_>, target: MemberNo) -> Option<MemberNo> {
+        let mut complete = self.clone();
+        complete.running.retain(|number| {
+            ring.node(*number)
+                .is_some_and(|node| !ring.incomplete_replicas().contains(&(self.tablet, node.node_id)))
+        });
+        complete.source_for(target)
+    }
+
     /// Returns `false` if the replicas differ and this replica is not known to agree with the majority.
     pub fn is_trusted(&self, number: MemberNo) -> bool {
         self.difference.as_ref().is_none_or(|difference| difference.majority.contains(&number))

@@ -309,6 +309,20 @@ impl<'a> RingFacts<'a> {
         &self.incomplete
     }
 
+    /// Describes a member that must catch up before some tablet has a majority of complete replicas. Servers
+    /// that are down do not count, and neither does `leaving`.
+    pub(crate) fn awaited_copy(&self, leaving: Option<NodeId>) -> Option<String> {
+        let awaited = self.view.ring.tablets.iter().find_map(|place| {
+            let up = place.voters.iter().copied().filter(|node| Some(*node) != leaving && self.is_up(*node));
+            let (behind, complete): (Vec<NodeId>, Vec<NodeId>) =
+                up.partition(|node| self.incomplete.contains(&(place.tablet, *node)));
+            behind.first().copied().filter(|_| complete.len() <= place.voters.len() / 2)
+        })?;
+        let number = self.view.ring.node(awaited)?.number;
+        let (_, progress) = self.catching_up().into_iter().find(|(member, _)| *member == number)?;
+        Some(format!("No.{number} {progress}"))
+    }
+
     /// Returns the transfers to incomplete voters.
     fn catch_up_transfers(&self) -> impl Iterator<Item = &Transfer> {
         let transfers = self.statuses.iter().flat_map(|status| &status.transfers);

@@ -96,6 +96,10 @@ pub fn rescue(
     if let Some(missing) = no_majority_reason(&ring, server.node_id) {
         return Err(unsafe_now(missing).into());
     }
+    if let Some(copy) = ring.awaited_copy(Some(server.node_id)) {
+        let advice = Remedy::Repeat.described("wait until it has caught up, then run the command again");
+        return Err(refuse_not_rescuable(cluster, *number, &copy).offer([advice]).into());
+    }
     let address = match resumed.or_else(|| unregistered_address(&ring, inventory.members_of(cluster), server))
     {
         Some(address) => address,

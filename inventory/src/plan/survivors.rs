@@ -154,6 +154,9 @@ struct TabletAvailability {
     could_be: usize,
     /// Whether the meta group has a leader, so that members can be changed.
     has_meta_leader: bool,
+    /// The copy that some tablet needs before it accepts writes. Such a tablet counts as served, because it
+    /// has a leader and needs no recovery.
+    awaited_copy: Option<String>,
 }
 
 impl TabletAvailability {
@@ -173,7 +176,13 @@ impl TabletAvailability {
             let view = |number: &MemberNo| observed.node(&NodeName::Server(name.clone(), *number));
             let members = running.iter().filter_map(view).filter(|view| !view.awaits_ring()).count();
             let (served, could_be) = (all(members), all(members + startable.len()));
-            return TabletAvailability { tablets, served, could_be, has_meta_leader: served > 0 };
+            return TabletAvailability {
+                tablets,
+                served,
+                could_be,
+                has_meta_leader: served > 0,
+                awaited_copy: None,
+            };
         };
         let started: Vec<NodeId> =
             startable.iter().filter_map(|number| Some(ring.node(*number)?.node_id)).collect();
@@ -189,6 +198,7 @@ impl TabletAvailability {
             served: count(&[]),
             could_be: count(&started),
             has_meta_leader: ring.statuses.iter().any(|status| status.meta_leader.is_some()),
+            awaited_copy: ring.awaited_copy(None),
         }
     }
 
@@ -206,7 +216,8 @@ impl TabletAvailability {
         let verb = if running.len() == 1 { "runs" } else { "run" };
         let still_running = format!("{} still {verb}", list_numbers(running));
         if self.served == self.tablets && self.has_meta_leader {
-            let reason = format!("{still_running}, and can serve all data");
+            let when = self.awaited_copy.as_ref().map(|copy| format!(" after a copy ends ({copy})"));
+            let reason = format!("{still_running}, and can serve all data{}", when.unwrap_or_default());
             let next = format!(
                 "status cluster -n {name}; for a server that is lost: replace -n {name} --no NO --address HOST:PORT"
             );

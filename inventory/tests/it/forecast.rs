@@ -14,6 +14,8 @@ use dkc_inventory::plan::{
     self, ClusterAction, Danger, MaintenanceAction, MaintenanceRequest, RestartRequest, StartRequest,
     StopRequest,
 };
+use dkc_inventory::replicas::TabletReplicas;
+use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::status::ClusterReport;
 
 use crate::change_members::Stage;
@@ -37,14 +39,55 @@ fn a_restart_is_refused_while_another_server_is_down() {
     assert_eq!(message, "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1");
 }
 
-#[test]
-fn only_the_server_that_catches_up_may_stop() {
-    let mut stage = Stage::three();
+/// Lets No.0 send tablet 0 to No.2.
+fn with_a_copy(mut stage: Stage) -> Stage {
     let RoleStatus::Server(leader) = &mut view(&mut stage, 0).status.as_mut().unwrap().role else {
         panic!("a server")
     };
     leader.transfers =
         vec![Transfer { tablet: TabletId(0), to: NodeId(3), bytes_sent: 1, bytes_total: 9, bytes_per_s: 1 }];
+    stage
+}
+
+fn rescue(stage: &Stage, number: u32) -> Result<plan::Rescue, plan::PlanRefusals> {
+    let request = plan::RescueRequest {
+        cluster: "c0".parse().unwrap(),
+        number: MemberNo(number),
+        port: None,
+        allow_undamaged: true,
+        holder: "ann@admin1".into(),
+    };
+    plan::rescue(&stage.inventory, &stage.observed, &request)
+}
+
+#[test]
+fn a_rescue_needs_a_majority_of_complete_replicas() {
+    let stage = with_a_copy(Stage::three());
+    let message = refused(rescue(&stage, 1));
+    assert!(message.contains("from the other servers: No.2 is catching up on 1 tablet"), "{message}");
+    assert!(rescue(&stage, 2).is_ok());
+}
+
+#[test]
+fn a_recovery_is_refused_while_a_copy_restores_the_majority() {
+    let (stage, name) = (with_a_copy(Stage::three().with_server_down(1)), "c0".parse().unwrap());
+    let message = refused(plan::survivors(&stage.inventory, &stage.observed, &name, &BTreeSet::new(), true));
+    assert!(message.contains("can serve all data after a copy ends (No.2 is catching up"), "{message}");
+}
+
+#[test]
+fn a_replica_is_rebuilt_from_a_complete_one() {
+    for (stage, source) in [(Stage::three(), 2), (with_a_copy(Stage::three()), 0)] {
+        let ring = RingFacts::of(&stage.inventory, &stage.observed, &"c0".parse().unwrap()).unwrap();
+        let replicas =
+            TabletReplicas { leader: Some(MemberNo(0)), ..TabletReplicas::of(&ring, TabletId(0)).unwrap() };
+        assert_eq!(replicas.complete_source_for(&ring, MemberNo(1)), Some(MemberNo(source)));
+    }
+}
+
+#[test]
+fn only_the_server_that_catches_up_may_stop() {
+    let stage = with_a_copy(Stage::three());
     let stop =
         |number| plan::stop(&stage.inventory, &stage.observed, &stop_request(servers(&[number]), "stop"));
     let want =

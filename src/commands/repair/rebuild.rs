@@ -43,7 +43,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             servers.refusal(format!("No.{target} does not answer or has no replica of tablet {tablet}"))
         );
     }
-    let source = args.from.or_else(|| replicas.source_for(target)).ok_or_else(|| {
+    let source = args.from.or_else(|| replicas.complete_source_for(&ring, target)).ok_or_else(|| {
         servers
             .refusal(format!("no other running replica of tablet {tablet} is known to be right; see --from"))
     })?;
