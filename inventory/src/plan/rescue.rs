@@ -111,7 +111,8 @@ pub fn rescue(
 /// Describes the server's damage, or returns `None` if there is none. A server that is marked as removed
 /// counts as damaged, because an unfinished rescue stopped it.
 fn describe_damage(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<String> {
-    let gone = has_lost_data(inventory, node, view).then(|| "its data is gone".to_owned());
+    let gone =
+        has_lost_data(inventory, node, view).then(|| "its data is gone, or a mount hides it".to_owned());
     let removed = view.is_removed.then(|| "it was removed".to_owned());
     view.damaged.clone().or_else(|| view.put_back.clone()).or(gone).or(removed)
 }

@@ -69,6 +69,13 @@ fn a_rescue_needs_a_majority_of_complete_replicas() {
 }
 
 #[test]
+fn a_rescue_says_that_a_mount_may_hide_the_data() {
+    let mut stage = Stage::three().with_server_down(1);
+    view(&mut stage, 1).identity = None;
+    assert_eq!(rescue(&stage, 1).unwrap().why, "its data is gone, or a mount hides it");
+}
+
+#[test]
 fn a_recovery_is_refused_while_a_copy_restores_the_majority() {
     let (stage, name) = (with_a_copy(Stage::three().with_server_down(1)), "c0".parse().unwrap());
     let message = refused(plan::survivors(&stage.inventory, &stage.observed, &name, &BTreeSet::new(), true));
