@@ -34,12 +34,16 @@ groups:
           summary: "a Raft group of {{ $labels.cluster }} has no leader"
           description: "Its keys can be neither read nor written. See: dkc status cluster --long"
       - alert: DkcReplicasMissing
-        expr: min by (cluster) (dkc_tablets_missing_replicas) > 0 unless on (cluster) dkc_maintenance{server!=""} == 1
+        # Only a tablet's leader knows that a replica is incomplete.
+        expr: >-
+          (min by (cluster) (dkc_tablets_missing_replicas) > 0
+          or max by (cluster) (dkc_tablets_missing_replicas and on (cluster, instance) dkc_raft_is_leader == 1) > 0)
+          unless on (cluster) dkc_maintenance{server!=""} == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} tablets of {{ $labels.cluster }} have too few running replicas"
+          summary: "{{ $value }} tablets of {{ $labels.cluster }} have too few complete, running replicas"
           description: "The cluster tolerates fewer failures than it should. See: dkc status cluster"
       - alert: DkcDiskFilling
         expr: dkc_disk_free_bytes < 0.25 * dkc_disk_size_bytes

@@ -77,3 +77,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="DkcServerDown"}', value: 2 }
           - { labels: '{alertname="DkcSlaveDown"}', value: 2 }
+  # A leader of "bad" knows of an incomplete replica. In "good", only a server that leads nothing misses some.
+  - interval: 5m
+    input_series:
+      - { series: 'dkc_tablets_missing_replicas{cluster="bad",instance="0"}', values: 1+0x3 }
+      - { series: 'dkc_tablets_missing_replicas{cluster="bad",instance="1"}', values: 0+0x3 }
+      - { series: 'dkc_raft_is_leader{cluster="bad",instance="0",group="1"}', values: 1+0x3 }
+      - { series: 'dkc_tablets_missing_replicas{cluster="good",instance="0"}', values: 1+0x3 }
+      - { series: 'dkc_tablets_missing_replicas{cluster="good",instance="1"}', values: 0+0x3 }
+      - { series: 'dkc_raft_is_leader{cluster="good",instance="0",group="1"}', values: 0+0x3 }
+      - { series: 'dkc_raft_is_leader{cluster="good",instance="1",group="1"}', values: 1+0x3 }
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="DkcReplicasMissing",cluster="bad"}', value: 1 }
