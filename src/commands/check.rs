@@ -15,7 +15,7 @@ use dkc_inventory::plan::{self, RepairRequest};
 use self::new_hosts::UnregisteredHosts;
 use super::launch::hosts::{HostsFileArgs, NewHostArgs};
 use super::shared_forms;
-use super::{deploy, repair};
+use super::{deploy, repair, slowed_writes};
 use crate::arguments::{Added, ClusterNameFilter, Noun};
 use crate::authority;
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
@@ -137,7 +137,10 @@ pub async fn run(session: &mut Session, mut args: Args, added: &Added) -> Result
         check::check_selected_clusters(&inventory, &observed, &hosts, &deploy::own_program()?, &is_selected);
     preflight::complete_findings(&session.world, &inventory, &observed, &is_selected, &mut findings).await;
     new.adjust(&mut findings, &observed);
-    for finding in unresolved_names(session, &new, &inventory, &observed).await {
+    let mut servers: Vec<NodeName> = hosts.iter().flat_map(|host| inventory.nodes_on(host)).collect();
+    servers.retain(|node| node.is_server() && is_selected(node.cluster()));
+    let slowed = slowed_writes::findings(&session.world, &inventory, &observed, servers).await;
+    for finding in unresolved_names(session, &new, &inventory, &observed).await.into_iter().chain(slowed) {
         let last = findings.iter().rposition(|other| other.host == finding.host);
         findings.insert(last.map_or(findings.len(), |last| last + 1), finding);
     }

@@ -62,6 +62,7 @@ pub mod set;
 mod shared_forms;
 pub mod show;
 pub mod shrink;
+mod slowed_writes;
 pub mod standby;
 pub mod start;
 pub mod status;

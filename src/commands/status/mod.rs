@@ -7,7 +7,6 @@ mod draw;
 mod drift;
 mod refusals;
 mod since;
-mod slowed_writes;
 mod wait;
 mod workers;
 
@@ -29,6 +28,7 @@ pub use self::clients::connections;
 pub(crate) use self::clients::{client_address, is_host_only};
 use self::workers::NodeWorkers;
 use super::shared_forms;
+use super::slowed_writes;
 use super::top;
 use crate::arguments::{Added, ClusterNameFilter, Noun, OptionalCluster};
 use crate::error::{CommandError, Exit};

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use dkc_base::ids::MemberNo;
+use dkc_base::ids::{HostAddress, MemberNo};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::metrics::{COMPACTION_DEBT, COMPACTION_SLOWING, Metric, TABLETS_SLOWED};
+use dkc_inventory::check::{Finding, Grade};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::status::ClusterReport;
@@ -44,6 +45,34 @@ pub(super) async fn add_problems(
     debts
 }
 
+/// Returns the warnings of `check` for those of `servers` that slow writes.
+pub(super) async fn findings(
+    world: &World,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    servers: Vec<NodeName>,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (node, reply) in ask_running(world, inventory, observed, servers, &ControlRequest::Metrics).await {
+        if let (Some(host), ControlReply::Text(metrics)) = (inventory.host_of(&node), reply) {
+            findings.extend(warnings(&host, &node, &metrics));
+        }
+    }
+    findings
+}
+
+fn warnings(host: &HostAddress, node: &NodeName, metrics: &str) -> Vec<Finding> {
+    let NodeName::Server(_, number) = node else { return Vec::new() };
+    let warning = |problem: HealthProblem| Finding {
+        host: host.clone(),
+        grade: Grade::Warn,
+        topic: "server",
+        what: format!("{node}: {}", problem.what),
+        advice: problem.advice,
+    };
+    problems(*number, metrics).into_iter().map(warning).collect()
+}
+
 fn sample(metrics: &str, metric: &Metric) -> Option<u64> {
     metrics.lines().find_map(|line| line.strip_prefix(metric.name)?.strip_prefix(' ')?.parse().ok())
 }
@@ -73,6 +102,14 @@ fn problems(number: MemberNo, metrics: &str) -> Vec<HealthProblem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn check_warns_of_a_server_that_slows_writes() {
+        let node = NodeName::Server("c0".parse().unwrap(), MemberNo(1));
+        let found = warnings(&"10.0.0.11".parse().unwrap(), &node, "dkc_tablets_slowed 2");
+        let found: Vec<_> = found.iter().map(|finding| (finding.grade, finding.what.as_str())).collect();
+        assert_eq!(found, [(Grade::Warn, "c0-1: slows writes to 2 tablets, so that a replica catches up")]);
+    }
 
     #[test]
     fn a_debt_is_a_problem_only_while_writes_are_slowed() {
