@@ -21,6 +21,8 @@ pub enum Remedy {
     Run(String),
     /// Run the advice itself, with a spare host for its placeholder `HOST:PORT`.
     OnSpareHost,
+    /// Run the command that ends the advice, with `--from` if the failed command named a backup location.
+    InBackupLocation,
 }
 
 /// One line of advice.

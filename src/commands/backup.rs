@@ -37,7 +37,7 @@ use crate::archive::{
     self, ArchiveError, Backup, BackupLocation, Manifest, RecordCounts, Selection, continuous,
 };
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::operation::loss::ShownBackups;
 use crate::session::Session;
 use crate::syntax::{Clues, Context, Implied, Mark, Shape, Syntax};
@@ -196,6 +196,18 @@ impl Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let place = match &args {
+        Args::Create(args) => args.how.to.as_ref(),
+        Args::Show(existing) | Args::Delete(existing) => existing.at.from.as_ref(),
+        Args::Verify(args) => args.existing.at.from.as_ref(),
+        Args::Prune(args) => args.at.from.as_ref(),
+        Args::Follow(_) | Args::List { .. } | Args::Schedule(_) | Args::Key(_) => None,
+    };
+    let from = format_from_option(session, place)?;
+    Box::pin(run_subcommand(session, args)).await.map_err(|error| remedy::with_backup_location(error, &from))
+}
+
+async fn run_subcommand(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
         Args::Create(args) => create::run(session, args).await,
         Args::Follow(args) => follow::run(session, &args).await,

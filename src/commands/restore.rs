@@ -11,13 +11,13 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, RestoreRequest};
 use uuid::Uuid;
 
-use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, real_name};
+use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, format_from_option, real_name};
 use super::launch;
 use super::launch::hosts::{NewHostArgs, server_address, typed_servers};
 use super::register::parse_config;
 use crate::archive::{self, BackupLocation, Selection};
 use crate::arguments::{Added, NamedCluster, NewClusterSettings};
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::moment::{self, Moment};
 use crate::new_hosts::NewHosts;
 use crate::operation::{self, InventoryChanges};
@@ -112,7 +112,14 @@ fn syntax() -> Syntax {
         .idiom("restore CLUSTER --latest", "CLUSTER --backup latest")
 }
 
-pub async fn run(session: &mut Session, mut args: Args, added: &Added) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
+    let from = format_from_option(session, args.from.as_ref())?;
+    Box::pin(find_and_restore(session, args, added))
+        .await
+        .map_err(|error| remedy::with_backup_location(error, &from))
+}
+
+async fn find_and_restore(session: &mut Session, mut args: Args, added: &Added) -> Result<(), CommandError> {
     if args.servers.is_empty() && !session.inventory()?.clusters.contains_key(&args.of.name) {
         // The usual suggestion of a similar name would point at a cluster that is in use.
         let what = format!("restore: cluster {} is not registered", args.of.name);

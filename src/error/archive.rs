@@ -2,7 +2,7 @@
 
 use dkc_archive::ArchiveError;
 
-use super::{CommandError, codes};
+use super::{CommandError, codes, remedy};
 
 impl From<ArchiveError> for CommandError {
     fn from(error: ArchiveError) -> CommandError {
@@ -15,8 +15,9 @@ impl From<ArchiveError> for CommandError {
             ArchiveError::Locked { .. } | ArchiveError::WrongKey { .. } => &codes::BACKUP_LOCKED,
             ArchiveError::BadKeys { .. } => &codes::FILE_UNREADABLE,
         };
+        let list = remedy::in_backup_location("backup list");
         let next = match &error {
-            ArchiveError::NoBackup { .. } => "backup list",
+            ArchiveError::NoBackup { .. } => list.as_str(),
             ArchiveError::Exists { .. } => "choose another name: --backup NAME",
             ArchiveError::Needed { .. } => "delete those first, or let backup prune choose",
             ArchiveError::NoAccess { .. } => "help backup create     (lists the settings for buckets)",

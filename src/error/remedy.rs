@@ -79,6 +79,22 @@ pub fn on_spare_host(command: impl Into<String>) -> String {
     declare([Remedy::OnSpareHost.described(command)])
 }
 
+/// Declares [`Remedy::InBackupLocation`].
+pub(crate) fn in_backup_location(text: impl Into<String>) -> String {
+    declare([Remedy::InBackupLocation.described(text)])
+}
+
+/// Applies [`Remedy::InBackupLocation`]. `option` is empty, or has the form ` --from PLACE`. The command must
+/// supply it, because the option for the location has several names.
+pub(crate) fn with_backup_location(mut error: CommandError, option: &str) -> CommandError {
+    let complete = |text: &str| match of(text) {
+        Some(Remedy::InBackupLocation) => format!("{text}{option}"),
+        _ => text.to_owned(),
+    };
+    error.next = error.next.take().map(|advice| advice.lines().map(complete).collect::<Vec<_>>().join("\n"));
+    error
+}
+
 /// Offers the known names that resemble an unknown one, and the command that lists them all.
 pub fn similar_names(word: &str, known: impl IntoIterator<Item = String>, noun: &str) -> String {
     declare(unknown_name_advice(word, known, noun))

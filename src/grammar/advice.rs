@@ -41,6 +41,7 @@ pub fn complete_advice(mut error: CommandError, line: &[String], context: &Conte
             Some(Remedy::OnSpareHost) => {
                 vec![spare_host(context).map_or(text.clone(), |host| text.replacen("HOST:PORT", &host, 1))]
             }
+            Some(Remedy::InBackupLocation) => vec![text.clone()],
             _ => Vec::new(),
         };
         if commands.is_empty() {
@@ -123,7 +124,7 @@ fn apply(remedy: &Remedy, line: &[String], context: &Context) -> Option<String> 
         Remedy::Omit(flag) => changed.retain(|word| word != flag),
         Remedy::Run(command) => return is_command(command, context).then(|| command.clone()),
         // These replace their advice.
-        Remedy::Replace(..) | Remedy::OnSpareHost => return None,
+        Remedy::Replace(..) | Remedy::OnSpareHost | Remedy::InBackupLocation => return None,
     }
     changed.extend_from_slice(rest);
     parse_line(&changed).is_ok().then(|| join_words(&changed))

@@ -20,6 +20,7 @@ use crate::edit::counted;
 use crate::error_ids;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
+use crate::remedy::Remedy;
 use crate::ring_facts::RingFacts;
 
 const NOT_ATOMIC_IMPACT: &str = "applications see the keys change one by one";
@@ -286,8 +287,10 @@ pub(super) fn present_records(facts: &RingFacts<'_>) -> u64 {
 /// The cluster may be in use, so the advice never suggests removing its records.
 fn refuse_not_empty(cluster: &ClusterName, present: u64) -> Refusal {
     let present = counted(present, "record");
-    Refusal::new(error_ids::NOT_EMPTY, format!("{cluster} is not empty: it has {present}")).advise([
+    let advice: [String; 2] = [
         "restore into a new cluster: launch cluster --backup BACKUP, or restore -n NEW --backup BACKUP HOST:PORT…".into(),
         format!("to bring keys back into {cluster}: restore -n {cluster} --into-live --backup BACKUP"),
-    ])
+    ];
+    Refusal::new(error_ids::NOT_EMPTY, format!("{cluster} is not empty: it has {present}"))
+        .offer(advice.map(|text| Remedy::InBackupLocation.described(text)))
 }

@@ -45,7 +45,9 @@ impl<'a> Source<'a> {
     /// Opens the backup and runs the checks that need no records: the namespace must exist and the key must
     /// fit.
     pub fn open(self, session: &Session) -> Result<OpenedBackup<'a>, CommandError> {
-        let mut backup = open(session, self.backup, self.from)?;
+        let from = super::format_from_option(session, self.from)?;
+        let mut backup = open(session, self.backup, self.from)
+            .map_err(|error| remedy::with_backup_location(error, &from))?;
         let namespaces = backup.manifest.namespaces();
         if let Some(namespace) = self.selection.namespace.filter(|wanted| !namespaces.contains(wanted)) {
             let has: Vec<String> = namespaces.iter().map(Namespace::to_string).collect();

@@ -7,7 +7,7 @@ use dkc_inventory::model::Inventory;
 
 use crate::archive::Manifest;
 use crate::archive::owners::{Owner, Owners, SHORT_ID_DIGITS};
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 
 pub enum Scope<'a> {
     /// The latest histories of these clusters. Other backups with the name `only` are shown, and stay.
@@ -56,7 +56,8 @@ impl<'a> Scope<'a> {
             Some(_) => format!("backup prune: the ids of several clusters begin with {digits}"),
             None => format!("backup prune: no backup in this place has the cluster id {digits}"),
         };
-        Err(CommandError::unchanged(&codes::UNKNOWN_NAME, message).next("backup list -o yaml"))
+        Err(CommandError::unchanged(&codes::UNKNOWN_NAME, message)
+            .next(remedy::in_backup_location("backup list -o yaml")))
     }
 
     pub fn may_delete(&self, owner: Owner) -> bool {

@@ -9,7 +9,7 @@ use dkc_cluster::feed::HoleCause;
 
 use crate::archive::continuous::{MARKER_REACH_MS, Run, has_moment, restore_window};
 use crate::commands::backup::windows;
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, codes, remedy};
 use crate::moment::{self, Moment};
 
 /// The cluster that the operator means by a name.
@@ -85,7 +85,7 @@ pub fn run<'r>(
     });
     Err(error.next(match all.iter().map(|(_, window)| window.to_ms).rfind(|to_ms| *to_ms < at_ms) {
         Some(before_ms) => format!("the last moment before it: --at {}", moment::text(before_ms)),
-        None => "choose a later moment, or an earlier backup: backup list".into(),
+        None => remedy::in_backup_location("choose a later moment, or an earlier backup: backup list"),
     }))
 }
 
