@@ -3,13 +3,14 @@
 
 mod zone;
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use chrono::{
     DateTime, Datelike, Days, Local, LocalResult, Month, NaiveDate, NaiveDateTime, NaiveTime, Offset,
     TimeZone, Weekday,
 };
 use dkc_base::text::join;
+use dkc_inventory::calendar::{self, RFC3339_MAX_MS};
 
 const FORMS: &str = "expected a time such as '10 minutes ago', 14:30, 'yesterday 2:30pm', '2026-12-24 14:30:05', \
                      2026-12-24T13:30:05Z or latest";
@@ -18,9 +19,6 @@ const FORMS: &str = "expected a time such as '10 minutes ago', 14:30, 'yesterday
 const SECONDS_DIGITS: usize = 10;
 /// The start of a line in Redis's log, after the process id. The letter is the role of the process.
 const REDIS_ROLES: [&str; 4] = [":m", ":s", ":c", ":x"];
-
-/// The end of the year 9999, which is the last moment that RFC 3339 can express.
-const RFC3339_MAX_MS: u64 = 253_402_300_799_999;
 
 /// The value of `restore --at`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +35,7 @@ pub fn parse(text: &str) -> Result<Moment, String> {
 
 /// Formats a moment in UTC with milliseconds. [`parse`] accepts the result.
 pub fn text(ms: u64) -> String {
-    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms)).to_string()
+    calendar::to_the_millisecond(ms)
 }
 
 /// Like [`text`], and adds the local time if it differs.

@@ -59,6 +59,7 @@
 #![warn(missing_docs)]
 
 pub mod autoscale;
+pub mod calendar;
 mod certificate_expiry;
 pub mod certificates;
 pub mod check;

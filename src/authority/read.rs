@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
+use chrono::{DateTime, Utc};
 use dkc_cluster::certificate;
 use dkc_cluster::certificate::CertificateRole;
 use dkc_inventory::observed::CertificateView;
 use dkc_net::identity::{addresses, uris};
 use sha2::{Digest, Sha256};
-use time::OffsetDateTime;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::pem::Pem;
 use x509_parser::prelude::X509Certificate;
@@ -46,7 +46,7 @@ pub fn days_left(pem: &str) -> Option<i64> {
 
 /// Returns the whole days until a time that is given in seconds since the Unix epoch.
 pub fn days_until(end_s: i64) -> Option<i64> {
-    Some((OffsetDateTime::from_unix_timestamp(end_s).ok()? - OffsetDateTime::now_utc()).whole_days())
+    Some((DateTime::from_timestamp(end_s, 0)? - Utc::now()).num_days())
 }
 
 /// Summarises a node's certificate chain: its leaf, and the server's issuer if one signed the leaf.

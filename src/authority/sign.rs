@@ -1,5 +1,6 @@
 //! Signs the leaf of a node and the issuer of a server.
 
+use chrono::Utc;
 use dkc_base::ids::{ClusterId, HostAddress, Namespace, NodeUuid};
 use dkc_cluster::certificate;
 use dkc_cluster::certificate::{CertificateRole, ISSUER_DAYS, LEAF_DAYS, Validity};
@@ -7,7 +8,6 @@ use dkc_net::certificates::params::{add_uris, leaf_params, params};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
-use time::OffsetDateTime;
 use uuid::Uuid;
 
 use super::{Authority, AuthorityError};
@@ -93,6 +93,6 @@ impl Authority {
 
 /// Returns a validity period of `days` days from now, which ends at `until_s` at the latest.
 pub(super) fn validity(days: i64, until_s: i64) -> Validity {
-    let full_validity = Validity::days(OffsetDateTime::now_utc().unix_timestamp(), days);
+    let full_validity = Validity::days(Utc::now().timestamp(), days);
     Validity { until_s: full_validity.until_s.min(until_s), ..full_validity }
 }

@@ -19,10 +19,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_inventory::calendar;
 use dkc_kv::VALUE_MAX_BYTES_DEFAULT;
 use serde::Serialize;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use self::create::CreateArgs;
 use self::follow::FollowArgs;
@@ -284,8 +283,7 @@ fn describe(manifest: &Manifest) -> String {
 }
 
 pub fn time_of(ms: u64) -> String {
-    let time = OffsetDateTime::from_unix_timestamp((ms / 1000) as i64).ok();
-    time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
+    if ms <= calendar::RFC3339_MAX_MS { calendar::to_the_second(ms) } else { String::new() }
 }
 
 /// One line of `backup list`.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dkc_inventory::calendar;
 use serde::Serialize;
 
 use crate::error::CommandError;
@@ -75,8 +76,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     events.sort_by_key(|(event, _)| event.at_s);
     let older = events.len().saturating_sub(args.last);
     let shown = events.into_iter().skip(older).map(|(event, cluster)| {
-        let at = std::time::UNIX_EPOCH + Duration::from_secs(event.at_s);
-        let time = humantime::format_rfc3339_seconds(at).to_string();
+        let time = calendar::to_the_second(event.at_s.saturating_mul(1000));
         Event { time, cluster: cluster.to_string(), what: event.what }
     });
     session.show(Format::Table, &Listing::of(&["time", "cluster", "what"], shown));

@@ -110,7 +110,7 @@ fn show_authority(session: &Session, cluster_args: &OptionalCluster) -> Result<(
 async fn show(session: &mut Session, cluster_args: &OptionalCluster) -> Result<(), CommandError> {
     let (cluster, inventory, observed) = observe_cluster(session, cluster_args, "tls").await?;
     let authority = authority::certificate(&session.store.authority_dir(), &cluster)?;
-    let now_s = time::OffsetDateTime::now_utc().unix_timestamp();
+    let now_s = chrono::Utc::now().timestamp();
     let rows = certificates::rows(&inventory, &observed, &cluster, authority.as_ref(), now_s);
     let mut listing =
         Listing::new(&["holder", "role", "from", "until", "days left", "issuer", "fingerprint", "notice"]);
@@ -123,8 +123,8 @@ async fn show(session: &mut Session, cluster_args: &OptionalCluster) -> Result<(
 
 fn add_row(listing: &mut Listing, row: &CertificateRow) {
     let day = |at_s: Option<i64>| {
-        let at = at_s.and_then(|at_s| time::OffsetDateTime::from_unix_timestamp(at_s).ok());
-        at.map(|at| at.date().to_string()).unwrap_or_default()
+        let at = at_s.and_then(|at_s| chrono::DateTime::from_timestamp(at_s, 0));
+        at.map(|at| at.date_naive().to_string()).unwrap_or_default()
     };
     let fingerprint: String = row.fingerprint.iter().flat_map(|hex| hex.chars().take(16)).collect();
     listing

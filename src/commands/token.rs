@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use chrono::Utc;
 use dkc_base::ids::{ClusterId, ClusterName, Namespace};
 use dkc_cluster::certificate::abbreviated;
 use dkc_cluster::config::DATABASES;
@@ -20,7 +21,6 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, IssueTokenRequest, RevokeTokenRequest};
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
-use time::OffsetDateTime;
 
 use super::backup::time_of;
 use crate::arguments::{OptionalCluster, parse_duration};
@@ -307,7 +307,7 @@ async fn list(session: &mut Session, cluster_args: &OptionalCluster) -> Result<(
 }
 
 fn now_ms() -> u64 {
-    u64::try_from(OffsetDateTime::now_utc().unix_timestamp_nanos() / 1_000_000).unwrap_or(0)
+    u64::try_from(Utc::now().timestamp_millis()).unwrap_or(0)
 }
 
 /// Returns why the token is no longer valid, or `None` while it is. The expiry time is also checked here,

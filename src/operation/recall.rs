@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use chrono::Utc;
 use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{ControlReply, ControlRequest, PastEvent};
+use dkc_inventory::calendar;
 use dkc_inventory::live::ClusterHistory;
 use dkc_inventory::model::{Inventory, NodeName};
 use futures::StreamExt;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::observe::{WIDTH, home_of};
 use crate::session::Session;
@@ -22,7 +22,7 @@ pub async fn recall(
     since: Duration,
     steps: u64,
 ) -> ClusterHistory {
-    let now_s = OffsetDateTime::now_utc().unix_timestamp().unsigned_abs();
+    let now_s = Utc::now().timestamp().unsigned_abs();
     let mut past = ClusterHistory::new(name.to_string(), now_s, since.as_secs(), steps);
     match session.store.audit() {
         Ok(log) => {
@@ -65,6 +65,6 @@ fn cluster_event_from_audit(
     if is_other || touches_keys {
         return None;
     }
-    let at_s = OffsetDateTime::parse(&entry.time, &Rfc3339).ok()?.unix_timestamp().unsigned_abs();
+    let at_s = calendar::parse(&entry.time)?.timestamp().unsigned_abs();
     Some(PastEvent { at_s, what: format!("{}: {}: {}", entry.who, entry.command, entry.result) })
 }

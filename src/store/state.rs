@@ -3,11 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
+use chrono::{SecondsFormat, Utc};
 use directories::ProjectDirs;
 use dkc_platform::names;
 pub(super) use dkc_platform::names::user_name;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 /// Returns one of the user's directories for dkc. `below_home` is the fallback path, relative to the home
 /// directory, for a user whose home only an NSS module can resolve.
@@ -41,6 +40,5 @@ pub fn holder() -> String {
 
 /// Returns the current UTC time in RFC 3339 format, to the second.
 pub fn now_text() -> String {
-    let now = OffsetDateTime::now_utc();
-    now.replace_nanosecond(0).unwrap_or(now).format(&Rfc3339).unwrap_or_default()
+    Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true)
 }

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 
 use dkc_cluster::control::{HEAT_RANGES, Sample};
 use dkc_cluster::ring::SLOTS;
+use dkc_inventory::calendar;
 use dkc_inventory::live::ClusterHistory;
-use time::OffsetDateTime;
-use time::macros::format_description;
 
 use super::in_one_line;
 use super::numbers::{self, bytes, duration, latency, rate};
@@ -39,9 +38,8 @@ fn format_count(count: u64) -> String {
 }
 
 fn format_clock_time(at_s: u64) -> String {
-    let at = OffsetDateTime::from_unix_timestamp(at_s.cast_signed()).ok();
-    at.and_then(|at| at.format(format_description!("[month]-[day] [hour]:[minute]:[second]")).ok())
-        .unwrap_or_default()
+    let at = calendar::utc(at_s.saturating_mul(1000));
+    at.map(|at| at.format("%m-%d %H:%M:%S").to_string()).unwrap_or_default()
 }
 
 fn level_symbol(signs: &[char], value: u64, most: u64) -> char {

@@ -323,9 +323,7 @@ fn forced_impact(cluster: &ClusterName, status: &StandbyStatus) -> Vec<String> {
     }
     lines.push(match status.moment_ms.zip(status.lag_ms) {
         Some((moment_ms, lag_ms)) => {
-            let moment = humantime::format_rfc3339_seconds(
-                std::time::UNIX_EPOCH + std::time::Duration::from_millis(moment_ms),
-            );
+            let moment = crate::calendar::to_the_second(moment_ms);
             format!("writes that {partner} accepted after {moment}, {} s ago, will be missing", lag_ms / 1000)
         }
         None => format!("writes that {partner} accepted since {cluster} was fenced will be missing"),

@@ -2,24 +2,15 @@
 //!
 //! *Invariant:* a moment is called restorable only if the follower has checked its files.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use dkc_cluster::feed::{BackupCheck, ConsumerKind, ConsumerStatus, LAG_WARNING_MS, RestoreWindow};
 
+use crate::calendar::to_the_millisecond;
 use crate::duration::duration;
 use crate::edit::counted;
-
-/// The end of the year 9999, which is the last moment that RFC 3339 can express.
-const TIME_MAX_MS: u64 = 253_402_300_799_999;
 
 /// Describes a lag. `None` stands for a follower without a complete copy.
 pub(super) fn lag_text(lag_ms: Option<u64>) -> String {
     lag_ms.map_or("still copying".into(), |ms| format!("{} s behind", ms.div_ceil(1000)))
-}
-
-/// Formats a time in the form that `restore --at` accepts.
-fn time_text(ms: u64) -> String {
-    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MAX_MS))).to_string()
 }
 
 pub(super) fn describe(consumer: &ConsumerStatus) -> String {
@@ -34,9 +25,11 @@ pub(super) fn describe(consumer: &ConsumerStatus) -> String {
         None if problem.is_none() => vec![format!("{name} is {}", lag_text(None))],
         None => vec![format!("{name} has no moment that is known to be restorable")],
     };
-    parts.extend(lost_ms.map(|ms| format!("files were found missing or damaged at {}", time_text(ms))));
+    parts.extend(
+        lost_ms.map(|ms| format!("files were found missing or damaged at {}", to_the_millisecond(ms))),
+    );
     if consumer.silent_ms > LAG_WARNING_MS {
-        parts.push(format!("not checked since {}", time_text(*checked_ms)));
+        parts.push(format!("not checked since {}", to_the_millisecond(*checked_ms)));
     }
     parts.join(", ")
 }
@@ -70,7 +63,11 @@ fn hole_count(window: &RestoreWindow) -> u64 {
 }
 
 fn window_text(window: &RestoreWindow) -> String {
-    let full_text = format!("restorable from {} to {}", time_text(window.from_ms), time_text(window.to_ms));
+    let full_text = format!(
+        "restorable from {} to {}",
+        to_the_millisecond(window.from_ms),
+        to_the_millisecond(window.to_ms)
+    );
     let Some(last) = window.holes.last() else { return full_text };
     let holes = match hole_count(window) {
         1 => "a hole".into(),
@@ -78,8 +75,8 @@ fn window_text(window: &RestoreWindow) -> String {
     };
     format!(
         "{full_text} with {holes} from {} to {} ({})",
-        time_text(last.from_ms),
-        time_text(last.to_ms),
+        to_the_millisecond(last.from_ms),
+        to_the_millisecond(last.to_ms),
         last.cause
     )
 }

@@ -6,9 +6,9 @@
 //! *Invariant:* every backup that a kept backup depends on is kept too.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 
-use time::OffsetDateTime;
+use chrono::{DateTime, Datelike, Timelike, Utc};
+use dkc_inventory::calendar;
 
 /// The number of backups that each rule keeps. 0 disables a rule.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -125,23 +125,20 @@ fn periods(rules: &Rules) -> [(&'static str, usize, Period); 4] {
         ("hourly", rules.hourly, |ms| format!("{}T{:02}", day(ms), time_of(ms).hour())),
         ("daily", rules.daily, day),
         ("weekly", rules.weekly, |ms| {
-            let (year, week, _) = time_of(ms).to_iso_week_date();
-            format!("{year}-W{week:02}")
+            let week = time_of(ms).iso_week();
+            format!("{}-W{:02}", week.year(), week.week())
         }),
         ("monthly", rules.monthly, |ms| day(ms)[..7].to_owned()),
     ]
 }
 
 fn day(ms: u64) -> String {
-    let time = time_of(ms);
-    let mut day = String::new();
-    let _ = write!(day, "{:04}-{:02}-{:02}", time.year(), u8::from(time.month()), time.day());
-    day
+    time_of(ms).date_naive().to_string()
 }
 
 /// Converts Unix milliseconds to a date. A time that is out of range becomes the Unix epoch.
-fn time_of(ms: u64) -> OffsetDateTime {
-    OffsetDateTime::from_unix_timestamp((ms / 1000) as i64).unwrap_or(OffsetDateTime::UNIX_EPOCH)
+fn time_of(ms: u64) -> DateTime<Utc> {
+    calendar::utc(ms).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -4,10 +4,9 @@ mod retry;
 
 use std::path::PathBuf;
 
+use chrono::Utc;
 use dkc_base::ids::ClusterName;
 use dkc_inventory::plan::{self, BackupRequest};
-use time::OffsetDateTime;
-use time::macros::format_description;
 
 use self::retry::RetryArgs;
 use super::{
@@ -260,9 +259,7 @@ fn default_name_in(
 }
 
 pub fn default_name(cluster: &ClusterName) -> Result<String, CommandError> {
-    let format = format_description!("[year][month][day]T[hour][minute][second]Z");
-    let now =
-        OffsetDateTime::now_utc().format(format).map_err(|error| CommandError::bug(error.to_string()))?;
+    let now = Utc::now().format("%Y%m%dT%H%M%SZ");
     archive::check_name(&format!("{cluster}-{now}"))
         .map_err(|reason| CommandError::usage(reason).next("add --backup NAME"))
 }

@@ -4,9 +4,10 @@
 //! *Invariant:* a value and its history change in one log entry, so the history misses no value that `data
 //! set --history` replaced. Writes by other clients do not update the history.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
+use dkc_inventory::calendar;
 use dkc_kv::change::Kind;
 use dkc_kv::{Fault, Record, Value};
 
@@ -94,10 +95,8 @@ async fn count_elements(server: &mut Server, verb: &str, name: Option<Bytes>) ->
 
 /// Formats Unix milliseconds as RFC 3339, in UTC.
 fn time_of(ms: u64) -> String {
-    let time = SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
-    // RFC 3339 cannot represent a time after the year 9999.
-    let last = SystemTime::UNIX_EPOCH + Duration::from_secs(253_402_300_799);
-    humantime::format_rfc3339_millis(time.unwrap_or(last).min(last)).to_string()
+    // A time after the year 9999 is shown as its last whole second.
+    calendar::to_the_millisecond(ms.min(calendar::RFC3339_MAX_MS - 999))
 }
 
 /// Runs `data set --history`. Pushes the replaced value onto the history, and trims the history to the latest

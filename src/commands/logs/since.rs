@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use dkc_inventory::calendar;
+
 use crate::arguments::parse_duration;
 use crate::moment::{self, Moment};
 
@@ -33,7 +35,8 @@ impl Since {
     /// A line without a time, such as a part of a backtrace, belongs to the line before it.
     pub fn admits(&mut self, line: &str) -> bool {
         let first = line.strip_prefix(JSON_TIME).unwrap_or(line).split([' ', '"']).next().unwrap_or_default();
-        self.start.take_if(|start| humantime::parse_rfc3339(first).is_ok_and(|time| time >= *start));
+        self.start
+            .take_if(|start| calendar::parse(first).is_some_and(|time| SystemTime::from(time) >= *start));
         self.start.is_none()
     }
 }

@@ -8,12 +8,11 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant, SystemTime};
 
+use dkc_inventory::calendar;
 use dkc_platform::retry::Retry;
 use parking_lot::Mutex;
 use rusty_s3::Credentials;
 use serde_json::Value;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -119,12 +118,13 @@ fn parse(output: &[u8], now: SystemTime) -> Result<(Credentials, SystemTime), St
         None => Credentials::new(key, secret),
     };
     let Some(expiration) = text("Expiration") else { return Ok((credentials, now + DEFAULT_TTL)) };
-    let expires_at = OffsetDateTime::parse(expiration, &Rfc3339)
-        .map_err(|_| "printed an Expiration that is not a time such as 2030-01-31T12:00:00Z")?;
+    let expires_at = calendar::parse(expiration)
+        .map(SystemTime::from)
+        .ok_or("printed an Expiration that is not a time such as 2030-01-31T12:00:00Z")?;
     if expires_at <= now {
         return Err(format!("printed keys that expired at {expiration}"));
     }
-    Ok((credentials, expires_at.into()))
+    Ok((credentials, expires_at))
 }
 
 #[cfg(test)]
