@@ -235,11 +235,11 @@ fn exit_cause(message: &str, node: &NodeName) -> String {
     let daemon_error =
         daemon_error.or_else(|| message.split_once("exit-code: ").map(|(_, daemon_error)| daemon_error));
     let Some(daemon_error) = daemon_error else { return without_log_line(message).to_owned() };
-    // systemd's message has the daemon's text in parentheses. Remove the closing one.
+    // These two messages have the daemon's text in parentheses.
     let daemon_error = if message.starts_with("systemd") {
         daemon_error.strip_suffix(')').unwrap_or(daemon_error)
     } else {
-        daemon_error
+        daemon_error.rsplit_once("), restarted ").map_or(daemon_error, |(text, _)| text)
     };
     let directory = format!("/{node}/");
     let text = daemon_error.split(' ').map(|word| word.split_once(&directory).map_or(word, |(_, file)| file));
@@ -323,6 +323,7 @@ mod tests {
             "node.yaml:2:10: version: invalid",
         );
         check("systemd gave up (exit-code: node.yaml:3:1: too small (0))", "node.yaml:3:1: too small (0)");
+        check("it keeps crashing (exit status: 74: dkcd: disk full), restarted 5 times", "disk full");
         check("systemd gave up (exit-code)", "systemd gave up (exit-code)");
         check(
             "it keeps crashing (signal: 9 (SIGKILL)), restarted 2 times",
