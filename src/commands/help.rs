@@ -8,8 +8,8 @@ use dkc_cluster::config::Parameter;
 pub use self::search::{best_matches, is_declared, is_mentioned};
 use crate::error::{CommandError, Exit, codes, remedy};
 use crate::session::Session;
-use crate::spellings::has;
-use crate::syntax::{Mark, Syntax};
+use crate::spellings::{self, has};
+use crate::syntax::{Form, Mark, Syntax, commands_below};
 
 /// List commands by task, show help for one, or search all help
 #[derive(Debug, clap::Args)]
@@ -172,6 +172,10 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
     }
     page.build();
     let root = page.clone();
+    if let Some((_, command)) = command_of_phrase(&root, &args.topic) {
+        session.ui.data(&command.clone().render_long_help().to_string());
+        return Ok(());
+    }
     let mut shown = None;
     for (at, word) in args.topic.iter().enumerate() {
         match page.find_subcommand(word).cloned() {
@@ -211,6 +215,19 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
     }
     session.ui.data(&shown.unwrap_or_else(|| page.render_long_help().to_string()));
     Ok(())
+}
+
+/// Returns the command that a short form such as `add pair` stands for, with its full name.
+fn command_of_phrase<'c>(root: &'c clap::Command, topic: &[String]) -> Option<(String, &'c clap::Command)> {
+    let [verb, noun] = topic else { return None };
+    // A predecessor's command of two words, such as `add parameter`, keeps its own advice.
+    let is_legacy = crate::legacy_commands::advice(topic) != crate::legacy_commands::advice(&topic[..1]);
+    if is_legacy || root.find_subcommand(verb).is_some() {
+        return None;
+    }
+    let noun = spellings::noun(noun)?;
+    let fits = |form: &Form| form.noun == Some(noun) && has(form.verbs, verb);
+    commands_below(root).into_iter().find(|(_, command)| Syntax::of(command).forms.iter().any(fits))
 }
 
 /// Returns the help for a parameter, as in `help log_level`.
@@ -364,6 +381,18 @@ mod tests {
             .collect();
         assert_eq!(shown, defined);
         assert!(TASKS.iter().all(|(_, verbs)| verbs.len() <= 10));
+    }
+
+    #[test]
+    fn a_short_form_gets_the_page_of_its_command() {
+        let mut root = crate::cli::line();
+        root.build();
+        let name = |topic: &str| command_of_phrase(&root, &shlex::split(topic).unwrap()).map(|found| found.0);
+        assert_eq!(name("add pair").as_deref(), Some("register pair"));
+        assert_eq!(name("remove server").as_deref(), Some("shrink"));
+        for topic in ["add", "add parameter", "register pair"] {
+            assert_eq!(name(topic), None, "{topic}");
+        }
     }
 
     /// Strips the output redirection from an example.
