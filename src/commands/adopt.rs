@@ -16,7 +16,7 @@ use crate::error::{CommandError, codes};
 use crate::observe::{self, Scope};
 use crate::operation;
 use crate::session::Session;
-use crate::syntax::{Shape, Syntax};
+use crate::syntax::{Context, Outline, Shape, Syntax};
 
 /// Take a slave that joined with a token into the inventory
 ///
@@ -26,7 +26,7 @@ use crate::syntax::{Shape, Syntax};
 #[command(add = Syntax::new().by_default("slave"))]
 pub enum Args {
     /// Take in a slave by its id, as status shows it
-    #[command(add = Syntax::new().main("host", Shape::Any))]
+    #[command(add = Syntax::new().main("host", Shape::Any).prepare(with_joined_id))]
     Slave {
         #[command(flatten)]
         of: OptionalCluster,
@@ -40,6 +40,20 @@ pub enum Args {
         #[arg(long, value_name = "DIR")]
         dir: Option<String>,
     },
+}
+
+/// Takes the number of a joined slave for `--id`. A cluster or a host in the line would otherwise stand for
+/// the registered slaves that it has.
+fn with_joined_id(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    let is_joined = |word: &String| {
+        word.parse::<SlaveId>().is_ok_and(|id| id >= dkc_cluster::meta::ENROLLED_ID_FIRST)
+            && !context.resolver().is_cluster(word)
+    };
+    if let Some(at) = outline.bare.iter().position(is_joined).filter(|_| !outline.has("id")) {
+        let id = outline.bare.remove(at);
+        outline.set("id", id);
+    }
+    Ok(vec![outline])
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
