@@ -46,7 +46,19 @@ pub fn host(outline: Outline, context: &Context) -> Result<Vec<Outline>, Command
     shared_forms::with_login(outline, context)
 }
 
-pub fn pair(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, CommandError> {
+pub fn pair(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    // In `add pair 0 redis 6382`, the last number is a port, because the slave is already named.
+    if let [before @ .., protocol, port] = &outline.bare[..]
+        && (!before.is_empty() || outline.has("id"))
+        && has(PROTOCOLS, protocol)
+        && !context.resolver().is_name(protocol)
+        && port.parse::<u16>().is_ok()
+    {
+        let option = if protocol == "redis" { "--redis" } else { "--memcached" };
+        let (kept, port) = (before.len(), port.clone());
+        outline.bare.truncate(kept);
+        outline.unknown.push((option.into(), Some(port)));
+    }
     if let Some(address) = outline.take_unknown("--server-address") {
         let port = if address.contains(':') { String::new() } else { format!(":{MEMCACHED_PORT}") };
         outline.set("upstream", address + &port);
