@@ -32,7 +32,9 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let request = RegisterSlave { cluster, id: args.id, host };
     session.edit(|inventory| edit::register_slave(inventory, &request, &mut Uuid::new_v4))?;
     if is_running && session.is_on_screen() && !session.settings.dry_run {
-        session.ui.say("note: register pair gives a slave its port, and deploy and start then make it run");
+        session
+            .ui
+            .say("note: once the slave has a pair, which gives it a port, deploy and start make it run");
     }
     Ok(())
 }
