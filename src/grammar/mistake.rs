@@ -102,7 +102,18 @@ pub fn unexpected_word(outline: &Outline, mention: &Mention, context: &Context) 
     let error = CommandError::usage(format!("{} does not take '{word}'", outline.name()));
     let is_data = outline.is(Mark::TakesText) && !outline.bare.is_empty();
     let error = if is_data { error.cause("put a value that contains spaces in quotes") } else { error };
-    error.next(examples_advice(outline, context))
+    error.next(other_subcommand_advice(outline, context).unwrap_or_else(|| examples_advice(outline, context)))
+}
+
+/// Offers the subcommand that has an option which the default one lacks, as for `backup --name first`.
+fn other_subcommand_advice(outline: &Outline, context: &Context) -> Option<String> {
+    let (&[verb, implied], 1) = (&outline.commands[..], outline.named) else { return None };
+    let mut options = outline.rest.iter().filter_map(|word| word.strip_prefix("--")?.split('=').next());
+    let option = options.find(|name| slots::option(implied, name).is_none())?;
+    let other = verb.get_subcommands().find(|&command| slots::option(command, option).is_some())?;
+    let name = format!("{} {}", verb.get_name(), other.get_name());
+    let line = guess::as_dry_run([split(&name), outline.rest.clone()].concat(), context)?;
+    Some(format!("{line}\nhelp {name}"))
 }
 
 /// Returns the error for a word that was probably meant as a command, as in `upgrade status`. It is `None` if
