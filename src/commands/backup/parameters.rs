@@ -8,8 +8,8 @@ use dkc_cluster::config::{AddedParameters, FormatHold, Parameter, Parameters, Se
 use dkc_inventory::fitted;
 use dkc_inventory::model::Overrides;
 
-/// This parameter cannot change once a cluster has started.
-const IMMUTABLE_PARAMETER: &str = "value_max_bytes";
+/// This parameter cannot be lowered once a cluster has started.
+const VALUE_MAX: &str = "value_max_bytes";
 
 /// Lists the recorded parameters that have another value in the target cluster, and says how to set them.
 pub fn differences(
@@ -33,9 +33,15 @@ pub fn differences(
             _ if present == *value || name == FormatHold::PARAMETER => {}
             // `modify config` would refuse the whole command for segments that cannot hold a value.
             Setting::Number(bytes) if name == "log_segment_bytes" && !holds_values(target, *bytes) => {}
-            _ if name == IMMUTABLE_PARAMETER => lines.push(format!(
-                "the backed-up cluster had {name}={value}, and {cluster} has {present}; it is fixed once a \
-                 cluster has started, so give a new cluster --config {name}={value}"
+            Setting::Number(bytes) if name == VALUE_MAX && *bytes > target.value_max_bytes => {
+                lines.push(format!(
+                    "the backed-up cluster had {name}={value}, and {cluster} has {present}; to raise it: {}",
+                    raise_advice(target, cluster, *bytes)
+                ))
+            }
+            _ if name == VALUE_MAX => lines.push(format!(
+                "the backed-up cluster had {name}={value}, and {cluster} has {present}; it cannot be lowered \
+                 once a cluster has started, so give a new cluster --config {name}={value}"
             )),
             Setting::Number(number) => args.push(format!("{name}={number}")),
             Setting::Text(text) => {
@@ -51,6 +57,18 @@ pub fn differences(
         ));
     }
     lines
+}
+
+/// Returns the commands that let a cluster accept values of `bytes`.
+pub(super) fn raise_advice(target: &Parameters, cluster: &ClusterName, bytes: u64) -> String {
+    // A log segment must be 1 MiB larger than a value.
+    let needed = bytes.saturating_add(1 << 20);
+    let segment = if target.log_segment_bytes < needed {
+        format!(" log_segment_bytes={needed}")
+    } else {
+        String::new()
+    };
+    format!("modify config -c {cluster} {VALUE_MAX}={bytes}{segment}, then apply config -n {cluster}")
 }
 
 fn holds_values(target: &Parameters, log_segment_bytes: u64) -> bool {
@@ -76,10 +94,13 @@ mod tests {
         assert_eq!(lines(&[("hold_formats", "0.3.0"), ("log_segment_bytes", "1048576")]), "");
         assert_eq!(lines(&[("connections_max", "20000"), ("fitted_parameters", "connections_max")]), "");
         assert!(lines(&[("connections_max", "20001")]).contains("connections_max=20001"));
-        let output =
-            lines(&[("quotas", "{a}:1GB:lru"), ("script_timeout_ms", "0"), (IMMUTABLE_PARAMETER, "2048")]);
+        let output = lines(&[("quotas", "{a}:1GB:lru"), ("script_timeout_ms", "0"), (VALUE_MAX, "2048")]);
         assert!(output.contains("-c c1 quotas='{a}:1GB:lru' script_timeout_ms=0, then"), "{output}");
         assert!(output.contains("--config value_max_bytes=2048"), "{output}");
+        let raised = lines(&[(VALUE_MAX, "2097152")]);
+        assert!(raised.contains("raise it: modify config -c c1 value_max_bytes=2097152, then"), "{raised}");
+        let highest = raise_advice(&target, &cluster, 64 << 20);
+        assert!(highest.contains("value_max_bytes=67108864 log_segment_bytes=68157440, then"), "{highest}");
         assert!(differences(None, &target, &added, &cluster)[0].contains("does not record parameters"));
     }
 }

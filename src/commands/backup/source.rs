@@ -141,11 +141,13 @@ impl OpenedBackup<'_> {
         let largest = counted.largest_value_bytes;
         let cluster = inventory.clusters.get(into);
         let target = cluster.and_then(|cluster| inventory.parameters_of(cluster).ok());
-        if let Some(most) =
-            target.as_ref().map(|all| all.value_max_bytes as usize).filter(|most| *most < largest)
-        {
+        if let Some(target) = target.as_ref().filter(|all| all.value_max_bytes < largest as u64) {
+            let most = target.value_max_bytes;
             let message = format!("{name} has a value of {largest} bytes, and {into} takes {most}");
-            let next = format!("restore into a new cluster with --config value_max_bytes={largest}");
+            let mut next = format!("restore into a new cluster with --config value_max_bytes={largest}");
+            if cluster.is_some_and(|cluster| cluster.founded) {
+                next = format!("{}\n{next}", parameters::raise_advice(target, into, largest as u64));
+            }
             return Err(CommandError::unchanged(&codes::REFUSED, message).next(next));
         }
         let records = Restoration {
