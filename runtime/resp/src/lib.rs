@@ -53,7 +53,7 @@
 //! - A transaction may span slots, unless it has a script or a `SORT` with patterns. A namespace that begins
 //!   with a `{tag}` has all its keys in one slot, and none of these limits.
 //! - Sets and large hashes are returned in byte order. The `COUNT` of a scan is a lower bound.
-//! - Modules are not supported. The manual (`docs/src/applications/`) lists the differences for scripts,
+//! - Modules are not supported. The manual (`docs/src/compatibility.md`) lists the differences for scripts,
 //!   channels, streams, users and clients.
 //! - `OBJECT ENCODING` returns the encoding that Redis would choose if the value were written in one step.
 //!   `OBJECT REFCOUNT` always returns 1. `OBJECT IDLETIME` returns the time since the last write, because

@@ -265,7 +265,7 @@ enum ExpectedReply {
 }
 
 /// Commands to run in an empty namespace. The cases other than `Installed` are also documented in
-/// `docs/src/applications/memcached.md`.
+/// `docs/src/compatibility.md`.
 const ADMINISTRATION: &[(&str, ExpectedReply)] = &[
     ("stats detail", ExpectedReply::Installed),
     ("stats detail dump", ExpectedReply::Installed),
