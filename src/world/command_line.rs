@@ -55,6 +55,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs csh, fish and other shells"]
     fn values_reach_the_script_as_single_words_through_every_login_shell() {
         let every: String = ('\u{1}'..='\u{17f}').collect();
         for (repeats, fits) in [(50, true), (900, false)] {

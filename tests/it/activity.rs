@@ -28,6 +28,7 @@ impl Drop for Client {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn top_names_a_client_that_keeps_reading_a_large_key_among_ordinary_load() {
     let (loopback, port) = (Loopback::registered(1), free_port());
     loopback.ok("register slave --cluster c0 --host 127.0.0.1");

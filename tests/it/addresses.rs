@@ -39,6 +39,7 @@ fn serves_at(lab: &Lab, numbers: [u8; 3]) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn one_host_or_all_change_their_addresses_while_the_cluster_runs_or_is_stopped() {
     let lab = bootstrapped(4, &[2]);
     let deploy = || lab.dkc("deploy -n c0 --config-only --yes").ok();

@@ -1,4 +1,4 @@
-//! `tests/affected` chooses the tests for `tests/run changed`.
+//! `tests/affected` chooses the tests for `tests/gate changed`.
 
 use std::io::Write;
 use std::process::{Command, Stdio};

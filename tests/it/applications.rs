@@ -45,6 +45,7 @@ pub fn pair(loopback: &Loopback, options: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs Python and Redis"]
 fn scripts_messages_and_streams_answer_as_in_redis() {
     let loopback = Loopback::registered(1);
     loopback.ok("modify config -n c0 script_timeout_ms=20000");
@@ -59,6 +60,7 @@ fn scripts_messages_and_streams_answer_as_in_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_atomic_option_of_a_pair_reaches_its_slave_and_can_be_reset() {
     let loopback = Loopback::registered(1);
     slaves(&loopback, [("c0", "default")]);
@@ -88,6 +90,7 @@ fn the_atomic_option_of_a_pair_reaches_its_slave_and_can_be_reset() {
 }
 
 #[test]
+#[ignore = "needs several servers and clients"]
 fn applications_do_their_work_although_their_leader_is_killed() {
     let loopback = Loopback::bare(3);
     let [one, other] = one_tablet(&loopback);
@@ -141,6 +144,7 @@ fn one_tablet(loopback: &Loopback) -> [String; 2] {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn no_script_message_or_entry_is_lost_or_duplicated_while_each_server_is_killed() {
     let loopback = Loopback::bare(3);
     let [one, other] = one_tablet(&loopback);
@@ -149,6 +153,7 @@ fn no_script_message_or_entry_is_lost_or_duplicated_while_each_server_is_killed(
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn streams_and_collections_larger_than_a_write_or_an_answer_come_back_from_a_backup() {
     let two = Two::started(0);
     let loopback = &two.loopback;
@@ -206,6 +211,7 @@ fn streams_and_collections_larger_than_a_write_or_an_answer_come_back_from_a_bac
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_user_created_in_the_shell_has_its_rights_at_every_slave_until_it_is_removed() {
     let loopback = Loopback::registered(1);
     let ports = slaves(&loopback, [("c0", "default"); 2]);

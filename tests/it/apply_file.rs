@@ -171,6 +171,7 @@ fn a_cluster_under_load_matches_each_of_a_series_of_random_descriptions() {
 }
 
 #[test]
+#[ignore = "needs Ansible"]
 fn a_ci_job_and_the_playbook_apply_a_description_and_report_only_real_changes() {
     let loopback = empty_machine();
     let mut wish = Wish::of(1, free_port());

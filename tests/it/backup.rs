@@ -95,6 +95,7 @@ fn kill(shell: &mut Child) {
 }
 
 #[test]
+#[ignore = "needs age"]
 fn a_restore_gives_the_same_records_and_a_damaged_or_conflicting_one_changes_nothing() {
     let two = Two::started(0);
     let (loopback, at) = (&two.loopback, two.at());
@@ -261,6 +262,7 @@ fn numbers(lab: &Lab, cluster: &str) -> BTreeSet<u64> {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_backup_under_writes_is_consistent_across_three_servers_and_restores_on_two() {
     let lab = bootstrapped_on_disks();
     lab.dkc(&format!("register cluster -n c1 {PACE} --tablets 5 10.77.0.11:8120 10.77.0.12:8120")).ok();
@@ -324,6 +326,7 @@ fn a_backup_with_a_value_that_is_too_large_is_refused_before_a_cluster_is_made()
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_backup_accepts_a_share_without_directory_sync_but_not_one_whose_sync_fails() {
     let loopback = Loopback::running(1);
     loopback.ok("data set k v");

@@ -113,6 +113,7 @@ fn a_taken_port_is_found_by_check_and_refused_by_start(loopback: &Loopback, port
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn full_disks_refuse_writes_and_lose_nothing() {
     let lab = bootstrapped(4, &[]);
     a_full_disk_refuses_additions_and_accepts_deletions(&lab);
@@ -197,6 +198,7 @@ done
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_disk_with_too_little_space_is_refused_before_any_change() {
     let lab = Lab::up_with_disk(4, "24M");
     registered(&lab);

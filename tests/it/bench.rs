@@ -10,6 +10,7 @@ use crate::support::wait_for;
 const LOAD: &str = "--seconds 1 --clients 4 --keys 1 -o json";
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn bench_runs_on_the_host_of_a_slave_or_starts_a_temporary_slave() {
     let lab = Lab::up(2, &[]);
     lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12").ok();

@@ -87,6 +87,7 @@ fn holds(directory: &Path, text: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn a_killed_backup_to_a_bucket_resumes_restores_elsewhere_and_stores_no_credentials() {
     let loopback = BucketSetup { two: Two::started(3000), server: S3Server::started() };
     let key = loopback.two.loopback.stage.state().join("key").display().to_string();
@@ -168,6 +169,7 @@ fn a_killed_backup_to_a_bucket_resumes_restores_elsewhere_and_stores_no_credenti
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn a_continuous_backup_in_a_bucket_restores_a_point_in_time() {
     let loopback = BucketSetup { two: Two::started(10), server: S3Server::started() };
     let from = "--from s3://backups/dkc";

@@ -13,7 +13,7 @@ use crate::support::wait_for;
 
 /// Debian's Python, which has the client packages. Another `python3` in the path may lack them.
 pub const PYTHON: &str = "/usr/bin/python3";
-/// Debian's Node.js packages, and those that `tests/run` installs.
+/// Debian's Node.js packages, and those that `tests/install` installs.
 const NODE_PATH: &str =
     concat!("/usr/share/nodejs:", env!("CARGO_MANIFEST_DIR"), "/target/node/node_modules");
 const PYTHONPATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/python");
@@ -32,6 +32,7 @@ pub fn runs(program: &str, args: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn applications_of_one_host_use_two_clusters_side_by_side() {
     let two = Two::started(0);
     let loopback = &two.loopback;
@@ -60,6 +61,7 @@ fn applications_of_one_host_use_two_clusters_side_by_side() {
 }
 
 #[test]
+#[ignore = "needs Python and Redis"]
 fn common_clients_of_both_protocols_work_with_a_slave() {
     let loopback = Loopback::registered(1);
     let (redis, memcached) = (free_port().to_string(), free_port().to_string());

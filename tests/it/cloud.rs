@@ -23,6 +23,7 @@ fn write_on_admin(lab: &Lab, path: &str, text: &str) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn new_hosts_are_named_as_for_ssh() {
     let lab = Lab::up_strict_cloud(3);
     only_ssh_to_a_public_address_gets_in(&lab);

@@ -314,7 +314,7 @@ fn of_transcript(name: &str, text: &str, out: &mut String) {
 
 /// Writes the file for a published release.
 #[test]
-#[ignore = "needs RELEASE, and writes into the project; see the head of the file"]
+#[ignore = "runs only with RELEASE, and writes into the project; see the head of the file"]
 fn write_the_compatibility_file_of_a_release() {
     let commit = std::env::var("RELEASE").expect("RELEASE=COMMIT names the release");
     let listed = git(&["ls-tree", "-r", "--name-only", &commit]);

@@ -55,6 +55,7 @@ impl Drop for Foreground<'_> {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn serve_answers_both_protocols_and_keeps_its_data() {
     let loopback = Loopback::bare(0);
     let mut store = Foreground::start(&loopback, "serve", "store");
@@ -77,6 +78,7 @@ fn serve_answers_both_protocols_and_keeps_its_data() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn databases_share_their_channels() {
     let loopback = Loopback::bare(0);
     let store = Foreground::start(&loopback, "serve", "store");
@@ -112,6 +114,7 @@ fn databases_share_their_channels() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn two_stores_run_side_by_side_with_the_arguments_of_redis_server() {
     let loopback = Loopback::bare(0);
     let directory = loopback.stage.state().join("redis");
@@ -143,6 +146,7 @@ fn two_stores_run_side_by_side_with_the_arguments_of_redis_server() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_image_takes_bare_options_and_a_password_from_a_variable() {
     let (loopback, port) = (Loopback::bare(0), free_port());
     let options = format!("--port {port} --dir {}", loopback.stage.state().join("store").display());
@@ -157,6 +161,7 @@ fn the_image_takes_bare_options_and_a_password_from_a_variable() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn sidecars_share_a_token_drain_and_leave_nothing_behind() {
     let loopback = Loopback::running(1);
     let file = loopback.stage.state().join("token");
@@ -226,6 +231,7 @@ fn recreate(loopback: &Loopback) -> String {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_recreated_cluster_serves_surviving_sidecars_and_refuses_revoked_ones() {
     let loopback = Loopback::running(1);
     let join = |name: &str| {
@@ -314,6 +320,7 @@ fn transactions_work_in_a_recreated_cluster(sidecar: &Foreground<'_>) {
 
 /// Process 1 gets only the signals that it handles. An exit status shows that the program has handled one.
 #[test]
+#[ignore = "needs procps"]
 fn serve_and_sidecar_exit_on_a_signal_while_their_start_is_blocked() {
     let loopback = Loopback::bare(0);
     for signal in ["-TERM", "-INT"] {

@@ -74,6 +74,7 @@ fn health(lab: &Lab, number: usize) -> Value {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_slow_disk_a_bad_link_and_a_hung_server_are_reported_until_they_recover() {
     let lab = bootstrapped(4, &[]);
     wait_until_well(&lab);
@@ -130,6 +131,7 @@ fn keys_expire_after_their_ttl(lab: &Lab, round: &str) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn keys_expire_in_time_while_the_clock_of_one_server_is_off_and_after_it() {
     let lab = bootstrapped_with_clocks();
     keys_expire_after_their_ttl(&lab, "right");

@@ -9,6 +9,7 @@ use crate::support::shared::free_port;
 use crate::support::wait_for_slowly;
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn clients_of_cluster_and_sentinel_move_to_a_sibling_when_their_slave_is_killed() {
     let lab = Lab::up(2, &[]);
     lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12").ok();
@@ -63,6 +64,7 @@ fn clients_of_cluster_and_sentinel_move_to_a_sibling_when_their_slave_is_killed(
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn every_database_can_be_selected_unless_another_pair_protects_it() {
     let loopback = Loopback::registered(1);
     let [plain, one_slot] = slaves(&loopback, [("c0", "default"), ("c0", "{app}")]);

@@ -56,6 +56,7 @@ fn end(lab: &Lab) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn on_alpine_following_the_advice_of_check_makes_a_cluster_restart_after_a_reboot() {
     let lab = two_like("alpine", &[]);
     lab.sh("h1", "chmod u-s /busybox/crontab; chmod 700 /var/spool/cron/crontabs").ok();
@@ -87,6 +88,7 @@ fn on_alpine_following_the_advice_of_check_makes_a_cluster_restart_after_a_reboo
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn on_rhel_8_nodes_of_both_managers_serve_and_their_logs_are_read() {
     let lab = two_like("rhel", &[1, 2]);
     lab.sh("h1", &format!("{SUDO}; mount -o remount,noexec /tmp")).ok();
@@ -105,6 +107,7 @@ fn on_rhel_8_nodes_of_both_managers_serve_and_their_logs_are_read() {
 
 /// Ubuntu's AppArmor is not available here. Instead, a filter denies namespaces to the user's systemd.
 #[test]
+#[ignore = "needs root for a lab"]
 fn on_ubuntu_a_cluster_runs_with_uutils_and_without_user_namespaces() {
     let lab = two_like("uutils", &[1, 2]);
     lab.sh("h1", SUDO).ok();
@@ -139,6 +142,7 @@ fn on_ubuntu_a_cluster_runs_with_uutils_and_without_user_namespaces() {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn on_suse_sudo_needs_the_root_password_and_the_shared_group_cannot_read_node_files() {
     let lab = Lab::up(1, &[1]);
     lab.run(&["like", "h1", "suse"]).ok();
@@ -159,6 +163,7 @@ fn on_suse_sudo_needs_the_root_password_and_the_shared_group_cannot_read_node_fi
 /// firewalld and fapolicyd are imitated by processes with those names, and by the effect that firewalld has
 /// on a port.
 #[test]
+#[ignore = "needs root for a lab"]
 fn obstacles_on_hardened_and_minimal_images_are_reported() {
     let lab = Lab::up(2, &[]);
     lab.dkc("register host --accept-new h1 h2").ok();

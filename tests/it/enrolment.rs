@@ -36,6 +36,7 @@ fn serves(lab: &Lab, host: &str) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_revoked() {
     let lab = bootstrapped(6, &[5]);
     let text = issue(&lab, "--label web");
@@ -135,7 +136,7 @@ fn a_slave_that_was_started_by_hand_in_any_directory_is_stopped_and_adopted() {
 }
 
 #[test]
-#[ignore = "needs RELEASED_DKC, the absolute path of a dkc that was built from a released commit"]
+#[ignore = "runs only with RELEASED_DKC, the absolute path of a dkc that was built from a released commit"]
 fn the_script_and_the_join_of_a_released_program_work_after_an_upgrade() {
     let released = std::env::var("RELEASED_DKC").expect("RELEASED_DKC=PATH names the program");
     // Early releases need a POSIX login shell without a greeting, which the first hosts do not have.

@@ -261,6 +261,7 @@ impl Drop for Redis {
 }
 
 #[test]
+#[ignore = "needs memcached and Redis"]
 fn redis_and_memcached_load_the_exports_in_their_formats() {
     let loopback = Loopback::running(1);
     let (from, resp) = (file(&loopback, "from.jsonl"), file(&loopback, "c0.resp"));

@@ -34,6 +34,7 @@ fn a_server_killed_during_writes_loses_nothing_and_service_resumes() {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_leader_partitioned_from_its_peers_loses_nothing_and_serves_no_stale_read() {
     let lab = bootstrapped_on_disks();
     start_fast_writer(&lab);
@@ -72,6 +73,7 @@ fn wait_for_an_ingestion(lab: &Lab) {
 const FILLING_VALUE_BYTES: usize = 8192;
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn power_cuts_of_all_servers_while_they_ingest_lose_nothing_acknowledged() {
     let lab = Lab::up_with_disk(4, DISK);
     registered(&lab);

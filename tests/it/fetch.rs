@@ -43,6 +43,7 @@ fn an_inventory_that_was_lost_is_rebuilt_and_works() {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn hosts_behind_nat_are_recorded_and_found_again() {
     let lab = Lab::up_strict_cloud(2);
     for host in ["h1", "h2"] {

@@ -86,6 +86,7 @@ fn a_restore_into_new_members_is_killed_after_each_step_and_ends_in_the_same_rec
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_cluster_is_launched_with_a_backup_on_three_hosts_and_its_slave_starts_last() {
     let lab = Lab::up(5, &[]);
     lab.dkc("register host --accept-new 10.77.0.11").ok();

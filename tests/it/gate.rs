@@ -18,6 +18,7 @@ fn compile(source: &str, kind: &str) -> Ran {
 }
 
 #[test]
+#[ignore = "needs Clippy"]
 fn a_warning_of_the_compiler_of_clippy_or_of_rustdoc_fails_the_build() {
     const NEEDLESS_RETURN: &str = "pub fn one() -> u8 { return 1; }";
     for (kind, source, message) in [
@@ -32,6 +33,7 @@ fn a_warning_of_the_compiler_of_clippy_or_of_rustdoc_fails_the_build() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn installing_packages_keeps_the_service_policy_of_the_machine() {
     // An empty /usr/sbin hides the real policy, and holds an apt-get that only asks the policy.
     let script = r#"mount -t tmpfs tmpfs /usr/sbin; lab=$PWD/tests/lab/lab; cd /usr/sbin; PATH=$PWD:$PATH
@@ -51,4 +53,23 @@ fn the_trial_on_a_bare_system_finds_the_two_commands_of_the_readme() {
     Ran::of("tests/bare commands".into(), &output)
         .ok()
         .prints("cargo run --profile quick -- playground\ntests/run");
+}
+
+/// The gate would leave out a test with any other reason, so a new one must be a decision.
+#[test]
+fn every_ignored_test_runs_in_the_gate_or_is_a_tool() {
+    const TOOLS: [&str; 6] = [
+        "a measurement",
+        "a search",
+        "runs only ",
+        "takes minutes for each seed",
+        "the child process",
+        "writes into the project",
+    ];
+    let listed = String::from_utf8(Command::new("tests/ignored").output().unwrap().stdout).unwrap();
+    assert!(listed.contains("installing_packages_keeps_the_service_policy_of_the_machine needs root\n"));
+    for line in listed.lines() {
+        let (_, reason) = line.split_once(' ').unwrap();
+        assert!(reason.starts_with("needs ") || TOOLS.iter().any(|tool| reason.starts_with(tool)), "{line}");
+    }
 }

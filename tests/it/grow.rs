@@ -14,6 +14,7 @@ use crate::support::wait_for;
 use crate::support::writer::{start_writer, wait_until_acknowledged};
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn one_server_grows_to_three_without_a_pause_and_then_survives_the_loss_of_one() {
     let lab = Lab::up(4, &[2]);
     lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12 10.77.0.13 10.77.0.14").ok();
@@ -48,6 +49,7 @@ fn one_server_grows_to_three_without_a_pause_and_then_survives_the_loss_of_one()
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn after_ctrl_c_the_merge_continues_a_second_operator_is_informed_and_resume_finishes() {
     let lab = with_a_partitioned_spare();
     start_writer(&lab);
@@ -86,6 +88,7 @@ fn steps_done(lab: &Lab) -> usize {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_grow_killed_at_any_moment_is_continued_by_the_same_command() {
     let lab = bootstrapped(5, &[]);
     lab.dkc("register host --accept-new 10.77.0.15").ok();

@@ -19,6 +19,7 @@ fn fingerprint(lab: &Lab, kind: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_pinned_host_key_of_any_type_works_beside_a_host_certificate_unless_revoked() {
     let lab = Lab::up(2, &[]);
     let more_keys = "set -e; cd /etc/ssh; ssh-keygen -A; ssh-keygen -q -t ed25519 -N '' -f ca
@@ -67,6 +68,7 @@ fn a_new_host_is_trusted_if_a_known_authority_has_signed_its_key(lab: &Lab) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn many_hosts_are_reached_through_a_jump_host_with_default_limits() {
     let lab = Lab::up(2, &[]);
     lab.sh("admin", "printf 'Host far*\\nHostName h2\\nProxyJump dkc@h1\\n' > /root/.ssh/config").ok();
@@ -78,6 +80,7 @@ fn many_hosts_are_reached_through_a_jump_host_with_default_limits() {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn obstacles_on_a_host_are_reported() {
     let lab = Lab::up(1, &[1]);
     lab.dkc("register host --accept-new 10.77.0.11").ok();
@@ -100,6 +103,7 @@ fn obstacles_on_a_host_are_reported() {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn the_sudo_password_is_asked_for_once_and_never_stored() {
     let lab = Lab::up(2, &[1, 2]);
     // Hosts from another `LAB_ROOT` may have sudo-rs, which needs its timestamp and prints different
@@ -129,6 +133,7 @@ fn the_sudo_password_is_asked_for_once_and_never_stored() {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn servers_find_each_other_where_a_hosts_own_name_means_loopback() {
     let lab = Lab::up(2, &[]);
     for host in ["h1", "h2"] {
@@ -162,6 +167,7 @@ fn a_cluster_is_recreated_under_its_name_and_the_first_authority_key_is_kept() {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn servers_and_a_slave_with_ipv6_addresses_serve_and_are_shown_as_they_are_typed() {
     let lab = Lab::up(2, &[]);
     for (host, address) in [("admin", 1), ("h1", 11), ("h2", 12)] {
@@ -184,6 +190,7 @@ fn servers_and_a_slave_with_ipv6_addresses_serve_and_are_shown_as_they_are_typed
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn the_cluster_lifecycle_works_on_busybox_with_a_zone_file_style_host_name() {
     let lab = Lab::up(1, &[]);
     lab.run(&["like", "h1", "busybox"]).ok();
@@ -227,6 +234,7 @@ pub fn word_after<'a>(text: &'a str, mark: &str) -> &'a str {
 /// SELinux is not available here, so the host only claims to have it. The rule is described at
 /// `START_WITH_SELINUX`.
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_unit_for_selinux_starts_and_a_missing_directory_keeps_only_its_own_pair_down() {
     let lab = Lab::up(1, &[1]);
     let pretend = "set -e; echo 'dkc ALL=(root) NOPASSWD: ALL' > /etc/sudoers.d/dkc
@@ -258,6 +266,7 @@ fn a_unit_for_selinux_starts_and_a_missing_directory_keeps_only_its_own_pair_dow
 
 #[test]
 #[cfg(target_arch = "x86_64")]
+#[ignore = "needs root for a lab"]
 fn a_host_gets_the_build_of_its_architecture_which_is_tested_before_a_node_is_created() {
     let lab = Lab::up(1, &[]);
     lab.run(&["like", "h1", "arm"]).ok();

@@ -76,6 +76,7 @@ fn redis_with_log(preamble: &str) -> (Redis, [PathBuf; 2]) {
 
 /// The export comes first, while the namespace is still empty. Each import empties it again.
 #[test]
+#[ignore = "needs Redis"]
 fn redis_files_and_hand_written_json_are_imported_and_exported() {
     let target = Target::start();
     an_export_for_redis_keeps_pending_entries_that_were_trimmed(&target);

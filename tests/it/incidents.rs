@@ -93,6 +93,7 @@ cat new.pem; openssl pkey -in old.pem"#;
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn status_shows_the_cause_and_the_fix_of_each_incident_on_its_first_screen() {
     let lab = bootstrapped(4, &[2]);
     assert!(screen(&lab).starts_with(WELL), "{}", screen(&lab));

@@ -128,6 +128,7 @@ fn an_increment_stores_only_changes_restores_everything_and_protects_its_base() 
 }
 
 #[test]
+#[ignore = "needs systemd"]
 fn a_schedule_is_a_timer_and_a_service_that_systemd_accepts() {
     let loopback = Loopback::registered(1);
     let units = loopback.stage.state().join("units");

@@ -113,6 +113,7 @@ fn leader_of_jobs(loopback: &Loopback) -> Option<usize> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn every_job_runs_once_while_leaders_die_the_slave_restarts_and_the_cluster_is_upgraded() {
     let jobs = std::env::var("JOBS").map_or(JOBS_DEFAULT, |text| text.parse().expect("JOBS is a number"));
     let (loopback, released) = (Loopback::bare(3), std::env::var("RELEASED_DKC").ok());

@@ -7,6 +7,7 @@ use crate::support::lab::{Lab, PASSWORD};
 const SLOW_TYPIST: Duration = Duration::from_secs(7);
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn hosts_are_reached_through_a_jump_host() {
     let lab = Lab::up(2, &[]);
     one_name_behind_two_jump_hosts_is_two_hosts(&lab);

@@ -33,6 +33,7 @@ fn large(tablets: u16) -> (Loopback, String) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_large_ring_restarts_in_waves_and_status_finds_its_faults() {
     let (loopback, port) = large(2);
     a_slave_serves_by_a_few_connections_while_servers_restart_in_waves(&loopback, &port);
@@ -119,6 +120,7 @@ fn status_uses_a_roll_call_and_inspects_the_hosts_of_unusual_servers(loopback: &
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_server_knows_of_all_others_and_is_connected_to_a_few() {
     let (loopback, port) = large(4);
     let output = |number: usize, request: &str| {

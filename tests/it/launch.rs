@@ -45,6 +45,7 @@ fn hosts_are_checked_before_they_are_registered(lab: &Lab) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_cluster_is_launched_on_a_group_of_hosts_with_a_slave_beside_its_applications() {
     let lab = Lab::up(5, &[]);
     hosts_are_checked_before_they_are_registered(&lab);

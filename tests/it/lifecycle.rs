@@ -14,6 +14,7 @@ use crate::support::{wait_for, wait_for_state};
 /// Runs the session from the documentation on a terminal, with one host that has systemd and three that do
 /// not.
 #[test]
+#[ignore = "needs root for a lab"]
 fn the_documented_session_works_at_a_terminal() {
     let lab = Lab::up(4, &[1]);
     let mut shell = lab.terminal(&[]);
@@ -74,6 +75,7 @@ fn the_documented_session_works_at_a_terminal() {
 
 /// Each check begins with all nodes running. Only h2 has systemd.
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_cluster_serves_clients_and_works_after_a_kill_a_recreation_and_a_restart() {
     let lab = bootstrapped(4, &[2]);
     an_application_beside_a_slave_needs_to_know_nothing_of_the_servers(&lab);

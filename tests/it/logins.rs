@@ -3,6 +3,7 @@
 use crate::support::lab::{Lab, PASSWORD};
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn passwords_are_asked_for_only_as_often_as_needed() {
     let lab = Lab::up(3, &[]);
     // Without the admin's key, only password logins remain.
@@ -53,6 +54,7 @@ fn without_a_terminal_no_password_is_asked_and_the_exit_status_is_login(lab: &La
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn host_keys_are_pinned_and_silent_hosts_are_reported() {
     let lab = Lab::up(2, &[]);
     an_unknown_host_key_is_shown_and_a_changed_one_is_a_hard_stop(&lab);

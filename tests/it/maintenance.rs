@@ -15,6 +15,7 @@ const SERVERS: [&str; 3] = ["h1", "h2", "h3"];
 const REBOOT_WANTED: &str = "/tmp/reboot-wanted";
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn hosts_leave_return_and_reboot_without_an_error_for_clients() {
     let lab = Lab::up(4, &[1]);
     launch_from_aliases(&lab);
@@ -134,6 +135,7 @@ const PATCH: &str =
     "echo ran >> ran; until rm go 2>/dev/null; do echo patching; sleep 0.3; done; echo patched";
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn programs_and_reboots_survive_interruptions_and_are_not_repeated() {
     let lab = Lab::up(1, &[1]);
     let setup = format!(

@@ -90,6 +90,7 @@ fn load(program: &str, file: &Path) -> Redis {
 }
 
 #[test]
+#[ignore = "needs Python and Redis"]
 fn a_redis_under_writes_is_migrated_despite_a_kill_and_exported_again() {
     let (loopback, redis) = (Loopback::registered(1), Redis::with_config(SOURCE));
     loopback.ok("modify config -n c0 value_max_bytes=1MiB");
@@ -133,6 +134,7 @@ fn a_redis_under_writes_is_migrated_despite_a_kill_and_exported_again() {
 }
 
 #[test]
+#[ignore = "needs Python and Redis"]
 fn a_cluster_a_sentinel_and_a_redis_without_psync_are_migrated() {
     let loopback = Loopback::registered(1);
     let [spread] = slaves(&loopback, [("c0", "default")]);
@@ -232,6 +234,7 @@ fn fill(redis: &Redis, keys: u32) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_copy_survives_a_source_that_loses_its_keys() {
     let (loopback, redis, empty) =
         (Loopback::registered(1), Redis::with_config(SOURCE), Redis::with_config(SOURCE));
@@ -332,6 +335,7 @@ fn a_confirmation_covers_only_the_expected_loss(
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_replica_is_followed_in_its_database_and_refused_without_its_primary() {
     let loopback = Loopback::registered(1);
     let [port] = slaves(&loopback, [("c0", "default")]);
@@ -384,6 +388,7 @@ fn a_replica_is_followed_in_its_database_and_refused_without_its_primary() {
 }
 
 #[test]
+#[ignore = "needs OpenSSL and Redis"]
 fn a_dry_run_finds_missing_certificates_permissions_and_space() {
     let loopback = Loopback::registered(1);
     loopback.ok("modify config -n c0 quotas=small:1MB:refuse");

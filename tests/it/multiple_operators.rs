@@ -39,6 +39,7 @@ fn wait_until_status_exits(lab: &Lab, inventory: &str, status: i32) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn every_operator_sees_the_real_state_after_other_operators_changes() {
     let lab = bootstrapped(5, &[]);
     for line in ["status cluster --quiet", "status", "check"] {

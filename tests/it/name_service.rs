@@ -101,6 +101,7 @@ impl Machine {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_audit_log_names_an_nss_user_by_name_and_an_unknown_user_by_uid() {
     let machine = Machine::new();
     assert_eq!(machine.ok(54321, "id -un").trim(), "ann", "the module works");
@@ -119,6 +120,7 @@ fn the_audit_log_names_an_nss_user_by_name_and_an_unknown_user_by_uid() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_server_whose_host_name_needs_an_nss_module_bootstraps_and_stores_data() {
     let machine = Machine::new();
     let port = crate::support::shared::free_port();
@@ -139,6 +141,7 @@ fn a_server_whose_host_name_needs_an_nss_module_bootstraps_and_stores_data() {
 }
 
 #[test]
+#[ignore = "needs ssh"]
 fn an_ssh_alias_gives_its_user_and_is_refused_as_the_name_of_a_server() {
     let loopback = Loopback::running(1);
     let home = tempfile::tempdir().unwrap();

@@ -53,6 +53,7 @@ fn commits_in(repository: &str, count: usize) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs dpkg"]
 fn package_versions_sort_in_release_order() {
     let folder = tempfile::tempdir().unwrap();
     // Eleven commits, so that the build number grows from one digit to two.
@@ -94,6 +95,7 @@ fn a_build_without_its_full_history_has_the_build_number_zero() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn the_notices_match_the_dependencies_of_the_program() {
     run(&format!("{PROJECT}/packaging/notices"), &["--check"]);
     let notices = std::fs::read_to_string(format!("{PROJECT}/notices/crates.txt")).unwrap();
@@ -149,6 +151,7 @@ fn the_changelog_has_a_section_for_this_version() {
 }
 
 #[test]
+#[ignore = "needs dpkg"]
 fn the_debian_package_holds_the_program_its_pages_and_its_completions() {
     let folder = tempfile::tempdir().unwrap();
     let package = packed(folder.path());
@@ -205,6 +208,7 @@ fn packaging_a_missing_program_is_refused() {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn the_rpm_and_the_archive_install_deploy_and_uninstall_completely() {
     let lab = Lab::up(1, &[]);
     let (home, own) = (env!("CARGO_MANIFEST_DIR"), env!("CARGO_BIN_EXE_dkc"));

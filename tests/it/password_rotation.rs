@@ -39,6 +39,7 @@ impl Drop for Application {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn both_passwords_work_until_the_old_one_is_dropped() {
     let (loopback, port) = (Loopback::registered(1), free_port());
     let printed = |line: &str| String::from_utf8(loopback.run(line).stdout).expect("text").trim().to_owned();

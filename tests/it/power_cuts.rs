@@ -46,6 +46,7 @@ fn deploy_until(lab: &Lab, step: usize) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_deploy_can_be_completed_after_a_power_cut_at_any_step() {
     let lab = registered();
     // The authority is created once, on the admin's machine. After that, every deploy has the same steps on
@@ -121,6 +122,7 @@ sleep 0.1"#;
 
 /// A process that ran after the lab has copied the disk could acknowledge a write that the copy lacks.
 #[test]
+#[ignore = "needs root for a lab"]
 fn no_process_runs_between_the_freeze_and_the_end_of_a_power_cut() {
     let lab = Lab::up(1, &[]);
     let ticks = || std::fs::metadata(lab.path_on("h1", "/ticks")).map_or(0, |file| file.len());

@@ -13,6 +13,7 @@ fn with_rule(lab: &Lab, host: &str, rule: &str, test: impl FnOnce()) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn faults_of_hosts_and_links_are_named_before_anything_is_installed() {
     // h1 listens with Perl and h2 with Python. h3 has only BusyBox, and all three have one machine id.
     let lab = Lab::up(3, &[]);

@@ -163,6 +163,7 @@ impl Place for Operator {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn every_procedure_works_as_documented() {
     let mut operator = Operator::at(Lab::up(6, &[]));
     for path in played_in("docs/src/operations") {

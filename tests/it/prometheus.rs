@@ -61,6 +61,7 @@ fn wait_until_firing(lab: &Lab, wanted: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_central_prometheus_scrapes_a_protected_cluster_and_alerts_on_real_outages() {
     let lab = bootstrapped(4, &[]);
     lab.dkc("modify cluster -n c0 --config metrics_address=0.0.0.0").exits(2).says("need a token");
@@ -98,6 +99,7 @@ fn a_central_prometheus_scrapes_a_protected_cluster_and_alerts_on_real_outages()
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn the_rules_for_disks_certificates_and_backups_fire_for_the_right_cluster() {
     let test = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/prometheus_rules.yml");
     let output =

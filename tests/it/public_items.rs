@@ -56,6 +56,7 @@ fn check_build(folder: &Path, options: &[&str]) -> Ran {
 }
 
 #[test]
+#[ignore = "needs Clippy and Python"]
 fn released_items_may_move_but_not_change() {
     let directory = tempfile::tempdir().unwrap();
     let folder = directory.path();

@@ -4,6 +4,7 @@
 use crate::support::lab::Lab;
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_file_is_pushed_to_a_host_group_and_pulled_into_one_directory_per_host() {
     let lab = Lab::up(3, &[]);
     lab.dkc("register host --accept-new --group rack1 10.77.0.11 10.77.0.12").ok();

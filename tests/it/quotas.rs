@@ -6,6 +6,7 @@ use crate::loopback::Loopback;
 use crate::support::wait_for;
 
 #[test]
+#[ignore = "needs Python"]
 fn each_policy_keeps_its_namespace_within_the_quota_and_no_other_loses_a_key() {
     let loopback = Loopback::registered(1);
     let [kept] = slaves(&loopback, [("c0", "default")]);
@@ -25,6 +26,7 @@ fn each_policy_keeps_its_namespace_within_the_quota_and_no_other_loses_a_key() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_export_does_not_change_which_keys_are_evicted() {
     let loopback = Loopback::registered(1);
     slaves(&loopback, [("c0", "default")]);
@@ -49,6 +51,7 @@ fn fill(port: &str, prefix: &str, count: usize) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_live_restore_announces_quota_effects_and_its_undo_works_in_a_full_namespace() {
     let loopback = Loopback::registered(1);
     slaves(&loopback, [("c0", "default")]);
@@ -102,6 +105,7 @@ fn a_live_restore_announces_quota_effects_and_its_undo_works_in_a_full_namespace
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_live_restore_keeps_a_key_whose_hash_fields_in_the_backup_have_all_expired() {
     let loopback = Loopback::registered(1);
     let [port] = slaves(&loopback, [("c0", "default")]);

@@ -295,6 +295,7 @@ pub fn word(plan: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn on_real_hosts_every_acknowledged_write_comes_back_through_the_slave_and_old_servers_stay_out() {
     let lab = bootstrapped(4, &[]);
     start_fast_writer(&lab);

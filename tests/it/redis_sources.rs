@@ -20,6 +20,7 @@ fn wait_for_reply(port: &str, line: &str, want: &str) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_upstream_is_reached_with_tls_a_user_and_a_database_or_the_cause_is_named() {
     let loopback = Loopback::registered(1);
     slaves(&loopback, [("c0", "default")]);
@@ -59,6 +60,7 @@ fn an_upstream_is_reached_with_tls_a_user_and_a_database_or_the_cause_is_named()
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn keys_come_from_every_master_of_a_cluster_and_from_the_one_that_a_sentinel_names() {
     let loopback = Loopback::registered(1);
     slaves(&loopback, [("c0", "default")]);
@@ -100,6 +102,7 @@ const FILL: &str = "for _, size in ipairs{3, 700} do for n = 1, size do
     end end";
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_rdb_file_is_imported_and_skipped_data_is_reported() {
     let (loopback, redis) = (Loopback::registered(1), Redis::start());
     loopback.ok("modify config -n c0 value_max_bytes=1MiB");

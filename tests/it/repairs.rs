@@ -108,6 +108,7 @@ fn wait_for_silence<T>(text: &str, mut probe: impl FnMut() -> Option<T>) -> T {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_colleagues_unfinished_operation_is_continued_or_aborted_from_another_machine() {
     let lab = bootstrapped(5, &[]);
     lab.dkc("register host --accept-new 10.77.0.15").ok();
@@ -160,6 +161,7 @@ fn lose_disk(lab: &Lab, host: &str) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn two_of_three_servers_lost_with_their_disks_are_restored_by_recover_and_its_advice() {
     let lab = bootstrapped(4, &[]);
     start_fast_writer(&lab);

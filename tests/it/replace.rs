@@ -10,6 +10,7 @@ use crate::support::shared::free_port;
 use crate::support::writer::{start_writer, wait_until_acknowledged};
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn every_initial_server_is_replaced_whether_running_stopped_or_on_a_dead_host() {
     let lab = bootstrapped_for_both_protocols(7, &[]);
     lab.dkc("register host --accept-new 10.77.0.15 10.77.0.16 10.77.0.17").ok();

@@ -10,6 +10,7 @@ use crate::support::wait_for;
 use crate::support::writer::start_writer;
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn an_aborted_merge_can_be_retried_and_a_suspended_one_runs_manually() {
     let lab = with_a_partitioned_spare();
     abortmerge_reverts_and_the_same_command_starts_again(&lab);

@@ -109,6 +109,7 @@ fn a_batch_is_checked_before_it_runs_and_may_use_the_names_that_it_registers() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_new_password_comes_with_an_address_that_clients_can_use() {
     let stage = Stage::empty();
     let mut shell = open(&stage, &[], "");

@@ -31,6 +31,7 @@ fn check(option: &str, scripts: &[PathBuf]) {
 
 /// Hosts run these scripts with their `sh`, so they may use only POSIX syntax.
 #[test]
+#[ignore = "needs ShellCheck"]
 fn the_scripts_of_the_product_pass_shellcheck() {
     let is_script = |path: &PathBuf| path.extension().is_some_and(|kind| kind == "sh");
     let mut scripts: Vec<PathBuf> =
@@ -49,6 +50,7 @@ fn the_scripts_of_the_product_pass_shellcheck() {
 }
 
 #[test]
+#[ignore = "needs ShellCheck"]
 fn the_scripts_for_testing_and_packaging_pass_shellcheck() {
     let is_script = |path: &PathBuf| {
         let text = fs::read_to_string(path).unwrap_or_default();

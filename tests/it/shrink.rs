@@ -10,6 +10,7 @@ use crate::support::shared::free_port;
 use crate::support::writer::Writer;
 
 #[test]
+#[ignore = "needs Python"]
 fn three_servers_grow_to_seven_and_shrink_back_and_removed_servers_stay_out() {
     let (loopback, port) = Loopback::bootstrapped();
     let redis = free_port();

@@ -19,6 +19,7 @@ pub fn key_of_each_tablet<const TABLETS: usize>() -> [String; TABLETS] {
 }
 
 #[test]
+#[ignore = "needs Python and Redis"]
 fn transactions_across_servers_work_with_other_commands_quotas_and_a_grow() {
     let loopback = Loopback::registered(2);
     // With the default size, a transaction reaches its limit of bytes before its limit of commands.
@@ -75,6 +76,7 @@ fn assert_reads_start_no_format(loopback: &Loopback, port: &str) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
     let loopback = Loopback::registered(1);
     loopback.ok("modify config -n c0 hold_formats=0.2.0");

@@ -27,6 +27,7 @@ fn one_host_with_both(lab: &Lab) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_zombie_that_pid_1_never_reaps_does_not_count_as_running() {
     let lab = Lab::up_careless(1);
     preinstall_on(&lab, &["h1"]);
@@ -57,6 +58,7 @@ fn a_zombie_that_pid_1_never_reaps_does_not_count_as_running() {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn after_a_reboot_cron_starts_only_the_nodes_that_were_running() {
     let lab = Lab::up(1, &[]);
     lab.dkc("register host --accept-new 10.77.0.11").ok();
@@ -100,6 +102,7 @@ fn may_become_root(lab: &Lab, rule: &str) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn failures_under_systemd_and_sudo_are_reported() {
     let lab = Lab::up(1, &[1]);
     may_become_root(&lab, "ALL");
@@ -175,6 +178,7 @@ fn kill_process_in(loopback: &Loopback, number: usize, file: &str) {
 }
 
 #[test]
+#[ignore = "needs procps"]
 fn all_servers_killed_at_once_restart_automatically_and_are_counted() {
     let (loopback, _) = Loopback::bootstrapped();
     let shown = |line: &str| String::from_utf8(loopback.run(line).stdout).expect("text");

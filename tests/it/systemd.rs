@@ -59,6 +59,7 @@ fn check_lifecycle_as_system_service(lab: &Lab, user: &str) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn as_root_a_server_runs_as_a_systemd_system_service() {
     let lab = Lab::up(1, &[1]);
     lab.sh("h1", "install -d -m 700 /root/.ssh && install -m 600 /home/dkc/.ssh/authorized_keys /root/.ssh/")
@@ -68,6 +69,7 @@ fn as_root_a_server_runs_as_a_systemd_system_service() {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn with_sudo_a_server_runs_as_a_systemd_system_service() {
     let lab = Lab::up(1, &[1]);
     allow_sudo(&lab);
@@ -76,6 +78,7 @@ fn with_sudo_a_server_runs_as_a_systemd_system_service() {
 
 /// The first check deploys a cluster, and the other two begin with that cluster stopped.
 #[test]
+#[ignore = "needs root for a lab"]
 fn without_sudo_a_server_runs_as_a_systemd_user_service() {
     let lab = Lab::up(1, &[1]);
     refused_sudo_is_tried_once_for_a_deploy_and_never_for_status(&lab);
@@ -183,6 +186,7 @@ fn a_slave_restarts_in_place_and_keeps_a_connection(lab: &Lab) {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn clusters_of_one_host_run_as_users_who_cannot_read_each_others_keys() {
     let lab = Lab::up(1, &[1]);
     allow_sudo(&lab);
@@ -251,6 +255,7 @@ fn clusters_of_one_host_run_as_users_who_cannot_read_each_others_keys() {
 /// Like CHMPX's service helper, a node can wait for another service, pause and run a command before it
 /// starts.
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_node_waits_for_its_before_start_conditions_and_reports_them() {
     let lab = Lab::up(1, &[1]);
     allow_sudo(&lab);

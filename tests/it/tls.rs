@@ -34,6 +34,7 @@ fn all_differ(before: &[(String, String)], after: &[(String, String)], from: usi
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn certificates_are_replaced_and_revoked() {
     let lab = bootstrapped(4, &[]);
     certificates_and_their_authority_are_replaced_while_an_application_writes_and_a_slave_is_revoked(&lab);
@@ -272,6 +273,7 @@ fn first_day(lab: &Lab, host: &str, node: &str) -> i64 {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn hosts_whose_clocks_jump_get_certificates_valid_for_their_time_and_reconnect() {
     let lab = Lab::up(4, &[]);
     for (host, _) in NODES {

@@ -20,6 +20,7 @@ fn the_readme_abridges_the_session_that_is_played() {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn the_commands_of_the_readme_and_the_tour_work_as_documented() {
     let mut operator = Operator::at(Lab::up_strict_cloud(6));
     cloud::preinstall_on(&operator.lab, &["h1", "h2", "h3", "h4", "h5", "h6"]);
@@ -33,6 +34,7 @@ fn the_commands_of_the_readme_and_the_tour_work_as_documented() {
 /// Types the commands from the manual of the PAXOS memcache shell, with the lab's addresses and user. The
 /// manual describes `replace` last, but on a running cluster, so here it comes before the cluster stops.
 #[test]
+#[ignore = "needs root for a lab"]
 fn the_session_of_the_paxos_shell_works_unchanged() {
     let lab = Lab::up(4, &[]);
     preinstall_on(&lab, &["h1", "h2", "h3", "h4"]);

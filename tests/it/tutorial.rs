@@ -166,6 +166,7 @@ impl Drop for LocalUser {
 }
 
 #[test]
+#[ignore = "needs memcached and Redis"]
 fn every_line_of_the_tutorial_works_as_documented() {
     let page = Page::read("docs/src/tutorial.md");
     assert!(page.steps().len() > 15, "only {} lines", page.steps().len());
@@ -173,6 +174,7 @@ fn every_line_of_the_tutorial_works_as_documented() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_playground_reads_a_key_after_a_server_was_killed() {
     let mut local = LocalUser::new();
     let mut run = |line: &str| local.run(&Step { prompt: "$ ".into(), line: line.into(), ..Step::default() });
@@ -188,6 +190,7 @@ fn the_playground_reads_a_key_after_a_server_was_killed() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_script_registers_its_own_redis_pair_on_the_port_of_the_playground() {
     let mut local = LocalUser::new();
     let mut run = |prompt: &str, line: &str| {

@@ -153,6 +153,7 @@ fn an_invalid_upgrade_is_refused_before_any_change() {
 }
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_cluster_under_writes_is_upgraded_and_rolled_back_and_loses_nothing() {
     let lab: Lab = bootstrapped(4, &[]);
     let deployed = std::fs::read(env!("CARGO_BIN_EXE_dkc")).expect("this build");

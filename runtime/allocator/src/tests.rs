@@ -110,6 +110,7 @@ fn each_of_many_threads_caches_every_class_within_about_a_megabyte() {
 
 /// Valgrind cannot replace the `malloc` of a static program, so this compiles the tests once more.
 #[test]
+#[ignore = "needs Valgrind"]
 fn the_other_tests_pass_under_valgrind_without_errors_or_leaks() {
     let run = |command: &mut Command| {
         let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));

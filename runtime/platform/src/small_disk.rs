@@ -14,7 +14,7 @@ impl SmallDisk {
     const BALLAST: &str = "ballast";
 
     /// Panics if this process may not mount file systems. Tests that call it are marked `#[ignore]`, and
-    /// `tests/run` runs them where mounting works.
+    /// `tests/gate` runs them where mounting works.
     pub fn mount(bytes: usize, ballast_bytes: usize) -> SmallDisk {
         let directory = tempfile::tempdir().unwrap();
         let size = format!("size={bytes}");

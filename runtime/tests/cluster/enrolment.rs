@@ -439,6 +439,7 @@ fn fetch(lab: &Lab, with_curl: bool, path: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn the_program_download_needs_a_valid_token_id_and_the_programs_digest() {
     let lab = Lab::bootstrapped(1, 1, |_| {});
     lab.wait_for_leaders();
@@ -477,6 +478,7 @@ fn the_program_download_needs_a_valid_token_id_and_the_programs_digest() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn one_wrong_clock_does_not_decide_whether_a_token_is_valid() {
     let mut lab = Lab::bootstrapped(3, 1, |_| {});
     lab.wait_for_leaders();

@@ -269,6 +269,7 @@ fn a_leader_that_was_paused_serves_no_stale_read() {
 /// The kernel may have discarded the data that it could not write, so a successful retry of the sync proves
 /// nothing.
 #[test]
+#[ignore = "needs strace"]
 fn a_server_whose_disk_fails_to_sync_exits_and_loses_no_acknowledged_write() {
     let mut lab = Lab::bootstrapped(3, 2, |_| {});
     let before = write(&lab.servers[0], 0, 50);

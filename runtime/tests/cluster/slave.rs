@@ -268,6 +268,7 @@ fn idle_connections(listen: &str, count: usize) -> Vec<TcpStream> {
 }
 
 #[test]
+#[ignore = "needs memcached"]
 fn the_tools_of_libmemcached_work_beside_a_few_idle_connections() {
     raise_open_files_limit();
     libmemcached_works_beside_idle_connections(300);

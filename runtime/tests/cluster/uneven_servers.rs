@@ -48,6 +48,7 @@ fn tablets_are_led_in_the_zone_of_the_applications_while_a_server_is_up_there() 
 
 /// The state store syncs its directory while it holds the lock that every read of a blob file needs.
 #[test]
+#[ignore = "needs strace"]
 fn a_hanging_sync_of_the_state_store_blocks_only_reads_of_its_blob_files() {
     let mut lab = Lab::bootstrapped(1, 2, |parameters| parameters.persist_interval_ms = 200);
     let in_tablet = |tablet: bool| {

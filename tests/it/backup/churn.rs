@@ -138,6 +138,7 @@ fn compact(loopback: &Loopback, number: u32) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn maintenance_under_load_loses_no_value_and_makes_no_gap() {
     let (loopback, released) = (Loopback::bare(3), std::env::var("RELEASED_DKC").ok());
     let [primary, standby] = create(&loopback, released.as_deref());

@@ -122,6 +122,7 @@ fn number(redis: &mut Client, key: &str) -> i64 {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_restore_to_the_second_before_a_flush_under_load_has_every_type() {
     let loopback = Loopback::registered(2);
     let [(source_port, source_items), (target_port, target_items)] = two_clusters(&loopback);
@@ -185,6 +186,7 @@ fn a_restore_to_the_second_before_a_flush_under_load_has_every_type() {
 }
 
 #[test]
+#[ignore = "needs procps"]
 fn consumers_continue_after_a_restart_and_get_a_gap_in_a_recreated_cluster() {
     let loopback = Loopback::running(1);
     let watch = |from: &str| format!("data watch -n c0 --once --from {from}");
@@ -260,6 +262,7 @@ fn restored_value(loopback: &Loopback, options: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs procps"]
 fn status_shows_an_absent_follower_and_removed_files_and_the_follower_repairs_the_backup() {
     let loopback = Loopback::running(1);
     loopback.ok("data set -n c0 k early");
@@ -298,6 +301,7 @@ fn status_shows_an_absent_follower_and_removed_files_and_the_follower_repairs_th
 }
 
 #[test]
+#[ignore = "needs procps"]
 fn a_running_follower_survives_destroy_and_recover_and_each_history_stays_restorable() {
     let ring = Ring::started(2);
     let loopback = &ring.loopback;
@@ -350,6 +354,7 @@ fn a_running_follower_survives_destroy_and_recover_and_each_history_stays_restor
 }
 
 #[test]
+#[ignore = "needs procps"]
 fn a_crash_ends_a_restore_window_and_prune_keeps_that_window_by_default() {
     let loopback = Loopback::running(1);
     let follower = Follower::start(&loopback, "");
@@ -424,6 +429,7 @@ fn a_crash_ends_a_restore_window_and_prune_keeps_that_window_by_default() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_restore_into_a_live_cluster_changes_only_its_keys_and_can_be_undone() {
     let loopback = Loopback::registered(1);
     let [port] = slaves(&loopback, [("c0", "default")]);

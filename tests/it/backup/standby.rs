@@ -97,6 +97,7 @@ fn leave_unfinished(loopback: &Loopback, command: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_standby_copies_every_type_and_fails_over_and_back() {
     let loopback = Loopback::registered(2);
     let [(first, first_items), (second, second_items)] = two_clusters(&loopback);
@@ -167,6 +168,7 @@ fn a_standby_copies_every_type_and_fails_over_and_back() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_standby_survives_an_interrupted_setup_and_ca_rotation_and_the_only_copy_is_protected() {
     let loopback = Loopback::registered(2);
     let [(first, _), (second, _)] = two_clusters(&loopback);
@@ -250,6 +252,7 @@ impl Drop for HangingBackup {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_hanging_backup_blocks_no_emergency_command_and_the_advice_restores_the_pair() {
     let loopback = Loopback::registered(2);
     let [(first, _), (second, _)] = two_clusters(&loopback);

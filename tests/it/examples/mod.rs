@@ -190,6 +190,7 @@ impl Drop for Reader {
 }
 
 #[test]
+#[ignore = "needs several servers and clients"]
 fn every_example_for_applications_runs_as_documented() {
     let mut reader = Reader::new();
     played_in(PAGES).for_each(|path| reader.follow(path));

@@ -28,7 +28,7 @@ impl S3Server {
         // The tests of two packages include this file, and `target` is at the root of their workspace.
         let parents = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
         let program = parents.map(|parent| parent.join(PROGRAM)).find(|path| path.exists());
-        let program = program.unwrap_or_else(|| panic!("{PROGRAM} is missing: tests/run installs it"));
+        let program = program.unwrap_or_else(|| panic!("{PROGRAM} is missing: tests/gate installs it"));
         let child = Command::new("node")
             .arg(program)
             .args(["--silent", "--address", "127.0.0.1", "--port", &port.to_string()])

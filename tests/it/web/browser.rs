@@ -339,6 +339,7 @@ impl Drop for Playground {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn an_operator_watches_and_changes_a_playground() {
     let mut it = Playground::start();
     it.launches_a_cluster();

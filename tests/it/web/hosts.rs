@@ -8,6 +8,7 @@ use crate::support::lab::Lab;
 use crate::support::wait_for;
 
 #[test]
+#[ignore = "needs root for a lab"]
 fn a_changed_host_key_is_reported_and_ssh_is_not_retried_until_the_inventory_changes() {
     let lab = Lab::up(2, &[]);
     lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12").ok();

@@ -16,6 +16,7 @@ fn address(shell: &mut Terminal) -> String {
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn the_web_page_passes_its_type_and_format_checks() {
     let output = std::process::Command::new("tests/page").output().unwrap();
     assert!(output.status.success(), "{output:?}");

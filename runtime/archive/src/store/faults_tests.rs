@@ -108,6 +108,7 @@ fn relay(mut client: TcpStream, port: u16, faults: &Faults) {
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn every_request_survives_transient_errors() {
     use Fault::{EmptySuccess, Error, LostResponse, TruncatedResponse};
     let (bucket, large) = (FaultyBucket::started(), bytes(LARGE_BYTES));
@@ -146,6 +147,7 @@ fn every_request_survives_transient_errors() {
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn an_upload_answered_with_no_such_upload_succeeds_only_if_its_object_was_stored() {
     let (bucket, large) = (FaultyBucket::started(), bytes(LARGE_BYTES));
     let forgotten = (COMPLETE, Fault::Error(404, "NoSuchUpload"));

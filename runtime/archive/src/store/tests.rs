@@ -58,6 +58,7 @@ fn read(store: &BucketStore, file: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn a_multipart_object_round_trips_and_an_unfinished_one_does_not_exist() {
     let server = S3Server::started();
     let store = store(&server, "backups", ACCOUNT);
@@ -89,6 +90,7 @@ fn a_multipart_object_round_trips_and_an_unfinished_one_does_not_exist() {
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn the_servers_error_message_is_passed_on() {
     let server = S3Server::started();
     let message = |store: BucketStore| {

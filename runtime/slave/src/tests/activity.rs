@@ -40,6 +40,7 @@ async fn activity(slave: &TestSlave) -> Activity {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_slow_log_has_the_form_of_redis_and_no_values() {
     let (slave, redis) = (TestSlave::with_store().await, Redis::start());
     let (mut ours, mut theirs) = (client(&slave).await, Answers::new(redis.connect().await));
@@ -130,6 +131,7 @@ async fn commands_and_bytes_are_counted_for_the_pair_and_for_each_client() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_report_names_the_hot_key_the_big_key_and_the_busy_client_of_both_protocols() {
     let slave = TestSlave::with_store().await;
     let (mut quiet, mut busy) = (client(&slave).await, client(&slave).await);
@@ -184,6 +186,7 @@ async fn info_counts_the_keys_that_expire() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_idle_time_of_a_key_grows_without_other_writes() {
     let (_slave, _redis, mut ours, mut theirs) = super::redis::both().await;
     for side in [&mut ours, &mut theirs] {

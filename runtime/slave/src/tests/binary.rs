@@ -83,6 +83,7 @@ pub(super) async fn answers(
 }
 
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn random_packets_are_answered_as_memcached_answers_them() {
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);

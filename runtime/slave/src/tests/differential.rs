@@ -204,6 +204,7 @@ fn first_difference<'a>(one: &'a str, other: &str) -> Vec<&'a str> {
 }
 
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn random_commands_are_answered_as_memcached_answers_them() {
     for seed in SEEDS {
         let store = Store::at_time_of_day();
@@ -332,6 +333,7 @@ async fn first_line(memcached: &Memcached, word: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn admin_commands_are_answered_as_memcached_answers_them() {
     let slave = TestSlave::with_store().await;
     let mut stream = slave.connect().await;
@@ -373,6 +375,7 @@ const TOO_LARGE: [&str; 13] = [
 ];
 
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn a_value_that_is_refused_as_too_large_removes_the_old_one_where_memcached_does() {
     let (slave, memcached) = (TestSlave::with_store().await, Memcached::start());
     let (mut ours, mut theirs) = (slave.connect().await, memcached.connect().await);

@@ -5,6 +5,7 @@ use super::redis::{RespReply, both};
 use super::*;
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn searches_among_many_locations_match_redis() {
     let (_slave, _redis, mut one, mut other) = both().await;
     let row = |row| {
@@ -36,6 +37,7 @@ async fn searches_among_many_locations_match_redis() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn unsorted_searches_of_any_size_have_the_order_of_redis() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
     let mut random = super::differential::Random(1);

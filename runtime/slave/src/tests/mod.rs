@@ -624,6 +624,7 @@ async fn as_nobody(listen: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn one_user_with_all_connections_does_not_lock_out_another() {
     let slave = TestSlave::with_store().await;
     let mut all = Vec::new();

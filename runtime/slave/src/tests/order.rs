@@ -72,6 +72,7 @@ async fn deletes_of_different_keys_do_not_wait_for_each_other() {
 
 /// Each command is the first large reply of its connection, so the slave does not expect the size.
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn a_touch_that_expires_a_large_value_still_returns_it() {
     let (slave, memcached) = (TestSlave::with_store().await, Memcached::start());
     let value = "x".repeat(REPLY_BOUNDED_MAX_BYTES + 1);

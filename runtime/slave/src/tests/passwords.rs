@@ -78,6 +78,7 @@ async fn a_memcached_client_logs_in_over_tls_and_is_served() {
 }
 
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn before_the_login_a_memcached_client_is_answered_as_by_memcached() {
     let slave = start().await;
     let file = slave.directory.join("passwords");
@@ -104,6 +105,7 @@ async fn before_the_login_a_memcached_client_is_answered_as_by_memcached() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn before_the_login_a_redis_client_is_answered_as_by_redis() {
     let slave = start().await;
     let redis = Redis::start_with(&["--requirepass", PASSWORD]);

@@ -55,6 +55,7 @@ const SEQUENCE: &[&str] = &[
 ];
 
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn recache_flags_behave_as_in_memcached() {
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);

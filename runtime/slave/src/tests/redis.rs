@@ -896,6 +896,7 @@ async fn compare(seed: u64, commands: usize, hello: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn random_commands_are_answered_as_redis_answers_them() {
     for (seed, hello) in SEEDS.into_iter().zip(["PING\r\n", "HELLO 3\r\n"]) {
         compare(seed, commands(), hello).await;

@@ -170,6 +170,7 @@ const VALUES: &[&str] = &[
 ];
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_dump_from_dkc_or_redis_is_restored_by_both() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
     for line in VALUES {
@@ -279,6 +280,7 @@ impl Answers {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn encodings_and_configuration_are_answered_as_redis_answers_them() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
     let mut differences = Vec::new();
@@ -303,6 +305,7 @@ const REPLIES: &str = "client reply skip|set a 1|get a|client reply off|get a|no
     select 1|client reply skip|dbsize|echo end";
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn database_arguments_and_key_permissions_are_checked_as_in_redis() {
     const LINES: &str = "move a x|move a 0|move a -1|move a 16|move a 1|copy a b db|copy a b db x|\
         copy a b db 16 other|copy a a db 0|copy a a db 0 db 1|swapdb x 1|swapdb 99 x|swapdb 99 99|\
@@ -325,6 +328,7 @@ async fn database_arguments_and_key_permissions_are_checked_as_in_redis() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn keys_are_moved_and_copied_between_databases_as_in_redis() {
     const LINES: &str = "set a 1|move a 1|exists a|set a 2|move a 1|get a|rpush l x y|copy l a db 1|\
         copy l m db 1|copy a m db 1 replace|watch a|select 1|get a|get m|multi|incr a|exec|get a";
@@ -336,6 +340,7 @@ async fn keys_are_moved_and_copied_between_databases_as_in_redis() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_transaction_copies_only_within_the_selected_database() {
     const REFUSED: &str = "-ERR MOVE and COPY to another database are not supported inside a transaction";
     let (_slave, _redis, mut ours, _) = both().await;
@@ -361,6 +366,7 @@ async fn a_transaction_copies_only_within_the_selected_database() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn client_reply_off_suppresses_replies_but_executes_commands() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
     let bytes: Vec<u8> = REPLIES.split('|').flat_map(|line| encode(&split_args(line))).collect();
@@ -378,6 +384,7 @@ async fn client_reply_off_suppresses_replies_but_executes_commands() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn help_and_the_key_count_use_the_wording_of_redis() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
     for name in ["CLIENT", "COMMAND", "CONFIG", "SLOWLOG"] {
@@ -529,6 +536,7 @@ const COUNTS: &[&str] = &[
 
 /// Tests the commands directly, in a transaction, and through a pair with a cache or an upstream.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn an_integer_command_returns_an_integer_even_for_a_missing_key() {
     let upstream = Redis::start();
     drop(upstream.connect().await);
@@ -605,6 +613,7 @@ fn vanish(stream: TcpStream) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_worker_whose_host_dies_while_it_waits_does_not_take_the_next_job() {
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
@@ -635,6 +644,7 @@ pub(super) const NEWER_COMMANDS: &str = "delifeq hexpire hexpireat hexpiretime h
     hpexpireat hpexpiretime hpttl hsetex httl msetex sentinel waitaof";
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_rows_of_the_command_table_agree_with_redis() {
     let server = Redis::start();
     let (mut redis, mut differences) = (Answers::new(server.connect().await), Vec::new());
@@ -680,6 +690,7 @@ fn key_searches(info: &[RespReply]) -> Vec<Vec<RespReply>> {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn command_describes_keys_and_flags_as_redis_does() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
     let mut differences = Vec::new();
@@ -721,6 +732,7 @@ async fn command_describes_keys_and_flags_as_redis_does() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_worker_that_disconnects_behind_a_long_pipeline_does_not_take_the_next_job() {
     let (slave, _redis, mut ours, _) = both().await;
     let mut wait_for_blocked = async |count: usize| {

@@ -28,6 +28,7 @@ pub(super) async fn first_read(stream: &mut TcpStream, line: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn queued_reply_modes_match_redis() {
     let (slave, redis) = (TestSlave::with_store().await, Redis::start());
     let (mut ours, mut theirs) = (TcpStream::connect(&slave.redis).await.unwrap(), redis.connect().await);

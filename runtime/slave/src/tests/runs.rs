@@ -86,6 +86,7 @@ async fn a_watch_that_was_answered_before_exec_sees_later_writes() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn pipelines_with_watch_and_messages_are_answered_as_by_redis() {
     let (slave, real) = (start_with_store().await, redis::Redis::start());
     for pipeline in [
@@ -118,6 +119,7 @@ async fn pipelines_with_watch_and_messages_are_answered_as_by_redis() {
 }
 
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn writes_behind_reads_of_stale_and_large_records_are_answered_as_by_memcached() {
     let (slave, memcached) = (start_with_store().await, Memcached::start());
     let large = "x".repeat(100_000);

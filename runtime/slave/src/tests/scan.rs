@@ -148,6 +148,7 @@ async fn fill(client: &mut Answers, add: &str, prefix: &str, count: usize) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_small_count_divides_the_same_collections_as_in_redis() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
     for (add, scan, prefix, count, is_whole) in [

@@ -66,6 +66,7 @@ async fn fill(stream: &mut TcpStream, stored: &mut usize) {
 }
 
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn a_full_namespace_answers_like_a_full_memcached() {
     let (store, is_full) = (Store::at_time_of_day(), Arc::new(AtomicBool::new(false)));
     let refuses = is_full.clone();
@@ -111,6 +112,7 @@ async fn a_full_namespace_answers_like_a_full_memcached() {
 }
 
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn an_append_past_the_size_limit_gets_the_same_refusal_as_in_memcached() {
     let (slave, memcached) = (TestSlave::with_store().await, Memcached::start());
     let (mut ours, mut theirs) = (slave.connect().await, memcached.connect().await);

@@ -41,6 +41,7 @@ fn numbered_keys(count: usize) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn pipelined_transactions_across_slots_are_answered_as_redis_answers_them() {
     let lines = [
         "rpush l x; multi; mset a 1 b 2 a 3; echo e; mget a l b none; incr l; exists a b a none; exec",
@@ -117,6 +118,7 @@ async fn a_split_mget_does_not_report_an_oversized_answer_as_a_miss() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn an_atomic_pair_sends_each_command_across_slots_as_one_transaction() {
     let (slave, sent) = start(|pair| pair.set_consistency(None, true).unwrap()).await;
     let lines = [
@@ -154,6 +156,7 @@ async fn an_atomic_mset_may_exceed_the_size_of_a_value_and_an_oversized_one_repo
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn sort_stores_in_another_slot_as_redis_does() {
     let lines = [
         "rpush a 3 10 2; set b old ex 1000; get b; sort a store b; get b; lrange b 0 -1; ttl b",
@@ -207,6 +210,7 @@ async fn a_sort_that_is_too_large_for_another_slot_advises_a_hash_tag() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_watched_key_stays_in_its_database_after_select() {
     let lines = [
         "set k 0; watch k; select 1; set k 1; multi; get k; exec",

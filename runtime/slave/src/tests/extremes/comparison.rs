@@ -47,6 +47,7 @@ fn is_comparable(words: &[String]) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn valid_calls_of_all_data_commands_are_answered_as_by_redis() {
     let (slave, _store) = slave_on(Store::at_time_of_day(), VALUE_MAX_BYTES_DEFAULT).await;
     let redis = Redis::start();

@@ -125,6 +125,7 @@ fn through_sentinel() -> UpstreamAccess {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_sentinel_failover_is_followed_when_the_configured_host_dies_and_returns_empty() {
     let mut primary = Server::redis("").await;
     let mut replica = Server::redis(&format!("replicaof {}", host_and_port(primary.address))).await;
@@ -157,6 +158,7 @@ async fn a_sentinel_failover_is_followed_when_the_configured_host_dies_and_retur
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_restarted_primary_is_not_trusted_until_a_sentinel_names_it_again() {
     let mut primary = Server::redis("").await;
     primary.ask("MSET before 1000 after 1000").await;
@@ -176,6 +178,7 @@ async fn a_restarted_primary_is_not_trusted_until_a_sentinel_names_it_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_replica_is_not_taken_for_the_primary() {
     let mut server = Server::redis(&format!("replicaof {}", host_and_port(free_address()))).await;
     let sentinel = Server::sentinel_at(free_address(), server.address, "").await;
@@ -187,6 +190,7 @@ async fn a_replica_is_not_taken_for_the_primary() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn another_sentinel_is_asked_with_the_sentinel_password_when_the_first_is_down() {
     let files = tempfile::tempdir().unwrap();
     let file = |password: &str| {
@@ -226,6 +230,7 @@ async fn another_sentinel_is_asked_with_the_sentinel_password_when_the_first_is_
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_cluster_failover_is_followed_when_the_configured_node_dies() {
     let ((mut primary, bus), (mut replica, _)) = (Server::cluster_node().await, Server::cluster_node().await);
     primary.ask("CLUSTER ADDSLOTSRANGE 0 16383").await;

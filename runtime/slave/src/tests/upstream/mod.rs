@@ -53,6 +53,7 @@ async fn old(stream: &mut TcpStream, sent: &str, want: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn memcached_items_migrate_with_flags_and_ttl_and_do_not_reappear() {
     let memcached = Memcached::start();
     let mut upstream = memcached.connect().await;
@@ -82,6 +83,7 @@ async fn memcached_items_migrate_with_flags_and_ttl_and_do_not_reappear() {
 }
 
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn writes_also_reach_the_upstream_if_configured() {
     let memcached = Memcached::start();
     let mut upstream = memcached.connect().await;
@@ -126,6 +128,7 @@ const DELAYS_MS: [u64; 2] = [300, 3_600_000];
 
 /// While the upstream does not answer in time, its keys are neither treated as missing nor settled.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_slow_redis_upstream_causes_no_data_loss() {
     const SETS: [&str; 6] = ["SET s old", "SET n 5", "RPUSH l a", "HSET h f v", "SADD set m", "ZADD z 1 m"];
     const REFUSED: [&str; 19] = [
@@ -225,6 +228,7 @@ async fn a_slow_redis_upstream_causes_no_data_loss() {
 }
 
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn a_slow_memcached_upstream_causes_no_data_loss() {
     const REFUSED: [&str; 14] = [
         "incr n 1",
@@ -275,6 +279,7 @@ async fn a_slow_memcached_upstream_causes_no_data_loss() {
 
 /// Uses a stream and a string that are larger than the cluster allows.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn keys_that_cannot_be_migrated_stay_in_the_upstream() {
     let server = Redis::start();
     let mut upstream = Answers::new(server.connect().await);
@@ -296,6 +301,7 @@ async fn keys_that_cannot_be_migrated_stay_in_the_upstream() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_database_that_the_upstream_lacks_is_empty_and_stays_separate() {
     let server = Redis::start_with(&["--databases", "1"]);
     let mut upstream = Answers::new(server.connect().await);
@@ -315,6 +321,7 @@ async fn a_database_that_the_upstream_lacks_is_empty_and_stays_separate() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_blocking_read_of_new_entries_skips_the_entries_of_the_upstream() {
     let server = Redis::start();
     let mut upstream = Answers::new(server.connect().await);
@@ -326,6 +333,7 @@ async fn a_blocking_read_of_new_entries_skips_the_entries_of_the_upstream() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_failed_check_of_the_database_is_reported_with_its_own_reason() {
     let server = Redis::start();
     let mut upstream = Answers::new(server.connect().await);
@@ -342,6 +350,7 @@ async fn a_failed_check_of_the_database_is_reported_with_its_own_reason() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_command_with_many_keys_stores_fetched_values_before_it_fetches_more() {
     const KEYS: u64 = 150;
     const AT_ONCE_MAX: u64 = 128;
@@ -375,6 +384,7 @@ async fn a_command_with_many_keys_stores_fetched_values_before_it_fetches_more()
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_write_that_is_refused_leaves_the_old_value() {
     let server = Redis::start();
     let mut upstream = Answers::new(server.connect().await);
@@ -398,6 +408,7 @@ async fn a_write_that_is_refused_leaves_the_old_value() {
 }
 
 #[tokio::test]
+#[ignore = "needs memcached"]
 async fn an_item_with_flags_that_many_clients_fetch_at_once_is_migrated_once() {
     let memcached = Memcached::start();
     let mut upstream = memcached.connect().await;
@@ -490,6 +501,7 @@ async fn pipeline(slave: &TestSlave, commands: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_pipeline_of_dependent_commands_finds_the_keys_of_the_upstream() {
     for (writes, left) in
         [(UpstreamWrites::Cluster, "[1 2 3 4 5 6]"), (UpstreamWrites::Both, "[2 x $-1 5 $-1 5]")]
@@ -507,6 +519,7 @@ async fn a_pipeline_of_dependent_commands_finds_the_keys_of_the_upstream() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_pipelined_set_reaches_the_upstream_before_the_push_that_follows_it() {
     let server = Redis::start();
     let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
@@ -534,6 +547,7 @@ async fn without_the_upstream_a_pipeline_may_use_the_keys_that_it_has_overwritte
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn every_redis_type_migrates_and_commands_find_it() {
     let server = Redis::start();
     let mut upstream = Answers::new(server.connect().await);
@@ -588,6 +602,7 @@ async fn every_redis_type_migrates_and_commands_find_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn transactions_migrate_keys_of_all_slots_and_lose_none_if_they_abort() {
     let server = Redis::start();
     let mut upstream = Answers::new(server.connect().await);
