@@ -38,6 +38,8 @@ use crate::tls::{Alpn, explain};
 
 /// After this many writes of one frame each, the writer no longer expects that frames will share a write.
 const LONE_FRAMES_UNTIL_IDLE: u8 = 4;
+/// With several workers, at most this many writes in a row go without an attempt to collect frames.
+const SKIPS_MAX: u8 = 16;
 /// The writer stops collecting frames after this many polls, this many empty ones in a row, or this time.
 const POLLS_MAX: usize = 16;
 const EMPTY_POLLS_MAX: usize = 4;
@@ -502,22 +504,10 @@ pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
 
 async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
     let mut taken = BytesMut::new();
-    let mut lone_frames = LONE_FRAMES_UNTIL_IDLE;
-    let has_one_worker = dkc_platform::blocking::worker_count() == 1;
+    let mut collector = FrameCollector::new(dkc_platform::blocking::worker_count());
     loop {
         shared.work.notified().await;
-        // Let other ready tasks queue their frames too, so that all frames share one write.
-        if has_one_worker {
-            yield_to_ready_tasks().await;
-        } else {
-            // A task in the run queue would wake an idle worker, which costs more than polling the sockets.
-            tokio::task::yield_now().await;
-        }
-        // A lone request does not wait for others.
-        if lone_frames < LONE_FRAMES_UNTIL_IDLE || shared.queue.lock().has_several_frames {
-            collect_frames(&shared).await;
-        }
-        lone_frames = if shared.queue.lock().has_several_frames { 0 } else { lone_frames.saturating_add(1) };
+        collector.collect(&shared).await;
         let (tails, is_closed) = take_queued(&shared, &mut taken);
         let bytes = taken.len() + tails.iter().map(|(_, tail)| tail.len()).sum::<usize>();
         if let Err(error) = write_taken(&mut write, &taken, tails).await {
@@ -535,6 +525,60 @@ async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
             return;
         }
     }
+}
+
+/// Lets other tasks queue their frames before a write, so that the frames share it.
+enum FrameCollector {
+    /// Yielding is cheap.
+    OneWorker { lone_frames: u8 },
+    /// Every yield wakes an idle worker, which costs as much as a request. After each collection that brings
+    /// nothing, more writes therefore go without one.
+    SeveralWorkers { misses: u8, skips: u8 },
+}
+
+impl FrameCollector {
+    fn new(workers: usize) -> FrameCollector {
+        if workers == 1 {
+            FrameCollector::OneWorker { lone_frames: LONE_FRAMES_UNTIL_IDLE }
+        } else {
+            FrameCollector::SeveralWorkers { misses: 0, skips: 0 }
+        }
+    }
+
+    async fn collect(&mut self, shared: &Shared) {
+        match self {
+            FrameCollector::OneWorker { lone_frames } => {
+                yield_to_ready_tasks().await;
+                // A lone request does not wait for others.
+                if *lone_frames < LONE_FRAMES_UNTIL_IDLE || shared.queue.lock().has_several_frames {
+                    collect_frames(shared).await;
+                }
+                *lone_frames =
+                    if shared.queue.lock().has_several_frames { 0 } else { lone_frames.saturating_add(1) };
+            }
+            FrameCollector::SeveralWorkers { skips, .. } if *skips > 0 => *skips -= 1,
+            FrameCollector::SeveralWorkers { misses, skips } => {
+                let has_gained = collect_from_ready_tasks(shared).await;
+                (*skips, *misses) = if has_gained { (0, 0) } else { (*misses, SKIPS_MAX.min(*misses + 1)) };
+            }
+        }
+    }
+}
+
+/// Lets the ready tasks run while that brings more frames. Returns whether it has brought any.
+async fn collect_from_ready_tasks(shared: &Shared) -> bool {
+    let started = Instant::now();
+    for polls in 0..POLLS_MAX {
+        let bytes_before = shared.queue.lock().buffer.len();
+        yield_to_ready_tasks().await;
+        if shared.queue.lock().buffer.len() == bytes_before {
+            return polls > 0;
+        }
+        if started.elapsed() >= COLLECT_TIME_MAX {
+            break;
+        }
+    }
+    true
 }
 
 /// Lets the runtime poll its sockets while that brings more frames. Each write wakes the peer, which costs
@@ -616,6 +660,28 @@ mod tests {
         let (mut taken, decoder) = (BytesMut::new(), FrameDecoder::new(shared.wire, FRAME_MAX_BYTES));
         take_queued(&shared, &mut taken);
         std::iter::from_fn(|| decoder.decode(&mut taken).unwrap()).count()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn with_several_workers_a_writer_yields_rarely_unless_that_brings_frames() {
+        let sender = Sender { shared: Arc::new(Shared::new(WIRE_VERSION_RUNS, Vec::new())) };
+        let mut collector = FrameCollector::new(3);
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        let mut yielding_writes = |writes: usize, brings_frames: bool| {
+            let yields = |_: &usize| {
+                let (mut collecting, mut has_yielded) = (pin!(collector.collect(&sender.shared)), false);
+                while collecting.as_mut().poll(&mut context).is_pending() {
+                    has_yielded = true;
+                    if brings_frames {
+                        sender.send(Kind::Ping, 0, GroupId::META, &[]).unwrap();
+                    }
+                }
+                has_yielded
+            };
+            (0..writes).filter(yields).count()
+        };
+        assert!(yielding_writes(1000, false) < 100);
+        assert!(yielding_writes(100, true) >= 100 - usize::from(SKIPS_MAX));
     }
 
     #[tokio::test(start_paused = true)]
