@@ -23,7 +23,7 @@ START_SECONDS = 30
 def prepare(program: Path | None) -> Path:
     """Sets up the environment of a benchmark. Returns the program, or a new release build if there is none."""
     if not program:
-        subprocess.run(["cargo", "build", "--release"], cwd=ROOT, check=True)
+        subprocess.run(["cargo", "build", "--release", "-p", "dkc"], cwd=ROOT, check=True)
         program = next(ROOT.glob("target/*-*/release/dkc"))
     # An exit, unlike the default action, stops the servers.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
