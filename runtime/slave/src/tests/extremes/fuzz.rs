@@ -33,7 +33,7 @@ async fn several_extreme_arguments_never_panic_or_write_before_an_error() {
 }
 
 /// The coverage-guided fuzzers keep their rows in a map, because the engine would take minutes more to build
-/// with coverage. `tests/run` replays the inputs that they kept here.
+/// with coverage. `tests/gate` replays the inputs that they kept here.
 #[tokio::test]
 #[ignore = "runs only with FUZZ_CORPUS, the directory that tests/fuzz writes"]
 async fn the_inputs_of_the_fuzzers_are_safe_on_the_real_engine() {
