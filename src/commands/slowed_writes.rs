@@ -45,7 +45,7 @@ pub(super) async fn add_problems(
     debts
 }
 
-/// Returns the warnings of `check` for those of `servers` that slow writes.
+/// Returns a warning of `check` for each of the `servers` that slows writes.
 pub(super) async fn findings(
     world: &World,
     inventory: &Inventory,

@@ -13,7 +13,7 @@ use crate::support::wait_for;
 
 /// Debian's Python, which has the client packages. Another `python3` in the path may lack them.
 pub const PYTHON: &str = "/usr/bin/python3";
-/// Debian's Node.js packages, and those that `tests/install` installs.
+/// Debian's Node.js packages, and the packages that `tests/install` installs.
 const NODE_PATH: &str =
     concat!("/usr/share/nodejs:", env!("CARGO_MANIFEST_DIR"), "/target/node/node_modules");
 const PYTHONPATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/python");
