@@ -531,8 +531,8 @@ async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
 enum FrameCollector {
     /// Yielding is cheap.
     OneWorker { lone_frames: u8 },
-    /// Every yield wakes an idle worker, which costs as much as a request. After each collection that brings
-    /// nothing, more writes therefore go without one.
+    /// Every yield wakes an idle worker, which costs about a third of a request. After each collection that
+    /// brings nothing, more writes therefore go without one.
     SeveralWorkers { misses: u8, skips: u8 },
 }
 
@@ -551,48 +551,38 @@ impl FrameCollector {
                 yield_to_ready_tasks().await;
                 // A lone request does not wait for others.
                 if *lone_frames < LONE_FRAMES_UNTIL_IDLE || shared.queue.lock().has_several_frames {
-                    collect_frames(shared).await;
+                    collect_frames(shared, tokio::task::yield_now, EMPTY_POLLS_MAX).await;
                 }
                 *lone_frames =
                     if shared.queue.lock().has_several_frames { 0 } else { lone_frames.saturating_add(1) };
             }
             FrameCollector::SeveralWorkers { skips, .. } if *skips > 0 => *skips -= 1,
             FrameCollector::SeveralWorkers { misses, skips } => {
-                let has_gained = collect_from_ready_tasks(shared).await;
+                let has_gained = collect_frames(shared, yield_to_ready_tasks, 1).await;
                 (*skips, *misses) = if has_gained { (0, 0) } else { (*misses, SKIPS_MAX.min(*misses + 1)) };
             }
         }
     }
 }
 
-/// Lets the ready tasks run while that brings more frames. Returns whether it has brought any.
-async fn collect_from_ready_tasks(shared: &Shared) -> bool {
-    let started = Instant::now();
-    for polls in 0..POLLS_MAX {
+/// Yields while that brings more frames, and gives up after `empty_polls_max` empty polls in a row. Returns
+/// whether it has brought any. Each write wakes the peer, which costs more than several requests.
+async fn collect_frames<F: Future<Output = ()>>(
+    shared: &Shared,
+    yield_once: impl Fn() -> F,
+    empty_polls_max: usize,
+) -> bool {
+    let (started, mut empty_polls, mut has_gained) = (Instant::now(), 0, false);
+    for _ in 0..POLLS_MAX {
         let bytes_before = shared.queue.lock().buffer.len();
-        yield_to_ready_tasks().await;
-        if shared.queue.lock().buffer.len() == bytes_before {
-            return polls > 0;
-        }
-        if started.elapsed() >= COLLECT_TIME_MAX {
+        yield_once().await;
+        empty_polls = if shared.queue.lock().buffer.len() == bytes_before { empty_polls + 1 } else { 0 };
+        has_gained |= empty_polls == 0;
+        if empty_polls == empty_polls_max || started.elapsed() >= COLLECT_TIME_MAX {
             break;
         }
     }
-    true
-}
-
-/// Lets the runtime poll its sockets while that brings more frames. Each write wakes the peer, which costs
-/// more than several requests.
-async fn collect_frames(shared: &Shared) {
-    let (started, mut empty_polls) = (Instant::now(), 0);
-    for _ in 0..POLLS_MAX {
-        let bytes_before = shared.queue.lock().buffer.len();
-        tokio::task::yield_now().await;
-        empty_polls = if shared.queue.lock().buffer.len() == bytes_before { empty_polls + 1 } else { 0 };
-        if empty_polls == EMPTY_POLLS_MAX || started.elapsed() >= COLLECT_TIME_MAX {
-            return;
-        }
-    }
+    has_gained
 }
 
 /// Moves this task to the end of the run queue. Unlike `yield_now`, it does not poll the sockets first.
@@ -656,7 +646,7 @@ mod tests {
                 sender.send(Kind::Ping, 0, GroupId::META, &[]).unwrap();
             });
         }
-        collect_frames(&shared).await;
+        collect_frames(&shared, tokio::task::yield_now, EMPTY_POLLS_MAX).await;
         let (mut taken, decoder) = (BytesMut::new(), FrameDecoder::new(shared.wire, FRAME_MAX_BYTES));
         take_queued(&shared, &mut taken);
         std::iter::from_fn(|| decoder.decode(&mut taken).unwrap()).count()
