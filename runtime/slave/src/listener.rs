@@ -338,10 +338,12 @@ async fn serve_with_password<P: Protocol>(
     stream.set_nodelay(true)?;
     let limited = |tls: &mut rustls::ServerConnection| tls.set_buffer_limit(Some(TLS_OUTPUT_MAX_BYTES));
     wait_state.set_idle(true);
+    let note_step = || service.timeouts.note_handshake_step(&wait_state);
     let handshake = async move {
         stream.readable().await?;
         wait_for_handshake_turn().await;
-        tls.acceptor().accept_with(stream, limited).await
+        note_step();
+        tls.acceptor().accept_with(stream, limited).await.inspect(|_| note_step())
     };
     let stream = match wait_state.unless_idle_at_end(pin!(handshake)).await {
         Some(stream) => Box::new(stream?),

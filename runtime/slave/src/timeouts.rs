@@ -36,6 +36,10 @@ const LOGIN_WAIT: Duration = Duration::from_secs(10);
 /// that opens thousands of connections works on all handshakes in turn, so each takes as long as all of them.
 /// Connections that have logged in count too, or the timeout would shrink for the last ones.
 const CONNECTIONS_PER_LOGIN_TICK: usize = 200;
+/// This many slow logins are a *backlog*. Their timeouts start over whenever their number changes or one of
+/// their handshakes advances, so a burst may take any time. Prompt logins do not count, or ordinary traffic
+/// would keep silent connections open. A nearly full slave still evicts them (see `admission.rs`).
+const BACKLOG_LOGINS_MIN: usize = 200;
 
 /// The event that a connection is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -123,6 +127,12 @@ impl WaitState {
         ((wait_state >> 32) as u8, wait_state as u32)
     }
 
+    /// Returns whether the connection has been waiting for its login for a whole tick.
+    fn is_slow_login(&self, now: u32) -> bool {
+        let (waiting, since) = self.get();
+        waiting == WaitReason::Login as u8 && now.saturating_sub(since) > 1
+    }
+
     /// Marks the start or the end of an *idle* wait, which can be cancelled without losing a request or a
     /// reply.
     pub fn set_idle(&self, is_idle: bool) {
@@ -155,12 +165,34 @@ impl WaitState {
     }
 }
 
+/// Tracks the progress of slow logins (see `BACKLOG_LOGINS_MIN`).
+#[derive(Default)]
+struct LoginBacklog {
+    /// The number of slow logins at the previous tick.
+    logins: usize,
+    /// Whether the handshake of a slow login has advanced since the previous tick.
+    has_advanced: bool,
+    progress_tick: u32,
+}
+
+impl LoginBacklog {
+    /// Records the current number of slow logins. Returns the last tick at which a backlog made progress.
+    fn update(&mut self, logins: usize, now: u32) -> u32 {
+        if logins >= BACKLOG_LOGINS_MIN && (self.has_advanced || logins != self.logins) {
+            self.progress_tick = now;
+        }
+        (self.logins, self.has_advanced) = (logins, false);
+        self.progress_tick
+    }
+}
+
 /// Enforces the timeouts of all connections of one slave.
 pub(crate) struct Timeouts {
     limits: Mutex<Limits>,
     memory: Arc<Memory>,
     traffic: Arc<Traffic>,
     ticks: AtomicU32,
+    backlog: Mutex<LoginBacklog>,
     connections: Mutex<Vec<(Arc<WaitState>, AbortHandle)>>,
 }
 
@@ -171,6 +203,7 @@ impl Timeouts {
             memory,
             traffic,
             ticks: AtomicU32::new(0),
+            backlog: Mutex::default(),
             connections: Mutex::default(),
         }
     }
@@ -197,6 +230,13 @@ impl Timeouts {
         if wait_state.get().0 != waiting as u8 {
             let since = u64::from(self.ticks.load(Ordering::Relaxed));
             wait_state.waiting.store((waiting as u64) << 32 | since, Ordering::Relaxed);
+        }
+    }
+
+    /// Records that a connection's TLS handshake has begun or finished.
+    pub fn note_handshake_step(&self, wait_state: &WaitState) {
+        if wait_state.is_slow_login(self.ticks.load(Ordering::Relaxed)) {
+            self.backlog.lock().has_advanced = true;
         }
     }
 
@@ -238,13 +278,15 @@ impl Timeouts {
         let is_short = self.memory.is_short();
         let limits = *self.limits.lock();
         let mut connections = self.connections.lock();
-        let extra_login_ticks =
-            if is_short { 0 } else { (connections.len() / CONNECTIONS_PER_LOGIN_TICK) as u32 };
+        let extra_login_ticks = (connections.len() / CONNECTIONS_PER_LOGIN_TICK) as u32;
+        let slow_logins = connections.iter().filter(|(state, _)| state.is_slow_login(now)).count();
+        let progress_tick = self.backlog.lock().update(slow_logins, now);
         connections.retain(|(wait_state, task)| {
             let is_open = Arc::strong_count(wait_state) > 1;
             let (waiting, since) = wait_state.get();
-            let extra_ticks = if waiting == WaitReason::Login as u8 { extra_login_ticks } else { 0 };
-            if is_open && limits.is_over(waiting, now.saturating_sub(since + extra_ticks), is_short) {
+            let gets_more_time = waiting == WaitReason::Login as u8 && !is_short;
+            let since = if gets_more_time { since.max(progress_tick) + extra_login_ticks } else { since };
+            if is_open && limits.is_over(waiting, now.saturating_sub(since), is_short) {
                 add(&self.traffic.counters.timed_out_connections, 1);
                 tracing::debug!(waiting, "client connection timed out");
                 task.abort();
@@ -332,6 +374,39 @@ mod tests {
         assert_eq!(ticks_until_timeout(WaitReason::Login, 199), Some(12));
         assert_eq!(ticks_until_timeout(WaitReason::Login, 15_000), Some(87));
         assert_eq!(ticks_until_timeout(WaitReason::Rest, 15_000), Some(22));
+    }
+
+    #[tokio::test]
+    async fn logins_time_out_only_after_their_backlog_has_stopped_making_progress() {
+        let task = tokio::spawn(std::future::pending::<()>());
+        // Calls `step` with another connection before each of the first 100 ticks.
+        let ticks_until_timeout = |logins: usize, step: fn(&Timeouts, &WaitState)| {
+            let limits = Limits { idle: Duration::from_secs(1000), stall: Duration::from_secs(20) };
+            let timeouts = Timeouts::new(limits, Memory::new(1 << 20), Arc::default());
+            let states: Vec<Arc<WaitState>> = (0..logins).map(|_| Arc::default()).collect();
+            for state in &states {
+                timeouts.watch(state.clone(), task.abort_handle());
+                timeouts.note(state, WaitReason::Login);
+            }
+            let mut advancing = states.iter().take(100);
+            (1..200).find(|_| {
+                if let Some(state) = advancing.next() {
+                    step(&timeouts, state);
+                }
+                timeouts.tick();
+                timeouts.traffic.counters.timed_out_connections.load(Ordering::Relaxed) > 0
+            })
+        };
+        let log_in = |timeouts: &Timeouts, state: &WaitState| timeouts.note(state, WaitReason::Request);
+        let serve_prompt_client = |timeouts: &Timeouts, _: &WaitState| {
+            let prompt = WaitState::default();
+            timeouts.note(&prompt, WaitReason::Login);
+            timeouts.note_handshake_step(&prompt);
+        };
+        assert_eq!(ticks_until_timeout(300, Timeouts::note_handshake_step), Some(113));
+        assert_eq!(ticks_until_timeout(300, log_in), Some(113));
+        assert_eq!(ticks_until_timeout(300, serve_prompt_client), Some(15));
+        assert_eq!(ticks_until_timeout(199, Timeouts::note_handshake_step), Some(12));
     }
 
     #[tokio::test]
