@@ -44,8 +44,7 @@ impl Stage {
         command
             .env("DKC_INVENTORY", &self.inventory)
             .env("LC_ALL", "C.UTF-8")
-            .env("DKC_HOST_SIZE", "off")
-            .env("DKC_WORKER_THREADS", std::env::var_os("DKC_WORKER_THREADS").unwrap_or("2".into()))
+            .envs(crate::support::shared::node_environment())
             .env_remove("SSH_CLIENT")
             .stdin(Stdio::null());
         command

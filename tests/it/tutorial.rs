@@ -90,6 +90,7 @@ impl LocalUser {
         let (mut reader, writer) = std::io::pipe().expect("a pipe");
         let mut command = Command::new("sh");
         command.args(["-c", line]).env("PATH", LocalUser::path()).envs(self.environment());
+        command.envs(crate::support::shared::node_environment());
         // Makes redis-cli format its replies as it does on a terminal.
         command.env("FAKETTY", "1");
         command.stdout(writer.try_clone().expect("a copy")).stderr(writer);

@@ -265,7 +265,7 @@ impl Machine {
     fn command(&self, args: &[&str]) -> std::process::Command {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_dkcd"));
         command.arg("slave").arg("--dir").arg(self.directory()).args(args);
-        command.stdin(std::process::Stdio::null());
+        command.envs(crate::shared::node_environment()).stdin(std::process::Stdio::null());
         command
     }
 

@@ -23,7 +23,7 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 use super::authority::Authority;
-use super::shared::free_port;
+use super::shared::{free_port, node_environment};
 
 /// The timeout for any wait. Nothing in these tests takes this long, even on a machine that is also
 /// compiling.
@@ -293,6 +293,7 @@ impl Server {
     /// if there is any.
     pub fn dkcd(&self, args: &[&str]) -> (i32, String) {
         let output = Command::new(daemon())
+            .envs(node_environment())
             .arg(args[0])
             .arg("--dir")
             .arg(&self.directory)
@@ -318,6 +319,7 @@ impl Server {
         let daemon = daemon();
         let args = [args, &[&daemon, "run", "--dir"]].concat();
         let process = Command::new(args[0])
+            .envs(node_environment())
             .args(&args[1..])
             .arg(&self.directory)
             .env(dkc_platform::clock::TEST_CLOCK_AHEAD, self.clock())

@@ -100,6 +100,7 @@ impl Reader {
             // Makes `redis-cli` format replies as it does on a terminal.
             .env("FAKETTY", "1")
             .envs(LIBRARIES)
+            .envs(crate::support::shared::node_environment())
             .stdin(Stdio::null())
             .stdout(output.try_clone().expect("a second handle"))
             .stderr(output);

@@ -1,5 +1,5 @@
-//! Locks and ports that tests share between processes, because cargo-nextest runs each test in its own
-//! process. The daemon's cluster tests include this file too, so it uses no other support module.
+//! Settings, locks and ports that tests share between processes, because cargo-nextest runs each test in its
+//! own process. The daemon's cluster tests include this file too, so it uses no other support module.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
@@ -11,6 +11,12 @@ const PORTS: Range<u16> = 21_000..32_000;
 /// The distance between two ports that are handed out. The gap is for commands that choose the next port
 /// themselves, such as `rescue`.
 const PORT_STRIDE: u16 = 5;
+
+/// Returns the variables that give nodes several threads, and the same sizes on every machine.
+pub fn node_environment() -> [(&'static str, String); 2] {
+    let threads = std::env::var("DKC_WORKER_THREADS").unwrap_or_else(|_| "2".into());
+    [("DKC_WORKER_THREADS", threads), ("DKC_HOST_SIZE", "off".into())]
+}
 
 /// Returns a path in the directory that cargo provides for all tests of the workspace.
 pub fn path(name: &str) -> PathBuf {

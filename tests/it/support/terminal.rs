@@ -54,8 +54,7 @@ impl Terminal {
             // Describe this terminal, regardless of the one from which the tests were started.
             .env("TERM", "xterm")
             .env("DKC_PAGER", "")
-            .env("DKC_HOST_SIZE", "off")
-            .env("DKC_WORKER_THREADS", std::env::var_os("DKC_WORKER_THREADS").unwrap_or("2".into()))
+            .envs(super::shared::node_environment())
             .envs(environment.iter().copied())
             .stdin(end(&pty.slave))
             .stdout(end(&pty.slave))
