@@ -138,7 +138,8 @@ use serde::{Deserialize, Serialize};
 pub use splitting::SplitPlan;
 pub use staleness::{InventoryDigest, check_unchanged};
 pub use standby::{
-    StandbyRequest, create_standby, create_standby_with_revocations, promote_standby, remove_standby,
+    StandbyRequest, create_standby, create_standby_with_revocations, link_token_label, promote_standby,
+    remove_standby,
 };
 pub use start::{StartRequest, start, start_with_revocations};
 pub use status::{DriftCause, DriftRequest, FileDrift, drift, drift_text};

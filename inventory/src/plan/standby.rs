@@ -8,8 +8,8 @@ mod advice;
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, NodeUuid};
-use dkc_cluster::feed::{ClusterRole, StandbyStatus};
-use dkc_cluster::meta::RevokedSlave;
+use dkc_cluster::feed::{ClusterRole, StandbyStatus, is_link};
+use dkc_cluster::meta::{RevokedSlave, TokenEnd};
 use dkc_cluster::promotion::{PAUSE_MAX, WIRE_VERSION_BOUNDED_PROMOTION};
 
 use super::backup::{serving_ring, set_only_step};
@@ -21,6 +21,7 @@ use super::{
     Action, ClusterAction, Danger, Endpoint, LaunchRequest, Operation, Plan, PlanRefusals, Refusal, Step,
 };
 use crate::edit::counted;
+use crate::enrolled;
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
@@ -343,7 +344,8 @@ fn stranded_slaves(inventory: &Inventory, observed: &ObservedState, cluster: &Cl
     inventory.slave_nodes_of(cluster).into_iter().filter(is_stranded).collect()
 }
 
-/// Plans to separate a cluster from its partner. A partner that does not answer keeps its role.
+/// Plans to separate a cluster from its partner, and to revoke their link tokens. A partner that does not
+/// answer keeps its role and its tokens.
 pub fn remove_standby(
     inventory: &Inventory,
     observed: &ObservedState,
@@ -363,7 +365,7 @@ pub fn remove_standby(
     let mut both: Vec<_> =
         [(cluster, own)].into_iter().chain(other.map(|status| (partner, status))).collect();
     both.sort_by_key(|(_, status)| status.role == ClusterRole::Primary);
-    for (name, status) in both {
+    for &(name, status) in &both {
         if status.role == ClusterRole::Standby && status.moment_ms.is_none() {
             plan.impact
                 .push(format!("{name} has no complete copy and stays unusable: destroy cluster -n {name}"));
@@ -376,7 +378,52 @@ pub fn remove_standby(
         let unpair = ClusterAction::Unpair { cluster: name.clone() };
         append_phase(&mut plan, &endpoints(inventory, observed, name), unpair);
     }
-    plan.impact.push("the link tokens stay valid; token list shows them, and token revoke ends them".into());
+    for (name, status) in both {
+        revoke_link_tokens(&mut plan, inventory, observed, name, status);
+    }
     plan.undo = "standby create, with a new or an empty cluster".into();
     plan.check(inventory, observed)
+}
+
+/// Returns the label of the token with which `partner` connects. Clusters store it, so it must not change.
+#[doc(hidden)]
+pub fn link_token_label(partner: &ClusterName) -> String {
+    format!("link from {partner}")
+}
+
+/// Revokes the tokens that a cluster has issued to its partner. A token stays valid if applications may
+/// depend on it, because a revocation cuts off the partner's slaves that have switched to this cluster.
+fn revoke_link_tokens(
+    plan: &mut Plan,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    status: &StandbyStatus,
+) {
+    let (partner, label) = (&status.partner, link_token_label(&status.partner));
+    let mut links =
+        enrolled::tokens(inventory, observed, cluster).map(|view| view.tokens).unwrap_or_default();
+    links.retain(|token| is_link(NodeUuid(token.id.0)) && token.label == label);
+    if links.is_empty() {
+        plan.impact.push(format!("{cluster} reports no link token to revoke: token list -n {cluster}"));
+    }
+    // Slaves switch only to a promoted cluster. They may be stopped, or missing from the inventory.
+    let has_taken_over =
+        status.generation > 0 && (status.role == ClusterRole::Primary || status.order.is_some());
+    let newest = links.iter().max_by_key(|token| token.issued_at_ms).map(|token| token.id);
+    links.retain(|token| !matches!(token.end, Some(TokenEnd::Revoked(_))));
+    for id in links.iter().map(|token| token.id) {
+        // An older token may still serve the slaves of an earlier partner of the same name.
+        let mut holders =
+            enrolled::views(inventory, observed, cluster).flat_map(|view| view.enrolled.values());
+        if has_taken_over || (Some(id) != newest && holders.any(|slave| slave.token == id)) {
+            plan.impact.push(format!(
+                "slaves of {partner} may be using {cluster}, so their link token stays valid; after you have \
+                 replaced them: token revoke -n {cluster} {id}"
+            ));
+        } else {
+            let revoke = ClusterAction::RevokeToken { id, by: plan.operation.clone() };
+            append_phase(plan, &endpoints(inventory, observed, cluster), revoke);
+        }
+    }
 }

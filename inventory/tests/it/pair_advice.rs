@@ -1,11 +1,11 @@
 //! Follows the advice for a primary and its standby from each of their states. The reports and the plans are
 //! the real ones, and a small model plays the servers.
 
-use dkc_base::ids::{ClusterName, SlaveId};
-use dkc_cluster::control::{RoleStatus, ServerLink};
+use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
+use dkc_cluster::control::{RoleStatus, ServerLink, TokensView};
 use dkc_cluster::feed::ClusterRole::{self, Fenced, Primary, Standby};
-use dkc_cluster::feed::{PartnerLink, StandbyStatus};
-use dkc_cluster::meta::{InitialMember, MetaCommand, MetaState, MetaView};
+use dkc_cluster::feed::{PartnerLink, StandbyStatus, link_token_id};
+use dkc_cluster::meta::{EnrolledSlave, InitialMember, MetaCommand, MetaState, MetaView, TokenView};
 use dkc_cluster::promotion::OrderStage::{CatchingUp, ChangingRole, Paused, TakingOver};
 use dkc_cluster::promotion::{OpenOrder, OrderStage};
 use dkc_inventory::edit;
@@ -14,6 +14,7 @@ use dkc_inventory::observed::{ObservedState, RunState};
 use dkc_inventory::plan::{self, ClusterAction, Plan, PlanRefusals, StandbyRequest};
 use dkc_inventory::status::{SlaveReport, State};
 use dkc_inventory::troubles::troubles_of;
+use uuid::Uuid;
 
 use crate::lab;
 
@@ -327,4 +328,51 @@ fn after_a_forced_promotion_the_old_primary_is_started_and_its_slave_is_not_degr
     let report = state(true);
     assert_eq!(report.status, State::Running, "{report:?}");
     assert_eq!(state(false).status, State::Degraded);
+}
+
+/// Returns the numbers of the tokens that `standby remove` revokes. `c0` has issued the tokens 1 and 2 to its
+/// partner, and 3 to another cluster. `c1` has 11 to 13. A slave is connected with the token `in_use`.
+fn revoked_links(notes: [Note; 2], in_use: u8) -> Vec<u8> {
+    let inventory = inventory();
+    let pair = Pair { notes: notes.map(Some), power: [Power::Up; 2], is_partitioned: false };
+    let mut observed = pair.observed(&inventory);
+    let id = |number: u8| link_token_id(Uuid::from_u128(number.into()));
+    for (side, first) in [(0_usize, 1_u8), (1, 11)] {
+        let token = |number: u8, partner: usize| TokenView {
+            id: id(number),
+            namespaces: Vec::new(),
+            uses: 1,
+            uses_left: 1,
+            issued_at_ms: number.into(),
+            expires_at_ms: u64::MAX,
+            end: None,
+            label: format!("link from c{partner}"),
+            by: String::new(),
+        };
+        let slave = EnrolledSlave { id: SlaveId(0), token: id(in_use), namespaces: Vec::new(), at_ms: 0 };
+        let node = inventory.servers_of(&name(side)).remove(0);
+        let view = lab::facts_mut(&mut observed, &format!("h{side}")).nodes.entry(node).or_default();
+        view.tokens = Some(Box::new(TokensView {
+            tokens: vec![token(first, 1 - side), token(first + 1, 1 - side), token(first + 2, 2)],
+            enrolled: [(NodeUuid(Uuid::nil()), slave)].into(),
+            connected: Default::default(),
+            certificates_until_s: Default::default(),
+        }));
+    }
+    let plan =
+        plan::remove_standby(&inventory, &observed, &lab::operation("standby remove"), &name(1)).unwrap();
+    let revoked = plan.steps.iter().filter_map(|step| match step.action.on_cluster() {
+        Some(ClusterAction::RevokeToken { id, .. }) => Some(id.0.as_bytes()[15]),
+        _ => None,
+    });
+    revoked.collect()
+}
+
+#[test]
+fn a_separation_revokes_the_link_tokens_that_no_application_needs() {
+    let never_promoted = [note(Primary, 0), note(Standby, 0)];
+    assert_eq!(revoked_links(never_promoted, 2), [11, 12, 1, 2]);
+    assert_eq!(revoked_links(never_promoted, 1), [11, 12, 2]);
+    assert_eq!(revoked_links([note(Fenced, 1), note(Primary, 1)], 2), [1, 2]);
+    assert_eq!(revoked_links([note(Primary, 2), note(Standby, 2)], 2), [11, 12]);
 }

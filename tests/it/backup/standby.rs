@@ -162,7 +162,9 @@ fn a_standby_copies_every_type_and_fails_over_and_back() {
     let first_promotion = leave_unfinished(&loopback, "standby promote -n c1");
     assert!(loopback.exits(&format!("resume {first_promotion} --yes"), 6).contains("have followed"));
     assert!(loopback.dkc("resume --yes").stderr.contains("no unfinished operation"));
-    loopback.ok("standby remove -n c1 --yes");
+    assert!(loopback.ok("standby remove -n c1 --yes").contains("slaves of c1 may be using c0"));
+    assert!(loopback.ok("token list -n c1").contains("revoked by"));
+    pass(&second, &first, "separated");
     loopback.ok("data set -n c1 own v");
     assert!(rows(&loopback, "standby status").is_empty());
 }
