@@ -44,7 +44,7 @@ pub async fn observe_pair(
 
 /// Returns the hosts of a cluster's nodes that have not been asked yet. The facts of a host cover the nodes
 /// of all clusters, and a silent host would only cost another timeout.
-fn unobserved_hosts(
+pub(super) fn unobserved_hosts(
     inventory: &Inventory,
     observed: &ObservedState,
     cluster: &ClusterName,

@@ -2,7 +2,7 @@
 //!
 //! *Invariant:* observing writes nothing except newly accepted host keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, HostAddress, RingVersion};
@@ -10,10 +10,11 @@ use dkc_cluster::control::NodeStatus;
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{HostView, ObservedState, Silence};
-use dkc_inventory::plan::{self, Endpoint, Plan};
+use dkc_inventory::plan::{self, Action, ClusterAction, Endpoint, Plan};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_platform::retry::Retry;
 
+use super::claims::cluster_at;
 use crate::error::{CommandError, remedy};
 use crate::observe::{self, Scope};
 use crate::session::Session;
@@ -137,10 +138,22 @@ pub async fn observe_provisional(
 /// depend on the ring or no server answers.
 pub async fn ring_version_now(session: &Session, inventory: &Inventory, plan: &Plan) -> Option<RingVersion> {
     plan.ring_version?;
-    let queries = plan.endpoints().into_iter().map(|endpoint| async move {
+    let queries = own_endpoints(plan).into_iter().map(|endpoint| async move {
         Some(status_of(session, inventory, &endpoint, RING_VERSION_TIMEOUT).await?.ring_version)
     });
     futures::future::join_all(queries).await.into_iter().flatten().max()
+}
+
+/// Returns the plan's servers without the servers of a partner cluster, whose ring has unrelated versions. A
+/// plan revokes a slave first in its own cluster, and then in the partner.
+fn own_endpoints(plan: &Plan) -> BTreeSet<Endpoint> {
+    let own = plan.steps.iter().find_map(|step| match &step.action {
+        Action::Cluster { endpoints, action: ClusterAction::RevokeSlave { .. } } => cluster_at(endpoints),
+        _ => None,
+    });
+    let mut endpoints = plan.endpoints();
+    endpoints.retain(|endpoint| own.is_none() || cluster_at(std::slice::from_ref(endpoint)) == own);
+    endpoints
 }
 
 /// Returns a server's status, or `None` if it does not answer within `limit`.

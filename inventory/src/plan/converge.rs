@@ -4,7 +4,7 @@
 //!
 //! 1. Roll out parameters and pairs to the nodes that stay.
 //! 2. Install and start new slaves.
-//! 3. Remove and revoke the slaves that are no longer listed.
+//! 3. Remove and revoke the slaves that are no longer listed. A partner cluster revokes them too.
 //! 4. Add and remove servers, in one merge.
 //! 5. Change the zones of servers, in another merge.
 //! 6. Change the number of replicas, in another merge.
@@ -23,6 +23,7 @@ use dkc_cluster::config::layout;
 
 use super::apply::{ApplyRequest, apply_to};
 use super::authority::{Authorities, AuthorityView};
+use super::backup::serving_ring;
 use super::change_members::draft_members;
 use super::deploy::{host_steps, install_refusals, node_steps};
 use super::destroy::removal_steps;
@@ -102,6 +103,9 @@ pub fn converge(
     stages.reconfigure(&present, &installed)?;
     stages.add_slaves(&present, &new)?;
     stages.remove_slaves(&present)?;
+    if let Some(partner) = ring.partner(inventory) {
+        stages.revoke_in_partner(&present, partner);
+    }
     let members = (!joining.is_empty() || !leave.is_empty()).then_some((&joining[..], &leave[..]));
     if members.is_some() {
         stages.change_members(inventory, joining.clone(), leave.clone())?;
@@ -232,8 +236,6 @@ impl Stages<'_> {
         let silent = leave_out_silent(&mut refusals).len();
         PlanRefusals::unless_empty(refusals)?;
         let mut endpoints = endpoints(inventory, &self.observed, cluster);
-        let partner =
-            RingFacts::of(inventory, &self.observed, cluster).and_then(|facts| facts.partner(inventory));
         for (id, node) in retired.iter().zip(&nodes) {
             let (Some(uuid), Some(host)) = (inventory.uuid_of(node), inventory.host_of(node)) else {
                 continue;
@@ -242,9 +244,6 @@ impl Stages<'_> {
             steps.cluster_action(Phase::Finish, endpoints.clone(), revoke);
             endpoints.truncate(REVOKE_ENDPOINTS_MAX);
             stage.impact.push(format!("removes slave {id} on {host}; its applications lose their listeners"));
-            stage.impact.extend(partner.map(|partner| {
-                format!("to revoke it in the partner cluster too: tls revoke -n {partner} --slave {uuid}")
-            }));
         }
         if silent > 0 {
             stage.impact.push("slaves on hosts that do not answer are only revoked; their files stay".into());
@@ -253,6 +252,30 @@ impl Stages<'_> {
         stage.leaves = nodes;
         self.append(stage);
         Ok(())
+    }
+
+    /// Revokes the removed slaves in the cluster's standby or primary, where they have the same identities.
+    fn revoke_in_partner(&mut self, inventory: &Inventory, partner: &ClusterName) {
+        let ConvergeRequest { operation, retired, lock, .. } = self.request;
+        let is_serving = serving_ring(inventory, &self.observed, partner).is_ok();
+        let mut endpoints = endpoints(inventory, &self.observed, partner);
+        let (mut stage, mut steps) = (Draft::new(inventory, operation, Danger::Reversible), Steps::default());
+        for (id, slave) in retired.iter().filter_map(|id| inventory.slaves.get_key_value(id)) {
+            let uuid = slave.node_uuid;
+            if is_serving {
+                let revoke = ClusterAction::RevokeSlave { uuid, id: *id, by: lock.holder.clone() };
+                steps.cluster_action(Phase::Finish, endpoints.clone(), revoke);
+                endpoints.truncate(REVOKE_ENDPOINTS_MAX);
+                stage.impact.push(format!("the partner cluster {partner} revokes slave {id} too"));
+            } else {
+                stage.impact.push(format!(
+                    "the partner cluster {partner} does not serve; when it does, run: tls revoke -n {partner} \
+                     --slave {uuid}"
+                ));
+            }
+        }
+        stage.steps = steps.into_numbered();
+        self.append(stage);
     }
 
     fn change_members(

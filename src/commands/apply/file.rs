@@ -19,6 +19,7 @@ use uuid::Uuid;
 
 use super::hosts::{NamedLogins, resolve};
 use crate::commands::discovery::{Discovery, Search, default_login, discover};
+use crate::commands::partner::unobserved_hosts;
 use crate::commands::register::NewPassword;
 use crate::commands::{change_members, deploy, launch, status};
 use crate::error::{CommandError, codes};
@@ -160,7 +161,15 @@ async fn converge(
     let name: &ClusterName = &spec.cluster;
     let hosts = super::hosts(&edited.inventory, std::slice::from_ref(name));
     let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
-    let (edited, observed) = operation::observe_planned(session, "apply", edited, scope).await?;
+    let (mut edited, mut observed) = operation::observe_planned(session, "apply", edited, scope).await?;
+    let inventory = &edited.inventory;
+    let partner = RingFacts::of(inventory, &observed, name).and_then(|facts| facts.partner(inventory));
+    if let Some(partner) = partner.filter(|_| !retired.is_empty()) {
+        let scope = Scope::of(unobserved_hosts(inventory, &observed, partner), session.timeout());
+        let (pinned, of_partner) = operation::observe_planned(session, "apply", edited, scope).await?;
+        edited = pinned;
+        observed.hosts.extend(of_partner.hosts);
+    }
     let request = ConvergeRequest {
         operation: operation::begin(session),
         lock: change_members::new_lock(),

@@ -82,6 +82,18 @@ fn promotions_end_with_their_command_or_a_cancellation(loopback: &Loopback) {
     assert!(roles[0]["role"] == "primary" && roles[1]["order"].is_null(), "{roles:?}");
 }
 
+fn apply_revokes_a_removed_slave_in_the_partner(loopback: &Loopback) {
+    let description = loopback.stage.state().join("c0.yaml");
+    std::fs::write(&description, loopback.run("show cluster -n c0 --spec").stdout).unwrap();
+    loopback.ok("register slave -n c0 --host 127.0.0.1 --id 7");
+    let output = loopback.ok(&format!("apply {} --yes", description.display()));
+    assert!(output.contains("the partner cluster c1 revokes slave 7 too"), "{output}");
+    let node = format!("{}/c1-0", loopback.data());
+    let meta = runs(&format!("{node}/dkcd"), &["ctl", "--dir", &node, r#"{"do":"meta"}"#]);
+    let meta: Value = serde_json::from_str(&meta).unwrap();
+    assert!(meta["meta"]["revoked"].as_object().unwrap().values().any(|slave| slave["id"] == 7), "{meta}");
+}
+
 /// Cuts the journal of a command back to its plan, as if its shell had been killed. Returns the operation.
 fn leave_unfinished(loopback: &Loopback, command: &str) -> String {
     let journals = std::fs::read_dir(loopback.stage.inventory().join("journal")).unwrap();
@@ -191,6 +203,7 @@ fn a_standby_survives_an_interrupted_setup_and_ca_rotation_and_the_only_copy_is_
     loopback.ok("standby create -n c0 --as c1 --yes");
     loopback.ok("restart cluster -n c1 --yes");
     pass(&first, &second, "renewed");
+    apply_revokes_a_removed_slave_in_the_partner(&loopback);
 
     // A revoked slave loses its access to the partner too, even while it is using that cluster.
     wait_until_slave_reaches_standby(|line| loopback.ok(line));
