@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_base::ids::{MemberNo, NodeAddress};
+use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_cluster::salvage::SalvagedServer;
 use dkc_inventory::edit::{self, RecoverCluster};
 use dkc_inventory::model::{Cluster, Inventory};
@@ -92,27 +92,34 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
         plan::survivors(&inventory, observed, &name, &lost, args.allow_serving)
             .map_err(operation::refused("recover"))
     };
-    let mut survivors = left(&observed)?;
-    let stopped = survivors.running.clone();
-    if !stopped.is_empty() {
-        stop_running_survivors(session, &args, &inventory, &observed, &survivors).await?;
-        if session.settings.dry_run {
-            return Ok(());
-        }
-        let answered = hosts.into_iter().filter(|host| observed.facts(host).is_some());
-        let answered: Vec<_> = answered.collect();
-        observed.hosts.extend(operation::observe(session, answered).await?.1.hosts);
-        survivors = left(&observed)?;
+    let survivors = left(&observed)?;
+    if survivors.running.is_empty() {
+        return begin(session, &args, &recipients, &inventory, observed, survivors).await;
     }
-    let done = begin(session, &args, &recipients, &inventory, observed, survivors).await;
-    done.map_err(|error| {
-        if stopped.is_empty() || error.exit == Exit::PartlyApplied {
-            error
-        } else {
-            let numbers: Vec<String> = stopped.iter().map(|number| format!("--no {number}")).collect();
-            error.next(format!("or leave it: start cluster -n {name} {}", numbers.join(" ")))
-        }
-    })
+    stop_running_survivors(session, &args, &inventory, &observed, &survivors).await?;
+    if session.settings.dry_run {
+        return Ok(());
+    }
+    let rest = async {
+        let answered: Vec<_> = hosts.into_iter().filter(|host| observed.facts(host).is_some()).collect();
+        observed.hosts.extend(operation::observe(session, answered).await?.1.hosts);
+        let stopped = left(&observed)?;
+        begin(session, &args, &recipients, &inventory, observed, stopped).await
+    };
+    rest.await.map_err(|error| after_stop(error, &name, &survivors))
+}
+
+/// Adapts an error that follows the stop of the running survivors. It says how to start them again, and has
+/// no exit status that means "nothing changed".
+fn after_stop(mut error: CommandError, name: &ClusterName, survivors: &Survivors) -> CommandError {
+    match error.exit {
+        Exit::PartlyApplied => return error,
+        Exit::Refused | Exit::NotConfirmed | Exit::Busy => error.exit = Exit::Failed,
+        _ => {}
+    }
+    let numbers: Vec<String> = survivors.running.iter().map(|number| format!("--no {number}")).collect();
+    let earlier = error.next.take().map(|advice| advice + "\n").unwrap_or_default();
+    error.next(format!("{earlier}start cluster -n {name} {}     (undoes the stop)", numbers.join(" ")))
 }
 
 /// Returns the servers that are declared lost, with `--lost` or in answer to a question at the terminal.

@@ -112,6 +112,23 @@ impl Drop for Ring {
 }
 
 #[test]
+fn a_declined_recovery_exits_with_5_only_if_it_has_stopped_no_server() {
+    let ring = Ring::started(2);
+    ring.wait_until_caught_up(&[0, 1]);
+    ring.kill(&[1]);
+    ring.wipe(1);
+    let line = "recover -n c0 --allow-serving";
+    wait_for("the loss of the quorum", LIMIT, || {
+        ring.loopback.run(&format!("{line} --dry-run")).status.success().then_some(())
+    });
+    let asked = || crate::rechecks::asked(&ring.loopback, line, "Apply?");
+    assert_eq!(asked().line("n").ends(), 5);
+    let mut recover = asked();
+    recover.line("y").expect("to continue");
+    assert_eq!(recover.line("no").expect("start cluster -n c0 --no 0").ends(), 1);
+}
+
+#[test]
 fn one_of_three_servers_is_recovered_with_a_shell_that_is_killed_after_each_step() {
     let ring = Ring::started(3);
     let loopback = &ring.loopback;
