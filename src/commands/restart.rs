@@ -83,11 +83,20 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let at_once = at_once.map_or(1, usize::from);
     let request =
         RestartRequest { operation: operation::begin(session), target, rolling, at_once, allow_no_quorum };
+    let is_whole_cluster = matches!(&request.target, Target::Servers { numbers, .. } if numbers.is_empty());
     let rolling_plan =
-        (is_bare && !rolling).then(|| server_by_server(&inventory, &observed, &request)).flatten();
-    let plan = rolling_plan
-        .map_or_else(|| plan::restart(&inventory, &observed, &request), Ok)
-        .map_err(operation::refused("restart"))?;
+        (is_whole_cluster && !rolling).then(|| server_by_server(&inventory, &observed, &request)).flatten();
+    let plan = match rolling_plan {
+        Some(plan) if is_bare => plan,
+        alternative => {
+            let mut plan =
+                plan::restart(&inventory, &observed, &request).map_err(operation::refused("restart"))?;
+            if alternative.is_some() {
+                plan.impact.push("all servers stop at once; to keep serving, add --rolling".into());
+            }
+            plan
+        }
+    };
     operation::carry_out(session, plan, InventoryChanges::default()).await
 }
 

@@ -363,6 +363,8 @@ fn a_bare_restart_keeps_serving_and_a_script_can_wait_for_health() {
     };
     assert_eq!(steps("restart"), steps("restart c0 --rolling"));
     assert_ne!(steps("restart"), steps("restart c0"));
+    let advises_rolling = |line: &str| loopback.ok(&format!("{line} --dry-run")).contains("add --rolling");
+    assert!(advises_rolling("restart c0") && !advises_rolling("restart c0/1"));
     let is_warned =
         |line: &str| loopback.run(line).stderr.starts_with(b"warning: restart cluster names no target");
     assert!(is_warned("restart cluster --dry-run") && !is_warned("restart c0 --dry-run"));
