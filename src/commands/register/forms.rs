@@ -59,12 +59,35 @@ pub fn pair(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, Com
         outline.bare.truncate(kept);
         outline.unknown.push((option.into(), Some(port)));
     }
+    with_bare_port(&mut outline, context)?;
     if let Some(address) = outline.take_unknown("--server-address") {
         let port = if address.contains(':') { String::new() } else { format!(":{MEMCACHED_PORT}") };
         outline.set("upstream", address + &port);
     }
     with_protocol(&mut outline);
     Ok(vec![outline])
+}
+
+/// Reads a number after the slave's id as the port. It needs a protocol, because memcached's, the default,
+/// would be a surprise in `add pair 0 6382`.
+fn with_bare_port(pair: &mut Outline, context: &Context) -> Result<(), CommandError> {
+    let is_number = |word: &str| word.parse::<u32>().is_ok() && !context.resolver().is_cluster(word);
+    let mut numbers = Vec::from_iter(pair.slots().slave.and_then(|arg| pair.value(arg)));
+    numbers.extend(pair.bare.iter().filter(|word| is_number(word.as_str())));
+    let [id, port] = numbers[..] else { return Ok(()) };
+    if id == port || port.parse::<u16>().is_err() || pair.has("listen") || !pair.unknown.is_empty() {
+        return Ok(());
+    }
+    if !pair.has("protocol") {
+        let message = format!(
+            "port {port} needs a protocol before it: add pair {id} redis {port}, or add pair {id} memcached {port}"
+        );
+        return Err(CommandError::usage(message).next("help register pair"));
+    }
+    let port = port.clone();
+    pair.bare.retain(|word| *word != port);
+    pair.set("listen", format!("127.0.0.1:{port}"));
+    Ok(())
 }
 
 /// Reads `register slave --redis 6379` as a slave and its pair.
