@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use dkc_base::ids::ClusterName;
 use dkc_cluster::control::Activity;
 use dkc_inventory::live::{ClusterMonitor, ClusterSample, Dashboard};
+use dkc_inventory::status::{JoinedSlave, SlaveReport, State, joined_slaves};
 use serde::Serialize;
 
 use crate::arguments::OptionalCluster;
@@ -99,6 +100,8 @@ impl WatchedCluster {
             let text = format!("top: cluster {} is not registered any more", self.name);
             CommandError::new(&codes::UNKNOWN_CLUSTER, text)
         })?;
+        sample.slaves.extend(joined_slaves(&inventory, &observed, &self.name).into_iter().map(joined_report));
+        sample.slaves.sort_by_key(|slave| slave.id);
         if session.brief_screen().is_some() && !sample.cluster.what.is_empty() {
             for backup in sample.cluster.take_continuous_backups() {
                 sample.cluster.what += &format!("; backup: {backup}");
@@ -106,6 +109,13 @@ impl WatchedCluster {
         }
         Ok((sample, operation::activity(&session.world, &inventory, &observed, &self.name).await))
     }
+}
+
+/// Describes a slave that is not in the inventory. The servers know its address, but not its load.
+fn joined_report(JoinedSlave { id, cluster, address, status, .. }: JoinedSlave) -> SlaveReport {
+    let why = (status != State::Running).then(|| "not connected".into());
+    let notice = Some("joined with a token".into());
+    SlaveReport { id, cluster, address, status, why, troubles: Vec::new(), notice, restarts: 0, long: None }
 }
 
 fn record_sample(live: &mut ClusterMonitor, (sample, activity): (ClusterSample, Activity)) {

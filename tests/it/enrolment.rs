@@ -122,6 +122,9 @@ fn a_slave_that_was_started_by_hand_in_any_directory_is_stopped_and_adopted() {
     let mut slave = slave.current_dir(&state).stderr(std::process::Stdio::null()).spawn().unwrap();
     let runs = || loopback.ok("status --short").contains("slave 1000000: running").then_some(());
     crate::support::wait_for("the slave", std::time::Duration::from_secs(90), runs);
+    let mut top = loopback.terminal(&["top"]);
+    top.expect_screen("writes/s").type_text("\t\t").expect_screen("1000000");
+    assert_eq!(top.type_text("q").ends(), 0);
     let adopt = |dir: &str, status| {
         loopback.exits(&format!("adopt slave --id 1000000 --host 127.0.0.1 --dir '{dir}' --yes"), status)
     };

@@ -259,6 +259,11 @@ fn draw_list(
     };
     let widths = match view.pane {
         Pane::Servers => fit_columns(widths, &SERVER_HIDE_ORDER, area.width),
+        // A slave that joined with a token has an id of seven or more digits.
+        Pane::Slaves => {
+            let digits = dashboard.slaves.iter().map(|slave| slave.id.to_string().len() as u16);
+            std::iter::once(digits.fold(widths[0], u16::max)).chain(widths[1..].iter().copied()).collect()
+        }
         _ => widths.to_vec(),
     };
     // The last column takes the remaining width.
@@ -339,6 +344,7 @@ const SLAVE_HEAD: [&str; 8] = ["id", "state", "host", "operations/s", "p99", "cl
 const SLAVE_WIDTHS: [u16; 8] = [4, 9, 21, 13, 7, 8, 8, 10];
 
 fn slave_row(slave: &dkc_inventory::live::SlaveLine, palette: Palette) -> Row<'static> {
+    let if_reported = |text: String| Line::raw(if slave.said.is_some() { text } else { "-".into() });
     let p99 = slave.latency.as_ref().and_then(|latency| latency.per_mille_us(990));
     Row::new(vec![
         Line::raw(slave.id.to_string()),
@@ -346,8 +352,8 @@ fn slave_row(slave: &dkc_inventory::live::SlaveLine, palette: Palette) -> Row<'s
         Line::raw(slave.address.clone()),
         Line::raw(rate(slave.operations_per_s)),
         Line::raw(latency(p99)),
-        Line::raw(slave.connections.to_string()),
-        Line::raw(format!("{}/{}", slave.servers.0, slave.servers.1)),
+        if_reported(slave.connections.to_string()),
+        if_reported(format!("{}/{}", slave.servers.0, slave.servers.1)),
         Line::raw(in_one_line(slave.what.as_bytes())),
     ])
 }
