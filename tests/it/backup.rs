@@ -272,10 +272,18 @@ fn a_backup_under_writes_is_consistent_across_three_servers_and_restores_on_two(
     let create = format!("backup create -n c0 --backup one --to {REMOTE_LOCATION} --yes");
     lab.dkc(&create).exits(1).says("Host key verification failed");
     lab.sh("admin", "ssh-keyscan 10.77.0.14 >> /root/.ssh/known_hosts").ok();
+    // ssh runs its local command after each login, but not for a session of a shared connection.
+    let config = "PermitLocalCommand yes\nLocalCommand echo >> /tmp/logins$ROLE\n";
+    fs::write(lab.path_on("admin", "/root/.ssh/config"), config).unwrap();
+    let logins = |role: &str| fs::read(lab.path_on("admin", &format!("/tmp/logins{role}"))).unwrap().len();
     start_fast_writer(&lab);
     wait_until_acknowledged(&lab, 300);
     let before = acknowledged(&lab);
     lab.dkc(&create).ok();
+    assert_eq!(logins(""), 1);
+    wait_for("the connection to end with the shell", Duration::from_secs(60), || {
+        (!lab.sh("admin", "ls /tmp").stdout.contains("dkc-ssh-")).then_some(())
+    });
     let after = acknowledged(&lab);
     wait_until_acknowledged(&lab, after.len() + 20);
     end_writer(&lab);
@@ -298,7 +306,7 @@ fn a_backup_under_writes_is_consistent_across_three_servers_and_restores_on_two(
     assert!(numbers(&lab, "c0").len() > restored.len(), "the writer went on");
 
     let follow = format!("{} backup follow -n c0 --to {REMOTE_LOCATION}", lab.dkc_line());
-    lab.sh("admin", &format!("setsid {follow} </dev/null >/tmp/follow.log 2>&1 &")).ok();
+    lab.sh("admin", &format!("ROLE=follow setsid {follow} </dev/null >/tmp/follow.log 2>&1 &")).ok();
     let list = || lab.dkc(&format!("backup list --from {REMOTE_LOCATION} -o json")).ok().stdout;
     point_in_time::stored_moment_in(list);
     lab.dkc("data set -n c0 followed value").ok();
@@ -309,6 +317,7 @@ fn a_backup_under_writes_is_consistent_across_three_servers_and_restores_on_two(
     .ok();
     lab.dkc("data print -n c1 followed").ok().says("value");
     lab.dkc(&format!("backup verify c0.changes --from {REMOTE_LOCATION}")).ok().says("whole");
+    assert_eq!(logins("follow"), 2, "the follower and its base backup log in once each");
 }
 
 #[test]

@@ -1,39 +1,20 @@
-//! Implements a [`Store`] in a directory on another host. It runs plain `ssh`, so the operator's own
-//! configuration, keys and known hosts apply, as they do for scp. If that login fails, it tries the login
-//! that [`set_second_login`] provides.
-//!
-//! *Invariant:* ssh never prompts, so scheduled backups can use this store.
+//! Implements a [`Store`] in a directory on another host, with one shell script for each operation.
 //!
 //! *Invariant:* a file that a broken connection left incomplete is never treated as complete.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{ChildStdin, ChildStdout};
 use std::sync::OnceLock;
 
 use dkc_platform::remote_file::WRITE;
 use dkc_platform::with_digest;
-use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use super::super::{ArchiveError, FILE_MODE};
+use super::ssh::{Login, Ssh};
 use super::{NewFile, Store, join_path};
-use crate::login_shell::{OUTPUT_MARKER, encode, line_for, quote};
-
-/// Options for ssh: no prompts, a connect timeout, and keep-alives that detect a dead connection.
-const OPTIONS: [&str; 8] = [
-    "-o",
-    "BatchMode=yes",
-    "-o",
-    "ConnectTimeout=10",
-    "-o",
-    "ServerAliveInterval=15",
-    "-o",
-    "ServerAliveCountMax=4",
-];
-/// Maximum number of bytes to read from ssh's standard error.
-const REASON_MAX_BYTES: u64 = 4096;
-const GREETING_MAX_BYTES: usize = 1 << 20;
+use crate::login_shell::quote;
 
 const CREATE_SCRIPT: &str = with_digest!(include_str!("scripts/create.sh"));
 const SYNC_SCRIPT: &str = with_digest!(include_str!("scripts/sync.sh"));
@@ -46,58 +27,24 @@ const READ_SCRIPT: &str = include_str!("scripts/read.sh");
 /// no empty directories.
 const REMOVE_SCRIPT: &str = include_str!("scripts/remove.sh");
 
-/// Returns ssh's options and destination for a host's name.
-type SecondLogin = Box<dyn Fn(&str) -> Option<Vec<String>> + Send>;
-
-/// A location is passed around as text, in journals too, so it cannot carry a login.
-static SECOND_LOGIN: Mutex<Option<SecondLogin>> = Mutex::new(None);
-
-/// Sets the logins for hosts that plain `ssh HOST` cannot enter.
-pub fn set_second_login(login: SecondLogin) {
-    *SECOND_LOGIN.lock() = Some(login);
-}
-
 pub struct HostStore {
     /// `[USER@]HOST[:PORT]`
     host: String,
     dir: PathBuf,
     shown: PathBuf,
-    destination: OnceLock<Vec<String>>,
+    login: OnceLock<Login>,
 }
 
 impl HostStore {
     pub fn new(host: &str, dir: &Path, shown: &Path) -> HostStore {
-        HostStore { host: host.into(), dir: dir.into(), shown: shown.into(), destination: OnceLock::new() }
-    }
-
-    fn find_destination(&self) -> Vec<String> {
-        let plain = format!("ssh://{}", self.host);
-        let second = SECOND_LOGIN.lock().as_ref().and_then(|login| login(&self.host));
-        let works = || {
-            Command::new("ssh")
-                .args(OPTIONS)
-                .args([&plain, "true"])
-                .output()
-                .is_ok_and(|ran| ran.status.success())
-        };
-        second.filter(|_| !works()).unwrap_or_else(|| vec![plain])
+        HostStore { host: host.into(), dir: dir.into(), shown: shown.into(), login: OnceLock::new() }
     }
 
     /// Starts a script on the host, with pipes for its input and output.
     fn start_script(&self, script: &str, file: &str, more: &[&str]) -> io::Result<Ssh> {
         let path = join_path(&self.dir, file).to_string_lossy().into_owned();
         let args = Vec::from_iter([path.as_str()].iter().chain(more).map(|word| quote(word))).join(" ");
-        let line = line_for(&encode(&format!("echo {OUTPUT_MARKER}; set -- {args}\n{script}")));
-        Command::new("ssh")
-            .args(OPTIONS)
-            .args(self.destination.get_or_init(|| self.find_destination()))
-            .arg(line)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .map(Ssh)
-            .map_err(|error| io::Error::new(error.kind(), format!("ssh does not start: {error}")))
+        self.login.get_or_init(|| Login::of(&self.host)).start(&format!("set -- {args}\n{script}"))
     }
 
     /// Runs a script to completion and returns its standard output.
@@ -109,51 +56,6 @@ impl HostStore {
         let mut output = String::new();
         let read = ssh.0.stdout.take().map_or(Ok(0), |mut stdout| stdout.read_to_string(&mut output));
         ssh.wait_for_exit().and(written).and(read).map(|_| output)
-    }
-}
-
-/// An ssh process that is killed when this value is dropped.
-struct Ssh(Child);
-
-impl Ssh {
-    /// Reads the login shell's own output. It reads single bytes, so that it takes none of the script's.
-    fn skip_greeting(&mut self) -> io::Result<()> {
-        let (marker, mut seen, mut byte) = (format!("{OUTPUT_MARKER}\n"), Vec::new(), [0]);
-        while !seen.ends_with(marker.as_bytes()) {
-            if seen.len() > GREETING_MAX_BYTES {
-                return Err(io::Error::other("the login shell prints too much before it runs a command"));
-            }
-            if self.0.stdout.as_mut().map_or(Ok(0), |stdout| stdout.read(&mut byte))? == 0 {
-                self.wait_for_exit()?;
-                return Err(io::Error::other("the login cannot run commands"));
-            }
-            seen.push(byte[0]);
-        }
-        Ok(())
-    }
-
-    /// Waits for ssh to exit. On failure, the error is the last line of its standard error.
-    fn wait_for_exit(&mut self) -> io::Result<()> {
-        let mut stderr_text = Vec::new();
-        if let Some(stderr) = self.0.stderr.take() {
-            stderr.take(REASON_MAX_BYTES).read_to_end(&mut stderr_text)?;
-        }
-        let status = self.0.wait()?;
-        if status.success() {
-            return Ok(());
-        }
-        let stderr_text = String::from_utf8_lossy(&stderr_text);
-        Err(match stderr_text.lines().rfind(|line| !line.trim().is_empty()) {
-            Some(reason) => io::Error::other(reason.trim().to_owned()),
-            None => io::Error::other(format!("ssh ended: {status}")),
-        })
-    }
-}
-
-impl Drop for Ssh {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

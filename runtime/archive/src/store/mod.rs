@@ -17,6 +17,7 @@ mod host;
 mod object;
 mod remote;
 mod retry;
+mod ssh;
 #[cfg(test)]
 #[path = "tests.rs"]
 mod with_a_server;
@@ -28,7 +29,7 @@ use self::access::Access;
 use self::bucket::BucketStore;
 use self::directory::DirectoryStore;
 use self::host::HostStore;
-pub use self::host::set_second_login;
+pub use self::ssh::set_second_login;
 use super::ArchiveError;
 
 const S3_SCHEME: &str = "s3";
