@@ -77,7 +77,15 @@ groups:
         annotations:
           summary: "the {{ $labels.certificate }} certificate of {{ $labels.cluster }} expires in {{ $value | humanizeDuration }}"
           description: "It is not renewed automatically. See: dkc check"
-      # A cluster that has never been backed up does not raise this alert. Remove "> 0" to include it.
+      # To exempt a cluster that needs no backups, add {cluster!="NAME"} to the first metric.
+      - alert: DkcBackupMissing
+        expr: max by (cluster) (dkc_backup_timestamp_seconds) == 0 unless on (cluster) dkc_standby_lag_seconds
+        for: 26h
+        labels:
+          severity: warning
+        annotations:
+          summary: "no backup of {{ $labels.cluster }} is recorded"
+          description: "Schedule backups, or check the job that takes them. See: dkc help backup schedule"
       - alert: DkcBackupOld
         expr: time() - (max by (cluster) (dkc_backup_timestamp_seconds) > 0) > 26 * 3600
         for: 15m

@@ -18,6 +18,10 @@ tests:
       - { series: 'dkc_backup_timestamp_seconds{cluster="good",node="0"}', values: 1+0x340 }
       - { series: 'dkc_backup_timestamp_seconds{cluster="good",node="1"}', values: 50000+0x340 }
       - { series: 'dkc_backup_timestamp_seconds{cluster="cache"}', values: 0+0x340 }
+      # Neither a new server nor a standby counts as a cluster without a backup.
+      - { series: 'dkc_backup_timestamp_seconds{cluster="good",node="2"}', values: 0+0x340 }
+      - { series: 'dkc_backup_timestamp_seconds{cluster="standby"}', values: 0+0x340 }
+      - { series: 'dkc_standby_lag_seconds{cluster="standby"}', values: 1+0x340 }
       # A server that missed the consumer's latest report does not raise the alert.
       - { series: 'dkc_feed_lag_seconds{cluster="good",consumer="standby c1",node="0"}', values: 900+0x340 }
       - { series: 'dkc_feed_lag_seconds{cluster="good",consumer="standby c1",node="1"}', values: 1+0x340 }
@@ -35,6 +39,7 @@ tests:
         eval_time: 27h
         exp_samples:
           - { labels: '{alertname="DkcAuthorityExpiring",cluster="bad"}', value: 1 }
+          - { labels: '{alertname="DkcBackupMissing",cluster="cache"}', value: 1 }
           - { labels: '{alertname="DkcBackupOld",cluster="bad"}', value: 1 }
           - { labels: '{alertname="DkcCertificateExpiring",cluster="bad"}', value: 1 }
           - { labels: '{alertname="DkcCommandsRefused",cluster="bad"}', value: 1 }

@@ -148,7 +148,7 @@ fn at_the_prompt_bench_removes_its_keys_and_plans_state_data_loss() {
     let [before, _, after, table] =
         ["status", "backup create --yes", "status", "status -o table"].map(|line| seen(&mut shell, line));
     shell.line("quit").ends();
-    assert!(!before.contains("Backups") && before.contains("DISK FREE"), "{before}");
+    assert!(before.contains("  Backups: none recorded") && before.contains("DISK FREE"), "{before}");
     assert!(after.lines().any(|line| line.starts_with("  Backups: ") && line.ends_with(" ago")), "{after}");
     assert!(table.contains("UPTIME") && !table.contains("DISK"), "{table}");
     assert!(kept.contains("bench:1") && left.contains("other") && !left.contains("bench:"), "{kept} {left}");

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::feed::ClusterRole;
 use dkc_cluster::metrics::BACKUP_TIME;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
+use dkc_inventory::status::{ClusterReport, State};
 
 use crate::operation::ask_running;
 use crate::ui::numbers;
@@ -15,13 +17,14 @@ use crate::world::World;
 /// A backup is reported to the first few servers that run, so the others need not be asked.
 const ASKED_SERVERS_MAX: usize = 5;
 
-/// Returns the age in seconds of each cluster's last backup, if one of its servers knows of a backup.
+/// Returns the age in seconds of each cluster's last backup, or `None` if its servers know of no backup. A
+/// cluster is left out if no server reports the metric.
 pub(super) async fn ages_s(
     world: &World,
     inventory: &Inventory,
     observed: &ObservedState,
     clusters: &[ClusterName],
-) -> BTreeMap<String, u64> {
+) -> BTreeMap<String, Option<u64>> {
     let asked = clusters.iter().flat_map(|name| {
         let servers = inventory.servers_of(name).into_iter();
         servers
@@ -29,22 +32,33 @@ pub(super) async fn ages_s(
             .take(ASKED_SERVERS_MAX)
     });
     let asked = asked.collect();
-    let mut ages = BTreeMap::new();
+    let mut times_s: BTreeMap<String, u64> = BTreeMap::new();
     for (node, reply) in ask_running(world, inventory, observed, asked, &ControlRequest::Metrics).await {
         if let ControlReply::Text(metrics) = reply
             && let Some(taken_s) = backup_time_s(&metrics)
         {
-            let age_s = (dkc_platform::clock::now_ms() / 1000).saturating_sub(taken_s);
-            let least = ages.entry(node.cluster().to_string()).or_insert(age_s);
-            *least = age_s.min(*least);
+            let newest_s = times_s.entry(node.cluster().to_string()).or_default();
+            *newest_s = taken_s.max(*newest_s);
         }
     }
-    ages
+    let now_s = dkc_platform::clock::now_ms() / 1000;
+    let age_s = |taken_s: u64| (taken_s > 0).then_some(now_s.saturating_sub(taken_s));
+    times_s.into_iter().map(|(cluster, taken_s)| (cluster, age_s(taken_s))).collect()
 }
 
+/// Returns 0 if the server knows of no backup.
 fn backup_time_s(metrics: &str) -> Option<u64> {
     let value = metrics.lines().find_map(|line| line.strip_prefix(BACKUP_TIME.name))?;
-    value.trim().parse().ok().filter(|time_s| *time_s > 0)
+    value.trim().parse().ok()
+}
+
+/// Returns the line for a cluster whose servers know of no backup. A standby needs no backup, and a server
+/// that is down may know of one.
+pub(super) fn missing_line(cluster: &ClusterReport) -> Option<String> {
+    let pair = cluster.ring.as_ref().and_then(|ring| ring.standby.as_ref());
+    let is_due =
+        cluster.status == State::Running && pair.is_none_or(|pair| pair.role == ClusterRole::Primary);
+    is_due.then(|| "Backups: none recorded; see help backup schedule".to_owned())
 }
 
 /// Returns a line such as `Backups: 2 h ago; continuous, 5 s behind`, or `None` if no backup is known.
@@ -61,7 +75,7 @@ mod tests {
     #[test]
     fn the_line_names_only_backups_that_exist() {
         let time = |value: u64| backup_time_s(&format!("# TYPE {0} gauge\n{0} {value}\n", BACKUP_TIME.name));
-        assert_eq!([time(0), time(17), backup_time_s("")], [None, Some(17), None]);
+        assert_eq!([time(0), time(17), backup_time_s("")], [Some(0), Some(17), None]);
         assert_eq!(line(None, Vec::new()), None);
         let both = line(Some(7_300), vec!["continuous, 5 s behind".into()]);
         assert_eq!(both.unwrap(), "Backups: 2 h ago; continuous, 5 s behind");

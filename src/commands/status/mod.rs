@@ -169,8 +169,8 @@ struct Reports {
     unknown: Vec<UnknownSlave>,
     /// The clusters that were upgraded or hold their formats, by name.
     rollbacks: BTreeMap<String, RollbackReport>,
-    /// The age of each cluster's last backup. Only a terminal shows it.
-    backup_ages_s: BTreeMap<String, u64>,
+    /// The age of each cluster's last backup, or `None` if it has had none. Only the summaries show it.
+    backup_ages_s: BTreeMap<String, Option<u64>>,
     /// The bytes that compaction still has to rewrite on each server.
     compaction_debts: BTreeMap<NodeName, u64>,
     /// Empty without `--long`.
@@ -319,7 +319,8 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
     let rollback =
         |name: &ClusterName| Some((name.to_string(), RollbackReport::of(&inventory, &observed, name)?));
     let rollbacks = wanted.clusters.iter().filter_map(rollback).collect();
-    let has_summary = session.is_on_screen() && !args.quiet && !args.short;
+    let is_default_table = session.settings.output.is_none() && args.noun.is_none();
+    let has_summary = (session.is_on_screen() || is_default_table) && !args.quiet && !args.short;
     let summarised = if has_summary { &wanted.clusters[..] } else { &[] };
     let backup_ages_s = backups::ages_s(&session.world, &inventory, &observed, summarised).await;
     let mut reports = Reports {
@@ -457,7 +458,10 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
     let shortens_backups = session.brief_screen().is_some() && !args.long;
     let of_clusters = shown.iter_mut().map(|cluster| {
         let continuous = if shortens_backups { cluster.take_continuous_backups() } else { Vec::new() };
-        let backups = backups::line(reports.backup_ages_s.get(&cluster.name).copied(), continuous);
+        let backups = match reports.backup_ages_s.get(&cluster.name).copied() {
+            Some(None) if continuous.is_empty() => backups::missing_line(cluster),
+            age_s => backups::line(age_s.flatten(), continuous),
+        };
         // During an incident, the problems need the room.
         let is_healthy = cluster.troubles.is_empty() && session.ui.columns().is_some();
         let clients = if is_healthy { connections(inventory, &cluster.name) } else { Vec::new() };
