@@ -1,5 +1,7 @@
 //! `resume` continues an interrupted operation from its journal.
 
+use dkc_inventory::plan::ClusterAction;
+
 use crate::error::{CommandError, codes};
 use crate::operation;
 use crate::operation::JournalContent;
@@ -19,8 +21,26 @@ pub struct Args {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let operation = match args.operation {
         Some(operation) => operation,
-        None => JournalContent::last_open(&session.store.journal_dir(), session.inventory()?.generation)
-            .ok_or_else(|| CommandError::unchanged(&codes::UNKNOWN_OPERATION, "no unfinished operation"))?,
+        None => last_unfinished(session)?,
     };
     operation::resume(session, &operation).await
+}
+
+/// Prefers an operation that is partly applied. An operation without a completed step should normally be
+/// planned again. Backups and restores are the exception, because one step does all of their work.
+fn last_unfinished(session: &Session) -> Result<String, CommandError> {
+    let (dir, now) = (session.store.journal_dir(), session.inventory()?.generation);
+    if let Some(operation) = JournalContent::last_open(&dir, now) {
+        return Ok(operation);
+    }
+    let error = CommandError::unchanged(&codes::UNKNOWN_OPERATION, "no unfinished operation");
+    let Some(plan) = JournalContent::newest_if_unfinished(&dir, now) else { return Err(error) };
+    match plan.steps.first().and_then(|step| step.action.on_cluster()) {
+        Some(ClusterAction::BackUp { .. } | ClusterAction::Restore(_) | ClusterAction::RestoreLive(_)) => {
+            Ok(plan.operation.clone())
+        }
+        _ => Err(error
+            .cause(format!("the last operation ({}) completed no step", plan.command))
+            .next(format!("resume {}", plan.operation))),
+    }
 }

@@ -223,6 +223,13 @@ impl JournalContent {
         newest_first(dir).into_iter().find(|name| is_open(name) && pair_generation(dir, name).is_some())
     }
 
+    /// Returns the plan of the newest operation if it can be resumed, even if it has completed no step.
+    pub(crate) fn newest_if_unfinished(dir: &Path, now: Generation) -> Option<Plan> {
+        let name =
+            newest_first(dir).into_iter().next().filter(|name| pair_generation(dir, name).is_some())?;
+        read(dir, &name).ok().filter(|recorded| recorded.is_unfinished(now)).map(|recorded| recorded.plan)
+    }
+
     /// Returns the plan of the newest operation that matches `matches_plan`, if it can be resumed. Older
     /// matches are ignored, because the newer plan already took their effects into account.
     pub fn newest_if_open(dir: &Path, now: Generation, matches_plan: impl Fn(&Plan) -> bool) -> Option<Plan> {

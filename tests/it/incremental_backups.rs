@@ -214,3 +214,21 @@ fn a_failed_backup_is_retried_a_bounded_number_of_times() {
         "a refusal is final"
     );
 }
+
+#[test]
+fn status_reports_a_missing_backup_until_resume_completes_the_failed_one() {
+    let loopback = Loopback::running(1);
+    let place = loopback.stage.state().join("share");
+    // A file occupies the path of the work directory, so the only step fails.
+    let obstacle = place.join("b.part");
+    fs::create_dir_all(&place).unwrap();
+    fs::write(&obstacle, "").unwrap();
+    let create = format!("backup create -n c0 --name b --to {} --yes", place.display());
+    loopback.dkc(&create).exits(1).says("resume op-");
+    loopback.dkc("status").ok().says("Backups: none");
+    fs::remove_file(&obstacle).unwrap();
+    loopback.ok("resume --yes");
+    loopback.ok(&format!("backup verify b --from {}", place.display()));
+    loopback.dkc("status").ok().says("Backups: ").never_says("Backups: none");
+    loopback.exits("resume --yes", 3);
+}
