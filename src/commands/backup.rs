@@ -217,7 +217,7 @@ async fn run_subcommand(session: &mut Session, args: Args) -> Result<(), Command
         }
         Args::Delete(existing) => delete(session, &existing.resolved(session)?),
         Args::Prune(args) => prune::run(session, &args),
-        Args::Schedule(args) => schedule::run(session, *args),
+        Args::Schedule(args) => schedule::run(session, *args).await,
         Args::Key(args) => key::run(session, &args),
     }
 }

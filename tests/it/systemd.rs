@@ -66,6 +66,34 @@ fn as_root_a_server_runs_as_a_systemd_system_service() {
         .ok();
     lab.sh("h1", "chown root:root /var/lib/dkc").ok();
     check_lifecycle_as_system_service(&lab, "root");
+    backup_services_are_enabled_only_after_a_backup_in_their_environment(&lab);
+}
+
+/// The shell runs on h1, because the admin host has no systemd.
+fn backup_services_are_enabled_only_after_a_backup_in_their_environment(lab: &Lab) {
+    std::fs::copy(env!("CARGO_BIN_EXE_dkc"), lab.path_on("h1", "/tmp/dkc")).unwrap();
+    let dkc = |line: &str| lab.sh("h1", &format!("HOME=/root DKC_INVENTORY=/root/inventory /tmp/dkc {line}"));
+    dkc("register host --local 127.0.0.1").ok();
+    dkc("--yes -c 'register cluster -n c1 --tablets 1 127.0.0.1:8030; deploy; start cluster -n c1'").ok();
+    for (command, unit, success) in [
+        ("schedule --every yearly", "dkc-backup-c1", "timer is enabled"),
+        ("follow --install", "dkc-follow-c1", "service is running"),
+    ] {
+        let install = |place: &str| dkc(&format!("backup {command} -n c1 --yes --to {place}"));
+        install("/etc/hostname/below --units /tmp/units").ok().says("Not a directory").never_says(success);
+        // The shell can write to /mnt, but the service cannot.
+        let dir = format!("/etc/systemd/system/{unit}.service.d");
+        lab.sh("h1", &format!("mkdir {dir} && printf '[Service]\nReadOnlyPaths=/mnt' > {dir}/own.conf")).ok();
+        let refused = || install("/mnt/backups").exits(1).says("Read-only file system").never_says(success);
+        refused().says("is not installed").says("must be able to write to /mnt/backups");
+        lab.sh("h1", &format!("ls /etc/systemd/system/{unit}.*[er]")).exits(2);
+        install(&format!("/root/{unit}")).ok().says(success);
+        lab.sh("h1", &format!("ls /root/{unit}/c1-*Z")).ok();
+        refused().says("keeps its earlier settings");
+        lab.sh("h1", &format!("systemctl cat {unit}")).says(&format!("--to /root/{unit}"));
+    }
+    lab.sh("h1", "systemctl is-active dkc-backup-c1.timer && systemctl is-active dkc-follow-c1").ok();
+    lab.sh("h1", "systemctl list-units --all; ls -A /etc/systemd/system /root/inventory").never_says("trial");
 }
 
 #[test]

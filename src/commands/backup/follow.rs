@@ -5,11 +5,15 @@ mod evidence;
 mod stream;
 mod upload;
 
+use std::time::{Duration, Instant};
+
 use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
-use dkc_cluster::feed::{ConsumerKind, FeedRequest};
+use dkc_cluster::feed::{ConsumerKind, ConsumerStatus, FeedRequest};
+use dkc_platform::retry::Retry;
 
 use super::create::{SharedBackupArgs, recipients};
+use super::schedule::trial::Trial;
 use super::schedule::units;
 use super::systemd::{Units, UnitsArg};
 use super::{DEFAULT_DIRECTORY, absolute_text, backup_command_line, cluster_id, location};
@@ -17,6 +21,10 @@ use crate::arguments::OptionalCluster;
 use crate::commands::feed_client::FeedClient;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
+
+/// How long a new service may take to check its stored files and to reach a server.
+const START_LIMIT: Duration = Duration::from_secs(120);
+const START_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -26,7 +34,8 @@ use crate::session::Session;
                   restore replays the changes since the nearest earlier backup in the same place, so also use backup \
                   schedule. It keeps checking its files, and makes a full base if some are lost. backup list and status \
                   show the moments that can be restored.\n\n\
-                  --install writes the systemd service dkc-follow-CLUSTER on this machine, like backup schedule does.\n\n\
+                  --install writes the systemd service dkc-follow-CLUSTER on this machine, like backup schedule does. It \
+                  first waits for a backup in the environment of that service.\n\n\
                   EXAMPLES\n  backup follow -n c0 --to /mnt/backups\n  \
                   backup follow -n c0 --to s3://backups/production --encrypt-to team.txt --install\n  \
                   backup follow -n c0 --uninstall"
@@ -58,10 +67,13 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     let command = |verb: &str| -> Result<Vec<String>, CommandError> {
         Ok([backup_command_line(verb, &cluster)?, vec!["--yes".into()], how.words(session)?].concat())
     };
+    let consumer = format!("backup to {place}");
     if args.install {
         let units = Units::from_arg(session, &args.units)?;
         let text = units::follow_service(&cluster, &inventory, &command("follow")?, units.is_of_system);
-        return install(session, &units, &service, text);
+        let create = [command("create")?, vec!["--incremental".into()]].concat();
+        let trial = Trial { cluster: &cluster, place: &place, service: &service, text: &text, create };
+        return install(session, &units, &trial, &consumer).await;
     }
     if session.ui.is_remote() {
         let message = "backup follow runs until Ctrl-C, so it needs a terminal or --install";
@@ -76,7 +88,6 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
         session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
     }
     let base = base::BaseBackup::new(command("create")?, inventory, cluster.clone(), place.clone());
-    let consumer = format!("backup to {place}");
     let stream = stream::Stream { session, cluster: &cluster, place: &place, options: &args.how, consumer };
     stream.run(cluster_id, recipients, base).await.or_else(CommandError::ignore_interruption)
 }
@@ -91,22 +102,67 @@ fn check_owner(session: &Session, installed: &str, service: &str) -> Result<(), 
     Err(CommandError::unchanged(&codes::SCHEDULE, message).next("uninstall it with that inventory"))
 }
 
-fn install(session: &Session, units: &Units, service: &str, text: String) -> Result<(), CommandError> {
+async fn install(
+    session: &Session,
+    units: &Units,
+    trial: &Trial<'_>,
+    consumer: &str,
+) -> Result<(), CommandError> {
+    let (service, text) = (trial.service, trial.text);
     units.read(service)?.map_or(Ok(()), |installed| check_owner(session, &installed, service))?;
     session.ui.say(&format!("{}:\n{text}", units.path(service).display()));
     if session.settings.dry_run {
         return Ok(());
     }
     session.confirm("Apply?")?;
-    units.write(&[(service, text)])?;
-    if units.is_enabled {
-        units.enable(service)?;
+    trial.run(session, units).await?;
+    units.write(&[(service, text.to_owned())])?;
+    if !units.is_enabled {
+        session.ui.say(&format!("{service} is written, but not enabled"));
+        return Ok(());
     }
-    session.ui.say(&format!(
-        "{service} is {}",
-        if units.is_enabled { "running" } else { "written, but not enabled" }
-    ));
+    units.enable(service)?;
+    if !session.interrupt.until_ctrl_c(starts_reading(session, trial.cluster, consumer)).await?? {
+        let message = format!("{service} has not begun to read the changes of {}", trial.cluster);
+        let option = if units.is_of_system { "-u" } else { "--user-unit" };
+        return Err(CommandError::new(&codes::SCHEDULE, message)
+            .now("the service is installed, and keeps trying")
+            .next(format!("read its log: journalctl {option} {service}\nstatus -n {}", trial.cluster)));
+    }
+    session.ui.say(&format!("{service} is running"));
     Ok(())
+}
+
+/// Waits until a server gets a new request from this consumer. Returns false after [`START_LIMIT`].
+async fn starts_reading(
+    session: &Session,
+    cluster: &ClusterName,
+    consumer: &str,
+) -> Result<bool, CommandError> {
+    // Servers shorten a long name, and replace some of its punctuation.
+    let letters = |name: &str| name.replace(|letter: char| !letter.is_alphanumeric(), "");
+    let (mut feed, started) = (FeedClient::new(session, cluster), Instant::now());
+    let mut retry = Retry::within(START_LIMIT, START_PAUSE);
+    while retry.pause().await {
+        let waited = started.elapsed();
+        let is_new = |item: &ConsumerStatus| {
+            Duration::from_millis(item.silent_ms) < waited
+                && letters(consumer).starts_with(&letters(&item.name))
+        };
+        if followers(&mut feed).await?.iter().any(is_new) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Asks one server for the continuous backups. The list is empty if the server does not answer.
+async fn followers(feed: &mut FeedClient<'_>) -> Result<Vec<ConsumerStatus>, CommandError> {
+    let Ok(ControlReply::Status(status)) = feed.request_once(&ControlRequest::STATUS).await? else {
+        return Ok(Vec::new());
+    };
+    let RoleStatus::Server(server) = status.role else { return Ok(Vec::new()) };
+    Ok(server.feed.consumers.into_iter().filter(|item| item.kind == ConsumerKind::Backup).collect())
 }
 
 async fn uninstall(
@@ -130,11 +186,7 @@ async fn uninstall(
     }
     let mut feed = FeedClient::new(session, cluster);
     for _ in session.inventory()?.servers_of(cluster) {
-        let Ok(ControlReply::Status(status)) = feed.request_once(&ControlRequest::STATUS).await? else {
-            continue;
-        };
-        let RoleStatus::Server(server) = status.role else { continue };
-        for consumer in server.feed.consumers.into_iter().filter(|item| item.kind == ConsumerKind::Backup) {
+        for consumer in followers(&mut feed).await? {
             if let Err(reason) = feed.request_once(&FeedRequest::Forget(consumer.name).to_control()).await? {
                 session.ui.warn(&reason);
             }

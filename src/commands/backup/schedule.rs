@@ -2,6 +2,7 @@
 //! has no scheduler of its own. The timer runs the same commands that an operator would type, with the same
 //! inventory and permissions.
 
+pub(super) mod trial;
 pub mod units;
 
 use std::process::Command as Process;
@@ -10,6 +11,7 @@ use std::{fs, io};
 use dkc_base::ids::ClusterName;
 use serde::Serialize;
 
+use self::trial::Trial;
 use self::units::{Schedule, UnitFiles};
 use super::create::{SharedBackupArgs, warn_if_exposed};
 use super::prune::{self, KeepArgs};
@@ -30,8 +32,10 @@ const RETRIES: u32 = 3;
 #[command(
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true,
-    after_help = "For root these are system units. For other users they are user units, which run only while \
-                  you are logged in unless you use loginctl enable-linger. Each backup is named after its \
+    after_help = "The timer is enabled only after systemd has made a first backup in the environment of the \
+                  service. For root these are system units. For other users they are user units, \
+                  which run only while you are logged in unless you use loginctl enable-linger. \
+                  Each backup is named after its \
                   cluster and time. Old backups are deleted only with a --keep option, and only after the \
                   new one is complete. Put S3 credentials in /etc/dkc/backup-CLUSTER.env, or in \
                   ~/.config/dkc/ for a user. \
@@ -94,11 +98,11 @@ fn parse_every(word: &str) -> Result<String, String> {
     }
 }
 
-pub fn run(session: &Session, args: ScheduleArgs) -> Result<(), CommandError> {
+pub async fn run(session: &Session, args: ScheduleArgs) -> Result<(), CommandError> {
     match &args.command {
         Some(Command::List { units }) => list(session, &Units::from_arg(session, units)?),
         Some(Command::Remove { of, units }) => remove(session, &Units::from_arg(session, units)?, &of.name),
-        None => install_schedule(session, &args),
+        None => install_schedule(session, &args).await,
     }
 }
 
@@ -109,7 +113,7 @@ fn read_unit_files(units: &Units, cluster: &ClusterName) -> Result<Option<UnitFi
     Ok(timer.map(|timer| units::read(&timer, &service.unwrap_or_default())))
 }
 
-fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
+async fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     cluster_id(session, "schedule", &cluster)?;
     let every = args.every.clone().unwrap_or_default();
@@ -146,8 +150,14 @@ fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), Comman
         return Ok(());
     }
     session.confirm("Apply?")?;
+    let (place, text) = (location(session, args.how.to.as_ref())?, schedule.service());
+    let create =
+        [backup_command_line("create", &cluster)?, args.how.words(session)?, vec!["--yes".into()]].concat();
+    Trial { cluster: &cluster, place: &place, service: &service, text: &text, create }
+        .run(session, &units)
+        .await?;
     // Write the timer last, so that it never starts a service that does not exist.
-    units.write(&[(&service, schedule.service()), (&timer, schedule.timer())])?;
+    units.write(&[(&service, text), (&timer, schedule.timer())])?;
     if !units.is_enabled {
         session.ui.say(&format!("{timer} and {service} are written, but not enabled"));
         return Ok(());

@@ -7,6 +7,7 @@ use std::{fs, io};
 use dkc_platform::durable_file;
 
 use crate::error::{CommandError, codes};
+use crate::interrupt::Interrupt;
 use crate::observe::playground;
 use crate::session::Session;
 
@@ -15,6 +16,8 @@ const UNIT_MODE: u32 = 0o644;
 const SYSTEM_UNITS: &str = "/etc/systemd/system";
 /// Directory of user units, relative to the user's configuration directory.
 const USER_UNITS: &str = "systemd/user";
+/// logind keeps a file here for each user whose services run without a login.
+const LINGERING_USERS: &str = "/var/lib/systemd/linger";
 
 // The `--units` option of the commands that install units.
 #[derive(Debug, Clone, clap::Args)]
@@ -25,6 +28,7 @@ pub struct UnitsArg {
 }
 
 /// The directory of the unit files, and the systemd instance (system or user) that reads it.
+#[derive(Clone)]
 pub struct Units {
     pub directory: PathBuf,
     pub is_of_system: bool,
@@ -63,6 +67,49 @@ impl Units {
     pub fn read(&self, name: &str) -> Result<Option<String>, CommandError> {
         let path = self.path(name);
         durable_file::if_exists(fs::read_to_string(&path)).map_err(|error| file_error("read", &path, &error))
+    }
+
+    /// Reads the operator's additions to a unit, in the order in which systemd applies them.
+    pub(super) fn drop_ins(&self, name: &str) -> Vec<String> {
+        let entries = fs::read_dir(self.path(&format!("{name}.d"))).into_iter().flatten().flatten();
+        let mut paths = Vec::from_iter(entries.map(|entry| entry.path()));
+        paths.retain(|path| path.extension().is_some_and(|ending| ending == "conf"));
+        paths.sort();
+        paths.iter().filter_map(|path| fs::read_to_string(path).ok()).collect()
+    }
+
+    /// Returns the directory that `%E` means in an enabled unit.
+    pub(super) fn configuration_directory(&self) -> &Path {
+        self.directory.ancestors().nth(2).unwrap_or(&self.directory)
+    }
+
+    /// Returns whether systemd stops these units when their user logs out.
+    pub(super) fn ends_at_logout(&self) -> bool {
+        let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
+        !self.is_of_system && user.is_some_and(|user| !Path::new(LINGERING_USERS).join(user.name).exists())
+    }
+
+    /// Writes a service of `Type=oneshot`, runs it until its end or Ctrl-C, and removes it.
+    pub(super) async fn run_once(
+        &self,
+        name: &str,
+        text: String,
+        interrupt: &Interrupt,
+    ) -> Result<(), CommandError> {
+        self.write(&[(name, text)])?;
+        let mut outcome = self.systemctl(&["daemon-reload"]);
+        if outcome.is_ok() {
+            let (units, name) = (self.clone(), name.to_owned());
+            // A killed shell may have left the service running with other settings.
+            let running = tokio::task::spawn_blocking(move || units.systemctl(&["restart", &name]));
+            outcome = interrupt.until_ctrl_c(running).await.and_then(|joined| {
+                joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+            });
+        }
+        // A failure of the cleanup must not hide the outcome, and nothing starts a leftover unit.
+        let _ = self.remove(&[name]);
+        let _ = self.systemctl(&["reset-failed", name]);
+        outcome
     }
 
     /// Writes the unit files in this order.

@@ -123,6 +123,21 @@ pub fn follow_service(
     )
 }
 
+/// Renders a copy of a service and its drop-ins that runs `command` once, instead of its own commands.
+pub(super) fn trial_service(service: &str, drop_ins: &[String], command: &[String]) -> String {
+    let args: Vec<String> = command.iter().map(|part| quote_word(part, true)).collect();
+    format!(
+        "{service}{}\n\
+         [Service]\n\
+         Type=oneshot\n\
+         Restart=no\n\
+         {COMMAND}\n\
+         {COMMAND}{}\n",
+        drop_ins.join("\n"),
+        args.join(" ")
+    )
+}
+
 fn inventory_variable(inventory: &str) -> String {
     quote_word(&format!("DKC_INVENTORY={inventory}"), false)
 }

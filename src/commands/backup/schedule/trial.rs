@@ -1,0 +1,151 @@
+//! Proves that a service can make a backup, before the service is installed. A service lacks the operator's
+//! variables and SSH agent, so a backup from this shell would prove nothing. systemd therefore runs a
+//! temporary copy of the service, the *trial*, which makes one backup without retries or pruning.
+//!
+//! *Invariant:* a trial touches no installed unit, so a failed change leaves the earlier service working.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use dkc_base::ids::ClusterName;
+use dkc_platform::clock::now_ms;
+use serde::Deserialize;
+
+use super::units;
+use crate::archive::BackupLocation;
+use crate::commands::backup::absolute_text;
+use crate::commands::backup::systemd::{Units, file_error};
+use crate::error::{CommandError, codes, remedy};
+use crate::session::Session;
+
+const SCRIPT: &str = include_str!("trial.sh");
+/// The last line of the log of a successful trial.
+const SUCCEEDED: &str = "succeeded";
+
+pub(crate) struct Trial<'a> {
+    pub cluster: &'a ClusterName,
+    pub place: &'a BackupLocation,
+    /// The file name of the service.
+    pub service: &'a str,
+    /// The unit file of the service.
+    pub text: &'a str,
+    /// A `backup create` with the options of the service, starting with the program's path.
+    pub create: Vec<String>,
+}
+
+/// The fields of `CommandError::json` that explain a failure.
+#[derive(Deserialize)]
+struct LoggedError {
+    what: String,
+    cause: Vec<String>,
+}
+
+impl Trial<'_> {
+    /// Makes the backup, however long it takes. If the units are not to be enabled, it only warns of a place
+    /// that this shell cannot read.
+    pub async fn run(&self, session: &Session, units: &Units) -> Result<(), CommandError> {
+        if !units.is_enabled {
+            if let Err(error) = self.place.open().and_then(|store| store.names()) {
+                session.ui.warn(&format!("{} may be unable to make backups: {error}", self.service));
+            }
+            return Ok(());
+        }
+        let stem = self.service.trim_end_matches(".service");
+        let name = format!("{stem}.trial.service");
+        let log = session.store.dir().join(format!(".{stem}.trial.log"));
+        dkc_platform::durable_file::if_exists(fs::remove_file(&log))
+            .map_err(|error| file_error("remove", &log, &error))?;
+        let text = units::trial_service(self.text, &units.drop_ins(self.service), &self.command(&log)?);
+        session.ui.say(&format!("making a backup in the environment of {}", self.service));
+        // A backup is named after its second, in which the previous command may have made one too.
+        tokio::time::sleep(Duration::from_millis(1000 - now_ms() % 1000)).await;
+        let outcome = units.run_once(&name, text, &session.interrupt).await;
+        let messages = fs::read_to_string(&log).unwrap_or_default();
+        let _ = fs::remove_file(&log);
+        let mut state = format!("{} is not installed", self.service);
+        if units.path(self.service).exists() {
+            state = format!("{} keeps its earlier settings", self.service);
+        }
+        if session.interrupt.is_requested() {
+            return Err(CommandError::new(&codes::INTERRUPTED, "interrupted").now(state));
+        }
+        if let Some(causes) = failure_causes(outcome, &messages) {
+            let message = format!("{} cannot back up {} to {}", self.service, self.cluster, self.place);
+            let advice = if messages.is_empty() {
+                format!("to write the units without starting them, add --units {}", units.directory.display())
+            } else {
+                self.advice(units)
+            };
+            let again = remedy::repeat("fix the cause, then run the command again");
+            let error = CommandError::new(&codes::SCHEDULE, message).causes(causes).now(state);
+            return Err(error.next(format!("{advice}\n{again}")));
+        }
+        session.ui.say(&format!("the backup to {} has succeeded", self.place));
+        if units.ends_at_logout() {
+            session.ui.warn("backups stop when you log out; to prevent that, run: loginctl enable-linger");
+        }
+        Ok(())
+    }
+
+    /// The messages go to a file, because not every user may read systemd's journal.
+    fn command(&self, log: &Path) -> Result<Vec<String>, CommandError> {
+        let mut command = vec!["/bin/sh".to_owned(), "-c".into(), SCRIPT.into(), absolute_text(log)?];
+        command.extend(self.create.iter().cloned());
+        command.extend(["-o".to_owned(), "json".into()]);
+        Ok(command)
+    }
+
+    /// Explains how the environment of a service differs from the operator's.
+    fn advice(&self, units: &Units) -> String {
+        let file = units.configuration_directory().join(format!("dkc/backup-{}.env", self.cluster));
+        let for_place = match self.place {
+            BackupLocation::Bucket { .. } => {
+                format!("the service reads its AWS_ variables from {}, not from your shell", file.display())
+            }
+            BackupLocation::Host { host, .. } => {
+                format!("this must work without a prompt: ssh ssh://{host} true")
+            }
+            BackupLocation::Directory(path) => {
+                format!("the service must be able to write to {}", path.display())
+            }
+        };
+        format!(
+            "{for_place}\nfor SSH logins, the service needs a key that works without your agent or a passphrase"
+        )
+    }
+}
+
+/// Returns `None` if the backup has succeeded. systemd's verdict is not enough, because it also reports
+/// success for a service that it has skipped.
+fn failure_causes(outcome: Result<(), CommandError>, messages: &str) -> Option<Vec<String>> {
+    let logged = messages.lines().rev().find_map(|line| serde_json::from_str::<LoggedError>(line).ok());
+    let last = messages.lines().next_back();
+    let (what, mut causes) = match (logged, outcome) {
+        (_, Ok(())) if last == Some(SUCCEEDED) => return None,
+        (Some(error), _) => return Some([vec![error.what], error.cause].concat()),
+        (None, Err(error)) => (error.what, error.cause),
+        (None, Ok(())) => ("systemd did not run the backup to its end".to_owned(), Vec::new()),
+    };
+    causes.insert(0, what);
+    causes.extend(last.filter(|line| *line != SUCCEEDED).map(str::to_owned));
+    Some(causes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trial_succeeds_only_if_its_backup_has_run_and_a_failure_shows_the_cause() {
+        let failed = || Err(CommandError::new(&codes::SCHEDULE, "systemctl failed"));
+        assert_eq!(failure_causes(Ok(()), "plan\nsucceeded\n"), None);
+        assert_eq!(failure_causes(Ok(()), "").unwrap(), ["systemd did not run the backup to its end"]);
+        assert_eq!(failure_causes(failed(), "Killed\n").unwrap(), ["systemctl failed", "Killed"]);
+        let logged = CommandError::new(&codes::STEP_FAILED, "step 1 failed").cause("denied").json();
+        assert_eq!(
+            failure_causes(failed(), &format!("plan\n{logged}\n")).unwrap(),
+            ["step 1 failed", "denied"]
+        );
+    }
+}
