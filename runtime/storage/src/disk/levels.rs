@@ -28,6 +28,8 @@ const RATIO_MAX: f64 = 10.0;
 pub const TABLE_MIN_BYTES: u64 = 16 << 20;
 const TABLE_BYTES: u64 = 64 << 20;
 const TABLE_MAX_BYTES: u64 = 256 << 20;
+/// The last level is never a step's source, so its larger tables add only their overhang to a step.
+const LAST_TABLE_MAX_BYTES: u64 = 512 << 20;
 /// Tables grow beyond `TABLE_BYTES` to keep a level within this many. The engine's time for a step grows with
 /// the cube of the source level's tables, and with the square of the destination's.
 const INNER_TABLES: u64 = 512;
@@ -121,8 +123,9 @@ impl Planner {
     fn table_bytes(&self, shape: &Shape, level: usize) -> u64 {
         let target = self.target_bytes(shape, level);
         let usual = (target / 8).clamp(scaled(TABLE_MIN_BYTES), scaled(TABLE_BYTES));
-        let tables = if level == LAST { LAST_TABLES } else { INNER_TABLES };
-        (target / tables).clamp(usual, scaled(TABLE_MAX_BYTES))
+        let (tables, max_bytes) =
+            if level == LAST { (LAST_TABLES, LAST_TABLE_MAX_BYTES) } else { (INNER_TABLES, TABLE_MAX_BYTES) };
+        (target / tables).clamp(usual, scaled(max_bytes))
     }
 
     /// Returns the level that exceeds its target by the largest factor, or `None` if there is no debt.
@@ -243,6 +246,12 @@ mod tests {
             assert_eq!(planner.next_level(&shape), want, "{megabytes:?}");
             assert_eq!(planner.debt_bytes(&shape) > 0, want.is_some(), "{megabytes:?}");
         }
+    }
+
+    #[test]
+    fn the_last_level_of_a_terabyte_keeps_its_number_of_tables() {
+        let shape = shape([0, 0, 500, 3_400, 23_000, 150_000, 1 << 20]);
+        assert_eq!(shape.bytes[LAST] / Planner::new(shape).table_bytes(&shape, LAST), LAST_TABLES);
     }
 
     #[test]
