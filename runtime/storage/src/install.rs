@@ -19,7 +19,7 @@ use crate::tablet::TabletStore;
 use crate::throttle::delay_of;
 
 /// A snapshot is ingested in parts of this size. One compaction would otherwise have to rewrite all of it.
-const PART_BYTES: u64 = 128 << 20;
+const PART_BYTES: u64 = 256 << 20;
 
 /// The installation of an incoming Raft snapshot. It has no effect if it is dropped before
 /// [`Install::finish`].
