@@ -4,6 +4,7 @@
 //! The table in `verbs` lists the verbs. The arguments and the help text of each verb are in its own file
 //! under `commands/`. Completions, man pages and `help` are generated from those definitions.
 
+mod added;
 mod serve;
 mod verbs;
 
@@ -12,6 +13,7 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
 
+pub(crate) use self::added::AnyCommand;
 pub(crate) use self::serve::own_options_first;
 pub use self::verbs::Command;
 use crate::arguments::{Added, GLOBAL_OPTIONS_HEADING, Settings};
@@ -54,14 +56,31 @@ pub struct Line {
     pub command: Command,
 }
 
+/// Like [`Line`], with the commands and arguments that the released types cannot hold.
+#[derive(Debug)]
+pub(crate) struct AnyLine {
+    pub settings: Settings,
+    pub command: AnyCommand,
+    pub added: Added,
+}
+
+/// Like [`CommandLine`], with the commands and arguments that the released types cannot hold.
+#[derive(Debug)]
+pub(crate) struct Invocation {
+    /// The program's own options. Its `command` is always `None`.
+    pub options: CommandLine,
+    pub command: Option<AnyCommand>,
+    pub added: Added,
+}
+
 /// Returns the parser for the program's arguments, including the sections that every help page has.
 pub fn program() -> clap::Command {
-    help::with_sections(with_stored_names(program_without_help()), verbs::exit_statuses_of)
+    help::with_sections(with_stored_names(program_without_help()), added::exit_statuses_of)
 }
 
 /// Like [`program`], without those sections and the completions, which a valid command does not need.
 pub(crate) fn program_without_help() -> clap::Command {
-    serve::with_secrets(without_empty_variables(CommandLine::command()))
+    serve::with_secrets(without_empty_variables(added::with_subcommands(CommandLine::command())))
 }
 
 /// Returns the value of an argument's environment variable. An empty one counts as not set, because Compose
@@ -101,7 +120,8 @@ fn with_variable(mut error: clap::Error) -> clap::Error {
 
 /// Returns the parser for one line of the prompt or of a batch.
 pub fn line() -> clap::Command {
-    help::with_sections(with_stored_names(serve::with_secrets(Line::command())), verbs::exit_statuses_of)
+    let parser = added::with_subcommands(Line::command());
+    help::with_sections(with_stored_names(serve::with_secrets(parser)), added::exit_statuses_of)
 }
 
 /// Calls `action` with the parser for one line. Building the parser is slow, so each thread keeps one.
@@ -110,31 +130,32 @@ pub(crate) fn with_line_parser<T>(action: impl FnOnce(&mut clap::Command) -> T) 
     PARSER.with_borrow_mut(action)
 }
 
-/// Parses the words of one line.
+/// Parses the words of one line. It refuses the commands that release 0.3.0 lacks.
 pub fn parse_line(words: &[String]) -> Result<Line, clap::Error> {
     Line::from_arg_matches_mut(&mut with_line_parser(|parser| parser.try_get_matches_from_mut(words))?)
 }
 
-/// Like [`parse_line`], with the arguments that the released types cannot hold.
-pub(crate) fn parse_whole_line(words: &[String]) -> Result<(Line, Added), clap::Error> {
+/// Like [`parse_line`], for every command.
+pub(crate) fn parse_any_line(words: &[String]) -> Result<AnyLine, clap::Error> {
     let mut matches = with_line_parser(|parser| parser.try_get_matches_from_mut(words))?;
-    let added = Added::of_line(&matches);
-    Ok((Line::from_arg_matches_mut(&mut matches)?, added))
+    let (added, command) = (Added::of_line(&matches), AnyCommand::take(&mut matches)?);
+    Ok(AnyLine { settings: Settings::from_arg_matches_mut(&mut matches)?, command, added })
 }
 
 /// Parses the program's arguments. The first argument is the program's name.
 pub fn parse_program(arguments: Vec<std::ffi::OsString>) -> Result<CommandLine, clap::Error> {
-    parse_program_with(&mut program(), arguments).map(|(line, _)| line)
+    CommandLine::from_arg_matches_mut(&mut program().try_get_matches_from(arguments).map_err(with_variable)?)
 }
 
-/// Like [`parse_program`], for a caller that needs the added arguments, or the parser again.
+/// Like [`parse_program`], for every command, and with a parser that the caller keeps.
 pub(crate) fn parse_program_with(
     parser: &mut clap::Command,
     arguments: Vec<std::ffi::OsString>,
-) -> Result<(CommandLine, Added), clap::Error> {
+) -> Result<Invocation, clap::Error> {
     let mut matches = parser.try_get_matches_from_mut(arguments).map_err(with_variable)?;
     let added = Added::of_line(&matches);
-    Ok((CommandLine::from_arg_matches_mut(&mut matches)?, added))
+    let command = matches.subcommand_name().is_some().then(|| AnyCommand::take(&mut matches)).transpose()?;
+    Ok(Invocation { options: CommandLine::from_arg_matches_mut(&mut matches)?, command, added })
 }
 
 /// Returns the values given for an option, without using the parser. It also works on an invalid line.

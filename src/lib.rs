@@ -93,8 +93,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::process::ExitCode;
 
-use arguments::Added;
-use cli::{Command, CommandLine};
+use cli::{AnyCommand, Command, CommandLine, Invocation};
 pub use dkc_archive as archive;
 use error::{CommandError, Exit};
 use grammar::Words;
@@ -166,19 +165,22 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
             return error.exit.number().into();
         }
     }
-    let (program, added) = match parsed {
+    let program = match parsed {
         Ok(program) => program,
         Err(error) => return runner::print_parser_result(&ui, error, output).number().into(),
     };
     let line = runner::redact::redact_words(args, &mut parser);
     drop(parser);
     // These need no inventory, and a container may have no place for one.
+    let dry_run = program.options.settings.dry_run;
     match program.command {
-        Some(Command::Serve(args)) if !program.settings.dry_run => return dkcd::container::serve(args),
-        Some(Command::Sidecar(args)) if !program.settings.dry_run => return dkcd::container::sidecar(args),
+        Some(AnyCommand::Released(Command::Serve(args))) if !dry_run => return dkcd::container::serve(args),
+        Some(AnyCommand::Released(Command::Sidecar(args))) if !dry_run => {
+            return dkcd::container::sidecar(args);
+        }
         _ => {}
     }
-    let exit = start((program, added), (line, later), ui.clone(), interrupt).unwrap_or_else(|error| {
+    let exit = start(program, (line, later), ui.clone(), interrupt).unwrap_or_else(|error| {
         ui.error(&error, output);
         error.exit
     });
@@ -193,14 +195,16 @@ fn program_arguments(args: &[String]) -> Vec<OsString> {
 /// commands, or `None` if the arguments stay as they are.
 fn rewrite_to_full_form(
     arguments: &[String],
-    parsed: &Result<(CommandLine, Added), clap::Error>,
+    parsed: &Result<Invocation, clap::Error>,
     ui: &Ui,
 ) -> Result<Option<(Words, Vec<Words>)>, CommandError> {
     let (own, line) = grammar::program_options(arguments);
     let is_settled = match parsed {
         // Their variables may be the cause of an error, which only the program's parser can report.
         _ if line.iter().take(1).any(|verb| verb == "serve" || verb == "sidecar") => true,
-        Ok((program, _)) => program.command.is_none() || program.file.is_some() || program.commands.is_some(),
+        Ok(Invocation { options, command, .. }) => {
+            command.is_none() || options.file.is_some() || options.commands.is_some()
+        }
         Err(error) => error.kind() == clap::error::ErrorKind::DisplayVersion || grammar::has_no_verb(&line),
     };
     if is_settled {
@@ -225,7 +229,7 @@ fn rewrite_to_full_form(
 
 /// `later` are the commands that follow the program's own, if it stands for several.
 fn start(
-    (program, added): (CommandLine, Added),
+    Invocation { options: program, command, added }: Invocation,
     (line, later): (String, Vec<Words>),
     ui: Ui,
     interrupt: Interrupt,
@@ -236,8 +240,8 @@ fn start(
         .map_err(|e| CommandError::bug(format!("cannot start the runtime: {e}")))?;
     let store = Store::choose(program.inventory.clone())?;
     complete::use_directory(store.dir().to_owned());
-    let mode = Mode::from_command_line(&program)?;
-    if matches!((&mode, &program.command), (Mode::Single, Some(Command::Set(_)))) {
+    let mode = Mode::from_command_line(&program, command.as_ref())?;
+    if matches!((&mode, &command), (Mode::Single, Some(AnyCommand::Released(Command::Set(_))))) {
         commands::set::check_lasts(&added)?;
     }
     let is_interactive = matches!(mode, Mode::Prompt | Mode::Single) && ui.is_terminal();
@@ -246,7 +250,7 @@ fn start(
     let exit = runtime.block_on(preflight::with_options(&added.clone(), async {
         runner::listen_to_signals(session.interrupt.clone());
         let mut exit = match mode {
-            Mode::Single => match program.command {
+            Mode::Single => match command {
                 Some(command) => runner::run_command(&mut session, (command, added), line).await,
                 None => Exit::Done,
             },
@@ -287,11 +291,11 @@ enum Mode {
 }
 
 impl Mode {
-    fn from_command_line(program: &CommandLine) -> Result<Mode, CommandError> {
+    fn from_command_line(program: &CommandLine, command: Option<&AnyCommand>) -> Result<Mode, CommandError> {
         if let Some(commands) = &program.commands {
             return Ok(Mode::Batch(batch::Source::Text(commands.clone())));
         }
-        match (&program.file, &program.command) {
+        match (&program.file, command) {
             (Some(path), None) if path.as_os_str() == "-" => Ok(Mode::Batch(batch::Source::Standard)),
             (Some(path), None) => Ok(Mode::Batch(batch::Source::File(path.clone()))),
             (Some(_), Some(_)) => {

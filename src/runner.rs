@@ -16,7 +16,7 @@ use dkc_inventory::generation::Generation;
 
 use crate::arguments::Added;
 use crate::behaviour::Effect;
-use crate::cli::Command;
+use crate::cli::{AnyCommand, Command};
 use crate::error::{CommandError, Exit, changes, codes};
 use crate::grammar::{self, Context};
 use crate::interrupt::Interrupt;
@@ -39,20 +39,23 @@ pub async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit
     };
     print_remarks(&session.ui, &reading);
     for (full, parsed) in reading.commands() {
-        let (line, added) = match parsed {
+        let line = match parsed {
             Ok(line) => line,
             Err(error) => return Some(print_parser_result(&session.ui, error, session.defaults.output)),
         };
-        if matches!(line.command, Command::Quit(_)) {
+        if matches!(line.command, AnyCommand::Released(Command::Quit(_))) {
             return None;
         }
         let kept = redact::line(full);
         // Commands on keys are typed too often for that.
-        if session.is_interactive && *full != words && !matches!(line.command, Command::Data(_)) {
+        if session.is_interactive
+            && *full != words
+            && !matches!(line.command, AnyCommand::Released(Command::Data(_)))
+        {
             session.ui.say(&format!("= {kept}"));
         }
         session.settings = session.defaults.overlaid(&line.settings);
-        let exit = run_command(session, (line.command, added), kept).await;
+        let exit = run_command(session, (line.command, line.added), kept).await;
         session.settings = session.defaults.clone();
         if exit != Exit::Done {
             return Some(exit);
@@ -78,11 +81,11 @@ pub fn first_invalid<'w>(
 }
 
 /// Runs one command, prints its error and records it in the audit log. `line` must already be redacted.
-pub async fn run_command(session: &mut Session, command: (Command, Added), line: String) -> Exit {
+pub async fn run_command(session: &mut Session, command: (AnyCommand, Added), line: String) -> Exit {
     changes::track_changes(run_and_report(session, command, line)).await
 }
 
-async fn run_and_report(session: &mut Session, (command, added): (Command, Added), line: String) -> Exit {
+async fn run_and_report(session: &mut Session, (command, added): (AnyCommand, Added), line: String) -> Exit {
     session.interrupt.reset();
     session.line = line.clone();
     session.ui.allow_questions();
@@ -141,7 +144,7 @@ fn no_dry_run(session: &Session) -> CommandError {
 async fn run_interruptible(
     session: &mut Session,
     kind: Effect,
-    command: Command,
+    command: AnyCommand,
     added: &Added,
 ) -> Result<(), CommandError> {
     // A nested command handles Ctrl-C itself.

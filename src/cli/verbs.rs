@@ -18,7 +18,7 @@ const ON_HOSTS: &[Exit] = &[Unknown, NotConfirmed, Unreachable, Interrupted];
 /// The exit statuses of a verb that updates local files from hosts.
 const SYNC: &[Exit] = &[Unknown, Refused, Busy, Unreachable, Pending, Interrupted];
 /// The exit statuses of a verb that carries out a plan.
-const PLAN: &[Exit] =
+pub(super) const PLAN: &[Exit] =
     &[Unknown, Refused, NotConfirmed, Busy, Unreachable, PartlyApplied, OutcomeUnknown, Pending, Interrupted];
 
 macro_rules! verbs {
@@ -30,9 +30,7 @@ macro_rules! verbs {
         }
 
         impl Command {
-            pub(crate) async fn run(self, session: &mut Session, added: &Added) -> Result<(), CommandError> {
-                session.store.forget_noted_hosts();
-                crate::new_hosts::offer_logins_to_backups(session.store.clone());
+            pub(super) async fn run(self, session: &mut Session, added: &Added) -> Result<(), CommandError> {
                 match self {
                     $(Command::$verb(args) => {
                         $(let $added = added;)?
@@ -41,7 +39,7 @@ macro_rules! verbs {
                 }
             }
 
-            fn behaviour(&self) -> Behaviour {
+            pub(super) fn behaviour(&self) -> Behaviour {
                 match self {
                     $(Command::$verb(args) => {
                         let behaviour_of: fn(&$args) -> Behaviour = $behaviour;
@@ -243,7 +241,7 @@ mod tests {
         let mut missing = leaves(&cli::line(), "");
         for (list, has_dry_run) in [(SHOW, true), (REFUSE, false), (READ, true)] {
             for words in lines(list) {
-                let parsed = cli::parse_line(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
+                let parsed = cli::parse_any_line(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
                 assert_eq!(parsed.command.has_dry_run(), has_dry_run, "{words:?}");
                 assert!(list != READ || parsed.command.kind() == Effect::Read, "{words:?}");
                 assert!(list != SHOW || parsed.command.kind() != Effect::Read, "{words:?} is not audited");

@@ -323,7 +323,7 @@ pub fn overview(page: &clap::Command) -> String {
 }
 
 /// Adds the exit statuses after the examples, on this page and on every page below it. `exits_of` returns a
-/// verb's statuses other than 0, 1 and 2.
+/// command's statuses other than 0, 1 and 2.
 pub fn with_sections(command: clap::Command, exits_of: fn(&str) -> &'static [Exit]) -> clap::Command {
     let examples_of = |command: &clap::Command| command.get_after_help().map(|text| text.ansi().to_string());
     let exits_for = |verb: &str| exit_section(verb, exits_of(verb));
@@ -335,14 +335,14 @@ pub fn with_sections(command: clap::Command, exits_of: fn(&str) -> &'static [Exi
         let (verb, examples, exits) =
             (sub.get_name().to_owned(), examples_of(&sub), exits_for(sub.get_name()));
         add_sections(sub, examples.clone(), &exits).mut_subcommands(|noun| {
+            let start = format!("{verb} {}", noun.get_name());
             let own = examples_of(&noun).or_else(|| {
-                let start = format!("{verb} {}", noun.get_name());
                 let lines = Vec::from_iter(
                     examples.as_ref()?.lines().filter(|line| line.trim_start().starts_with(&start)),
                 );
                 (!lines.is_empty()).then(|| format!("EXAMPLES\n{}", lines.join("\n")))
             });
-            add_sections(noun, own, &exits)
+            add_sections(noun, own, &exits_for(&start))
         })
     })
 }
@@ -416,9 +416,9 @@ mod tests {
         for example in examples {
             let words = shlex::split(&example).unwrap();
             assert!(
-                crate::cli::parse_line(&words).is_ok(),
+                crate::cli::parse_any_line(&words).is_ok(),
                 "{example}: {:?}",
-                crate::cli::parse_line(&words).err()
+                crate::cli::parse_any_line(&words).err()
             );
         }
     }

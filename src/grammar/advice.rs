@@ -13,7 +13,7 @@ use dkc_inventory::remedy::Remedy;
 
 use super::guess::{as_dry_run, is_dangerous, spare_host};
 use super::{Context, Words, join_words, read_suggested_line, tree};
-use crate::cli::parse_line;
+use crate::cli::parse_any_line;
 use crate::error::{CommandError, codes, remedy};
 
 /// Like [`complete_advice`], for a redacted line in full form, which may begin with options of the program.
@@ -127,5 +127,5 @@ fn apply(remedy: &Remedy, line: &[String], context: &Context) -> Option<String> 
         Remedy::Replace(..) | Remedy::OnSpareHost | Remedy::InBackupLocation => return None,
     }
     changed.extend_from_slice(rest);
-    parse_line(&changed).is_ok().then(|| join_words(&changed))
+    parse_any_line(&changed).is_ok().then(|| join_words(&changed))
 }

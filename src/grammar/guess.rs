@@ -3,7 +3,7 @@
 //! *Invariant:* a line with guessed targets is offered only in a form that changes nothing.
 
 use super::{Context, Words, join_words, read_suggested_line, tree};
-use crate::cli::parse_line;
+use crate::cli::parse_any_line;
 use crate::spellings::{DANGEROUS_OPTIONS, has};
 use crate::syntax::{Mark, Syntax};
 
@@ -47,7 +47,7 @@ pub fn as_dry_run(mut line: Words, context: &Context) -> Option<String> {
     let full = read_suggested_line(&line, context)?;
     if !full.iter().all(|words| tree::only_reads(words)) && !line.iter().any(|word| word == "--dry-run") {
         full.iter()
-            .all(|words| parse_line(words).is_ok_and(|item| item.command.has_dry_run()))
+            .all(|words| parse_any_line(words).is_ok_and(|item| item.command.has_dry_run()))
             .then_some(())?;
         let end = line.iter().position(|word| word == "--").unwrap_or(line.len());
         line.insert(end, "--dry-run".into());

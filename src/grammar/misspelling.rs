@@ -9,7 +9,7 @@ use dkc_inventory::names::nearest;
 use super::guess::{self, is_harmless};
 use super::tree::{self, message};
 use super::{Context, Words, join_words, read_suggested_line, split};
-use crate::cli::parse_line;
+use crate::cli::parse_any_line;
 use crate::commands::help;
 use crate::error::{CommandError, codes};
 use crate::spellings::{self, FILLERS, OTHER_TOOLS, QUESTION_WORDS, has};
@@ -36,7 +36,7 @@ fn corrections(line: &[String], at: usize, candidates: &[String], above: &str, c
 }
 
 pub fn no_command(line: &[String]) -> CommandError {
-    let text = match parse_line(line) {
+    let text = match parse_any_line(line) {
         Err(error) if !line.is_empty() && error.kind() != ErrorKind::MissingSubcommand => message(&error),
         _ => "a command is missing".into(),
     };

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use clap::Command;
 
 use super::{Context, Words, join_words, path, split, tree};
-use crate::cli::parse_line;
+use crate::cli::parse_any_line;
 use crate::commands::data;
 use crate::error::{CommandError, codes};
 use crate::spellings::{self, has};
@@ -154,7 +154,7 @@ impl Call {
         let (sender, _) = tree::marked(Mark::TakesRedisCommand);
         let separator = self.words.iter().any(|word| word.starts_with('-')).then(|| "--".to_owned());
         let line = [split(sender), self.options, separator.into_iter().collect(), self.words].concat();
-        match parse_line(&line) {
+        match parse_any_line(&line) {
             Err(error) if error.use_stderr() => {
                 Err(super::usage_error(&error).next(format!("help {sender}")))
             }

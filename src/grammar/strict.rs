@@ -8,7 +8,7 @@ use clap::Arg;
 use super::{Context, Reading, Words, guess, join_words, path, tree};
 use crate::arguments::CONFIG;
 use crate::behaviour::Effect;
-use crate::cli::{asks_for_strict, parse_line};
+use crate::cli::{asks_for_strict, parse_any_line};
 use crate::error::{CommandError, codes};
 use crate::spellings::has;
 use crate::syntax::{Mark, Outline, Positional, Syntax, slots};
@@ -21,7 +21,7 @@ pub fn check(mut reading: Reading, typed: &[String], context: &Context) -> Resul
     let may_warn = context.is_script && !context.inventory.clusters.is_empty();
     let is_checked = |line: &&Words| is_strict || may_warn && is_disruptive(line);
     let is_change = |line: &&Words| {
-        parse_line(line).is_ok_and(|line| matches!(line.command.kind(), Effect::Local | Effect::Remote))
+        parse_any_line(line).is_ok_and(|line| matches!(line.command.kind(), Effect::Local | Effect::Remote))
     };
     let changes = reading.lines.iter().filter(is_checked).filter(is_change);
     let changes: Vec<Outline> = changes.filter_map(|line| path::recognise(line, context)).collect();

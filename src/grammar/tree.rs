@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use clap::Command;
 
 use crate::behaviour::Effect;
-use crate::cli::parse_line;
+use crate::cli::parse_any_line;
 use crate::spellings::has;
 use crate::syntax::{self, Form, Mark, Slots, Syntax};
 
@@ -21,7 +21,7 @@ pub fn root() -> &'static Command {
 
 /// Returns whether the line is valid and changes nothing.
 pub fn only_reads(words: &[String]) -> bool {
-    parse_line(words).is_ok_and(|line| matches!(line.command.kind(), Effect::Read | Effect::Nested))
+    parse_any_line(words).is_ok_and(|line| matches!(line.command.kind(), Effect::Read | Effect::Nested))
 }
 
 /// Returns every command with its full name.
