@@ -1,6 +1,7 @@
 //! `backup follow` stores a cluster's change feed next to its backups, or installs a service that does so.
 
 mod base;
+mod copies;
 mod evidence;
 mod stream;
 mod upload;

@@ -229,6 +229,29 @@ fn consumers_continue_after_a_restart_and_get_a_gap_in_a_recreated_cluster() {
     assert_eq!(follow(), 2);
 }
 
+#[test]
+fn a_copy_that_is_too_large_for_the_feed_does_not_end_the_restore_window() {
+    let loopback = Loopback::registered(1);
+    loopback.ok("modify config -c c0 feed_buffer_bytes=1MiB");
+    let [(port, _), (target, _)] = two_clusters(&loopback);
+    let (mut source, mut target) = (Client::to(&port), Client::to(&target));
+    (0..100_u8).for_each(|number| drop(source.ok(words!["RPUSH", "{k}large", [number; 10_000]])));
+    let _follower = Follower::start(&loopback, "");
+    stored_moment(&loopback);
+    source.ok(words!["COPY", "{k}large", "{k}copy"]);
+    source.ok(words!["LPOP", "{k}copy"]);
+    source.ok(words!["RENAME", "{k}copy", "{k}renamed"]);
+    // The key changes before and after the follower's snapshot, and each change must be applied once.
+    stored_moment_in(|| {
+        Client::to(&port).ok(words!["RPUSH", "{k}renamed", "more"]);
+        list(&loopback)
+    });
+    let moment = stored_moment(&loopback);
+    assert_eq!(rows(&loopback, "backup list").len(), 2, "there is one base and one window");
+    loopback.ok(&format!("restore -n c1 --at {moment} --yes"));
+    assert!(target.dump() == source.dump());
+}
+
 /// Finds the check of the continuous backup in the JSON output of `status`.
 fn check_in(status: &Value) -> Option<&Value> {
     match status {

@@ -17,6 +17,8 @@
 mod check;
 pub mod events;
 mod fold;
+#[doc(hidden)]
+pub mod large_keys;
 mod records;
 mod restorable;
 mod segment;

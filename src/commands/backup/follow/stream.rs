@@ -12,9 +12,10 @@ use dkc_kv::change::ChangeForm;
 use tokio::time::Instant;
 
 use super::base::BaseBackup;
+use super::copies::Copies;
 use super::evidence::RestorabilityMonitor;
 use super::upload::Uploads;
-use crate::archive::continuous::{Checker, MARKER_REACH_MS, Run, Segment, Step, directory_name};
+use crate::archive::continuous::{Checker, MARKER_REACH_MS, Run, Segment, Step, directory_name, large_keys};
 use crate::archive::store::Store;
 use crate::archive::{ArchiveError, BackupLocation};
 use crate::commands::backup::create::{SharedBackupArgs, recipients};
@@ -246,40 +247,50 @@ impl Stream<'_> {
             RestorabilityMonitor::new(Checker::new(self.place, self.cluster, new_id), Vec::new());
     }
 
+    /// Reads one step. If it has keys that were too large for the feed, it is extended to a later marker, by
+    /// which these keys are copied.
     async fn read_to(
         &self,
         feed: &mut FeedClient<'_>,
-        NewMarker { mut marker, history, .. }: NewMarker,
+        NewMarker { mut marker, mut history, .. }: NewMarker,
         progress: &mut Progress,
     ) -> Result<(), CommandError> {
-        let reached = progress.open.end();
-        // The next server may have an earlier clock, but the names of segments need rising times.
-        marker.time_ms = marker.time_ms.max(reached.time_ms + 1);
-        let from = Checkpoint { position: reached.position.clone(), history: progress.history };
-        let to = Checkpoint { position: marker.position.clone(), history };
-        let (mut pages, mut entries) = (Pages::between(&from, &to, None), Vec::new());
-        loop {
-            let cause = match feed.next_page(&mut pages, ChangeForm::Compact).await? {
-                Page::Changes(more) => {
-                    let mut changes = more.iter().flat_map(|entry| &entry.changes);
-                    let Some(cause) = changes.find_map(|change| change.gap_cause(ChangeForm::Compact)) else {
-                        entries.extend(more);
-                        continue;
-                    };
-                    format!("; {cause}")
+        let reached_ms = progress.open.end().time_ms;
+        let mut from =
+            Checkpoint { position: progress.open.end().position.clone(), history: progress.history };
+        let (mut entries, mut copies) = (Vec::new(), Copies::default());
+        let cause = 'step: loop {
+            // The next server may have an earlier clock, but the names of segments need rising times.
+            marker.time_ms = marker.time_ms.max(reached_ms + 1);
+            let to = Checkpoint { position: marker.position.clone(), history };
+            let mut pages = Pages::between(&from, &to, None);
+            loop {
+                match feed.next_page(&mut pages, ChangeForm::Compact).await? {
+                    Page::Changes(more) => entries.extend(more),
+                    Page::End => break,
+                    Page::Gap => break 'step None,
                 }
-                Page::End => break,
-                Page::Gap => String::new(),
-            };
-            self.session.ui.warn(&format!(
-                "{} no longer has the changes after {}; the moments until the next base backup cannot be restored{cause}",
-                self.cluster,
-                moment::text(reached.time_ms)
-            ));
-            progress.start_chain(marker, history);
-            return Ok(());
-        }
-        progress.push(Step { marker, entries }, history);
+            }
+            copies.insert(feed, &self.session.interrupt, &to.position, &mut entries).await;
+            if large_keys::unknown_keys(&entries, None).is_empty() {
+                large_keys::remove_placeholders(&mut entries);
+                progress.push(Step { marker, entries }, history);
+                return Ok(());
+            }
+            if !copies.open(feed, &entries).await {
+                let mut changes = entries.iter().flat_map(|entry| &entry.changes).rev();
+                break changes.find_map(|change| change.gap_cause(ChangeForm::Compact));
+            }
+            let next = feed.mark(self.report(progress.evidence.restorable_ms())).await?;
+            (from, marker, history) = (to, next.marker, next.history);
+        };
+        self.session.ui.warn(&format!(
+            "{} no longer has the changes after {}; the moments until the next base backup cannot be restored{}",
+            self.cluster,
+            moment::text(reached_ms),
+            cause.map(|cause| format!("; {cause}")).unwrap_or_default()
+        ));
+        progress.start_chain(marker, history);
         Ok(())
     }
 
