@@ -11,11 +11,11 @@ use dkc_inventory::model::{Host, Inventory};
 use dkc_inventory::observed::{HostView, ObservedState};
 use named::NamedHosts;
 
-use super::discovery::{Search, default_login, discover};
+use super::discovery::{Discovery, Search, default_login, discover};
 use crate::arguments::{Added, ClusterNameFilter};
 use crate::error::{CommandError, codes};
 use crate::new_hosts::{Destination, Network, NewHosts, key_path};
-use crate::operation;
+use crate::operation::{self, host_record};
 use crate::session::Session;
 use crate::syntax::{Mark, Syntax};
 use crate::ui::{Format, Listing, numbers};
@@ -30,6 +30,8 @@ use crate::ui::{Format, Listing, numbers};
 /// these it registers clusters, with their identity, members and parameters, and slaves. The hosts of other
 /// members are registered and listed, and --follow reads them too. A cluster with a registered name but
 /// another identity is refused.
+///
+/// fetch also learns the places of the backups, and recovers a missing backup-recipients.txt.
 ///
 /// fetch changes nothing on the hosts. It cannot recover the key of a certificate authority (kept in
 /// authority/ next to the inventory), the names of configuration groups, or host groups.
@@ -83,7 +85,7 @@ pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(),
     let follow = (args.follow || named.is_empty())
         .then(|| with_login_options(&args, default_login(&inventory, named.iter().chain(&also))));
     let search = Search { inventory, named: named.clone(), also, cluster: args.of.name.as_ref(), follow };
-    let found = discover(session, search).await?.fetch;
+    let Discovery { saved, fetch: found } = discover(session, search).await?;
     check_answers(session, &found.observed, &named)?;
     // A script may use `--data-dir` to ask whether a directory has nodes.
     if !named.is_empty() && args.data_dir.is_none() {
@@ -92,8 +94,14 @@ pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(),
     if !named.is_empty() || session.settings.output.is_some() {
         show(session, &found.observed);
     }
+    let fetched = edit::fetch(&saved, &found)?.inventory;
+    let lines = host_record::backups::adopt(session, &saved, &fetched, args.of.name.as_ref()).await?;
     // Apply the edit to the current inventory, which another process may have changed meanwhile.
-    session.edit(|inventory| edit::fetch(inventory, &found))
+    session.edit(|inventory| {
+        let mut edited = edit::fetch(inventory, &found)?;
+        edited.lines.extend(lines);
+        Ok(edited)
+    })
 }
 
 /// Logs in to the named hosts, and finds their nodes.

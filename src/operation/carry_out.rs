@@ -14,6 +14,7 @@ use dkc_platform::retry::Retry;
 use super::claims::{claims_of, steps_before_release};
 use super::confirm::{confirm, show_dry_run};
 use super::host_facts;
+use super::host_record::backups::{RecordHosts, note_backups};
 use super::journal::{self, Journal};
 use super::observe::ring_version_now;
 use super::record::InventoryChanges;
@@ -112,6 +113,7 @@ pub(crate) async fn carry_out_with(
             session.ui.say(session.plan_text(&plan).trim_end());
         }
         to_result(&plan, &report, is_resumable(session, &plan))?;
+        Box::pin(note_backups(session, &inventory, &plan)).await;
     }
     record_result(session, &plan, &record, &inventory, &held).await
 }
@@ -159,6 +161,9 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
         Guard::check_start(session, &inventory, &plan, &done).await.map_err(no_longer_safe(&refused))?;
     let report = execute(session, &inventory, &plan, &guard, journal, done, &mut held).await;
     to_result(&plan, &report, is_resumable(session, &plan))?;
+    if left > 0 {
+        Box::pin(note_backups(session, &inventory, &plan)).await;
+    }
     if host_facts::changes_nodes(&plan) {
         // The shell that made the plan has taken its facts about the hosts with it.
         let clusters = BTreeSet::from_iter(plan.nodes().iter().map(|node| node.cluster().clone()));
@@ -259,6 +264,7 @@ async fn record_result(
     let after = edit::with_data_dirs(after, &data_dirs);
     for cluster in &outdated {
         host_facts::write_records(session, &after, cluster).await;
+        Box::pin(RecordHosts::of(session, &after, cluster).publish(|_| {})).await;
     }
     Ok(())
 }

@@ -7,6 +7,7 @@
 //! *Invariant:* an unreadable inventory is an error. dkc never silently falls back to an older copy.
 
 pub mod audit;
+mod backup_record;
 mod backup_tests;
 mod chosen_tablets;
 mod claims;
@@ -22,6 +23,7 @@ mod state;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub(crate) use backup_record::{BackupRecord, RECIPIENTS_FILE};
 pub(crate) use backup_tests::BackupTest;
 pub(crate) use claims::{Claim, HeldClaims};
 use dkc_inventory::model::Inventory;

@@ -78,6 +78,14 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
     };
     // Even a plan that failed may have saved the passwords, and they cannot be shown later.
     print_saved(session, passwords);
+    if adopted.is_bootstrapped(&spec.cluster) && !inventory.clusters.contains_key(&spec.cluster) {
+        let now = session.inventory()?;
+        for line in
+            operation::host_record::backups::adopt(session, &inventory, &now, Some(&spec.cluster)).await?
+        {
+            session.ui.say(&line);
+        }
+    }
     result
 }
 

@@ -19,9 +19,8 @@ use crate::arguments::{CLUSTER, OptionalCluster};
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::store::RECIPIENTS_FILE;
 
-/// File in the inventory's directory that lists the default recipients of encrypted backups.
-const RECIPIENTS_FILE: &str = "backup-recipients.txt";
 /// File in the inventory's directory with the key that incremental backups use to recognise unchanged blocks.
 /// If it is lost, no data is lost, but the next backup is a full one.
 const BLOCKS_KEY_FILE: &str = "backup-blocks.key";

@@ -16,6 +16,7 @@ use crate::archive::owners::Owners;
 use crate::archive::{self, Backup, BackupLocation, Selection};
 use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
+use crate::store::RECIPIENTS_FILE;
 use crate::ui::numbers;
 
 /// A backup and the selection of its records, as given on the command line.
@@ -80,13 +81,21 @@ impl OpenedBackup<'_> {
         into: &ClusterName,
     ) -> Result<CheckedBackup, CommandError> {
         let Source { backup: name, selection, .. } = &self.source;
-        let checked = self.check_files(session, inventory, into)?;
+        let mut checked = self.check_files(session, inventory, into)?;
         if checked.records.records == 0 && !selection.prefixes.is_empty() {
             let message = format!("{name} has no key that begins with {}", selection.prefixes.join(" or "));
             return Err(CommandError::unchanged(&codes::NO_BACKUP, message));
         }
         if checked.records.records == 0 {
             self.check_empty(session)?;
+        }
+        // After the loss of all hosts and the inventory, only the backup still knows the recipients.
+        let recipients = self.backup.manifest.encrypted_to.join(", ");
+        if !recipients.is_empty() && session.store.backup_recipients().is_ok_and(|own| own.is_empty()) {
+            checked.notes.push(format!(
+                "new backups are not encrypted by default; to encrypt them like {name}, list {recipients} in {}",
+                session.store.dir().join(RECIPIENTS_FILE).display()
+            ));
         }
         Ok(checked)
     }

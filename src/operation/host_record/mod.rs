@@ -4,6 +4,8 @@
 //! *Invariant:* a record is untrusted input. Its values pass the inventory's checks, and it holds no host key
 //! and no path on the operator's machine.
 
+pub(crate) mod backups;
+
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::world::{Host, HostDetails, Input, Script, WorldError};
 
+const KIND: &str = "hosts";
 const WRITE: &str = include_str!("scripts/write.sh");
 const READ: &str = include_str!("scripts/read.sh");
 const FIND_ROOTS: &str = include_str!("scripts/find_roots.sh");
@@ -88,21 +91,36 @@ pub fn is_machine_id(text: &str) -> bool {
     text.len() <= MACHINE_ID_MAX_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
+/// Replaces a cluster's record of this kind on a host.
+async fn write_line(
+    host: &Host,
+    root: &str,
+    kind: &str,
+    cluster: &ClusterName,
+    record: &impl Serialize,
+) -> Result<(), WorldError> {
+    let text = serde_json::to_string(record).expect("a record is plain data") + "\n";
+    let bytes = text.len().to_string();
+    let arguments = [root, cluster.as_str(), &bytes, kind];
+    let script = Script::new("write the host record", WRITE, &arguments, SCRIPT_TIMEOUT);
+    host.must(Script { input: Input::Bytes(text.as_bytes()), ..script }).await.map(drop)
+}
+
+/// Returns a host's records of this kind for these clusters, each on its own line.
+async fn read_lines(host: &Host, root: &str, kind: &str, clusters: &[&str]) -> Result<String, WorldError> {
+    let limit = READ_MAX_BYTES.to_string();
+    let arguments = [&[root, limit.as_str(), kind][..], clusters].concat();
+    Ok(host.must(Script::new("read the host record", READ, &arguments, SCRIPT_TIMEOUT)).await?.text())
+}
+
 impl HostRecord {
     pub async fn write(&self, host: &Host, root: &str, cluster: &ClusterName) -> Result<(), WorldError> {
-        let text = serde_json::to_string(self).expect("a record is plain data") + "\n";
-        let bytes = text.len().to_string();
-        let arguments = [root, cluster.as_str(), &bytes];
-        let script = Script::new("write the host record", WRITE, &arguments, SCRIPT_TIMEOUT);
-        host.must(Script { input: Input::Bytes(text.as_bytes()), ..script }).await.map(drop)
+        write_line(host, root, KIND, cluster, self).await
     }
 
     /// Returns the readable records of these clusters, without their invalid entries.
     pub async fn read(host: &Host, root: &str, clusters: &[&str]) -> Result<Vec<HostRecord>, WorldError> {
-        let limit = READ_MAX_BYTES.to_string();
-        let arguments = [&[root, limit.as_str()][..], clusters].concat();
-        let output = host.must(Script::new("read the host record", READ, &arguments, SCRIPT_TIMEOUT)).await?;
-        Ok(output.text().lines().filter_map(HostRecord::parse).collect())
+        Ok(read_lines(host, root, KIND, clusters).await?.lines().filter_map(HostRecord::parse).collect())
     }
 
     fn parse(line: &str) -> Option<HostRecord> {
