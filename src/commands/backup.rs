@@ -7,8 +7,10 @@ pub(super) mod forms;
 mod history;
 mod key;
 mod latest;
+mod lookup;
 mod parameters;
 mod parent;
+pub(super) mod places;
 mod prune;
 mod schedule;
 mod source;
@@ -27,6 +29,7 @@ use self::create::CreateArgs;
 use self::follow::FollowArgs;
 use self::key::KeyArgs;
 pub(crate) use self::latest::{Whose, real_name};
+pub(crate) use self::lookup::find;
 use self::prune::PruneArgs;
 use self::schedule::ScheduleArgs;
 pub use self::source::{CheckedBackup, Source};
@@ -48,6 +51,9 @@ use crate::ui::{Format, Listing, numbers};
 /// before it began. Applications keep running, and writes pause for a few milliseconds while the snapshot is
 /// taken. A backup is a directory of compressed files with checksums, encrypted with age if you name
 /// recipients.
+///
+/// A cluster remembers the places of its backups, so a backup's name or latest needs no --from. Without
+/// --from, prune uses only the backups beside the inventory. In a script, so do list and delete.
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  backup create -n c0 --name before-upgrade\n  backup create -n c0 --to /mnt/backups --description \"nightly\"\n  \
@@ -144,7 +150,7 @@ fn syntax() -> Syntax {
 #[derive(Debug, clap::Args)]
 pub struct Location {
     /// Where backups are: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
-    /// inventory)
+    /// inventory; help backup says when other places count too)
     #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse)]
     pub from: Option<BackupLocation>,
 }
@@ -159,11 +165,27 @@ pub struct ExistingBackupArgs {
 }
 
 impl ExistingBackupArgs {
-    /// Replaces `latest`. The real name is then also the confirmation word of `backup delete`, so a repeated
-    /// command cannot delete a second backup.
+    /// Finds the backup's place, and replaces `latest`. The real name is then also the confirmation word of
+    /// `backup delete`, so a repeated command cannot delete a second backup.
     fn resolved(self, session: &Session) -> Result<Self, CommandError> {
-        let backup = real_name(session, &self.backup, self.at.from.as_ref(), Whose::Unnamed)?;
-        Ok(ExistingBackupArgs { backup, ..self })
+        let (backup, from) = find(session, &self.backup, self.at.from.as_ref(), Whose::Unnamed)?;
+        Ok(ExistingBackupArgs { backup, at: Location { from } })
+    }
+
+    /// Like [`Self::resolved`], but accepts a remembered place only if the operator sees it before confirming.
+    fn resolved_for_deletion(self, session: &Session) -> Result<Self, CommandError> {
+        let has_place = self.at.from.is_some();
+        let found = self.resolved(session)?;
+        if has_place
+            || found.at.from.is_none()
+            || (session.is_on_screen() && session.settings.confirm.is_none())
+        {
+            return Ok(found);
+        }
+        let (name, from) = (&found.backup, format_from_option(session, found.at.from.as_ref())?);
+        let message =
+            format!("{name} is not in {}, and deleting it elsewhere needs --from", location(session, None)?);
+        Err(CommandError::unchanged(&codes::NO_BACKUP, message).next(format!("backup delete {name}{from}")))
     }
 }
 
@@ -215,8 +237,13 @@ async fn run_subcommand(session: &mut Session, args: Args) -> Result<(), Command
         Args::Verify(args) => {
             verify(session, &VerifyArgs { existing: args.existing.resolved(session)?, ..args })
         }
-        Args::Delete(existing) => delete(session, &existing.resolved(session)?),
-        Args::Prune(args) => prune::run(session, &args),
+        Args::Delete(existing) => delete(session, &existing.resolved_for_deletion(session)?),
+        Args::Prune(args) => {
+            if args.at.from.is_none() {
+                places::mention_others(session, "prune", args.of.name.as_ref())?;
+            }
+            prune::run(session, &args)
+        }
         Args::Schedule(args) => schedule::run(session, *args).await,
         Args::Key(args) => key::run(session, &args),
     }
@@ -307,13 +334,40 @@ struct BackupRow<'a> {
 }
 
 fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
-    let location = location(session, at.from.as_ref())?;
+    let first = location(session, at.from.as_ref())?;
+    let listing = listing_of(session, &first)?;
+    // A script may choose what to delete from the rows, so it gets the rows of only one place.
+    let is_complete = at.from.is_none() && session.is_on_screen();
+    let others = if is_complete { places::remembered(session, None)? } else { Vec::new() };
+    let show_with_place = |place: &BackupLocation, listing: &Listing| {
+        session.ui.data_line(&format!("In {place}:"));
+        session.show(Format::Table, listing);
+    };
+    if others.is_empty() {
+        session.show(Format::Table, &listing);
+    } else if !listing.rows.is_empty() {
+        show_with_place(&first, &listing);
+    }
+    for place in &others {
+        match listing_of(session, &place.location) {
+            Ok(listing) if listing.rows.is_empty() => place.warn_skipped(session, places::NOTHING_FOUND),
+            Ok(listing) => show_with_place(&place.location, &listing),
+            Err(error) => place.warn_skipped(session, &error.what),
+        }
+    }
+    if at.from.is_none() && !is_complete {
+        places::mention_others(session, "list", None)?;
+    }
+    Ok(())
+}
+
+fn listing_of(session: &Session, location: &BackupLocation) -> Result<Listing, CommandError> {
     let mut listing =
         Listing::new(&["backup", "cluster", "time", "records", "bytes", "description", "trouble", "owner"]);
-    let backups = archive::list(&location)?;
+    let backups = archive::list(location)?;
     // Backups must be listed even if the inventory is lost or damaged.
     let inventory = session.inventory().ok();
-    let owners = Owners::new(&location, &backups, inventory.as_ref());
+    let owners = Owners::new(location, &backups, inventory.as_ref());
     let owner_of = |manifest: &Manifest| {
         let (owner, name) = (owners.of(manifest), &manifest.cluster);
         let has_name_clash = owners.cluster_ids_named(name).len() > 1
@@ -348,12 +402,11 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
         let size = session.brief_screen().map_or(listed.bytes.to_string(), |_| numbers::bytes(listed.bytes));
         listing.add(listed, &[("bytes", &size)]);
     }
-    for cluster in continuous::followed_clusters(&location)? {
-        let rows = windows::rows(session, &location, &cluster, &backups);
+    for cluster in continuous::followed_clusters(location)? {
+        let rows = windows::rows(session, location, &cluster, &backups);
         list_windows(&mut listing, &cluster, rows, windows::registered_id(session, &cluster));
     }
-    session.show(Format::Table, &listing);
-    Ok(())
+    Ok(listing)
 }
 
 /// Adds the rows of a continuous backup. `own` is the id of the inventory's cluster with this name.

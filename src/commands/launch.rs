@@ -13,7 +13,7 @@ use dkc_inventory::plan::{self, LaunchRequest, Operation};
 use uuid::Uuid;
 
 use self::hosts::{HOSTS_FILE, HostsFileArgs, LoginArgs, NewHostArgs, SiteArgs};
-use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, real_name};
+use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, find};
 use super::register::{one_slot, parse_config};
 use super::{change_members, deploy, start, status};
 use crate::archive::{self, BackupLocation, Selection};
@@ -104,7 +104,7 @@ pub struct ClusterArgs {
     #[arg(long, value_name = "BACKUP", value_parser = archive::check_name)]
     pub backup: Option<String>,
     /// Location of the backup: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
-    /// inventory)
+    /// inventory, then the places that the clusters remember)
     #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse, requires = "backup")]
     pub backup_from: Option<BackupLocation>,
     #[command(flatten)]
@@ -118,7 +118,8 @@ pub struct ClusterArgs {
 pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
     let Args::Cluster(mut args) = args;
     if let Some(backup) = &mut args.backup {
-        *backup = real_name(session, backup, args.backup_from.as_ref(), Whose::ToFill(&args.of.name))?;
+        (*backup, args.backup_from) =
+            find(session, backup, args.backup_from.as_ref(), Whose::ToFill(&args.of.name))?;
     }
     let source = args.backup.as_ref().map(|backup| {
         let selection = Selection::default();

@@ -11,7 +11,7 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, RestoreRequest};
 use uuid::Uuid;
 
-use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, format_from_option, real_name};
+use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, find, format_from_option};
 use super::launch;
 use super::launch::hosts::{NewHostArgs, server_address, typed_servers};
 use super::register::parse_config;
@@ -81,7 +81,7 @@ pub struct Args {
     #[command(flatten)]
     pub live: live::LiveArgs,
     /// Where backups are: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
-    /// inventory)
+    /// inventory, then the places that the clusters remember)
     #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse)]
     pub from: Option<BackupLocation>,
     /// Only this namespace, with its users and functions
@@ -129,7 +129,7 @@ async fn find_and_restore(session: &mut Session, mut args: Args, added: &Added) 
     }
     let Some(moment) = args.at else {
         let whose = if args.live.into_live { Whose::Own } else { Whose::ToFill };
-        args.backup = real_name(session, &args.backup, args.from.as_ref(), whose(&args.of.name))?;
+        (args.backup, args.from) = find(session, &args.backup, args.from.as_ref(), whose(&args.of.name))?;
         return restore(session, args, added).await;
     };
     let computed = at::compute(session, &args, moment)?;

@@ -3,20 +3,25 @@
 //! *Invariant:* the times of different clusters are never compared. If the cluster is in doubt, the operator
 //! must name the backup.
 //!
-//! *Invariant:* a damaged backup is not skipped, so `backup verify latest` cannot pass on an older one.
+//! *Invariant:* a damaged backup is not skipped, so `backup verify latest` cannot pass on an older one. Nor
+//! is an unreadable place that may have a newer backup.
 
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_inventory::model::Inventory;
 
+use super::places::{NOTHING_FOUND, RememberedPlace, only_place_with};
 use super::{format_from_option, location, time_of};
-use crate::archive::owners::{Owners, short_id};
-use crate::archive::{self, BackupLocation, Manifest};
+use crate::archive::owners::short_id;
+use crate::archive::{self, BackupEntry, BackupLocation, Manifest};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 
 pub(super) const LATEST: &str = "latest";
+/// Another machine may have written to a remote place since this inventory last heard of it. Such a place
+/// counts as abandoned only once a backup elsewhere is newer by this much.
+const ABANDONED_AFTER_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Says whose backup a command means.
 #[derive(Debug, Clone, Copy)]
@@ -40,33 +45,95 @@ pub fn real_name(
     if name != LATEST || archive::is_taken(&place.join(LATEST))? {
         return Ok(name.to_owned());
     }
+    Ok(newest(session, from, &[], whose)?.0)
+}
+
+/// Resolves `latest` in the place `from` and in `others`. Returns the backup's name, and its place if that is
+/// among `others`.
+pub(super) fn newest(
+    session: &Session,
+    from: Option<&BackupLocation>,
+    others: &[RememberedPlace],
+    whose: Whose<'_>,
+) -> Result<(String, Option<BackupLocation>), CommandError> {
+    let first = location(session, from)?;
+    let mut found: Vec<(Option<&BackupLocation>, BackupEntry)> =
+        archive::list(&first)?.into_iter().map(|entry| (None, entry)).collect();
+    let mut unread: Vec<(&RememberedPlace, String)> = Vec::new();
+    for place in others {
+        match place.backups() {
+            Ok(backups) if backups.is_empty() => unread.push((place, NOTHING_FOUND.into())),
+            Ok(backups) => found.extend(backups.into_iter().map(|entry| (Some(&place.location), entry))),
+            Err(error) => unread.push((place, error.to_string())),
+        }
+    }
+    let named = only_place_with(session, others, "a backup named latest", |place| {
+        Ok(found.iter().any(|(at, (name, _))| *at == Some(&place.location) && name == LATEST))
+    })?;
+    if named.is_some() {
+        return Ok((LATEST.to_owned(), named));
+    }
     let list = format!("backup list{}", format_from_option(session, from)?);
+    let searched = if others.is_empty() { first.to_string() } else { "the known places".into() };
     let refusal = |reason: &str| {
-        CommandError::unchanged(&codes::NO_BACKUP, format!("no latest backup in {place}: {reason}"))
+        CommandError::unchanged(&codes::NO_BACKUP, format!("no latest backup in {searched}: {reason}"))
             .next(&list)
     };
-    let (found, inventory) = (archive::list(&place)?, session.inventory()?);
-    if let Some((name, Err(error))) = found.iter().find(|(_, read)| read.is_err()) {
-        return Err(refusal(&format!("{name} is unreadable, and may be the newest")).cause(error.to_string()));
-    }
-    let owners = Owners::new(&place, &found, None);
-    let whole = owners.backups().iter().filter(|(_, manifest)| !is_left_by_restore(manifest));
-    let mut newest = BTreeMap::new();
-    for &(name, manifest) in whole {
-        newest.insert(manifest.cluster_id, (name, manifest));
-    }
-    let describe = |&(name, manifest): &(&str, &Manifest)| {
-        let (id, time) = (short_id(manifest.cluster_id), time_of(manifest.taken_at_ms));
-        format!("{name}, the newest backup of {} (id {id}), taken at {time}", manifest.cluster)
-    };
-    let stored = newest.iter().map(|(id, (_, manifest))| (*id, &manifest.cluster)).collect();
-    let id =
-        choose_cluster(&stored, &inventory, session.current_cluster.as_ref(), whose).map_err(|reason| {
-            refusal(&reason)
-                .causes(newest.values().map(|backup| format!("you can name {}", describe(backup))))
+    let mut whole = Vec::new();
+    for (place, (name, read)) in &found {
+        let manifest = read.as_ref().map_err(|error| {
+            refusal(&format!("{name} is unreadable, and may be the newest")).cause(error.to_string())
         })?;
-    session.ui.say(&format!("{LATEST} is {}", describe(&newest[&id])));
-    Ok(newest[&id].0.to_owned())
+        if !is_left_by_restore(manifest) {
+            whole.push(Candidate { place: *place, name, manifest });
+        }
+    }
+    whole.sort_by_key(|backup| (backup.manifest.taken_at_ms, backup.name));
+    let mut newest: BTreeMap<ClusterId, Candidate<'_>> = BTreeMap::new();
+    newest.extend(whole.into_iter().map(|backup| (backup.manifest.cluster_id, backup)));
+    let choices = || newest.values().map(|backup| format!("you can name {}", backup.describe()));
+    // An unreadable place must not shift the choice to another cluster.
+    let hidden = unread.iter().flat_map(|(place, _)| &place.users).map(|user| (user.id, &user.name));
+    let stored = newest.iter().map(|(id, backup)| (*id, &backup.manifest.cluster)).chain(hidden).collect();
+    let id = choose_cluster(&stored, &session.inventory()?, session.current_cluster.as_ref(), whose)
+        .map_err(|reason| refusal(&reason).causes(choices()))?;
+    for (place, reason) in &unread {
+        let Some(user) = place.users.iter().find(|user| user.id == id) else { continue };
+        let found_ms = newest.get(&id).map(|backup| backup.manifest.taken_at_ms);
+        if may_have_newer(&place.location, user.newest_ms, found_ms) {
+            return Err(refusal(&format!("{} may have the newest", place.location))
+                .cause(reason)
+                .causes(choices()));
+        }
+        place.warn_skipped(session, reason);
+    }
+    let chosen = &newest[&id];
+    session.ui.say(&format!("{LATEST} is {}", chosen.describe()));
+    Ok((chosen.name.to_owned(), chosen.place.cloned()))
+}
+
+struct Candidate<'a> {
+    /// The place, if it is a remembered place.
+    place: Option<&'a BackupLocation>,
+    name: &'a str,
+    manifest: &'a Manifest,
+}
+
+impl Candidate<'_> {
+    fn describe(&self) -> String {
+        let Candidate { place, name, manifest } = self;
+        let (id, time) = (short_id(manifest.cluster_id), time_of(manifest.taken_at_ms));
+        let place = place.map(|place| format!(" in {place}")).unwrap_or_default();
+        format!("{name}{place}, the newest backup of {} (id {id}), taken at {time}", manifest.cluster)
+    }
+}
+
+/// Returns whether an unreadable place, whose last known backup is from `known_ms`, may have a newer backup
+/// than the readable places.
+fn may_have_newer(place: &BackupLocation, known_ms: u64, found_ms: Option<u64>) -> bool {
+    // The directories of other operators are always unreadable, so only a known backup counts there.
+    let margin_ms = if matches!(place, BackupLocation::Directory(_)) { 0 } else { ABANDONED_AFTER_MS };
+    found_ms.is_none_or(|found_ms| known_ms.saturating_add(margin_ms) > found_ms)
 }
 
 /// Returns whether a restore wrote this backup for its own use. It may have only some of the keys. No
@@ -98,10 +165,10 @@ fn choose_cluster(
         .filter(|(id, name)| if registered.is_empty() { is_meant(name) } else { registered.contains(id) });
     match (&fitting.map(|(id, _)| *id).collect::<Vec<_>>()[..], named) {
         ([only], _) => Ok(*only),
-        ([], _) if stored.is_empty() => Err("it has no backups".into()),
+        ([], _) if stored.is_empty() => Err("there are no backups".into()),
         ([], Some(name)) => Err(format!("none belongs to this inventory's cluster {name}")),
         ([], None) => Err("none belongs to a cluster of this inventory".into()),
-        _ => Err("it has backups of several clusters".into()),
+        _ => Err("there are backups of several clusters".into()),
     }
 }
 
@@ -136,6 +203,17 @@ mod tests {
         let stored: Vec<_> = stored.split_whitespace().map(parse).collect();
         let stored = stored.iter().map(|(id, name)| (*id, name)).collect();
         choose_cluster(&stored, &inventory, in_use.parse().ok().as_ref(), whose).ok().map(|id| id.0.as_u128())
+    }
+
+    #[test]
+    fn an_unreadable_place_blocks_latest_until_it_is_outdated() {
+        let blocks = |place: &str| {
+            let place = BackupLocation::parse(place).unwrap();
+            [None, Some(9), Some(11), Some(10 + ABANDONED_AFTER_MS)]
+                .map(|found_ms| may_have_newer(&place, 10, found_ms))
+        };
+        assert_eq!(blocks("/mnt/backups"), [true, true, false, false]);
+        assert_eq!(blocks("s3://backups/c0"), [true, true, true, false]);
     }
 
     #[test]

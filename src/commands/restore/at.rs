@@ -19,7 +19,7 @@ use crate::archive::seal::Identities;
 use crate::archive::{
     self, ArchiveError, Backup, BackupEntry, BackupLocation, Manifest, Selection, UnfinishedBackup,
 };
-use crate::commands::backup::{DEFAULT_DIRECTORY, location, windows};
+use crate::commands::backup::{DEFAULT_DIRECTORY, location, places, windows};
 use crate::error::{CommandError, codes};
 use crate::moment::{self, Moment};
 use crate::session::Session;
@@ -58,7 +58,7 @@ impl TemporaryBackup {
 }
 
 pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<TemporaryBackup, CommandError> {
-    let place = location(session, args.from.as_ref())?;
+    let place = source_place(session, args)?;
     let (cluster, runs) = source_runs(session, args, &place, moment)?;
     let (run, at_ms) = choice::run(&runs, moment, &cluster)?;
     let identities = args.key.identity.as_deref().map(Identities::read).transpose()?;
@@ -224,6 +224,26 @@ fn write_folded_backup(
     );
     let (chunks, recovered) = (writer.finish()?, Vec::from_iter((!misfits.is_empty()).then_some(left_out)));
     unfinished.finish(&Manifest { chunks, recovered, taken_at_ms: moment_ms, ..manifest })
+}
+
+/// Returns the place of the continuous backup: `--from`, or else the default directory if it has the source
+/// cluster, or else the only remembered place that has it.
+fn source_place(session: &Session, args: &Args) -> Result<BackupLocation, CommandError> {
+    let first = location(session, args.from.as_ref())?;
+    if args.from.is_some() || source_cluster(&first, args, &archive::list(&first)?).is_ok() {
+        return Ok(first);
+    }
+    let mut known = places::remembered(session, Some(args.source.as_ref().unwrap_or(&args.of.name)))?;
+    if known.is_empty() {
+        known = places::remembered(session, None)?;
+    }
+    let found = places::only_place_with(session, &known, "the continuous backup", |place| {
+        let followed = place.followed_clusters()?;
+        Ok(!followed.is_empty()
+            && source_cluster(&place.location, args, &place.backups()?)
+                .is_ok_and(|(name, _)| followed.contains(&name)))
+    })?;
+    Ok(found.unwrap_or(first))
 }
 
 /// Returns the name of the source cluster, and its id if `--of` names one. The source is the cluster that was
