@@ -2,6 +2,7 @@
 //! existing backups.
 
 pub mod create;
+mod deleted;
 mod follow;
 pub(super) mod forms;
 mod history;
@@ -172,7 +173,7 @@ impl ExistingBackupArgs {
         Ok(ExistingBackupArgs { backup, at: Location { from } })
     }
 
-    /// Like [`Self::resolved`], but accepts a remembered place only if the operator sees it before confirming.
+    /// Finds the backup, but accepts a remembered place only if the operator sees it before confirming.
     fn resolved_for_deletion(self, session: &Session) -> Result<Self, CommandError> {
         let has_place = self.at.from.is_some();
         let found = self.resolved(session)?;
@@ -237,12 +238,15 @@ async fn run_subcommand(session: &mut Session, args: Args) -> Result<(), Command
         Args::Verify(args) => {
             verify(session, &VerifyArgs { existing: args.existing.resolved(session)?, ..args })
         }
-        Args::Delete(existing) => delete(session, &existing.resolved_for_deletion(session)?),
+        Args::Delete(existing) => {
+            let existing = existing.resolved_for_deletion(session)?;
+            deleted::recording(session, existing.at.from.as_ref(), |session| delete(session, &existing)).await
+        }
         Args::Prune(args) => {
             if args.at.from.is_none() {
                 places::mention_others(session, "prune", args.of.name.as_ref())?;
             }
-            prune::run(session, &args)
+            deleted::recording(session, args.at.from.as_ref(), |session| prune::run(session, &args)).await
         }
         Args::Schedule(args) => schedule::run(session, *args).await,
         Args::Key(args) => key::run(session, &args),

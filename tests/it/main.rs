@@ -14,6 +14,7 @@ mod apply_file;
 mod authority;
 mod autoscale;
 mod backup;
+mod backup_places;
 mod bad_input;
 #[cfg(debug_assertions)]
 mod bad_replicas;

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::ClusterRole;
-use dkc_cluster::metrics::BACKUP_TIME;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::status::{ClusterReport, State};
 
 use crate::operation::ask_running;
+use crate::operation::host_record::backups::backup_time_s;
 use crate::ui::numbers;
 use crate::world::World;
 
@@ -46,12 +46,6 @@ pub(super) async fn ages_s(
     times_s.into_iter().map(|(cluster, taken_s)| (cluster, age_s(taken_s))).collect()
 }
 
-/// Returns 0 if the server knows of no backup.
-fn backup_time_s(metrics: &str) -> Option<u64> {
-    let value = metrics.lines().find_map(|line| line.strip_prefix(BACKUP_TIME.name))?;
-    value.trim().parse().ok()
-}
-
 /// Returns the line for a cluster whose servers know of no backup. A standby needs no backup, and a server
 /// that is down may know of one.
 pub(super) fn missing_line(cluster: &ClusterReport) -> Option<String> {
@@ -70,6 +64,8 @@ pub(super) fn line(age_s: Option<u64>, continuous: Vec<String>) -> Option<String
 
 #[cfg(test)]
 mod tests {
+    use dkc_cluster::metrics::BACKUP_TIME;
+
     use super::*;
 
     #[test]
