@@ -117,6 +117,7 @@ pub fn main() -> ExitCode {
     if let Some(rest) = daemon_arguments(&arguments) {
         return match dkc_load::subprocess::asked(&rest) {
             Some(load) => dkc_load::subprocess::main(load),
+            None if rest == [world::connection_test::WORD] => world::connection_test::main(),
             None => dkcd::main_from(rest),
         };
     }

@@ -65,8 +65,10 @@ macro_rules! subcommands {
     };
 }
 
-// A row looks like this: "verb" "name" VerbName(verb::NameArgs) => verb::name, Remote(DryRun), PLAN;
-subcommands! {}
+subcommands! {
+    "register" "app" RegisterApp(app::RegisterArgs) => app::register, Remote(DryRun), PLAN;
+    "modify" "app" ModifyApp(app::ModifyArgs) => app::modify, Remote(DryRun), PLAN;
+}
 
 impl AnyCommand {
     /// See [`Command::kind`].

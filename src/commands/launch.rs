@@ -307,7 +307,10 @@ impl LaunchHosts {
 }
 
 /// Reads words that select registered hosts or name new ones.
-fn destinations(inventory: &Inventory, words: &[String]) -> Result<Vec<Destination>, CommandError> {
+pub(super) fn destinations(
+    inventory: &Inventory,
+    words: &[String],
+) -> Result<Vec<Destination>, CommandError> {
     let mut hosts = Vec::new();
     for word in words.iter().flat_map(|word| word.split(',')).filter(|word| !word.is_empty()) {
         let ((user, name), is_url) = (split_user(word), word.starts_with("ssh://"));

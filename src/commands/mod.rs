@@ -5,6 +5,7 @@
 //! They receive it as a value.
 
 pub mod adopt;
+pub(crate) mod app;
 pub mod apply;
 pub mod attach;
 pub mod audit;

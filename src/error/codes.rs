@@ -449,6 +449,9 @@ codes! {
     NOT_ADOPTED = 527, Refused,
         "The slave was not added to the inventory, because its host and the cluster report different facts about it. `status` lists the slaves that joined and where they connect from.",
         "スレーブをインベントリに取り込めませんでした。ホストとクラスタの情報が一致しません。参加したスレーブとその接続元は `status` で確認できます。";
+    CONNECTION_TEST_FAILED = 528, Failed,
+        "The application's pairs are deployed, but a client on one of its hosts could not use them. Keep the printed URL. Fix the cause that the error or `status` shows, then run `modify app NAME` to repeat the test.",
+        "アプリケーションのペアは配備されましたが、いずれかのホストで接続テストに失敗しました。表示された URL は保管してください。エラーまたは `status` が示す原因を取り除いた後、`modify app NAME` でテストをやり直せます。";
     NO_DAEMON = 725, Unreachable,
         "The daemon did not answer on its control socket. `status` shows whether it runs, `logs` its last messages.",
         "デーモンが制御ソケットに応答しません。`status` で稼働状態を、`logs` で直近のログを確認してください。";

@@ -143,7 +143,10 @@ pub fn unknown_subcommand(
 ) -> Option<CommandError> {
     let command = commands[commands.len() - 1];
     let names = || crate::complete::subcommand_names(command).map(str::to_owned);
-    let similar_words = similar(word, names());
+    // A word such as `app1` is a host, and not a misspelling of a subcommand that is also a common name.
+    let is_distinct =
+        |name: &String| command.find_subcommand(name).is_none_or(|next| Syntax::of(next).told_by.is_empty());
+    let similar_words = similar(word, names().filter(is_distinct));
     let is_new_name =
         Syntax::of(command).marks.iter().any(|mark| matches!(mark, Mark::Registers | Mark::NewCluster))
             && word.len() < 4;

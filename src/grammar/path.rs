@@ -213,6 +213,16 @@ pub fn subcommand(command: &'static Command, word: &str) -> Option<&'static Comm
     found.or_else(|| command.get_subcommands().find(is_synonym))
 }
 
+/// Returns whether the line uses a subcommand's name as an ordinary name (see [`Syntax::told_by`]).
+fn is_taken_for_name(command: &Command, line: &[String], context: &Context) -> bool {
+    let (name, options) = (command.get_name(), Syntax::of(command).told_by);
+    let is_own_option = |word: &String| Flag::parse(word).is_some_and(|flag| has(options, flag.name));
+    !options.is_empty()
+        && (context.is_script || context.resolver().is_name(name) || context.is_config(name))
+        && !line.iter().any(is_own_option)
+        && !super::is_full_form(line)
+}
+
 impl Path {
     fn into_outline(self, words: &[String], context: &Context) -> Outline {
         let Path { commands, named, kind, rest } = self;
@@ -235,16 +245,18 @@ impl Path {
             return Ok(false);
         }
         let resolver = context.resolver();
+        let is_meant = |next: &Command| !is_taken_for_name(next, line, context);
         // A cluster may precede the subcommand, as in `backup c0 list`.
         let mut positions = bare_positions(command, &self.rest);
         let first = positions.find(|at| {
-            command.find_subcommand(&self.rest[*at]).is_some()
+            command.find_subcommand(&self.rest[*at]).is_some_and(is_meant)
                 || !context.resolver().is_cluster(&self.rest[*at])
         });
         drop(positions);
         let is_free = |word: &str| command.find_subcommand(word).is_some() || !resolver.is_name(word);
         if let Some(at) = first.filter(|at| is_free(&self.rest[*at]))
             && let Some(next) = subcommand(command, &self.rest[at])
+            && is_meant(next)
         {
             self.kind = Kind::from_noun(&self.rest.remove(at)).or(self.kind);
             self.commands.push(next);

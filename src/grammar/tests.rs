@@ -303,6 +303,20 @@ fn a_script_takes_no_description_of_a_pair_for_hosts() {
 }
 
 #[test]
+fn a_host_may_still_be_named_app() {
+    let (mut prompt, script) = (context(false), Context { is_script: true, ..context(false) });
+    assert_eq!(parse_result("register app web", &script), "register host app web");
+    assert_eq!(parse_result("register app1 app2", &prompt), "register host app1 app2");
+    assert!(parse_result("register app shop", &prompt).contains("--on"));
+    assert!(parse_result("register app shop --tls", &script).contains("--on"));
+    prompt.inventory.hosts.insert("app".parse().unwrap(), dkc_inventory::model::Host::with_defaults());
+    assert!(parse_result("modify app --zone a", &prompt).starts_with("modify host "));
+    for line in ["modify app c0 --reset old-password", "register app c0 --on app"] {
+        assert_eq!([parse_result(line, &prompt), parse_result(line, &script)], [line; 2]);
+    }
+}
+
+#[test]
 fn a_path_names_a_backup_and_at_the_prompt_also_the_newest_of_a_place() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("one")).unwrap();

@@ -216,7 +216,7 @@ mod tests {
                 "{line:?}: {hint:?}"
             );
         };
-        check("register ", Some("host|cluster|slave|pair|config"));
+        check("register ", Some("host|cluster|slave|pair|config|app"));
         check("register host ", Some("HOST... [--user USER]"));
         check("reg cl ", Some("CLUSTER HOST:PORT..."));
         check("regis", None);
@@ -234,7 +234,7 @@ mod tests {
             found.into_iter().map(|s| s.word).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(complete("unreg"), "unregister");
-        assert_eq!(complete("register "), "host cluster slave pair config");
+        assert_eq!(complete("register "), "host cluster slave pair config app");
         assert_eq!(complete("reg cl"), "cluster");
         assert_eq!(complete("restart cluster --ro"), "--rolling");
         assert_eq!(complete("-o j"), "json jsonl");

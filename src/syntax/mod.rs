@@ -44,6 +44,7 @@ pub struct Syntax {
     pub topics: Vec<Topic>,
     pub nouns: &'static str,
     pub synonyms: &'static str,
+    pub told_by: &'static str,
     pub search: &'static str,
     pub cannot: Vec<(&'static str, &'static str)>,
     pub default: Option<&'static str>,
@@ -243,6 +244,12 @@ impl Syntax {
     /// Sets other names of a subcommand, which are valid only after its verb.
     pub fn synonyms(self, synonyms: &'static str) -> Syntax {
         Syntax { synonyms, ..self }
+    }
+
+    /// Sets the options that tell a subcommand from a host or cluster of the same name. Without one of them,
+    /// a script's short form and a registered name keep the meaning that they had before the subcommand.
+    pub fn told_by(self, told_by: &'static str) -> Syntax {
+        Syntax { told_by, ..self }
     }
 
     /// Sets words for which help and errors recommend the command. They never run it.

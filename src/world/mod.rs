@@ -9,6 +9,7 @@ pub(crate) mod alias_case;
 pub mod askpass;
 pub mod builds;
 mod command_line;
+pub(crate) mod connection_test;
 pub mod control;
 mod control_line;
 pub mod copy;

@@ -83,6 +83,7 @@ mod recover;
 mod redis_commands;
 mod redis_sources;
 mod regions;
+mod register_app;
 mod release;
 mod reload;
 mod repairs;

@@ -170,6 +170,7 @@ fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
         "summary",
         "change_members",
         "converge",
+        "slaves",
         "diff",
         "membership_lock",
         "staleness",

@@ -5,6 +5,7 @@
 
 mod address;
 mod adopt;
+mod app;
 mod catch_up;
 mod cluster;
 mod config;
@@ -26,6 +27,8 @@ mod value_limits;
 
 pub use address::change_addresses;
 pub use adopt::{AdoptSlave, adopt_slave};
+#[doc(hidden)]
+pub use app::{App, RegisterApp, modify_app, register_app_pairs, register_app_slaves};
 pub use cluster::{
     ModifyCluster, RegisterCluster, TABLETS_MAX, UnregisterCluster, modify_cluster, new_host_line,
     register_cluster, unregister_cluster,

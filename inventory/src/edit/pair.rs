@@ -149,7 +149,7 @@ fn needless_atomic_note(pair: &Pair) -> Option<String> {
 }
 
 /// Names the other deployed slaves that may have the namespace of a new pair as one of their databases.
-fn database_notes(inventory: &Inventory, own: &Slave, pair: &Pair) -> Vec<String> {
+pub(super) fn database_notes(inventory: &Inventory, own: &Slave, pair: &Pair) -> Vec<String> {
     let reaches = |slave: &Slave| {
         slave.deployed.is_some()
             && slave.cluster == own.cluster

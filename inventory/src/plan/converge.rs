@@ -22,16 +22,15 @@ use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, SlaveId};
 use dkc_cluster::config::layout;
 
 use super::apply::{ApplyRequest, apply_to};
-use super::authority::{Authorities, AuthorityView};
+use super::authority::AuthorityView;
 use super::backup::serving_ring;
 use super::change_members::draft_members;
-use super::deploy::{host_steps, install_refusals, node_steps};
 use super::destroy::removal_steps;
 use super::forecast::Draft;
 use super::header::endpoints;
 use super::replica_count::ReplicaChange;
 use super::ring_rules::require_ring;
-use super::start::{is_kept, port_refusals, start_action};
+use super::slaves::{draft_new_slaves, is_new_slave};
 use super::steps::{Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::{
     ClusterAction, Danger, DeployRequest, HostAction, Lock, MembersRequest, MembershipChange, Operation,
@@ -159,15 +158,6 @@ fn member_changes(
     (listed.into_iter().filter(joins).map(number).collect(), others.into_iter().map(number).collect())
 }
 
-/// Returns whether the node is a slave whose installation has not been completed, or whose directory is gone.
-fn is_new_slave(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> bool {
-    let facts = inventory.host_of(node).and_then(|host| observed.facts(&host));
-    let view = facts.map(|facts| facts.node(node));
-    let is_unrecorded =
-        inventory.deployed_of(node).is_none() && !view.as_ref().is_some_and(|item| item.is_running());
-    !node.is_server() && (is_unrecorded || view.is_some_and(|view| !view.exists))
-}
-
 /// Builds the plan stage by stage.
 struct Stages<'a> {
     request: &'a ConvergeRequest,
@@ -193,30 +183,7 @@ impl Stages<'_> {
     fn add_slaves(&mut self, inventory: &Inventory, nodes: &[NodeName]) -> Result<(), PlanRefusals> {
         let request = &self.request;
         let deploy = DeployRequest::to_install(&request.operation, &request.program, &request.authorities);
-        let mut refusals = Vec::new();
-        let observed_nodes = nodes_with_facts(inventory, &self.observed, nodes, &mut refusals);
-        let authorities = Authorities::new(inventory, &deploy.authorities, &observed_nodes);
-        refusals.extend(install_refusals(inventory, &deploy, &observed_nodes));
-        refusals.extend(observed_nodes.iter().flat_map(|place| port_refusals(inventory, place)));
-        refusals.extend(authorities.refusals(&observed_nodes));
-        PlanRefusals::unless_empty(refusals)?;
-
-        let mut stage = Draft::new(inventory, &deploy.operation, Danger::Reversible);
-        let mut steps = Steps::default();
-        host_steps(&mut steps, inventory, &deploy.program, &observed_nodes);
-        for place in &observed_nodes {
-            node_steps(&mut steps, inventory, &deploy, &authorities, place);
-            // This step records the slave as deployed, even if an interrupted run has written all its files.
-            if !steps.is_written(&place.node) {
-                steps.node(Phase::InstallNodes, place, HostAction::CheckConfiguration { dir: place.dir() });
-            }
-            if !is_kept(place) {
-                steps.node(Phase::Start, place, start_action(place));
-            }
-            steps.node(Phase::Ready, place, HostAction::WaitReady { dir: place.dir() });
-            stage.impact.push(format!("adds {} on {}", place.node.spoken(), place.host));
-        }
-        stage.steps = steps.into_numbered();
+        let stage = draft_new_slaves(inventory, &self.observed, &deploy, nodes)?;
         self.append(stage);
         Ok(())
     }

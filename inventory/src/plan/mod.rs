@@ -76,6 +76,7 @@ mod ring_changes;
 mod ring_rules;
 mod scope;
 mod shrink;
+mod slaves;
 mod splitting;
 mod staleness;
 mod standby;
@@ -135,6 +136,8 @@ pub use revive::{has_moving_servers, still_stopped};
 pub use ring::{RingRequest, RingSubcommand, ring};
 pub use scope::{Selection, Target};
 use serde::{Deserialize, Serialize};
+#[doc(hidden)]
+pub use slaves::{SlavesRequest, update_slaves};
 pub use splitting::SplitPlan;
 pub use staleness::{InventoryDigest, check_unchanged};
 pub use standby::{

@@ -229,10 +229,15 @@ pub(super) fn port_refusals(inventory: &Inventory, place: &ObservedNode<'_>) -> 
     if is_running(place) {
         return Vec::new();
     }
+    taken_port_refusals(place, listeners(inventory, &place.node))
+}
+
+/// Refuses each of the `wanted` addresses on which the node's host already has a listener.
+pub(super) fn taken_port_refusals(place: &ObservedNode<'_>, wanted: Vec<(String, u16)>) -> Vec<Refusal> {
     let refusal = |(address, port): (String, u16)| {
         Some(Refusal::port_taken(&place.host, port, place.facts.listener_on(&address, port)?))
     };
-    listeners(inventory, &place.node).into_iter().filter_map(refusal).collect()
+    wanted.into_iter().filter_map(refusal).collect()
 }
 
 /// Refuses a first start unless every initial member is running or is started by this plan.

@@ -11,6 +11,7 @@ pub mod pair;
 mod slave;
 
 pub use config::{edit_parameters, parse_config, parse_parameters, target as config_target};
+pub(super) use namespace_kind::Candidates;
 pub use pair::{
     NewPassword, ReadPolicyArgs, UpstreamAccessArgs, edit_pair, one_slot, print_password, protocol, upstream,
     upstream_writes,
@@ -25,10 +26,10 @@ use crate::syntax::{Mark, Shape, Syntax};
 /// Add hosts, clusters, slaves, pairs and configuration groups to the inventory
 ///
 /// Changes only the inventory on this machine. Afterwards, run check to inspect the hosts and deploy to
-/// install dkc on them.
+/// install dkc on them. The exception is register app, which also deploys.
 #[derive(Debug, clap::Subcommand)]
 #[command(
-    after_help = "EXAMPLES\n  register host --user dkc 10.0.0.10 10.0.0.11 10.0.0.12\n  register cluster --name c0 10.0.0.10:8020 10.0.0.11:8020 10.0.0.12:8020\n  register slave --cluster c0 --host 10.0.0.21\n  register pair --id 0 --listen 127.0.0.1:11211\n  register pair --id 0 --protocol redis --one-slot\n  register config -n prod log_level=debug"
+    after_help = "EXAMPLES\n  register host --user dkc 10.0.0.10 10.0.0.11 10.0.0.12\n  register cluster --name c0 10.0.0.10:8020 10.0.0.11:8020 10.0.0.12:8020\n  register app shop --on 10.0.0.21 10.0.0.22 --tls\n  register slave --cluster c0 --host 10.0.0.21\n  register pair --id 0 --listen 127.0.0.1:11211\n  register pair --id 0 --protocol redis --one-slot\n  register config -n prod log_level=debug"
 )]
 #[command(add = Syntax::new().implies(forms::implied_noun).own_options("address").mark(Mark::Registers))]
 pub enum Args {

@@ -1,10 +1,10 @@
-//! Chooses between `app` and `{app}` for a Redis pair that an operator registers at the prompt without
-//! `--one-slot` or `--spread`.
+//! Chooses between `app` and `{app}` for an application, or for a Redis pair at the prompt, that an operator
+//! registers without `--one-slot` or `--spread`.
 //!
 //! *Invariant:* the choice is `{app}` only if `app` is known to be unused. The two have separate keys, so a
 //! wrong guess would hide an application's data.
 
-use dkc_base::ids::{Namespace, SlaveId};
+use dkc_base::ids::{ClusterName, Namespace};
 use dkc_inventory::model::Inventory;
 
 use crate::commands::stored_namespaces::StoredNamespaces;
@@ -18,20 +18,20 @@ pub struct Candidates {
 }
 
 impl Candidates {
-    /// Returns the namespace for a new pair of a slave, or an error if the operator must choose.
+    /// Returns the namespace for a new pair of a cluster, or an error if the operator must choose.
     pub async fn choose(
         self,
         session: &Session,
         inventory: &Inventory,
-        id: SlaveId,
+        cluster: Option<&ClusterName>,
     ) -> Result<Namespace, CommandError> {
         let mut used = registered_namespaces(inventory);
         let is_settled = is_used(&self.spread, &used);
         let mut silent = 0;
-        if let Some(slave) = inventory.slaves.get(&id).filter(|_| !is_settled)
-            && inventory.clusters.get(&slave.cluster).is_some_and(|cluster| cluster.founded)
+        if let Some(cluster) = cluster.filter(|_| !is_settled)
+            && inventory.clusters.get(cluster).is_some_and(|cluster| cluster.founded)
         {
-            let stored = StoredNamespaces::query(session, inventory, &slave.cluster).await?;
+            let stored = StoredNamespaces::query(session, inventory, cluster).await?;
             used.extend(stored.names);
             silent = stored.silent;
         }

@@ -213,10 +213,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     if args.one_slot {
         namespace = one_slot(namespace)?;
     }
-    if args.spread && namespace.tag().is_some() {
-        let message = format!("namespace {namespace} begins with a tag, so all its keys are in one slot");
-        let advice = remedy::omit("--spread", "omit --spread, or the braces");
-        return Err(CommandError::usage(message).next(advice));
+    if args.spread {
+        check_spread(&namespace)?;
     }
     let is_undecided = args.protocol == Some(Protocol::Redis)
         && !args.spread
@@ -256,6 +254,15 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     })
 }
 
+/// Refuses `--spread` for a one-slot namespace.
+pub(crate) fn check_spread(namespace: &Namespace) -> Result<(), CommandError> {
+    if namespace.tag().is_none() {
+        return Ok(());
+    }
+    let message = format!("namespace {namespace} begins with a tag, so all its keys are in one slot");
+    Err(CommandError::usage(message).next(remedy::omit("--spread", "omit --spread, or the braces")))
+}
+
 /// Returns the one-slot namespace for a name: `app` becomes `{app}`. A name that begins with a tag is
 /// unchanged.
 pub fn one_slot(namespace: Namespace) -> Result<Namespace, CommandError> {
@@ -278,7 +285,9 @@ async fn prompt_namespace(
     let inventory = session.inventory()?;
     // A playground's built-in pair must not make the command fail.
     let without_built_in = RedisPair::load(session.store.dir()).and_then(|pair| pair.remove_from(&inventory));
-    Candidates { spread, one_slot }.choose(session, &without_built_in.unwrap_or(inventory), id).await
+    let inventory = without_built_in.unwrap_or(inventory);
+    let cluster = inventory.slaves.get(&id).map(|slave| &slave.cluster);
+    Candidates { spread, one_slot }.choose(session, &inventory, cluster).await
 }
 
 fn one_slot_note(namespace: &Namespace) -> String {

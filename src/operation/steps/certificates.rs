@@ -9,6 +9,7 @@ use std::path::Path;
 use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeUuid};
 use dkc_cluster::certificate::shown;
 use dkc_cluster::config::layout;
+use dkc_inventory::model::NodeName;
 use dkc_inventory::plan::AuthorityStep;
 use dkc_platform::durable_file::{PRIVATE_MODE, PUBLIC_MODE};
 
@@ -16,7 +17,8 @@ use super::StepError;
 use super::host::HostStep;
 use crate::authority::{self, Authority, Subject};
 use crate::world::WorldError;
-use crate::world::files::ExpectedContent;
+use crate::world::connection_test::public_anchors_path;
+use crate::world::files::{ExpectedContent, NewFile};
 
 /// The file in which `join` keeps the slave's key and certificate chain until the slave is installed.
 pub const STAGED_NODE: &str = "node.pem";
@@ -54,7 +56,28 @@ impl HostStep<'_> {
     pub(super) async fn trust_authorities(&self, dir: &str) -> Result<(), StepError> {
         let (name, id) = self.own_cluster()?;
         let authority = Authority::open(self.authority_dir, name, id)?;
-        self.write_in(dir, layout::TLS_CA, authority.anchors_pem(), PUBLIC_MODE).await
+        self.write_anchors(dir, authority.anchors_pem()).await
+    }
+
+    /// Writes the node's trust anchors. A slave with TLS clients also gets the copy for its applications. The
+    /// copy comes first, because a repeated command compares only the node's own file.
+    async fn write_anchors(&self, dir: &str, pem: &str) -> Result<(), StepError> {
+        if let Some(NodeName::Slave(cluster, id)) = &self.step.node
+            && let Some(slave) = self.inventory.slaves.get(id)
+            && slave.pairs.iter().any(|pair| pair.password_sha256.is_some())
+        {
+            let root = self.action.root();
+            let copy = NewFile {
+                dir: root,
+                path: &public_anchors_path(root, cluster),
+                bytes: pem.as_bytes(),
+                mode: PUBLIC_MODE,
+                operation: &self.plan.operation,
+                replaces: ExpectedContent::Anything,
+            };
+            self.host.write_file(copy).await?;
+        }
+        self.write_in(dir, layout::TLS_CA, pem, PUBLIC_MODE).await
     }
 
     pub(super) async fn issue(
@@ -70,7 +93,7 @@ impl HostStep<'_> {
         let (namespaces, addresses) = (namespaces.to_vec(), addresses.to_vec());
         let subject = Subject { cluster_id, is_server, node, namespaces, addresses };
         let files = authority.issue(&subject)?;
-        self.write_in(dir, layout::TLS_CA, &files.anchors_pem, PUBLIC_MODE).await?;
+        self.write_anchors(dir, &files.anchors_pem).await?;
         if let Some(issuer_pem) = &files.issuer_pem {
             self.write_in(dir, layout::TLS_ISSUER, issuer_pem, PRIVATE_MODE).await?;
             self.write_in(dir, layout::TLS_ISSUER_SHOWN, &shown(issuer_pem), PUBLIC_MODE).await?;

@@ -6,5 +6,5 @@ for left in "$1"/*/.dkc-node; do
   [ ! -e "$left" ] || { echo "it still contains a node: ${left%/.dkc-node}" >&2; exit 69; }
 done
 rm -rf "${1:?}/bin" "$1/receipts"
-rm -f "$1/.dkc-root"
+rm -f "$1"/dkc-*-ca.pem "$1/.dkc-root"
 rmdir "$1" 2>/dev/null || true

@@ -1,0 +1,280 @@
+//! `register app` connects an application to a cluster, and `modify app` changes its password. Both edit the
+//! application's pairs, roll them out in one plan, and test and print the connections.
+//!
+//! *Invariant:* a new password is printed whenever its digest was saved, even if the plan has failed.
+
+mod connections;
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use dkc_base::ids::Namespace;
+use dkc_base::text::join;
+use dkc_inventory::edit::{self, App, EditOutcome, OldPassword, RegisterApp};
+use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::plan::{self, Program, SlavesRequest};
+use uuid::Uuid;
+
+use self::connections::Connections;
+use super::deploy;
+use super::launch::destinations;
+use super::launch::hosts::NewHostArgs;
+use super::register::pair::check_spread;
+use super::register::{Candidates, NewPassword, one_slot};
+use crate::arguments::OptionalCluster;
+use crate::error::{CommandError, codes};
+use crate::new_hosts::NewHosts;
+use crate::observe::Scope;
+use crate::operation::{self, InventoryChanges};
+use crate::session::Session;
+use crate::syntax::{Mark, Syntax};
+
+const REGISTER: &str = "register app";
+const MODIFY: &str = "modify app";
+
+// The words that identify an application.
+#[derive(Debug, clap::Args)]
+struct NamedApp {
+    /// Name of the application and of its namespace
+    #[arg(value_name = "APP")]
+    app: Namespace,
+    #[command(flatten)]
+    of: OptionalCluster,
+    /// Use the namespace {APP}, where scripts and job queues work (the default, unless APP is in use)
+    #[arg(long)]
+    one_slot: bool,
+    /// Use the namespace APP, whose keys spread over all servers
+    #[arg(long, conflicts_with = "one_slot")]
+    spread: bool,
+}
+
+/// Connect an application: deploy a Redis pair on each of its hosts, test it, and print the URL
+///
+/// A host that has no slave of the cluster gets one, and a new host is registered. You confirm one plan. Run
+/// the command again after a failure, or to add a host, which gets the same address and password. dkc prints
+/// the password only once, as a part of the URL, and stores only its digest.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "EXAMPLES\n  register app shop --on 10.0.0.21 10.0.0.22 --tls\n  register app shop --on admin@app3\n  register app pages --on @web --spread --dry-run\n  register app api --on 10.0.0.21 --tls --listen 0.0.0.0:6390"
+)]
+#[command(add = Syntax::new().told_by("on tls one-slot spread").mark(Mark::TakesText).search("application url"))]
+pub(crate) struct RegisterArgs {
+    #[command(flatten)]
+    named: NamedApp,
+    /// The application's hosts: HOST, USER@HOST, an alias of ~/.ssh/config, a range such as web[1-3], or
+    /// @GROUP
+    #[arg(long = "on", required = true, num_args = 1.., value_name = "HOST", add = crate::complete::hosts())]
+    hosts: Vec<String>,
+    /// Require TLS and a password, which dkc generates
+    #[arg(long)]
+    tls: bool,
+    /// A port on 127.0.0.1, or an address such as 0.0.0.0:6390 for clients on other hosts (default: the first
+    /// free port from 6380)
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = listen_address)]
+    listen: Option<SocketAddr>,
+    #[command(flatten)]
+    new_hosts: NewHostArgs,
+}
+
+/// Change an application's password on all its hosts, test the connections, and print the URL
+///
+/// You confirm one plan, and need no deploy. For a change without an outage, add --keep-old-password, give
+/// the new URL to the application, and then use --reset old-password. Without options, the command completes
+/// an interrupted change.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "EXAMPLES\n  modify app shop --password --keep-old-password\n  modify app shop --reset old-password\n  modify app shop --password"
+)]
+#[command(add = Syntax::new().told_by("password one-slot spread allow-silent").mark(Mark::TakesText))]
+pub(crate) struct ModifyArgs {
+    #[command(flatten)]
+    named: NamedApp,
+    /// Make a new password and print it once. Connections with the old password are closed
+    #[arg(long)]
+    password: bool,
+    /// With --password, keep accepting the old password until --reset old-password
+    #[arg(long, requires = "password", conflicts_with = "reset")]
+    keep_old_password: bool,
+    /// Reset a field to its default
+    #[arg(long, value_name = "FIELD")]
+    reset: Option<Field>,
+    /// Leave out hosts that do not answer. Their slaves keep their present passwords
+    #[arg(long)]
+    allow_silent: bool,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Field {
+    /// Only the current password is accepted: a rotation is over
+    OldPassword,
+}
+
+fn listen_address(word: &str) -> Result<SocketAddr, &'static str> {
+    let on_loopback = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let parsed = word.parse().map(on_loopback).or_else(|_| word.parse::<SocketAddr>());
+    parsed.map_err(|_| "give a port such as 6390, or an address such as 0.0.0.0:6390")
+}
+
+impl NamedApp {
+    /// Returns the application that has pairs under this name, or else chooses a namespace as a pair does.
+    async fn resolve(&self, session: &Session, verb: &str) -> Result<App, CommandError> {
+        let (inventory, cluster) = (session.inventory()?, session.cluster_name(self.of.name.as_ref())?);
+        operation::cluster_servers(verb, &inventory, &cluster)?;
+        let app = |namespace: &Namespace| App { cluster: cluster.clone(), namespace: namespace.clone() };
+        if self.spread {
+            return check_spread(&self.app).map(|()| app(&self.app));
+        }
+        let candidates = Candidates { spread: self.app.clone(), one_slot: one_slot(self.app.clone())? };
+        let has_pairs = |namespace: &Namespace| !app(namespace).pairs(&inventory).is_empty();
+        let namespace = match (has_pairs(&candidates.one_slot), has_pairs(&candidates.spread)) {
+            _ if self.one_slot || self.app.tag().is_some() => candidates.one_slot,
+            (true, false) => candidates.one_slot,
+            (false, true) => candidates.spread,
+            _ => candidates.choose(session, &inventory, Some(&cluster)).await?,
+        };
+        Ok(app(&namespace))
+    }
+}
+
+pub(crate) async fn register(session: &mut Session, args: RegisterArgs) -> Result<(), CommandError> {
+    let app = args.named.resolve(session, REGISTER).await?;
+    let (inventory, password) = (session.inventory()?, NewPassword::generate_if(args.tls)?);
+    let wanted = args.new_hosts.applied_to_all(destinations(&inventory, &args.hosts)?);
+    if wanted.is_empty() || wanted.iter().any(|host| host.node_port.is_some()) {
+        return Err(CommandError::usage("--on needs hosts without ports")
+            .cause("--listen sets the application's port, and --ssh-port sets sshd's")
+            .next("help register app"));
+    }
+    let members = Vec::from_iter(inventory.hosts_of(inventory.servers_of(&app.cluster)));
+    let mut new = NewHosts::new(&inventory, members, args.new_hosts.network());
+    let named = new.add(session, wanted, |_| false)?;
+    let add_slaves = |new: &NewHosts| -> Result<(EditOutcome, RegisterApp), CommandError> {
+        let request = RegisterApp {
+            app: app.clone(),
+            hosts: named.iter().map(|host| new.address(host)).collect(),
+            listen: args.listen,
+            password: password.as_ref().map(NewPassword::hash),
+        };
+        let hosts = new.edit(&inventory);
+        let slaves = edit::register_app_slaves(&hosts.inventory, &request, &mut Uuid::new_v4)?;
+        Ok((hosts.and(slaves), request))
+    };
+    // A mistake in the request is reported before any login to a new host.
+    let (edited, request) = add_slaves(&new)?;
+    edit::register_app_pairs(&edited.inventory, &ObservedState::default(), &request)?;
+    new.meet(session, REGISTER).await?;
+    let (edited, request) = add_slaves(&new)?;
+    let (edited, observed) = observe(session, REGISTER, &app, edited).await?;
+    let pairs = edit::register_app_pairs(&edited.inventory, &observed, &request)?;
+    let edited = edited.and(pairs);
+    let mut slaves = slaves_of(&edited.inventory, &app);
+    slaves.retain(|node| edited.inventory.host_of(node).is_some_and(|host| request.hosts.contains(&host)));
+    let (program, undo) = (Some(deploy::own_program()?), removal_commands(&edited, &app));
+    let rollout = Rollout { verb: REGISTER, app, slaves, program, allow_silent: false, password, undo };
+    rollout.run(session, edited, &observed).await
+}
+
+pub(crate) async fn modify(session: &mut Session, args: ModifyArgs) -> Result<(), CommandError> {
+    let app = args.named.resolve(session, MODIFY).await?;
+    let (inventory, password) = (session.inventory()?, NewPassword::generate_if(args.password)?);
+    let slaves = slaves_of(&inventory, &app);
+    if slaves.is_empty() {
+        let message = format!("{} has no application {}", app.cluster, args.named.app);
+        return Err(
+            CommandError::unchanged(&codes::UNKNOWN_NAME, message).next("show pair\nhelp register app")
+        );
+    }
+    let old = match args.reset {
+        Some(Field::OldPassword) => OldPassword::Drop,
+        None if args.keep_old_password => OldPassword::Keep,
+        None => OldPassword::Unchanged,
+    };
+    let edited = edit::modify_app(&inventory, &app, password.as_ref().map(NewPassword::hash), old)?;
+    let (edited, observed) = observe(session, MODIFY, &app, edited).await?;
+    let allow_silent = args.allow_silent;
+    let rollout = Rollout { verb: MODIFY, app, slaves, program: None, allow_silent, password, undo: None };
+    rollout.run(session, edited, &observed).await
+}
+
+fn slaves_of(inventory: &Inventory, app: &App) -> Vec<NodeName> {
+    let ids: BTreeSet<_> = app.pairs(inventory).into_iter().map(|(id, _)| id).collect();
+    ids.into_iter().map(|id| app.slave(id)).collect()
+}
+
+/// Returns the commands that remove the edit's new pairs and slaves, if it has any.
+fn removal_commands(edited: &EditOutcome, app: &App) -> Option<String> {
+    let mut added = app.pairs(&edited.inventory);
+    added.retain(|pair| !app.pairs(&edited.before).contains(pair));
+    let commands = added.iter().map(|(id, pair)| {
+        if edited.before.slaves.contains_key(id) {
+            format!("unregister pair --id {id} --listen {}", pair.listen)
+        } else {
+            format!("destroy slave --id {id}; unregister slave --id {id}")
+        }
+    });
+    (!added.is_empty()).then(|| join(commands, "; ") + "; apply config")
+}
+
+async fn observe(
+    session: &mut Session,
+    verb: &str,
+    app: &App,
+    edited: EditOutcome,
+) -> Result<(EditOutcome, ObservedState), CommandError> {
+    let hosts = operation::cluster_hosts(verb, &edited.inventory, &app.cluster)?;
+    let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
+    operation::observe_planned(session, verb, edited, scope).await
+}
+
+/// Brings an edit of an application to its slaves. [`SlavesRequest`] explains the fields that both have.
+struct Rollout {
+    verb: &'static str,
+    app: App,
+    slaves: Vec<NodeName>,
+    program: Option<Program>,
+    allow_silent: bool,
+    /// The generated password, which the edit may not have used.
+    password: Option<NewPassword>,
+    undo: Option<String>,
+}
+
+impl Rollout {
+    async fn run(
+        self,
+        session: &mut Session,
+        edited: EditOutcome,
+        observed: &ObservedState,
+    ) -> Result<(), CommandError> {
+        let Rollout { verb, app, slaves, program, allow_silent, password, undo } = self;
+        let request = SlavesRequest {
+            operation: operation::begin(session),
+            cluster: app.cluster.clone(),
+            slaves,
+            base: edited.before.generation,
+            program,
+            authorities: deploy::authorities_of(session, &edited.inventory, [&app.cluster].into_iter())?,
+            allow_silent,
+        };
+        let (mut plan, deployed) =
+            plan::update_slaves(&edited.inventory, observed, &request).map_err(operation::refused(verb))?;
+        plan.impact.extend(edited.lines.iter().cloned());
+        plan.undo = undo.unwrap_or(plan.undo);
+        let record = InventoryChanges { first: Some(edited), deployed, ..InventoryChanges::default() };
+        let result = operation::carry_out(session, plan, record).await;
+        let Ok(inventory) = session.inventory() else { return result };
+        let is_saved = |new: &NewPassword| {
+            app.pairs(&inventory).iter().any(|(_, pair)| pair.password_sha256 == Some(new.hash()))
+        };
+        let password = password.filter(is_saved);
+        if session.settings.dry_run || (result.is_err() && password.is_none()) {
+            return result;
+        }
+        let mut connections = Connections::new(&inventory, observed, &app, &request.slaves, password);
+        if result.is_ok() {
+            connections.test(session, request.program.is_some()).await;
+        }
+        connections.print(session);
+        result.and_then(|()| connections.require_success(verb))
+    }
+}

@@ -1,0 +1,85 @@
+//! An application is connected, extended to a second host, and given a new password.
+
+use std::path::Path;
+use std::process::Command;
+
+use dkc_net::redis_client::{ClientTls, connect, log_in};
+use serde_json::Value;
+
+use crate::loopback::Loopback;
+use crate::support::program::preinstall;
+use crate::support::shared::free_port;
+
+fn field<'a>(connection: &'a Value, name: &str) -> &'a str {
+    connection[name].as_str().unwrap_or_else(|| panic!("{connection} has no {name}"))
+}
+
+/// Returns whether a client can log in with the printed address and CA file.
+fn accepts(connection: &Value, password: &str) -> bool {
+    let pem = std::fs::read(field(connection, "ca_file")).expect("the CA file");
+    let tls = ClientTls::with_trusted(&pem).expect("a certificate");
+    let address = field(connection, "address").parse().expect("an address");
+    tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(async {
+        let mut stream = connect(&address, Some(tls)).await.expect("a connection");
+        log_in(&mut stream, Some("default"), password.as_bytes()).await.expect("a reply").is_none()
+    })
+}
+
+/// Returns whether a text file below the directory contains the text.
+fn is_stored_in(dir: &Path, text: &str) -> bool {
+    Command::new("grep").args(["-rqIF", "--", text]).arg(dir).status().expect("grep runs").success()
+}
+
+#[test]
+fn one_command_connects_an_application_and_its_password_rotates_on_all_hosts() {
+    let (loopback, port) = (Loopback::running(1), free_port());
+    let connections = |line: &str| -> Vec<Value> {
+        let output = loopback.run(&format!("{line} --yes -o json"));
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        serde_json::from_slice(&output.stdout).expect("JSON")
+    };
+    let register = format!("register app shop --on 127.0.0.1 --tls --listen {port}");
+    assert!(!loopback.exits(&format!("{register} --dry-run --exit-code"), 10).contains("rediss:"));
+    loopback.exits("modify app shop --password --yes", 3);
+
+    // A plan that fails has saved the password's digest, so it must still print the password.
+    let receipts = loopback.dir("receipts");
+    std::fs::rename(&receipts, loopback.dir("moved")).expect("moved");
+    std::fs::write(&receipts, "").expect("written");
+    let failed = loopback.run(&format!("{register} --yes -o json"));
+    assert!(!failed.status.success());
+    let failed: Value = serde_json::from_slice(&failed.stdout).expect("JSON");
+    let old = field(&failed[0], "password");
+    assert_eq!(field(&failed[0], "url"), format!("rediss://default:{old}@127.0.0.1:{port}"));
+    std::fs::remove_file(&receipts).expect("removed");
+    std::fs::rename(loopback.dir("moved"), &receipts).expect("moved");
+    let first = connections(&register).remove(0);
+    assert_eq!([field(&first, "namespace"), field(&first, "test")], ["{shop}", "tls_only"]);
+    assert!(first["password"].is_null() && accepts(&first, old));
+    loopback.ok(&format!("{register} --dry-run --exit-code"));
+
+    // Both hosts are this machine, so the second needs another address.
+    preinstall(&loopback.register_second_host());
+    let second =
+        connections(&format!("register app shop --on 127.0.0.2 --listen 127.0.0.2:{port}")).remove(0);
+    let accepted = |password: &str| [&first, &second].map(|connection| accepts(connection, password));
+    let rotated = connections("modify app shop --password --keep-old-password");
+    assert_eq!(Vec::from_iter(rotated.iter().map(|it| field(it, "test"))), ["passed"; 2]);
+    let new = field(&rotated[0], "password");
+    assert_eq!([accepted(old), accepted(new)], [[true; 2]; 2]);
+    connections("modify app shop --reset old-password");
+    loopback.ok("tls rotate --ca --yes");
+    assert_eq!([accepted(old), accepted(new)], [[false; 2], [true; 2]]);
+
+    // A second application needs a free port. It reuses the slave, and starts it if necessary.
+    let taken =
+        loopback.exits(&format!("register app blog --on 127.0.0.1 --listen {} --yes", loopback.port(0)), 4);
+    assert!(taken.contains("is in use"), "{taken}");
+    loopback.ok("stop slave --id 0 --yes");
+    let blog = connections(&format!("register app blog --on 127.0.0.1 --listen {}", free_port())).remove(0);
+    assert_eq!((&blog["slave"], field(&blog, "test")), (&first["slave"], "passed"));
+    loopback.ok("deploy --dry-run --exit-code");
+    for dir in [loopback.stage.inventory().to_owned(), loopback.stage.state()] {
+        assert!(is_stored_in(&dir, "{shop}") && !is_stored_in(&dir, old) && !is_stored_in(&dir, new));
+    }
+}
