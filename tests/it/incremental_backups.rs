@@ -68,6 +68,13 @@ fn an_increment_stores_only_changes_restores_everything_and_protects_its_base() 
     for name in ["one", "two", "three"] {
         assert!(loopback.exits(&format!("backup verify {name} {from}"), 4).contains("DKC-E0732"));
     }
+    // A new increment does not inherit the damage, even if the file has its recorded size.
+    let mut flipped = original.clone();
+    flipped[original.len() / 2] ^= 1;
+    fs::write(&chunk, flipped).unwrap();
+    assert!(create("repaired --incremental").contains("three cannot be restored, but repaired does not"));
+    assert!(loopback.ok(&format!("backup verify repaired {from}")).contains("repaired: whole"));
+    loopback.ok(&format!("backup delete repaired {from} --confirm repaired"));
     fs::write(&chunk, &original).unwrap();
     assert!(loopback.ok(&format!("backup verify three {from}")).contains("three: whole"));
 

@@ -2,6 +2,8 @@
 //!
 //! A chunk is not reused if the parent needs less than half of its records. Those records are stored again,
 //! so that old backups can eventually be deleted.
+//!
+//! *Invariant:* a chunk is reused only after its files were read and have matched their checksums.
 
 use std::collections::HashMap;
 
@@ -37,7 +39,7 @@ impl Reuse {
         for chunk in parent.manifest.chunks.iter().filter(|chunk| chunk.tablet == tablet) {
             let Some(blocks) = parent.blocks(chunk)? else { continue };
             let records = blocks.records();
-            if chunk.records * 2 < records {
+            if chunk.records * 2 < records || parent.check_digest(chunk).is_err() {
                 continue;
             }
             let kept: Option<Vec<(u64, u64)>> = parent.runs(chunk)?.map(|runs| runs.ranges().collect());
