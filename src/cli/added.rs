@@ -6,7 +6,7 @@ use clap::{ArgMatches, Args, FromArgMatches};
 
 use super::verbs::{self, Command, PLAN};
 use crate::arguments::Added;
-use crate::behaviour::{Behaviour, DryRun, Effect, Paged, Remote};
+use crate::behaviour::{Behaviour, DryRun, Effect, Local, Paged, Remote};
 use crate::commands::*;
 use crate::error::{CommandError, Exit};
 use crate::session::Session;
@@ -66,6 +66,8 @@ macro_rules! subcommands {
 }
 
 subcommands! {
+    "backup" "test" BackupTest(backup::trial::TestArgs) => backup::trial::run, Local(DryRun),
+        &[Exit::Unknown, Exit::Refused, Exit::Pending, Exit::Interrupted];
     "register" "app" RegisterApp(app::RegisterArgs) => app::register, Remote(DryRun), PLAN;
     "modify" "app" ModifyApp(app::ModifyArgs) => app::modify, Remote(DryRun), PLAN;
 }

@@ -16,6 +16,7 @@ mod prune;
 mod schedule;
 mod source;
 mod systemd;
+pub(crate) mod trial;
 pub mod windows;
 
 use std::collections::BTreeSet;
@@ -565,16 +566,29 @@ pub fn check_all_files(
     session: &Session,
     backup: &Backup,
     selection: Selection<'_>,
+    on_record: impl FnMut(&archive::Chunk, &dkc_cluster::control::ExportedRecord),
+) -> Result<RecordCounts, CommandError> {
+    read_all_files(session, &format!("check of {}", backup.manifest.name), backup, selection, on_record)
+}
+
+/// Like [`check_all_files`], with `task` as the title of the progress.
+fn read_all_files(
+    session: &Session,
+    task: &str,
+    backup: &Backup,
+    selection: Selection<'_>,
     mut on_record: impl FnMut(&archive::Chunk, &dkc_cluster::control::ExportedRecord),
 ) -> Result<RecordCounts, CommandError> {
     let manifest = &backup.manifest;
     let progress = session.ui.progress(session.settings.output);
-    let task = format!("check of {}", manifest.name);
-    progress.begin(&task, manifest.chunks.len() as u64);
+    progress.begin(task, manifest.chunks.len() as u64);
     let mut counted = RecordCounts::default();
     let checked: Result<(), CommandError> =
         manifest.chunks.iter().zip(0..).try_for_each(|(chunk, number)| {
-            progress.advance(&task, number, &chunk.file);
+            if session.interrupt.is_requested() {
+                return Err(CommandError::unchanged(&codes::INTERRUPTED, "interrupted"));
+            }
+            progress.advance(task, number, &chunk.file);
             counted += if backup.is_readable() {
                 backup.read_each(chunk, selection, &mut |record| on_record(chunk, record))?.0
             } else {
@@ -582,7 +596,7 @@ pub fn check_all_files(
             };
             Ok(())
         });
-    progress.end(&task, &numbers::count(manifest.chunks.len(), "file"), checked.is_ok());
+    progress.end(task, &numbers::count(manifest.chunks.len(), "file"), checked.is_ok());
     checked.map(|()| counted)
 }
 

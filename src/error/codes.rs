@@ -506,6 +506,9 @@ codes! {
     BACKUP_NEEDED = 738, Refused,
         "Incremental backups use the files of earlier backups, so a backup that others depend on cannot be deleted. An incremental backup must build on a backup of the same cluster with the same recipients. Nothing was changed.",
         "増分バックアップは以前のバックアップのファイルを使用します。他から必要とされているバックアップは削除されません。また、増分バックアップの元にできるのは、同じクラスターで同じ受信者に対して暗号化されたバックアップだけです。何も変更されていません。";
+    BACKUP_TEST = 739, Failed,
+        "`backup test` could not run its scratch store, could not restore the backup into it, or found other data there than in the backup. The error shows the cause. Your cluster was not involved. The store is in TMPDIR, or else in /var/tmp, which must allow programs to run.",
+        "`backup test` が一時ストアを実行できなかったか、バックアップをリストアできなかったか、リストアしたデータがバックアップと一致しませんでした。原因が表示されます。稼働中のクラスタには影響しません。一時ストアは TMPDIR（未設定の場合は /var/tmp）に作成されるため、そこでプログラムを実行できる必要があります。";
     SCHEDULE = 737, Failed,
         "The systemd units of a schedule for backups cannot be read, written or enabled; the error shows the cause. Backups that are there stay as they are.",
         "バックアップのスケジュール用の systemd ユニットを読み書きできないか、有効にできません。原因が表示されます。既存のバックアップはそのままです。";

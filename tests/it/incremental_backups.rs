@@ -10,9 +10,11 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::applications::LIMIT;
 use crate::backup::Two;
 use crate::export::content;
 use crate::loopback::Loopback;
+use crate::support::wait_for;
 use crate::transcripts;
 
 /// Returns the total size of the files in a directory.
@@ -32,6 +34,40 @@ fn set(loopback: &Loopback, keys: impl Iterator<Item = u32>, value: &str) {
     let from = loopback.stage.state().join("changes.jsonl");
     fs::write(&from, text).unwrap();
     loopback.ok(&format!("data import -n c0 {}", from.display()));
+}
+
+/// Runs `backup test` on the newest backup, which is the encrypted increment `six`.
+fn check_backup_test(loopback: &Loopback, at: &Path, key: &str) {
+    let scratch = tempfile::tempdir().unwrap();
+    let is_clean = || fs::read_dir(scratch.path()).unwrap().next().is_none();
+    let mut test = loopback.stage.program();
+    test.args(["backup", "test", "c0", "--identity", key, "-o", "json"]).env("TMPDIR", scratch.path());
+    let recorded = || {
+        let mut files = fs::read_dir(loopback.stage.inventory().join("backup-tests")).ok()?;
+        files.find_map(|file| {
+            serde_json::from_slice::<serde_json::Value>(&fs::read(file.ok()?.path()).ok()?).ok()
+        })
+    };
+    assert!(loopback.exits("backup test -n c0", 4).contains("--identity"));
+    assert!(loopback.ok("backup test six").contains("six is only verified"));
+    assert!(
+        loopback.ok(&format!("backup test six --identity {key} --dry-run")).contains("scratch store needs")
+    );
+    let mut shell = test.spawn().unwrap();
+    wait_for("the scratch store", LIMIT, || (!is_clean()).then_some(()));
+    kill(Pid::from_raw(shell.id() as i32), Signal::SIGINT).unwrap();
+    assert_eq!((shell.wait().unwrap().code(), is_clean(), recorded()), (Some(130), true, None));
+
+    let output = test.output().unwrap();
+    assert!(output.status.success() && is_clean(), "{output:?}");
+    let rows: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert!(rows[0]["namespaces"] == 2 && rows[0]["keys"].as_u64().unwrap() > 20_000, "{rows}");
+    assert!(recorded().is_some_and(|last| last["backup"] == "six" && last["failure"].is_null()));
+
+    fs::rename(at.join("five"), at.join(".lost")).unwrap();
+    assert_eq!(test.output().unwrap().status.code(), Some(4));
+    assert!(recorded().unwrap()["failure"].as_str().unwrap().contains("it is missing"));
+    fs::rename(at.join(".lost"), at.join("five")).unwrap();
 }
 
 #[test]
@@ -114,6 +150,8 @@ fn an_increment_stores_only_changes_restores_everything_and_protects_its_base() 
     loopback.ok(&format!("restore -n c1 --backup six {from} --identity {key} --yes"));
     two.equal("c1", "default", &wanted);
     two.equal("c1", "other", &two.export("c0", "other"));
+
+    check_backup_test(loopback, &at, &key);
 
     // A backup that was abandoned long ago is pruned too. Files that other programs put there stay.
     let manifest = loopback.ok(&format!("backup show one {from} -o json"));

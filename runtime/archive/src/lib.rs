@@ -41,6 +41,8 @@ mod batches;
 mod blocks;
 mod chunk;
 pub mod commands;
+#[doc(hidden)]
+pub mod contents;
 pub mod continuous;
 mod finished;
 #[doc(hidden)]

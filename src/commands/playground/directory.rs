@@ -47,7 +47,11 @@ fn file_error<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Error
 
 impl PlaygroundDir {
     pub fn make() -> Result<Self, PlaygroundDirError> {
-        let dir = make_unique()?;
+        Self::make_in(&parent_directory())
+    }
+
+    pub fn make_in(parent: &Path) -> Result<Self, PlaygroundDirError> {
+        let dir = make_unique(parent)?;
         let make = |path: &Path| DirBuilder::new().mode(0o700).create(path);
         let marker = dir.join(MARKER);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&marker);
@@ -62,12 +66,15 @@ impl PlaygroundDir {
 
     /// Returns all playgrounds of this user.
     pub fn all() -> Result<Vec<Self>, PlaygroundDirError> {
-        let parent = parent_directory();
+        Self::all_in(&parent_directory())
+    }
+
+    pub fn all_in(parent: &Path) -> Result<Vec<Self>, PlaygroundDirError> {
         if !parent.exists() {
             return Ok(Vec::new());
         }
-        check_parent(&parent)?;
-        let entries = std::fs::read_dir(&parent).map_err(file_error("read", &parent))?;
+        check_parent(parent)?;
+        let entries = std::fs::read_dir(parent).map_err(file_error("read", parent))?;
         let dirs = entries.flatten().map(|entry| entry.path()).filter(|dir| dir.join(MARKER).is_file());
         let mut places: Vec<Self> =
             dirs.map(|dir| PlaygroundDir { dir, lock: None, removes_on_drop: false }).collect();
@@ -171,9 +178,10 @@ fn parent_directory() -> PathBuf {
 
 /// Creates a directory with a random name. Retries if the name is taken, or if another playground ends and
 /// removes the empty parent.
-fn make_unique() -> Result<PathBuf, PlaygroundDirError> {
+fn make_unique(parent: &Path) -> Result<PathBuf, PlaygroundDirError> {
     let make = || {
-        let dir = make_parent()?.join(&uuid::Uuid::new_v4().simple().to_string()[..4]);
+        make_parent(parent)?;
+        let dir = parent.join(&uuid::Uuid::new_v4().simple().to_string()[..4]);
         DirBuilder::new().mode(0o700).create(&dir).map_err(file_error("make", &dir))?;
         Ok(dir)
     };
@@ -187,11 +195,10 @@ fn make_unique() -> Result<PathBuf, PlaygroundDirError> {
     make()
 }
 
-fn make_parent() -> Result<PathBuf, PlaygroundDirError> {
-    let dir = parent_directory();
-    match DirBuilder::new().mode(0o700).create(&dir) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(file_error("make", &dir)(error)),
-        _ => check_parent(&dir).map(|()| dir),
+fn make_parent(dir: &Path) -> Result<(), PlaygroundDirError> {
+    match DirBuilder::new().mode(0o700).create(dir) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(file_error("make", dir)(error)),
+        _ => check_parent(dir),
     }
 }
 

@@ -4,6 +4,7 @@
 mod directory;
 mod outside;
 mod redis_pair;
+mod scratch;
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -18,6 +19,7 @@ use dkc_inventory::model::{Inventory, Overrides};
 use dkc_inventory::plan::{Selection, Target};
 use dkcd::threads::{THREADS_VARIABLE, cores};
 pub use redis_pair::RedisPair;
+pub(crate) use scratch::ScratchStore;
 
 use crate::behaviour::{Behaviour, DryRun, Nested, NoDryRun};
 use crate::error::{CommandError, Exit, codes};
@@ -181,18 +183,22 @@ async fn deploy_and_start(
     }
     locked.save(&inventory)?;
     drop((locked, choosing));
-    inner.line = "deploy".into();
-    super::deploy::run_selection(inner, Selection::default(), false).await?;
-    let cluster = cluster_name();
-    inner.line = format!("start cluster -n {cluster}");
-    super::start::run_target(inner, Target::Servers { cluster: cluster.clone(), numbers: Vec::new() })
-        .await?;
+    start_servers(inner).await?;
     if !slaves.is_empty() {
         inner.line = "start slave".into();
         super::start::run_target(inner, Target::Slaves { ids: Vec::new() }).await?;
     }
-    inner.current_cluster = Some(cluster);
+    inner.current_cluster = Some(cluster_name());
     Ok(())
+}
+
+/// Deploys all nodes, and starts the servers.
+async fn start_servers(inner: &mut Session) -> Result<(), CommandError> {
+    inner.line = "deploy".into();
+    super::deploy::run_selection(inner, Selection::default(), false).await?;
+    let cluster = cluster_name();
+    inner.line = format!("start cluster -n {cluster}");
+    super::start::run_target(inner, Target::Servers { cluster, numbers: Vec::new() }).await
 }
 
 fn cluster_name() -> ClusterName {

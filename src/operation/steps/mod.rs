@@ -32,6 +32,7 @@ mod server_names;
 mod servers;
 mod service;
 mod standby;
+mod trial_restore;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -49,6 +50,7 @@ use parking_lot::Mutex;
 pub(super) use server_names::check_server_names;
 use servers::Servers;
 pub use service::{read_log as log, stop as stop_service};
+pub(crate) use trial_restore::trial_restore;
 
 use super::journal::Journal;
 use crate::interrupt::Interrupt;

@@ -1,0 +1,210 @@
+//! `backup test` restores a backup into a scratch store, compares the two, and records the result.
+//!
+//! *Invariant:* only a verdict on the backup is recorded. An interruption, a missing key or a scratch store
+//! that cannot start leaves the last result in place.
+
+use dkc_cluster::control::ExportedRecord;
+use dkc_inventory::plan::Restoration;
+use dkc_platform::clock::now_ms;
+use serde_json::json;
+
+use super::latest::LATEST;
+use super::{
+    ExistingBackupArgs, IdentityArgs, Location, VerifyArgs, Whose, absolute_text, check_all_files, find,
+    format_from_option, forms, location, location_text, open, read_all_files, unlock, verify, windows,
+};
+use crate::archive::contents::{Comparison, Contents};
+use crate::archive::live::quota_bytes;
+use crate::archive::{self, Backup, Chunk, Selection};
+use crate::arguments::OptionalCluster;
+use crate::commands::playground::ScratchStore;
+use crate::error::{CommandError, codes, remedy};
+use crate::operation::trial_restore;
+use crate::session::Session;
+use crate::store::BackupTest;
+use crate::syntax::{Mark, Shape, Syntax};
+use crate::ui::{Format, Listing, numbers};
+
+/// Restore a backup into a scratch store, compare the two, and record the result
+///
+/// The scratch store is a temporary server on this machine, so your cluster is not involved. It is removed
+/// afterwards, also after a failure or Ctrl-C. Keys that have expired since the backup are counted, but not
+/// compared. check --production reports the result of the last test.
+///
+/// The store is in TMPDIR, or else in /var/tmp, and holds the records unencrypted. It needs free space for
+/// twice the data and another 1 GiB.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "EXAMPLES\n  backup test\n  backup test -n c0 --identity key.txt\n  backup test nightly --from /mnt/backups"
+)]
+#[command(add = syntax())]
+pub(crate) struct TestArgs {
+    /// The backup's name (default: the cluster's newest backup)
+    #[arg(value_name = "BACKUP", value_parser = archive::check_name)]
+    backup: Option<String>,
+    #[command(flatten)]
+    of: OptionalCluster,
+    #[command(flatten)]
+    at: Location,
+    #[command(flatten)]
+    key: IdentityArgs,
+}
+
+fn syntax() -> Syntax {
+    Syntax::new()
+        .main("from", Shape::Path)
+        .prepare(forms::existing)
+        .mark(Mark::ClusterBeforeText)
+        .search("drill rehearse")
+}
+
+/// The comparison of a backup that has passed, or the reason why the backup has failed.
+type Verdict = Result<Comparison, CommandError>;
+
+pub(crate) async fn run(session: &Session, args: TestArgs) -> Result<(), CommandError> {
+    let from = format_from_option(session, args.at.from.as_ref())?;
+    find_and_test(session, args).await.map_err(|error| remedy::with_backup_location(error, &from))
+}
+
+async fn find_and_test(session: &Session, args: TestArgs) -> Result<(), CommandError> {
+    let whose = args.of.name.as_ref().map_or(Whose::Unnamed, Whose::Own);
+    let (name, from) = find(session, args.backup.as_deref().unwrap_or(LATEST), args.at.from.as_ref(), whose)?;
+    let place = location(session, from.as_ref())?;
+    // In release 0.3.0, `backup test BACKUP` meant `backup verify`, which also accepts these two cases.
+    let only_verify = |reason: &str| {
+        session.ui.warn(&format!("{name} is only verified, and no test is recorded, because {reason}"));
+        let existing = ExistingBackupArgs { backup: name.clone(), at: Location { from: from.clone() } };
+        verify(session, &VerifyArgs { existing, key: args.key.clone() })
+    };
+    if windows::cluster_of(&place, &name)?.is_some() {
+        return only_verify("it holds the changes of a continuous backup");
+    }
+    let mut backup = open(session, &name, from.as_ref())?;
+    let owner = &backup.manifest.cluster;
+    if let Some(cluster) = args.of.name.as_ref().filter(|cluster| *cluster != owner) {
+        let message = format!("{name} is a backup of {owner}, not of {cluster}");
+        return Err(CommandError::unchanged(&codes::NO_BACKUP, message)
+            .next(remedy::in_backup_location("backup list")));
+    }
+    unlock(&mut backup, &args.key)?;
+    if !backup.is_readable() {
+        let is_released_form = args.backup.is_some() && args.of.name.is_none();
+        return if is_released_form {
+            only_verify("a restore needs --identity")
+        } else {
+            Err(backup.locked().into())
+        };
+    }
+    let outcome = judge(session, &backup, &args.key).await;
+    if session.interrupt.is_requested() {
+        let error = CommandError::new(&codes::INTERRUPTED, format!("the test of {name} was interrupted"));
+        return Err(error.now("no result is recorded"));
+    }
+    let Some(verdict) = outcome? else { return session.exit_if_pending(true) };
+    let reason =
+        |error: &CommandError| [std::slice::from_ref(&error.what), &error.cause[..]].concat().join(": ");
+    let manifest = &backup.manifest;
+    let test = BackupTest {
+        backup: name,
+        place: location_text(&place)?,
+        cluster: manifest.cluster.clone(),
+        cluster_id: manifest.cluster_id,
+        taken_at_ms: manifest.taken_at_ms,
+        tested_at_ms: now_ms(),
+        failure: verdict.as_ref().err().map(reason),
+    };
+    // An undo backup has only some keys, so it says nothing about the cluster's backups.
+    if !manifest.is_undo && !session.settings.dry_run {
+        session.store.note_backup_test(&test)?;
+    }
+    let comparison = verdict.map_err(|error| {
+        let to = from.map(|_| format!(" --to {}", crate::ui::word(&test.place))).unwrap_or_default();
+        error
+            .now(format!("{} has failed its test", test.backup))
+            .next(format!("backup create -n {}{to}", test.cluster))
+    })?;
+    show(session, &test, &comparison);
+    Ok(())
+}
+
+/// Tests an unlocked backup. Fails if the test cannot run, and returns `None` at the end of a dry run.
+async fn judge(
+    session: &Session,
+    backup: &Backup,
+    key: &IdentityArgs,
+) -> Result<Option<Verdict>, CommandError> {
+    if !session.settings.dry_run {
+        ScratchStore::remove_abandoned(&session.ui)?;
+    }
+    // The compressed size can refuse a small disk before the whole backup is read.
+    ScratchStore::check_space(backup.manifest.bytes())?;
+    let mut data_bytes = 0;
+    // A restore writes expired records too.
+    let measure = |_: &Chunk, record: &ExportedRecord| data_bytes += quota_bytes(record, 0);
+    let counted = match check_all_files(session, backup, Selection::default(), measure) {
+        Ok(counted) => counted,
+        Err(error) => return Ok(Some(Err(error))),
+    };
+    session.ui.say(&ScratchStore::check_space(data_bytes)?);
+    if session.settings.dry_run {
+        return Ok(None);
+    }
+    let records = Restoration {
+        directory: location_text(backup.place())?,
+        digest: backup.manifest.digest(),
+        records: counted.records,
+        namespace: None,
+        prefixes: Vec::new(),
+        identity: key.identity.as_deref().map(absolute_text).transpose()?,
+    };
+    let (progress, name) = (session.ui.progress(session.settings.output), &backup.manifest.name);
+    let task = format!("restore of {name}");
+    progress.begin(&task, 3);
+    progress.advance(&task, 0, "starting the scratch store");
+    let scratch = ScratchStore::start(session).await?;
+    let (inventory, server) = (scratch.session.inventory()?, scratch.server().await?);
+    let on_progress = |text: &str| progress.advance(&task, 1, text);
+    let restored = trial_restore(&scratch.session, &inventory, &server, &records, &on_progress).await;
+    progress.advance(&task, 2, "removing the scratch store");
+    let removed = scratch.remove().await;
+    progress.end(&task, &numbers::count(counted.records, "record"), restored.is_ok());
+    if let Err(error) = removed {
+        session.ui.warn(&format!("the scratch store stays until the next test: {}", error.cause.join("; ")));
+    }
+    Ok(Some(match restored {
+        Ok(contents) => compare(session, backup, contents),
+        Err(error) => Err(CommandError::new(&codes::BACKUP_TEST, format!("{name} cannot be restored"))
+            .cause(error.to_string())),
+    }))
+}
+
+/// Reads the backup again, because the time by which keys count as expired is known only after the restore.
+fn compare(session: &Session, backup: &Backup, restored: Contents) -> Verdict {
+    let (mut stored, mut malformed) = (Contents::at(restored.at_ms()), None);
+    let task = format!("comparison with {}", backup.manifest.name);
+    read_all_files(session, &task, backup, Selection::default(), |chunk, record| {
+        if let Err(reason) = stored.add(&chunk.namespace, record) {
+            malformed = Some(reason);
+        }
+    })?;
+    let mut comparison = stored.compare(restored);
+    comparison.differences.extend(malformed);
+    if comparison.differences.is_empty() {
+        return Ok(comparison);
+    }
+    let message = format!("the restored data differs from {}", backup.manifest.name);
+    Err(CommandError::new(&codes::BACKUP_TEST, message).causes(comparison.differences))
+}
+
+fn show(session: &Session, test: &BackupTest, comparison: &Comparison) {
+    let mut listing = Listing::new(&["backup", "cluster", "result", "namespaces", "keys", "expired"]);
+    let row = json!({
+        "backup": test.backup, "cluster": test.cluster, "place": test.place, "result": "passed",
+        "namespaces": comparison.namespaces, "keys": comparison.keys, "expired": comparison.expired_keys,
+    });
+    listing.add(row, &[]);
+    session.show(Format::Table, &listing);
+    if comparison.keys == 0 {
+        session.ui.warn(&format!("{} has no live keys, so a restored cluster would be empty", test.backup));
+    }
+}
