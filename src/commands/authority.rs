@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use super::backup::create::EncryptTo;
 use crate::archive::seal::Identities;
 use crate::arguments::OptionalCluster;
-use crate::authority::{AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith};
+use crate::authority::{Authority, AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith};
 use crate::error::{CommandError, Exit, codes, remedy};
 use crate::session::Session;
 use crate::store::Claim;
@@ -97,6 +97,7 @@ fn export(session: &Session, args: &ExportArgs) -> Result<(), CommandError> {
     let cluster =
         inventory.clusters.get(&name).ok_or_else(|| unregistered_error(&format!("cluster {name}")))?;
     let copy = AuthorityCopy::load(&session.store.authority_dir(), &name, cluster.id)?;
+    let key_id = Authority::open(&session.store.authority_dir(), &name, cluster.id)?.view().key_id;
     let (file, shown) = (&args.to, args.to.display());
     if file.symlink_metadata().is_ok() {
         return Err(file_error(file, "write", "it exists").next("name another file, or remove this one"));
@@ -126,6 +127,9 @@ fn export(session: &Session, args: &ExportArgs) -> Result<(), CommandError> {
     written.map_err(|error| file_error(file, "write", &error.to_string()))?;
     session.ui.say(&format!("{shown}: the certificate authority of {name}, encrypted {protection}"));
     session.ui.say("keep this file on another machine, and store its passphrase or key separately");
+    if session.store.note_authority_export(&key_id).is_err() {
+        session.ui.warn("cannot record the export beside the inventory, so check --production will miss it");
+    }
     Ok(())
 }
 

@@ -7,6 +7,7 @@
 //! *Invariant:* an unreadable inventory is an error. dkc never silently falls back to an older copy.
 
 pub mod audit;
+mod authority_exports;
 mod backup_record;
 mod backup_tests;
 mod chosen_tablets;
