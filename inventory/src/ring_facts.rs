@@ -300,6 +300,12 @@ impl<'a> RingFacts<'a> {
         Some(tolerates.min(self.speaker.tolerates))
     }
 
+    /// Returns the hosts or zones whose loss would take a group's quorum, even if all servers were healthy.
+    pub fn critical_domains<D: Ord + Clone>(&self, domain_of: impl Fn(&Node) -> Option<D>) -> BTreeSet<D> {
+        let (none, can_write) = (BTreeSet::new(), |_: NodeId| true);
+        Quorums { incomplete: &none, ..self.quorums(&can_write) }.critical(domain_of)
+    }
+
     fn quorums<'q>(&'q self, can_write: &'q dyn Fn(NodeId) -> bool) -> Quorums<'q> {
         let (ring, meta_voters) = (&self.view.ring, &self.speaker.meta_voters);
         Quorums { ring, meta_voters, can_write, stopped: &self.stopped, incomplete: &self.incomplete }

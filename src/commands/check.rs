@@ -1,6 +1,7 @@
 //! `check` inspects hosts and clusters and reports problems. It changes nothing unless `--fix` is given.
 
 mod new_hosts;
+mod production;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,11 +47,15 @@ use crate::world::names;
 ///
 /// With --data, also compares the replicas of every tablet by checksum. This reads all data on every server,
 /// while the cluster keeps serving.
+///
+/// With --production, also goes through the checklist for production, for whole clusters and their slaves.
+/// What dkc cannot know, such as the rules of a firewall, is a warning. Only failures change the exit status.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  check\n  check host 10.0.0.10 @rack1\n  check cluster -n c0\n  check cluster -n c0 --data\n  check --fix --dry-run\n  check host 10.0.0.10 --fix"
+    after_help = "EXAMPLES\n  check\n  check host 10.0.0.10 @rack1\n  check cluster -n c0\n  check cluster -n c0 --data\n  check --production\n  check --fix --dry-run\n  check host 10.0.0.10 --fix"
 )]
 #[command(add = syntax())]
+#[command(args = Added::arguments::<production::Args>())]
 #[command(args = Added::arguments::<NewHostArgs>(), args = Added::arguments::<HostsFileArgs>())]
 pub struct Args {
     /// What to check: host, cluster or slave (default: everything registered)
@@ -78,7 +83,7 @@ fn syntax() -> Syntax {
         .implied_options("all a A")
         .shares("ping", shared_forms::redis_without_target)
         .mark(Mark::AnyHosts)
-        .search("fsck scrub consistency lint healthcheck firewall connectivity ntp")
+        .search("fsck scrub consistency lint healthcheck firewall connectivity ntp checklist")
         .topic("healthcheck diagnostic troubleshoot connectivity network clock firewall", "", "")
         .topic("consistency integrity fsck scrub hashkv", "data #pair", "cluster --data")
         .idiom("check|verify data", "cluster --data")
@@ -114,6 +119,13 @@ pub async fn run(session: &mut Session, mut args: Args, added: &Added) -> Result
     if hosts.is_empty() && !has_new {
         return Err(session.nothing_to_check("check", args.noun.map_or("host", Noun::word)));
     }
+    let is_production = added.get::<production::Args>()?.production;
+    let for_production =
+        if is_production { clusters_to_check(&inventory, &hosts, &args) } else { Vec::new() };
+    if is_production && for_production.is_empty() {
+        let next = if inventory.clusters.is_empty() { "help launch" } else { "check --production" };
+        return Err(CommandError::usage("--production needs a whole cluster").next(next));
+    }
     if args.fix {
         fix(session, &hosts).await?;
         if session.settings.dry_run {
@@ -121,6 +133,7 @@ pub async fn run(session: &mut Session, mut args: Args, added: &Added) -> Result
         }
     }
     let is_data_equal = !args.data || compare_data(session, &hosts, &args).await?;
+    hosts.extend(inventory.hosts_of(for_production.iter().flat_map(|name| inventory.nodes_of(name))));
     let (timeout, is_supervised) = (session.timeout(), session.store.is_supervised());
     let scope = |hosts: BTreeSet<HostAddress>| Scope {
         is_supervised,
@@ -151,11 +164,16 @@ pub async fn run(session: &mut Session, mut args: Args, added: &Added) -> Result
     for name in &clusters {
         findings.extend(preflight::size_findings(session, &inventory, &observed, name).await?);
     }
+    let mut checklist = Vec::new();
+    for name in clusters.iter().filter(|name| for_production.contains(name)) {
+        checklist.extend(production::findings(session, &inventory, &observed, name, &findings).await?);
+    }
     let sides: Vec<(ClusterName, Vec<ServerCrossCheck>)> = clusters
         .into_iter()
         .map(|name| (name.clone(), cross_check::sides(&inventory, &observed, &name)))
         .collect();
-    show(session, &findings, &sides);
+    show(session, &findings, &sides, &checklist);
+    findings.extend(checklist);
     warn_of_authorities(session, &inventory, &args)?;
     new.finish(session, &observed).await?;
     let is_seen_well = sides.iter().flat_map(|(_, sides)| sides).all(|side| side.is_good);
@@ -298,7 +316,12 @@ fn clusters_to_check(inventory: &Inventory, hosts: &BTreeSet<HostAddress>, args:
     }
 }
 
-fn show(session: &Session, findings: &[Finding], sides: &[(ClusterName, Vec<ServerCrossCheck>)]) {
+fn show(
+    session: &Session,
+    findings: &[Finding],
+    sides: &[(ClusterName, Vec<ServerCrossCheck>)],
+    checklist: &[Finding],
+) {
     if session.settings.output.is_none() {
         let is_brief = session.ui.columns().is_some() && !session.settings.long;
         session.ui.data(&if is_brief { check::brief_text(findings) } else { check::text(findings) });
@@ -309,11 +332,15 @@ fn show(session: &Session, findings: &[Finding], sides: &[(ClusterName, Vec<Serv
                 cross_check::text(name, sides)
             });
         }
+        if !checklist.is_empty() {
+            session.ui.data(&check::checklist_text(checklist, findings));
+        }
         return;
     }
-    let (columns, rows) = check::table(findings);
+    let findings = [findings, checklist].concat();
+    let (columns, rows) = check::table(&findings);
     let mut listing = Listing::new(&columns);
-    for (row, finding) in rows.into_iter().zip(findings) {
+    for (row, finding) in rows.into_iter().zip(&findings) {
         listing.push(row, finding);
     }
     for side in sides.iter().flat_map(|(_, sides)| sides) {

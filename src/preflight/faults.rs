@@ -128,7 +128,8 @@ fn hosts_of(servers: &BTreeSet<NodeAddress>) -> BTreeSet<&HostAddress> {
     servers.iter().map(|server| &server.host).collect()
 }
 
-fn listed(items: impl IntoIterator<Item = impl Display + Ord>) -> String {
+/// Names the first few items, and counts the others.
+pub fn listed(items: impl IntoIterator<Item = impl Display + Ord>) -> String {
     let items = BTreeSet::from_iter(items);
     let named = join(items.iter().take(NAMED_MAX), ", ");
     match items.len().saturating_sub(NAMED_MAX) {

@@ -18,6 +18,8 @@ mod plans;
 mod sizes;
 mod survey;
 
+pub(crate) use faults::listed;
 pub(crate) use findings::complete_findings;
 pub(crate) use plans::{check_plan, with_options};
-pub(crate) use sizes::{fit_new_cluster, size_findings};
+pub(crate) use sizes::{fit_new_cluster, measure, size_findings};
+pub(crate) use survey::concurrently;

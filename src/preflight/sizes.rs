@@ -20,7 +20,7 @@ const SYSTEM_SLICE: &str = "/system.slice/system-dkcd.slice";
 /// on the operator's own machine stays small.
 ///
 /// If a host was not `observed`, only the limits of the whole host and of its system services count.
-pub(super) async fn measure(
+pub async fn measure(
     session: &Session,
     inventory: &Inventory,
     observed: Option<&ObservedState>,

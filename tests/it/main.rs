@@ -71,6 +71,7 @@ mod password_rotation;
 mod power_cuts;
 mod preflight;
 mod procedures;
+mod production;
 mod prometheus;
 mod prompt;
 mod prompt_colours;

@@ -178,10 +178,7 @@ pub(super) fn service(address: &HostAddress, facts: &HostFacts) -> Finding {
     let ok = |message: &str| finding(address, Grade::Ok, "service", message);
     let warn =
         |reason: &str| finding(address, Grade::Warn, "service", format!("no usable systemd: {reason}"));
-    let cron = facts.obstacles.iter().find_map(|obstacle| match obstacle {
-        Obstacle::Cron(problem) => Some(cron_advice(*problem, &facts.user)),
-        _ => None,
-    });
+    let cron = cron_repair(facts);
     match facts.service {
         ServiceManager::SystemdSystem if facts.has_selinux => {
             ok("systemd, with SELinux: nodes run as unconfined services")
@@ -204,6 +201,30 @@ pub(super) fn service(address: &HostAddress, facts: &HostFacts) -> Finding {
                 .advise(format!("nodes do not restart after a reboot; run start cluster{cron}"))
         }
     }
+}
+
+/// Returns why a running node on a host without systemd would stay down after a reboot, and the advice.
+pub fn reboot_problem(facts: &HostFacts, node: &NodeName) -> Option<(&'static str, String)> {
+    let (restart, no_manager) =
+        (restart_command(node), "neither systemd nor cron would start it after a reboot");
+    match (facts.service, cron_repair(facts)) {
+        (ServiceManager::SystemdSystem | ServiceManager::SystemdUser, _) => None,
+        (_, Some(repair)) => Some((no_manager, format!("{repair}; afterwards: {restart}"))),
+        (ServiceManager::Supervise, None) => {
+            Some((no_manager, "use other hosts than a playground's: help launch".into()))
+        }
+        (ServiceManager::Cron, None) => facts
+            .obstacles
+            .contains(&Obstacle::NotInCrontab(node.clone()))
+            .then_some(("not in the crontab", restart)),
+    }
+}
+
+fn cron_repair(facts: &HostFacts) -> Option<String> {
+    facts.obstacles.iter().find_map(|obstacle| match obstacle {
+        Obstacle::Cron(problem) => Some(cron_advice(*problem, &facts.user)),
+        _ => None,
+    })
 }
 
 fn cron_advice(problem: CronProblem, user: &str) -> String {

@@ -12,9 +12,10 @@ use std::collections::BTreeSet;
 
 pub use certificates::joined;
 use dkc_base::ids::{ClusterName, HostAddress};
+pub use host::reboot_problem;
 pub use network::{open_port_command, wanted_reaches};
 use serde::Serialize;
-pub use text::{brief_text, documents, table, text};
+pub use text::{brief_text, checklist_text, documents, table, text};
 pub use values::value_limit;
 
 use crate::model::Inventory;
@@ -42,7 +43,8 @@ pub struct Finding {
     /// The seriousness of the finding.
     pub grade: Grade,
     /// One of `login`, `host key`, `architecture`, `disk`, `clock`, `directory`, `port`, `mesh`, `server`,
-    /// `slave`, `cluster`, `machine`, `service`, `certificate`, `isolation` and `tools`.
+    /// `slave`, `cluster`, `machine`, `service`, `certificate`, `isolation` and `tools`, or a topic of the
+    /// checklist for production.
     pub topic: &'static str,
     /// A description of the finding, without advice.
     pub what: String,

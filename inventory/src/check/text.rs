@@ -46,6 +46,12 @@ pub fn brief_text(findings: &[Finding]) -> String {
     format!("{out}{hosts} hosts (--long lists all): {}", totals_line(findings))
 }
 
+/// Formats the checklist for production. Its totals also count the findings about the hosts.
+pub fn checklist_text(checklist: &[Finding], of_hosts: &[Finding]) -> String {
+    let lines: String = checklist.iter().map(finding_lines).collect();
+    format!("production\n{lines}with the hosts: {}", totals_line(&[checklist, of_hosts].concat()))
+}
+
 fn finding_lines(found: &Finding) -> String {
     let grade = match found.grade {
         Grade::Ok => "ok  ",

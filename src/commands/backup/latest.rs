@@ -138,7 +138,7 @@ fn may_have_newer(place: &BackupLocation, known_ms: u64, found_ms: Option<u64>) 
 
 /// Returns whether a restore wrote this backup for its own use. It may have only some of the keys. No
 /// operation writes the backup of `restore --at`, which therefore records its own name as the operation.
-fn is_left_by_restore(manifest: &Manifest) -> bool {
+pub(crate) fn is_left_by_restore(manifest: &Manifest) -> bool {
     manifest.is_undo || manifest.operation == manifest.name
 }
 

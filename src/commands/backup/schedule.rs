@@ -113,6 +113,27 @@ fn read_unit_files(units: &Units, cluster: &ClusterName) -> Result<Option<UnitFi
     Ok(timer.map(|timer| units::read(&timer, &service.unwrap_or_default())))
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TimerState {
+    Running,
+    EndsAtLogout,
+    Stopped,
+}
+
+/// Returns `None` if this user has no readable timer for the cluster of this inventory.
+pub(crate) fn timer_state(session: &Session, cluster: &ClusterName) -> Option<TimerState> {
+    let units = Units::from_arg(session, &UnitsArg { units: None }).ok()?;
+    let inventory = absolute_text(session.store.dir()).ok()?;
+    read_unit_files(&units, cluster).ok()?.filter(|written| units::uses_inventory(written, &inventory))?;
+    Some(if !units.keeps_running(&units::timer_name(cluster)) {
+        TimerState::Stopped
+    } else if units.ends_at_logout() {
+        TimerState::EndsAtLogout
+    } else {
+        TimerState::Running
+    })
+}
+
 async fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     cluster_id(session, "schedule", &cluster)?;

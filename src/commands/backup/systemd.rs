@@ -141,6 +141,12 @@ impl Units {
         disabled.and_then(|()| reload()).map_err(|error| error.now("the units are removed"))
     }
 
+    /// Returns whether a unit is active now, and enabled for the next boot.
+    pub(super) fn keeps_running(&self, name: &str) -> bool {
+        self.is_enabled
+            && ["is-enabled", "is-active"].into_iter().all(|query| self.systemctl(&[query, name]).is_ok())
+    }
+
     fn systemctl(&self, args: &[&str]) -> Result<(), CommandError> {
         let args: Vec<&str> = if self.is_of_system { Vec::new() } else { vec!["--user"] }
             .into_iter()
