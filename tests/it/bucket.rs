@@ -182,6 +182,9 @@ fn a_continuous_backup_in_a_bucket_restores_a_point_in_time() {
     stored_moment_in(list);
     follower.stop();
     assert!(loopback.exits(&format!("backup verify c0.changes {from}"), 0).contains("with 2 changes"));
+    for line in ["backup verify c0.changes", "restore -n c1 --at latest --dry-run"] {
+        assert!(loopback.exits(line, 0).contains("is in s3://backups/dkc"), "{line}");
+    }
     loopback.exits(&format!("restore -n c1 --at {at} {from} --yes"), 0);
     loopback.two.equal("c1", "default", &wanted);
     loopback.exits(&format!("backup delete c0.changes {from} --confirm c0.changes"), 0);
