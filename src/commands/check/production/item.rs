@@ -35,26 +35,27 @@ impl Item {
     pub fn unanswered(cluster: &ClusterName) -> Item {
         Item::fail("not checked, because there was no answer", format!("status -n {cluster}"))
     }
-
-    /// Asserts the grade and a part of the text or advice, and that dkc accepts each advised command.
-    #[cfg(test)]
-    #[track_caller]
-    pub fn assert(&self, grade: Grade, text: &str) {
-        let advice = self.advice.as_deref().unwrap_or_default();
-        assert!(self.grade == grade && (self.what.contains(text) || advice.contains(text)), "{self:?}");
-        assert_eq!(advice.is_empty(), grade == Grade::Ok, "{self:?}");
-        if !advice.is_empty() && !advice.starts_with("on ") {
-            for command in advice.rsplit(": ").next().unwrap().split(", then ") {
-                let parsed = crate::cli::parse_any_line(&shlex::split(command).unwrap());
-                assert_eq!(parsed.err().map(|error| error.to_string()), None, "{command}");
-            }
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Item {
+        /// Asserts the grade and a part of the text or advice, and that dkc accepts each advised command.
+        #[track_caller]
+        pub fn assert(&self, grade: Grade, text: &str) {
+            let advice = self.advice.as_deref().unwrap_or_default();
+            assert!(self.grade == grade && (self.what.contains(text) || advice.contains(text)), "{self:?}");
+            assert_eq!(advice.is_empty(), grade == Grade::Ok, "{self:?}");
+            if !advice.is_empty() && !advice.starts_with("on ") {
+                for command in advice.rsplit(": ").next().unwrap().split(", then ") {
+                    let parsed = crate::cli::parse_any_line(&shlex::split(command).unwrap());
+                    assert_eq!(parsed.err().map(|error| error.to_string()), None, "{command}");
+                }
+            }
+        }
+    }
 
     #[test]
     fn missing_evidence_fails() {
