@@ -87,7 +87,7 @@ fn backup_services_are_enabled_only_after_a_backup_in_their_environment(lab: &La
         let refused = || install("/mnt/backups").exits(1).says("Read-only file system").never_says(success);
         refused().says("is not installed").says("must be able to write to /mnt/backups");
         lab.sh("h1", &format!("ls /etc/systemd/system/{unit}.*[er]")).exits(2);
-        install(&format!("/root/{unit}")).ok().says(success);
+        install(&format!("/root/{unit}")).ok().says(success).never_says("waiting for another backup");
         lab.sh("h1", &format!("ls /root/{unit}/c1-*Z")).ok();
         refused().says("keeps its earlier settings");
         lab.sh("h1", &format!("systemctl cat {unit}")).says(&format!("--to /root/{unit}"));

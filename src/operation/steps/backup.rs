@@ -147,7 +147,11 @@ impl Servers<'_> {
             chunks: Vec::new(),
         };
         let progress = BackupProgress { cut, parts, done: Vec::new(), manifest };
-        unfinished.save(&progress)?;
+        if let Err(error) = unfinished.save(&progress) {
+            // `resume` cannot find this snapshot, so it would only block the next backup.
+            self.release_snapshot(cut).await;
+            return Err(error.into());
+        }
         Ok(progress)
     }
 
