@@ -1,6 +1,6 @@
 //! Proves that a service can make a backup, before the service is installed. A service lacks the operator's
 //! variables and SSH agent, so a backup from this shell would prove nothing. systemd therefore runs a
-//! temporary copy of the service, the *trial*, which makes one backup without retries or pruning.
+//! temporary copy of the service, the *trial*, which makes one backup and prunes nothing.
 //!
 //! *Invariant:* a trial touches no installed unit, so a failed change leaves the earlier service working.
 
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
 use dkc_platform::clock::now_ms;
+use dkc_platform::retry::Retry;
 use serde::Deserialize;
 
 use super::units;
@@ -22,6 +23,12 @@ use crate::session::Session;
 const SCRIPT: &str = include_str!("trial.sh");
 /// The last line of the log of a successful trial.
 const SUCCEEDED: &str = "succeeded";
+/// Servers refuse a second backup with this text, and have no code for it. The first backup may be the base
+/// of a continuous backup that was just installed.
+const BUSY: &str = "another backup of this cluster runs";
+const BUSY_PAUSE: Duration = Duration::from_secs(2);
+const BUSY_PAUSE_MAX: Duration = Duration::from_secs(300);
+const BUSY_LIMIT: Duration = Duration::from_secs(12 * 3_600);
 
 pub(crate) struct Trial<'a> {
     pub cluster: &'a ClusterName,
@@ -51,41 +58,54 @@ impl Trial<'_> {
             }
             return Ok(());
         }
-        let stem = self.service.trim_end_matches(".service");
-        let name = format!("{stem}.trial.service");
-        let log = session.store.dir().join(format!(".{stem}.trial.log"));
-        dkc_platform::durable_file::if_exists(fs::remove_file(&log))
-            .map_err(|error| file_error("remove", &log, &error))?;
-        let text = units::trial_service(self.text, &units.drop_ins(self.service), &self.command(&log)?);
         session.ui.say(&format!("making a backup in the environment of {}", self.service));
-        // A backup is named after its second, in which the previous command may have made one too.
-        tokio::time::sleep(Duration::from_millis(1000 - now_ms() % 1000)).await;
-        let outcome = units.run_once(&name, text, &session.interrupt).await;
-        let messages = fs::read_to_string(&log).unwrap_or_default();
-        let _ = fs::remove_file(&log);
-        let mut state = format!("{} is not installed", self.service);
-        if units.path(self.service).exists() {
-            state = format!("{} keeps its earlier settings", self.service);
-        }
-        if session.interrupt.is_requested() {
-            return Err(CommandError::new(&codes::INTERRUPTED, "interrupted").now(state));
-        }
-        if let Some(causes) = failure_causes(outcome, &messages) {
-            let message = format!("{} cannot back up {} to {}", self.service, self.cluster, self.place);
-            let advice = if messages.is_empty() {
-                format!("to write the units without starting them, add --units {}", units.directory.display())
-            } else {
-                self.advice(units)
-            };
-            let again = remedy::repeat("fix the cause, then run the command again");
-            let error = CommandError::new(&codes::SCHEDULE, message).causes(causes).now(state);
-            return Err(error.next(format!("{advice}\n{again}")));
+        let mut retry =
+            Retry::within(BUSY_LIMIT, BUSY_PAUSE).with_backoff(|pause| (pause * 2).min(BUSY_PAUSE_MAX));
+        while let Err(error) = self.attempt(session, units).await {
+            if !error.cause.iter().any(|cause| cause.contains(BUSY)) {
+                return Err(error);
+            }
+            session.ui.say(&format!("waiting for another backup of {} to end", self.cluster));
+            if !session.interrupt.until_ctrl_c(retry.pause()).await? {
+                return Err(error);
+            }
         }
         session.ui.say(&format!("the backup to {} has succeeded", self.place));
         if units.ends_at_logout() {
             session.ui.warn("backups stop when you log out; to prevent that, run: loginctl enable-linger");
         }
         Ok(())
+    }
+
+    async fn attempt(&self, session: &Session, units: &Units) -> Result<(), CommandError> {
+        let stem = self.service.trim_end_matches(".service");
+        let log = session.store.dir().join(format!(".{stem}.trial.log"));
+        dkc_platform::durable_file::if_exists(fs::remove_file(&log))
+            .map_err(|error| file_error("remove", &log, &error))?;
+        let text = units::trial_service(self.text, &units.drop_ins(self.service), &self.command(&log)?);
+        // A backup is named after its second, in which the previous command may have made one too.
+        tokio::time::sleep(Duration::from_millis(1000 - now_ms() % 1000)).await;
+        let outcome = units.run_once(&format!("{stem}.trial.service"), text, &session.interrupt).await;
+        let messages = fs::read_to_string(&log).unwrap_or_default();
+        let _ = fs::remove_file(&log);
+        let state = if units.path(self.service).exists() {
+            format!("{} keeps its earlier settings", self.service)
+        } else {
+            format!("{} is not installed", self.service)
+        };
+        if session.interrupt.is_requested() {
+            return Err(CommandError::new(&codes::INTERRUPTED, "interrupted").now(state));
+        }
+        let Some(causes) = failure_causes(outcome, &messages) else { return Ok(()) };
+        let message = format!("{} cannot back up {} to {}", self.service, self.cluster, self.place);
+        let advice = if messages.is_empty() {
+            format!("to write the units without starting them, add --units {}", units.directory.display())
+        } else {
+            self.advice(units)
+        };
+        let again = remedy::repeat("fix the cause, then run the command again");
+        let error = CommandError::new(&codes::SCHEDULE, message).causes(causes).now(state);
+        Err(error.next(format!("{advice}\n{again}")))
     }
 
     /// The messages go to a file, because not every user may read systemd's journal.
