@@ -28,7 +28,7 @@ use crate::new_hosts::NewHosts;
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
+use crate::syntax::{Context, Mark, Outline, Syntax};
 
 const REGISTER: &str = "register app";
 const MODIFY: &str = "modify app";
@@ -58,7 +58,7 @@ struct NamedApp {
 #[command(
     after_help = "EXAMPLES\n  register app shop --on 10.0.0.21 10.0.0.22 --tls\n  register app shop --on admin@app3\n  register app pages --on @web --spread --dry-run\n  register app api --on 10.0.0.21 --tls --listen 0.0.0.0:6390"
 )]
-#[command(add = Syntax::new().told_by("on tls one-slot spread").mark(Mark::TakesText).search("application url"))]
+#[command(add = syntax().told_by("on tls one-slot spread").search("application url"))]
 pub(crate) struct RegisterArgs {
     #[command(flatten)]
     named: NamedApp,
@@ -86,7 +86,7 @@ pub(crate) struct RegisterArgs {
 #[command(
     after_help = "EXAMPLES\n  modify app shop --password --keep-old-password\n  modify app shop --reset old-password\n  modify app shop --password"
 )]
-#[command(add = Syntax::new().told_by("password one-slot spread allow-silent").mark(Mark::TakesText))]
+#[command(add = syntax().told_by("password one-slot spread allow-silent"))]
 pub(crate) struct ModifyArgs {
     #[command(flatten)]
     named: NamedApp,
@@ -108,6 +108,22 @@ pub(crate) struct ModifyArgs {
 enum Field {
     /// Only the current password is accepted: a rotation is over
     OldPassword,
+}
+
+/// An application may have the name of a cluster, a group or a host, so its name is never read as a target.
+fn syntax() -> Syntax {
+    Syntax::new().mark(Mark::TakesText).prepare(with_cluster)
+}
+
+/// Reads `cluster c0` as `-n c0`.
+fn with_cluster(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    let names_cluster = |two: &[String]| two[0] == "cluster" && context.resolver().is_cluster(&two[1]);
+    if let Some(at) = outline.bare.windows(2).position(names_cluster) {
+        let name = outline.bare.remove(at + 1);
+        outline.bare.remove(at);
+        outline.set("name", name);
+    }
+    Ok(vec![outline])
 }
 
 fn listen_address(word: &str) -> Result<SocketAddr, &'static str> {
