@@ -43,16 +43,13 @@ fn one_command_connects_an_application_and_its_password_rotates_on_all_hosts() {
     loopback.exits("modify app shop --password --yes", 3);
 
     // A plan that fails has saved the password's digest, so it must still print the password.
-    let receipts = loopback.dir("receipts");
-    std::fs::rename(&receipts, loopback.dir("moved")).expect("moved");
-    std::fs::write(&receipts, "").expect("written");
+    std::os::unix::fs::symlink("missing", loopback.dir("c0-slave0")).expect("a link");
     let failed = loopback.run(&format!("{register} --yes -o json"));
     assert!(!failed.status.success());
     let failed: Value = serde_json::from_slice(&failed.stdout).expect("JSON");
     let old = field(&failed[0], "password");
     assert_eq!(field(&failed[0], "url"), format!("rediss://default:{old}@127.0.0.1:{port}"));
-    std::fs::remove_file(&receipts).expect("removed");
-    std::fs::rename(loopback.dir("moved"), &receipts).expect("moved");
+    std::fs::remove_file(loopback.dir("c0-slave0")).expect("removed");
     let first = connections(&register).remove(0);
     assert_eq!([field(&first, "namespace"), field(&first, "test")], ["{shop}", "tls_only"]);
     assert!(first["password"].is_null() && accepts(&first, old));
@@ -68,6 +65,8 @@ fn one_command_connects_an_application_and_its_password_rotates_on_all_hosts() {
     let new = field(&rotated[0], "password");
     assert_eq!([accepted(old), accepted(new)], [[true; 2]; 2]);
     connections("modify app shop --reset old-password");
+    std::fs::write(field(&first, "ca_file"), "damaged").expect("written");
+    assert!(loopback.exits("modify app shop", 1).contains("the connection test failed"));
     loopback.ok("tls rotate --ca --yes");
     assert_eq!([accepted(old), accepted(new)], [[false; 2], [true; 2]]);
 
