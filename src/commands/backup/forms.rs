@@ -19,6 +19,12 @@ pub(super) fn existing(mut outline: Outline, context: &Context) -> Result<Vec<Ou
     Ok(vec![outline])
 }
 
+/// Reads the path for `backup test`. That command takes a target too, so a name such as `c0/1` is no path.
+pub(super) fn to_test(outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    let has_target = outline.bare.iter().any(|word| context.resolver().is_name(word));
+    if has_target { Ok(vec![outline]) } else { existing(outline, context) }
+}
+
 /// Reads the path for `restore`, whose first name is the cluster's.
 pub(crate) fn to_restore(outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     let mut outline = outline.without_noun("backup", context);

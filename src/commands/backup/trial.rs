@@ -53,7 +53,7 @@ pub(crate) struct TestArgs {
 fn syntax() -> Syntax {
     Syntax::new()
         .main("from", Shape::Path)
-        .prepare(forms::existing)
+        .prepare(forms::to_test)
         .mark(Mark::ClusterBeforeText)
         .search("drill rehearse")
 }
