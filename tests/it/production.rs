@@ -85,4 +85,5 @@ fn the_checklist_follows_the_evidence_and_its_advice_works() {
         now("alerts").is_empty().then_some(now)
     });
     assert_eq!(last("backups"), before("backups"), "a remembered place proves no backup");
+    assert!(loopback.exits("check --production -o json", 1).contains("finds no backup there"));
 }

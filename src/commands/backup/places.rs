@@ -11,7 +11,7 @@ use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
 
 /// Describes a place that looks empty. A directory may be on another machine, or may not be mounted.
-pub(super) const NOTHING_FOUND: &str = "this machine finds no backup there";
+pub(crate) const NOTHING_FOUND: &str = "this machine finds no backup there";
 
 /// A cluster that has backups in a place.
 pub(crate) struct PlaceUser {

@@ -71,11 +71,15 @@ impl Evidence {
         };
         let remembered =
             backup::places::remembered(session, Some(name))?.into_iter().map(|place| place.location);
-        for location in remembered.chain([backup::location(session, None)?]) {
+        let default = backup::location(session, None)?;
+        for location in remembered.chain([default.clone()]) {
             let (place, distance) = (location.to_string(), distance(inventory, name, &location));
             let entries = archive::list(&location).unwrap_or_else(|error| vec![(String::new(), Err(error))]);
             let failure = entries.iter().find_map(|(_, read)| read.as_ref().err());
             evidence.unread.extend(failure.map(|error| (place.clone(), error.to_string())));
+            if entries.is_empty() && place != default.to_string() {
+                evidence.unread.push((place.clone(), backup::places::NOTHING_FOUND.into()));
+            }
             for (backup_name, read) in entries {
                 if let Ok(manifest) = read
                     && manifest.cluster_id == inventory.clusters[name].id
@@ -178,6 +182,10 @@ impl Evidence {
         let Some(test) = test else { return Item::fail("no test is recorded here", advice) };
         let (tested, ago) = (&test.backup, age(test.tested_at_ms, now_ms));
         if let Some(reason) = &test.failure {
+            let advice = match best.filter(|best| best.name == *tested) {
+                Some(failed) => format!("backup create -n {} --to {}", test.cluster, word(&failed.place)),
+                None => advice,
+            };
             Item::fail(format!("{tested} failed {ago} ago: {reason}"), advice)
         } else if now_ms.saturating_sub(test.taken_at_ms) > TESTED_AGE_MAX_MS {
             Item::fail(format!("the last tested backup is {} old", age(test.taken_at_ms, now_ms)), advice)
@@ -302,6 +310,7 @@ mod tests {
         for (test, grade, text) in [
             (passed(), Grade::Ok, "passed"),
             (BackupTest { failure: Some("damaged".into()), ..passed() }, Grade::Fail, "damaged"),
+            (BackupTest { failure: Some("damaged".into()), ..passed() }, Grade::Fail, "backup create"),
             (BackupTest { taken_at_ms: 0, ..passed() }, Grade::Fail, "--identity"),
             (BackupTest { place: "/other".into(), ..passed() }, Grade::Warn, "another place"),
         ] {
