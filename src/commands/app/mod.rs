@@ -156,6 +156,7 @@ impl NamedApp {
 pub(crate) async fn register(session: &mut Session, args: RegisterArgs) -> Result<(), CommandError> {
     let app = args.named.resolve(session, REGISTER).await?;
     let (inventory, password) = (session.inventory()?, NewPassword::generate_if(args.tls)?);
+    warn_of_namesake(session, &inventory, &args.named.app, &app);
     let wanted = args.new_hosts.applied_to_all(destinations(&inventory, &args.hosts)?);
     if wanted.is_empty() || wanted.iter().any(|host| host.node_port.is_some()) {
         return Err(CommandError::usage("--on needs hosts without ports")
@@ -211,6 +212,17 @@ pub(crate) async fn modify(session: &mut Session, args: ModifyArgs) -> Result<()
     let allow_silent = args.allow_silent;
     let rollout = Rollout { verb: MODIFY, app, slaves, program: None, allow_silent, password, undo: None };
     rollout.run(session, edited, &observed).await
+}
+
+/// Warns if `app` is new, and the same name is in use with the other layout.
+fn warn_of_namesake(session: &Session, inventory: &Inventory, name: &Namespace, app: &App) {
+    for namespace in one_slot(name.clone()).into_iter().chain([name.clone()]) {
+        let other = App { cluster: app.cluster.clone(), namespace };
+        if app.pairs(inventory).is_empty() && !other.pairs(inventory).is_empty() {
+            let (new, old) = (&app.namespace, &other.namespace);
+            session.ui.warn(&format!("{new} is a second application, without the keys or password of {old}"));
+        }
+    }
 }
 
 fn slaves_of(inventory: &Inventory, app: &App) -> Vec<NodeName> {
