@@ -150,11 +150,14 @@ fn disk_problem(
     }
     health.disk_sync_us.filter(|duration_us| *duration_us >= SYNC_SLOW_US)?;
     let others = servers.iter().filter(|other| other.node != server.node);
-    let median_us = median(others.filter_map(|other| other.health.as_ref()?.disk_sync_us).collect())?;
+    let others_us = Vec::from_iter(others.filter_map(|other| other.health.as_ref()?.disk_sync_us));
+    let median_us = median(others_us.clone())?;
     let is_slow = |duration_us: &u64| *duration_us >= median_us.saturating_mul(SYNC_SLOW_FACTOR);
     let duration_us = health.disk_sync_us.filter(is_slow)?;
+    let has_slow_peer = others_us.iter().any(|other_us| *other_us >= SYNC_SLOW_US && is_slow(other_us));
+    let baseline = if has_slow_peer { "a faster server" } else { "others" };
     let message =
-        format!("a disk sync takes {} (others {})", format_as_ms(duration_us), format_as_ms(median_us));
+        format!("a disk sync takes {} ({baseline} {})", format_as_ms(duration_us), format_as_ms(median_us));
     Some(server.problem(Severity::Slow, message).advise(advice))
 }
 
@@ -329,6 +332,13 @@ mod tests {
         check(
             |servers| health(servers, 2).disk_sync_us = Some(500_000),
             &["No.1: a disk sync takes 500 ms (others 1 ms)"],
+        );
+        check(
+            |servers| (2..=3).for_each(|node| health(servers, node).disk_sync_us = Some(500_000)),
+            &[
+                "No.1: a disk sync takes 500 ms (a faster server 1 ms)",
+                "No.2: a disk sync takes 500 ms (a faster server 1 ms)",
+            ],
         );
         check(|servers| health(servers, 2).disk_sync_us = Some(90_000), &[]);
         check(|servers| (1..=3).for_each(|node| health(servers, node).disk_sync_us = Some(500_000)), &[]);
