@@ -33,6 +33,7 @@ fn backups_are_found_and_stay_encrypted_on_a_new_admin_host() {
     assert!(!fetched.exists());
     second.dkc(&fetch).ok().says(&format!("c0 has backups in {a}"));
     second.dkc("backup verify one").ok().says("one: whole");
+    assert!(second.exits("backup verify none", 3).contains(&format!("none was not found in {a}")));
     assert!(create(&second, "two", &b).contains(&format!("one of these keys: {recipient}")));
     let other = first_row(&second, &format!("backup key {key}2"))["recipient"].as_str().unwrap().to_owned();
     fs::write(&fetched, &other).unwrap();

@@ -3,6 +3,8 @@
 //! *Invariant:* a name in the default directory means that backup, as in earlier releases. No other place is
 //! then contacted.
 
+use dkc_base::text::join;
+
 use super::latest::{self, LATEST, Whose, real_name};
 use super::location;
 use super::places::{RememberedPlace, only_place_with, remembered};
@@ -27,7 +29,12 @@ pub(crate) fn find(
     if name == LATEST {
         return latest::newest(session, None, &places, whose);
     }
-    Ok((name.to_owned(), only_place_with(session, &places, name, |place| has_backup(place, name))?))
+    let found = only_place_with(session, &places, name, |place| has_backup(place, name))?;
+    if found.is_none() && !places.is_empty() {
+        let searched = join(places.iter().map(|place| place.location.to_string()), ", ");
+        session.ui.say(&format!("{name} was not found in {searched}"));
+    }
+    Ok((name.to_owned(), found))
 }
 
 fn has_backup(place: &RememberedPlace, name: &str) -> Result<bool, CommandError> {
