@@ -22,6 +22,7 @@ const EXEMPT: &[&str] = &[
     "runtime/src/host_size.rs",
     "runtime/src/join/key.rs",
     "runtime/src/start.rs",
+    "src/commands/backup/schedule/trial.rs",
     "src/commands/backup/systemd.rs",
     "src/commands/bench/own_slave.rs",
     "src/commands/join.rs",
@@ -35,6 +36,7 @@ const EXEMPT: &[&str] = &[
     "src/store/audit.rs",
     "src/store/claims.rs",
     "src/world/builds.rs",
+    "src/world/connection_test.rs",
     "src/world/master.rs",
     // Binary data.
     "runtime/archive/src/import/input.rs",
