@@ -49,7 +49,7 @@ use crate::world::names;
 /// while the cluster keeps serving.
 ///
 /// With --production, also goes through the checklist for production, for whole clusters and their slaves.
-/// What dkc cannot know, such as the rules of a firewall, is a warning. Only failures change the exit status.
+/// Items that dkc cannot verify, such as firewall rules, get a warning. Only failures change the exit status.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  check\n  check host 10.0.0.10 @rack1\n  check cluster -n c0\n  check cluster -n c0 --data\n  check --production\n  check --fix --dry-run\n  check host 10.0.0.10 --fix"

@@ -46,7 +46,7 @@ fn backups_are_found_and_stay_encrypted_on_a_new_admin_host() {
     first.terminal(&["backup", "list"]).expect("two").expect("one").ends();
     assert_eq!(first.ok("backup list -o json").trim(), "[]");
 
-    // An older backup never stands in for a backup that cannot be reached.
+    // If the newest backup is unreachable, `latest` fails instead of choosing an older backup.
     fs::rename(&b, &away).unwrap();
     assert!(first.exits("backup verify latest", 3).contains("may have the newest"));
     first.ok("backup verify one");
