@@ -19,6 +19,7 @@ use dkc_platform::retry::Retry;
 
 use super::catch_up_wait::CatchUpWait;
 use super::host::{StepError, pause};
+use super::leave::{ENDPOINTS_MAX, found_no_leader};
 use super::servers::{CHANGE_ANSWER_TIMEOUT, Servers};
 use crate::interrupt::Interrupt;
 
@@ -123,9 +124,14 @@ impl Servers<'_> {
     pub(super) async fn change(&self, request: &ControlRequest) -> Result<(), StepError> {
         let mut retry = Retry::within(CHANGE_TIMEOUT, ENDPOINT_PAUSE);
         let mut last = "none of its servers is reachable".to_owned();
+        let mut tries_left = self.endpoints.len().min(ENDPOINTS_MAX);
         loop {
             for endpoint in self.endpoints {
                 match self.request(endpoint, request, CHANGE_ANSWER_TIMEOUT).await {
+                    Ok(reply) if tries_left > 1 && found_no_leader(&reply) => {
+                        tries_left -= 1;
+                        last = format!("{} reaches no leader of the meta group", endpoint.host);
+                    }
                     // A leave to stop servers holds the ring's lock only briefly.
                     Ok(ControlReply::Error { message, .. }) if names_leave(&message) => {
                         self.end_abandoned_leave().await;

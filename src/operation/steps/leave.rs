@@ -11,11 +11,18 @@ use super::servers::{ANSWER_TIMEOUT, CHANGE_ANSWER_TIMEOUT, Servers};
 use crate::store::holder;
 use crate::world::Script;
 
-/// The most servers that one request is sent to.
-const ENDPOINTS_MAX: usize = 3;
+/// The most servers that are tried in turn to reach the meta group's leader.
+pub(super) const ENDPOINTS_MAX: usize = 3;
 /// Two plans that have seen each other's notices wait for a random part of this time.
 const BACK_OFF_MAX_MS: u64 = 1000;
 const NOTICE: &str = include_str!("scripts/stop_notice.sh");
+
+/// Returns whether a server could not pass a change to the meta group's leader. Another server may succeed.
+pub(super) fn found_no_leader(reply: &ControlReply) -> bool {
+    let ControlReply::Error { message, is_unreachable, .. } = reply else { return false };
+    // Servers before 0.4.0 say so only in the message.
+    *is_unreachable || message.starts_with("the meta group has had no leader for ")
+}
 
 /// The answer to a request that begins or ends a leave.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,11 +31,21 @@ pub(super) enum LeaveAnswer {
     Denied(String),
     /// The leave is incomplete, but most hosts have the notice. Another plan would find it and back off.
     Noticed,
-    /// No server has answered in time, so the request may still take effect.
+    /// The meta group has not answered in time. The request may still take effect.
     Unknown,
 }
 
 impl LeaveAnswer {
+    /// Returns the meta group's decision, if a server's reply contains one.
+    fn decided_in(reply: ControlReply) -> Option<LeaveAnswer> {
+        match reply {
+            _ if found_no_leader(&reply) => None,
+            ControlReply::Error { is_outcome_unknown: true, .. } => None,
+            ControlReply::Error { message, .. } => Some(LeaveAnswer::Denied(message)),
+            _ => Some(LeaveAnswer::Granted),
+        }
+    }
+
     /// Judges a request that met no other plan. `is_locked` is `None` if the leave takes no lock.
     fn unopposed(is_locked: Option<bool>, notices: usize, hosts: usize) -> LeaveAnswer {
         if is_locked.unwrap_or(notices == hosts) {
@@ -115,12 +132,9 @@ impl Servers<'_> {
 
     async fn propose(&self, request: &ControlRequest, limit: Duration) -> LeaveAnswer {
         for endpoint in self.endpoints.iter().take(ENDPOINTS_MAX) {
-            match self.request(endpoint, request, limit).await {
-                Ok(ControlReply::Error { message, is_outcome_unknown: false, .. }) => {
-                    return LeaveAnswer::Denied(message);
-                }
-                Ok(ControlReply::Error { .. }) | Err(_) => {}
-                Ok(_) => return LeaveAnswer::Granted,
+            let reply = self.request(endpoint, request, limit).await.ok();
+            if let Some(answer) = reply.and_then(LeaveAnswer::decided_in) {
+                return answer;
             }
         }
         LeaveAnswer::Unknown
@@ -132,6 +146,19 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
+
+    #[test]
+    fn a_server_that_finds_no_meta_leader_does_not_deny_the_leave() {
+        let released =
+            "the meta group has had no leader for 10 s, so nothing was changed; are most of its voters up?";
+        let flagged =
+            ControlReply::Error { message: "no".into(), is_outcome_unknown: false, is_unreachable: true };
+        for reply in [ControlReply::refusal(released), flagged, ControlReply::unknown("late")] {
+            assert_eq!(LeaveAnswer::decided_in(reply), None);
+        }
+        let decided = [ControlReply::Ok, ControlReply::refusal("held")].map(LeaveAnswer::decided_in);
+        assert_eq!(decided, [Some(LeaveAnswer::Granted), Some(LeaveAnswer::Denied("held".into()))]);
+    }
 
     #[test]
     fn a_leave_without_the_lock_needs_notices_on_most_hosts() {

@@ -121,10 +121,15 @@ impl MetaGroup {
             // This cannot happen here, because only the node port redeems join tokens.
             Ok(MetaReply::Enrolled { .. }) => ControlReply::refusal("a slave was enrolled"),
             Ok(MetaReply::Refused(reason)) => ControlReply::refusal(reason.to_string()),
-            Err(ProposeError::NotLeader(_)) => ControlReply::refusal(format!(
-                "the meta group has had no leader for {} s, so nothing was changed; are most of its voters up?",
-                CHANGE_TIMEOUT.as_secs()
-            )),
+            Err(ProposeError::NotLeader(_)) => ControlReply::Error {
+                message: format!(
+                    "the meta group has had no leader for {} s, so nothing was changed; are most of its \
+                     voters up?",
+                    CHANGE_TIMEOUT.as_secs()
+                ),
+                is_outcome_unknown: false,
+                is_unreachable: true,
+            },
             Err(ProposeError::Unknown) => {
                 ControlReply::unknown("unknown whether the change was applied; see `ring allstatus`")
             }
