@@ -1,15 +1,17 @@
 //! Tests a slave that is cut off from one server while the servers can reach each other. Another server
-//! relays its requests exactly once, and the slave reports that.
+//! relays its requests exactly once, and the slave reports that. Also tests a server to which nobody can
+//! connect.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 
-use dkc_base::ids::NodeAddress;
+use dkc_base::ids::{NodeAddress, NodeId};
 use dkc_cluster::control::{RoleStatus, ServerLink};
 
-use super::lab::{Lab, Server, wait_for};
+use super::lab::{Lab, Server, preferred_leaders_lead, set_at, wait_for};
 use super::shared::free_port;
 use super::slave::Application;
 
@@ -21,14 +23,25 @@ const KEYS: u32 = 24;
 
 /// A proxy that is the only route to a server. It can cut the connections of slaves silently, so that no data
 /// arrives in either direction.
-#[derive(Clone)]
-struct Proxy(Arc<(Mutex<bool>, Condvar)>);
+#[derive(Clone, Default)]
+struct Proxy {
+    partition: Arc<(Mutex<bool>, Condvar)>,
+    /// Ends every connection as soon as it carries data.
+    is_closed: Arc<AtomicBool>,
+}
 
 impl Proxy {
+    /// Moves a server that has not started to another port, and takes over its registered address.
+    fn in_front_of(server: &Server) -> Proxy {
+        let port = free_port();
+        server.listen_at(&format!("127.0.0.1:{port}").parse().expect("an address"));
+        Proxy::open(&server.entry.address, port)
+    }
+
     /// Accepts connections at `from` and forwards them to `to`.
     fn open(from: &NodeAddress, to: u16) -> Proxy {
         let listener = TcpListener::bind((from.host.as_str(), from.port)).expect("a free port");
-        let proxy = Proxy(Arc::default());
+        let proxy = Proxy::default();
         let opened = proxy.clone();
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -40,14 +53,14 @@ impl Proxy {
     }
 
     fn set_partitioned(&self, is_partitioned: bool) {
-        *self.0.0.lock().expect("no panic inside") = is_partitioned;
-        self.0.1.notify_all();
+        *self.partition.0.lock().expect("no panic inside") = is_partitioned;
+        self.partition.1.notify_all();
     }
 
     fn pass(&self, is_slave: bool) {
-        let mut is_partitioned = self.0.0.lock().expect("no panic inside");
+        let mut is_partitioned = self.partition.0.lock().expect("no panic inside");
         while *is_partitioned && is_slave {
-            is_partitioned = self.0.1.wait(is_partitioned).expect("no panic inside");
+            is_partitioned = self.partition.1.wait(is_partitioned).expect("no panic inside");
         }
     }
 
@@ -67,10 +80,11 @@ impl Proxy {
     }
 
     fn copy(&self, mut from: TcpStream, mut to: TcpStream, is_slave: bool) {
+        let _ = to.set_nodelay(true);
         let mut bytes = vec![0; 64 * 1024];
         while let Ok(count @ 1..) = from.read(&mut bytes) {
             self.pass(is_slave);
-            if to.write_all(&bytes[..count]).is_err() {
+            if self.is_closed.load(Ordering::Relaxed) || to.write_all(&bytes[..count]).is_err() {
                 break;
             }
         }
@@ -104,9 +118,7 @@ fn round(application: &mut Application, count: u32) {
 #[test]
 fn a_slave_cut_off_from_one_server_is_served_through_another() {
     let mut lab = Lab::new(3, 6, |_| {});
-    let port = free_port();
-    lab.servers[0].listen_at(&format!("127.0.0.1:{port}").parse().expect("an address"));
-    let proxy = Proxy::open(&lab.servers[0].entry.address, port);
+    let proxy = Proxy::in_front_of(&lab.servers[0]);
     lab.start_all();
     lab.found();
     lab.wait_for_leaders();
@@ -140,4 +152,29 @@ fn a_slave_cut_off_from_one_server_is_served_through_another() {
     let healed = link(&slave).relayed;
     round(&mut application, 4);
     assert_eq!(link(&slave).relayed, healed, "passed on without need");
+}
+
+#[test]
+fn a_server_to_which_nobody_can_connect_gives_up_its_leaderships() {
+    let mut lab = Lab::new(3, 3, |_| {});
+    let proxies: Vec<Proxy> = lab.servers.iter().map(Proxy::in_front_of).collect();
+    lab.start_all();
+    lab.found();
+    let mut blocked = None;
+    wait_for("every server leads a tablet, and one the meta group", || {
+        blocked = lab.servers[0].status().meta_leader;
+        blocked.is_some() && preferred_leaders_lead(&lab.servers[0])
+    });
+    let at = lab.servers.iter().position(|server| Some(server.entry.node_id) == blocked).expect("a member");
+    proxies[at].is_closed.store(true, Ordering::Relaxed);
+
+    let other = &lab.servers[(at + 1) % 3];
+    let is_reachable = |leader: Option<NodeId>| leader.is_some() && leader != blocked;
+    wait_for("the other servers lead all groups", || {
+        let status = other.status();
+        is_reachable(status.meta_leader) && status.tablets.iter().all(|tablet| is_reachable(tablet.leader))
+    });
+    for key in 0..KEYS {
+        wait_for("a write succeeds", || set_at(&other.socket(), &format!("key{key}"), "value"));
+    }
 }

@@ -110,6 +110,7 @@ pub struct NodePort {
 pub async fn serve(port: Arc<NodePort>, connection: Connection) {
     let sender = connection.sender.clone();
     let server = (connection.alpn == Alpn::Peer).then_some(connection.peer.identity.node);
+    let _counted = server.map(|_| port.liveness.count_incoming());
     serve_connection(port.clone(), connection).await;
     if let Some(node) = server.and_then(|server| port.ring.member(server)) {
         for group in port.replicas.all().into_iter().filter(|group| group.leader() == Some(node)) {

@@ -23,7 +23,7 @@ impl Server {
         {
             return answer;
         }
-        if let Some(answer) = self.coordinator().pauses.answer(body) {
+        if let Some(answer) = self.coordinator().pauses.answer(body).or_else(|| self.liveness.answer(body)) {
             return answer;
         }
         if let Some(answer) = self.snapshots.answer(body).await {

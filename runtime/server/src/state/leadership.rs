@@ -5,7 +5,11 @@
 //! A stopping server announces that it declines leadership, and waits for other servers to take over. They
 //! forget the announcement as soon as that server reconnects. If they kept it, the last server of a rolling
 //! restart would find that all others still decline, and would have no successor.
+//!
+//! Raft needs only a leader's outgoing connections. A server behind a firewall or on a wrong port can
+//! therefore lead although no request reaches it. Such a server transfers its leadership too.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -36,6 +40,9 @@ const LAG_MAX_ENTRIES: u64 = 16;
 /// After an attempt to transfer a tablet's leadership, the next attempt comes this many rounds later at the
 /// earliest.
 const POLLS_TO_SKIP: u32 = 10;
+/// A server looks for successors whenever no other server has been connected to it for this many rounds.
+/// After a restart, the others connect within one round.
+const UNREACHED_POLLS: u32 = 6;
 /// The longest wait for all leadership transfers before a stop. After it, the server stops anyway. With
 /// healthy peers, each transfer takes a few milliseconds.
 const TRANSFER_ALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -111,11 +118,19 @@ impl Leadership {
 
     /// Keeps transferring leadership to the preferred leaders. Never returns.
     pub async fn keep_balanced(self: Arc<Self>) {
-        let mut skip = std::collections::BTreeMap::new();
+        let mut skip = BTreeMap::new();
+        let mut unreached_polls = 0;
         loop {
             worker::tick(POLL_INTERVAL).await;
             if !self.is_willing() {
                 continue;
+            }
+            // The simulation has no fault that blocks only incoming connections.
+            let is_reached = cfg!(feature = "simulation") || self.liveness.has_incoming();
+            unreached_polls = if is_reached { 0 } else { unreached_polls + 1 };
+            if unreached_polls == UNREACHED_POLLS {
+                unreached_polls = 0;
+                self.transfer_while_unreached().await;
             }
             skip.retain(|_, polls_left: &mut u32| {
                 *polls_left -= 1;
@@ -130,6 +145,28 @@ impl Leadership {
                     transfers_left -= 1;
                 }
             }
+        }
+    }
+
+    /// Transfers each group that has a quorum without this server. In any other group the successor would
+    /// lose its election, because it cannot ask for this server's vote.
+    async fn transfer_while_unreached(&self) {
+        let led: Vec<Arc<Group>> =
+            self.replicas.all().into_iter().filter(|group| group.is_leader()).collect();
+        let mut peers: BTreeSet<NodeId> = led.iter().flat_map(|group| self.successors(group)).collect();
+        peers.retain(|node| self.liveness.up_for(*node) >= Some(CONNECTION_AGE_MIN));
+        let questions: Vec<_> = peers.iter().map(|node| self.liveness.ask_connected(*node)).collect();
+        let replies = join_all(questions).await;
+        if self.liveness.has_incoming() {
+            return;
+        }
+        let connected: BTreeMap<NodeId, BTreeSet<NodeId>> =
+            peers.into_iter().zip(replies).filter_map(|(node, reply)| Some((node, reply?))).collect();
+        for (index, group) in led.into_iter().enumerate() {
+            let able = electable(&self.successors(&group), &connected, group.voters().len());
+            let Some(to) = index.checked_rem(able.len()).map(|at| able[at]) else { continue };
+            tracing::warn!(group = %group.id, %to, "transferring leadership: no server can connect to this one");
+            group.transfer_leader(to).await;
         }
     }
 
@@ -280,9 +317,32 @@ impl Leadership {
     }
 }
 
+/// Returns the successors that are connected to enough other successors for a majority of the voters.
+fn electable(
+    successors: &[NodeId],
+    connected: &BTreeMap<NodeId, BTreeSet<NodeId>>,
+    voters: usize,
+) -> Vec<NodeId> {
+    let can_win = |node: &NodeId| {
+        let Some(reached) = connected.get(node) else { return false };
+        successors.iter().filter(|voter| *voter == node || reached.contains(*voter)).count() > voters / 2
+    };
+    successors.iter().copied().filter(can_win).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_successor_of_an_unreached_leader_needs_a_quorum_of_its_own() {
+        let (one, other) = (NodeId(1), NodeId(2));
+        let connected = BTreeMap::from([(one, BTreeSet::from([other])), (other, BTreeSet::new())]);
+        assert_eq!(electable(&[one, other], &connected, 3), [one]);
+        assert!(electable(&[one, other], &connected, 4).is_empty());
+        assert!(electable(&[one], &connected, 3).is_empty(), "the third voter is down or full");
+        assert!(electable(&[one, other], &BTreeMap::new(), 3).is_empty(), "older releases do not answer");
+    }
 
     #[test]
     fn the_timer_of_an_earlier_prepared_stop_does_not_end_a_later_one() {

@@ -6,7 +6,7 @@
 //! leadership. For the shorter `DECLINING_MAX` it is also *declining*, and the status counts it as accepting
 //! no writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +27,10 @@ const STOPPING: &[u8] = b"\x01stopping";
 const DISK_FULL: &[u8] = b"\x01full";
 /// The prefix of the announcement that a server's disk has room again.
 const DISK_HAS_ROOM: &[u8] = b"\x01roomy";
+/// The request for the servers to which the receiver is connected. The reply repeats these bytes and appends
+/// their node ids (u64). A release before 0.4.0 replies with other bytes.
+const CONNECTED: &[u8] = b"\x01connected";
+const CONNECTED_TIMEOUT: Duration = Duration::from_secs(1);
 /// After a peer has declined leadership, this server transfers none to it for this long. A new connection
 /// from the peer ends the time early, because it usually means that the peer has restarted.
 const DRAINING_MAX: Duration = Duration::from_secs(30);
@@ -64,12 +68,23 @@ pub struct Liveness {
     /// The time at which each peer last announced a full disk.
     full: Mutex<BTreeMap<NodeId, Instant>>,
     gossip: Mutex<GossipReply>,
+    /// Each connection that another server has opened to this one holds a clone.
+    incoming: Arc<()>,
 }
 
 impl Liveness {
     pub fn new(node: NodeId, transport: Arc<Transport>) -> Liveness {
         let (draining, seen, full, gossip) = Default::default();
-        Liveness { node, transport, draining, seen, since: Instant::now(), full, gossip }
+        Liveness {
+            node,
+            transport,
+            draining,
+            seen,
+            since: Instant::now(),
+            full,
+            gossip,
+            incoming: Arc::default(),
+        }
     }
 
     /// Returns whether `node` is up. This server itself always is.
@@ -168,6 +183,36 @@ impl Liveness {
         self.draining.lock().remove(&node);
         let Some(link) = self.transport.link(node).filter(|_| self.is_watched(node)) else { return false };
         link.client_now().await.is_ok()
+    }
+
+    /// Counts a connection from another server until the result is dropped.
+    pub(crate) fn count_incoming(&self) -> Arc<()> {
+        self.incoming.clone()
+    }
+
+    /// Returns whether any other server has a connection to this one.
+    pub(crate) fn has_incoming(&self) -> bool {
+        Arc::strong_count(&self.incoming) > 1
+    }
+
+    /// Asks `node` to which servers it is connected.
+    pub(crate) async fn ask_connected(&self, node: NodeId) -> Option<BTreeSet<NodeId>> {
+        let request = Bytes::from_static(CONNECTED);
+        let reply = self.transport.ask_control(node, request, CONNECTED_TIMEOUT).await.ok()?;
+        let (ids, _) = reply.strip_prefix(CONNECTED)?.as_chunks::<8>();
+        Some(ids.iter().map(|id| NodeId(u64::from_be_bytes(*id))).collect())
+    }
+
+    /// Answers another server's `ask_connected`. Returns `None` for other messages.
+    pub(crate) fn answer(&self, body: &[u8]) -> Option<Bytes> {
+        if body != CONNECTED {
+            return None;
+        }
+        let (peer_set, mut reply) = (self.transport.peer_set(), CONNECTED.to_vec());
+        for node in peer_set.watched.iter().filter(|node| self.is_up(**node)) {
+            reply.extend_from_slice(&node.0.to_be_bytes());
+        }
+        Some(reply.into())
     }
 
     /// Returns the age of the connection to `node`.
