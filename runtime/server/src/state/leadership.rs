@@ -165,7 +165,7 @@ impl Leadership {
         for (index, group) in led.into_iter().enumerate() {
             let able = electable(&self.successors(&group), &connected, group.voters().len());
             let Some(to) = index.checked_rem(able.len()).map(|at| able[at]) else { continue };
-            tracing::warn!(group = %group.id, %to, "transferring leadership: no server can connect to this one");
+            tracing::warn!(group = %group.id, %to, "transferring leadership: no peer can connect");
             group.transfer_leader(to).await;
         }
     }
