@@ -64,6 +64,16 @@ fn check_backup_test(loopback: &Loopback, at: &Path, key: &str) {
     assert!(rows[0]["namespaces"] == 2 && rows[0]["keys"].as_u64().unwrap() > 20_000, "{rows}");
     assert!(recorded().is_some_and(|last| last["backup"] == "six" && last["failure"].is_null()));
 
+    let mut killed = loopback.stage.program();
+    killed.args(["backup", "test", "c0", "--identity", key, "-o", "jsonl"]).env("TMPDIR", scratch.path());
+    let mut shell = killed.stdout(Stdio::piped()).spawn().unwrap();
+    let mut events = BufReader::new(shell.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let has_server = events.any(|event| event.contains("records stored"));
+    shell.kill().unwrap();
+    shell.wait().unwrap();
+    assert!(has_server);
+    wait_for("the removal of the scratch store", LIMIT, || is_clean().then_some(()));
+
     fs::rename(at.join("five"), at.join(".lost")).unwrap();
     assert_eq!(test.output().unwrap().status.code(), Some(4));
     assert!(recorded().unwrap()["failure"].as_str().unwrap().contains("it is missing"));

@@ -5,6 +5,7 @@ mod directory;
 mod outside;
 mod redis_pair;
 mod scratch;
+mod watcher;
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;

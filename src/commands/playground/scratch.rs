@@ -3,7 +3,7 @@
 //! *Invariant:* the store has its own inventory and authority, so it cannot reach any other cluster.
 //!
 //! *Invariant:* dropping a [`ScratchStore`] stops its server and removes its files. If the process is killed,
-//! [`ScratchStore::remove_abandoned`] does that later.
+//! its [`Watcher`] does that. After a crash of the machine, [`ScratchStore::remove_abandoned`] does.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
@@ -13,6 +13,7 @@ use dkc_inventory::plan::Endpoint;
 use nix::sys::statvfs::statvfs;
 
 use super::directory::PlaygroundDir;
+use super::watcher::Watcher;
 use super::{START_ATTEMPTS_MAX, build_inventory, cluster_name, is_port_conflict, start_servers};
 use crate::arguments::Settings;
 use crate::error::{CommandError, codes, remedy};
@@ -32,6 +33,8 @@ pub(crate) struct ScratchStore {
     /// A session of the store's inventory. It prints nothing.
     pub session: Session,
     directory: PlaygroundDir,
+    /// This field is dropped last, so that it also covers the removal of the directory.
+    _watcher: Watcher,
 }
 
 /// `/tmp` is not the default, because many systems keep it in memory.
@@ -70,7 +73,7 @@ impl ScratchStore {
         Ok(text)
     }
 
-    /// Removes the stores whose shells were killed.
+    /// Removes the stores whose shells and watchers were killed.
     pub fn remove_abandoned(ui: &Ui) -> Result<(), CommandError> {
         let all = PlaygroundDir::all_in(&parent_directory()).map_err(scratch_error)?;
         // A directory is locked before it gets its inventory.
@@ -93,7 +96,8 @@ impl ScratchStore {
             let ui = Ui::remote(interrupt.clone(), Remote::new(false));
             let settings = Settings { yes: true, timeout: outer.settings.timeout, ..Settings::default() };
             let session = Session::new(store, ui, settings, interrupt, false, outer.command_loop);
-            let mut scratch = ScratchStore { session, directory };
+            let watcher = Watcher::start(directory.dir()).map_err(scratch_error)?;
+            let mut scratch = ScratchStore { session, directory, _watcher: watcher };
             let Err(error) = Box::pin(scratch.start_server()).await else { return Ok(scratch) };
             scratch.remove().await?;
             if attempt == START_ATTEMPTS_MAX || !is_port_conflict(&error) {
