@@ -309,13 +309,14 @@ async fn execute(
         report = execution.run(journal, done) => report,
         report = releasing => report,
     };
+    let mut warnings = Vec::from_iter(report.warnings.iter().cloned());
     if report.is_complete(plan) {
-        let mut warnings = Vec::from_iter(execution.remove_temporary_key());
+        warnings.extend(execution.remove_temporary_key());
         warnings.extend(execution.salvage_warnings());
         warnings.extend(execution.finish_revocations().await);
-        // The progress bars must end before anything else is printed.
-        drop(progress);
-        warnings.iter().for_each(|warning| session.ui.warn(warning));
     }
+    // The progress bars must end before anything else is printed.
+    drop(progress);
+    warnings.iter().for_each(|warning| session.ui.warn(warning));
     report
 }

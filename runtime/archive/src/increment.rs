@@ -34,12 +34,23 @@ struct ReusedChunk {
 }
 
 impl Reuse {
-    pub fn from_parent(parent: &Backup, tablet: TabletId) -> Result<Reuse, ArchiveError> {
+    /// Checks the parent's files of this tablet, and adds an error to `damage` for each damaged file.
+    pub fn from_parent(
+        parent: &Backup,
+        tablet: TabletId,
+        damage: &mut Vec<ArchiveError>,
+    ) -> Result<Reuse, ArchiveError> {
         let mut reuse = Reuse { chunks: Vec::new(), known: HashMap::new() };
         for chunk in parent.manifest.chunks.iter().filter(|chunk| chunk.tablet == tablet) {
+            if let Err(error) = parent.check_digest(chunk) {
+                if matches!(error, ArchiveError::Damaged { .. }) {
+                    damage.push(error);
+                }
+                continue;
+            }
             let Some(blocks) = parent.blocks(chunk)? else { continue };
             let records = blocks.records();
-            if chunk.records * 2 < records || parent.check_digest(chunk).is_err() {
+            if chunk.records * 2 < records {
                 continue;
             }
             let kept: Option<Vec<(u64, u64)>> = parent.runs(chunk)?.map(|runs| runs.ranges().collect());

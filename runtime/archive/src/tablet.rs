@@ -28,6 +28,7 @@ pub struct TabletWriter<'a> {
     tablet: TabletId,
     form: ChunkOptions<'a>,
     reuse: Option<Reuse>,
+    parent_damage: Vec<ArchiveError>,
     namespace: Namespace,
     block: Block,
     writer: Option<ChunkWriter>,
@@ -40,10 +41,18 @@ impl<'a> TabletWriter<'a> {
         tablet: TabletId,
         form: ChunkOptions<'a>,
     ) -> Result<Self, ArchiveError> {
-        let reuse = form.parent.map(|parent| Reuse::from_parent(parent, tablet)).transpose()?;
+        let mut parent_damage = Vec::new();
+        let reuse =
+            form.parent.map(|parent| Reuse::from_parent(parent, tablet, &mut parent_damage)).transpose()?;
         let namespace = Namespace::default();
         let (block, writer, chunks) = (Block::default(), None, Vec::new());
-        Ok(TabletWriter { store, tablet, form, reuse, namespace, block, writer, chunks })
+        Ok(TabletWriter { store, tablet, form, reuse, parent_damage, namespace, block, writer, chunks })
+    }
+
+    /// Returns an error for each damaged file that the parent has of this tablet. No such file is reused.
+    #[doc(hidden)]
+    pub fn parent_damage(&self) -> &[ArchiveError] {
+        &self.parent_damage
     }
 
     pub fn take(&mut self, page: &SnapshotPage) -> Result<(), ArchiveError> {

@@ -185,7 +185,6 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
         let place = location(session, args.how.to.as_ref())?.join(&request.name);
         let backup = Backup::open(&place)?;
         session.ui.say(&format!("{directory}: {}", describe(&backup.manifest)));
-        parent::warn_of_damage(session, &backup);
         if backup.manifest.records() == 0 {
             session.ui.warn(&format!("{} is empty, because {} has no keys", request.name, request.cluster));
         }

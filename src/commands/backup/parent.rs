@@ -1,12 +1,10 @@
-//! Chooses the parent of an incremental backup, and reports its damage.
-
-use std::collections::BTreeSet;
+//! Chooses the parent of an incremental backup.
 
 use dkc_base::ids::ClusterName;
 
 use super::{Whose, location, real_name};
 use crate::archive::owners::Owners;
-use crate::archive::{self, ArchiveError, Backup, BackupLocation, Manifest};
+use crate::archive::{self, Backup, BackupLocation, Manifest};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 
@@ -52,22 +50,4 @@ pub fn choose(
         session.ui.say("there is no earlier backup that it can build on: it becomes a full one");
     }
     Ok(newest.map(|(name, _)| name.to_owned()))
-}
-
-/// Warns if the parent of a new increment is damaged. The reused files were checked while the increment was
-/// written, so only the other files are read here.
-pub fn warn_of_damage(session: &Session, increment: &Backup) {
-    let Some(name) = &increment.manifest.parent else { return };
-    let Ok(parent) = Backup::open(&increment.place().beside(name)) else { return };
-    let reused = increment.manifest.chunks.iter().filter(|chunk| chunk.kept.is_some());
-    let reused: BTreeSet<&String> = reused.map(|chunk| &chunk.sha256).collect();
-    let others = parent.manifest.chunks.iter().filter(|chunk| !reused.contains(&chunk.sha256));
-    for chunk in others.take_while(|_| !session.interrupt.is_requested()) {
-        if let Err(error @ ArchiveError::Damaged { .. }) = parent.check_digest(chunk) {
-            let new = &increment.manifest.name;
-            session
-                .ui
-                .warn(&format!("{error}; {name} cannot be restored, but {new} does not need that file"));
-        }
-    }
 }

@@ -190,6 +190,14 @@ impl Servers<'_> {
             };
             let mut client = self.client(endpoint).await?;
             let mut tablet = TabletWriter::begin(unfinished.store(), part.tablet, form)?;
+            if let Some(parent) = form.parent {
+                let (old, new) = (&parent.manifest.name, &progress.manifest.name);
+                for error in tablet.parent_damage() {
+                    (self.on_warning)(format!(
+                        "{error}; {old} cannot be restored, but {new} does not need that file"
+                    ));
+                }
+            }
             if let CopyOutcome::MomentLost =
                 self.copy_tablet(&mut client, progress, part.tablet, &mut tablet).await?
             {

@@ -167,6 +167,7 @@ mod tests {
             world: &World::new(Arc::new(NoAsker)),
             interrupt: &Interrupt::default(),
             on_progress: &|_| {},
+            on_warning: &|_| {},
         };
         let outcome = servers.attempt(&endpoint).await;
         assert_eq!(outcome.as_ref().map_err(String::as_str), want.as_ref().map_err(|words| *words));

@@ -78,6 +78,8 @@ pub struct Report {
     /// The numbers of the completed steps, including steps completed in earlier attempts.
     pub done: BTreeSet<u32>,
     pub failures: Vec<Failure>,
+    /// The warnings of the steps. A step that starts over may report the same warning again.
+    pub warnings: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -173,7 +175,15 @@ impl Execution<'_> {
             Action::Host(action) => action,
             Action::Cluster { endpoints, action } => {
                 let endpoints = joined_servers::with_joined(self.plan, step.number, endpoints);
-                return Servers { on_progress: &on_progress, ..self.servers(&endpoints) }.run(action).await;
+                let on_warning = |text: String| {
+                    state.report.lock().warnings.insert(text);
+                };
+                let servers = Servers {
+                    on_progress: &on_progress,
+                    on_warning: &on_warning,
+                    ..self.servers(&endpoints)
+                };
+                return servers.run(action).await;
             }
         };
         let entry = self.inventory.host(&step.host).ok_or(StepError::UnknownHost)?;
@@ -202,11 +212,20 @@ impl Execution<'_> {
         doing.leave_receipt(&state.plan_digest, self.world.inventory_id()).await
     }
 
-    /// Returns the context for requests to these servers. It reports no progress.
+    /// Returns the context for requests to these servers. It reports no progress and no warnings.
     fn servers<'s>(&'s self, endpoints: &'s [Endpoint]) -> Servers<'s> {
         let Execution { plan, inventory, world, interrupt, authority_dir, .. } = *self;
         let operation = &plan.operation;
-        Servers { operation, endpoints, inventory, world, interrupt, authority_dir, on_progress: &|_| {} }
+        Servers {
+            operation,
+            endpoints,
+            inventory,
+            world,
+            interrupt,
+            authority_dir,
+            on_progress: &|_| {},
+            on_warning: &|_| {},
+        }
     }
 
     fn hosts(&self) -> BTreeSet<&HostAddress> {

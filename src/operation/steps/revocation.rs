@@ -280,6 +280,7 @@ mod tests {
             interrupt: &Interrupt::default(),
             authority_dir: root.path(),
             on_progress: &|_: &str| {},
+            on_warning: &|_| {},
         };
         step(&servers).await;
         views.iter().map(|sent| sent.load(Ordering::Relaxed)).collect()

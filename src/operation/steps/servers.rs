@@ -27,6 +27,8 @@ pub struct Servers<'a> {
     pub authority_dir: &'a Path,
     /// Reports progress text to the operator.
     pub on_progress: &'a (dyn Fn(&str) + Send + Sync),
+    /// Collects a warning, which the operator sees when the plan has ended.
+    pub on_warning: &'a (dyn Fn(String) + Send + Sync),
 }
 
 impl Servers<'_> {

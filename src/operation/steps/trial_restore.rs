@@ -28,6 +28,7 @@ pub(crate) async fn trial_restore(
         interrupt: &scratch.interrupt,
         authority_dir: &scratch.store.authority_dir(),
         on_progress,
+        on_warning: &|_| {},
     };
     servers.restore(from).await?;
     let reply = servers.ask_any(&ControlRequest::Cut { id: new_snapshot_id() }, SNAPSHOT_TIMEOUT).await?;
