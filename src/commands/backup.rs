@@ -19,7 +19,7 @@ mod systemd;
 pub(crate) mod trial;
 pub mod windows;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use dkc_base::ids::{ClusterId, ClusterName};
@@ -39,7 +39,7 @@ pub use self::source::{CheckedBackup, Source};
 use self::windows::Window;
 use crate::archive::owners::Owners;
 use crate::archive::{
-    self, ArchiveError, Backup, BackupLocation, Manifest, RecordCounts, Selection, continuous,
+    self, ArchiveError, Backup, BackupLocation, Manifest, Pieces, RecordCounts, Selection, continuous,
 };
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes, remedy};
@@ -569,21 +569,23 @@ pub fn check_all_files(
     selection: Selection<'_>,
     on_record: impl FnMut(&archive::Chunk, &dkc_cluster::control::ExportedRecord),
 ) -> Result<RecordCounts, CommandError> {
-    read_all_files(session, &format!("check of {}", backup.manifest.name), backup, selection, on_record)
+    let task = format!("check of {}", backup.manifest.name);
+    Ok(read_all_files(session, &task, backup, selection, on_record)?.0)
 }
 
-/// Like [`check_all_files`], with `task` as the title of the progress.
+/// Like [`check_all_files`], with `task` as the title of the progress. Also returns the pieces of each
+/// decoded file, by the file's checksum.
 fn read_all_files(
     session: &Session,
     task: &str,
     backup: &Backup,
     selection: Selection<'_>,
     mut on_record: impl FnMut(&archive::Chunk, &dkc_cluster::control::ExportedRecord),
-) -> Result<RecordCounts, CommandError> {
+) -> Result<(RecordCounts, BTreeMap<String, Pieces>), CommandError> {
     let manifest = &backup.manifest;
     let progress = session.ui.progress(session.settings.output);
     progress.begin(task, manifest.chunks.len() as u64);
-    let mut counted = RecordCounts::default();
+    let (mut counted, mut files) = (RecordCounts::default(), BTreeMap::new());
     let checked: Result<(), CommandError> =
         manifest.chunks.iter().zip(0..).try_for_each(|(chunk, number)| {
             if session.interrupt.is_requested() {
@@ -591,14 +593,17 @@ fn read_all_files(
             }
             progress.advance(task, number, &chunk.file);
             counted += if backup.is_readable() {
-                backup.read_each(chunk, selection, &mut |record| on_record(chunk, record))?.0
+                let (counts, pieces) =
+                    backup.read_each(chunk, selection, &mut |record| on_record(chunk, record))?;
+                files.insert(chunk.sha256.clone(), pieces);
+                counts
             } else {
                 backup.check(chunk, selection)?
             };
             Ok(())
         });
     progress.end(task, &numbers::count(manifest.chunks.len(), "file"), checked.is_ok());
-    checked.map(|()| counted)
+    checked.map(|()| (counted, files))
 }
 
 /// Returns the id of a cluster. Fails if it is not registered, and names `backup VERB` in that error.

@@ -16,6 +16,8 @@ use dkc_kv::operation::Content;
 /// The digests of the data that is still live at one moment. They are valid only within one process.
 pub struct Contents {
     at_ms: u64,
+    /// The earliest time at which a live key or field expires.
+    next_expiry_ms: u64,
     namespaces: BTreeMap<Namespace, Sum>,
     /// The namespace and the name of the key whose records are being added.
     current: Option<(Namespace, Vec<u8>)>,
@@ -55,6 +57,7 @@ impl Contents {
     pub fn at(at_ms: u64) -> Contents {
         Contents {
             at_ms,
+            next_expiry_ms: u64::MAX,
             namespaces: BTreeMap::new(),
             current: None,
             elements: Sum::default(),
@@ -64,6 +67,11 @@ impl Contents {
 
     pub fn at_ms(&self) -> u64 {
         self.at_ms
+    }
+
+    /// Returns whether exactly the same keys and fields are live at another time.
+    pub fn is_valid_at(&self, at_ms: u64) -> bool {
+        (self.at_ms..self.next_expiry_ms).contains(&at_ms)
     }
 
     /// Adds a record. The records of one key must follow each other. Fails if the record is malformed.
@@ -76,8 +84,14 @@ impl Contents {
             // An undo backup may hold a key twice, and the later copy replaces the earlier copy.
             self.elements = Sum::default();
         }
-        let at_ms = self.at_ms;
-        let is_live = |expiry_ms: Option<u64>| expiry_ms.is_none_or(|expiry_ms| expiry_ms > at_ms);
+        let (at_ms, next_expiry_ms) = (self.at_ms, &mut self.next_expiry_ms);
+        let mut is_live = |expiry_ms: Option<u64>| {
+            let expiry_ms = expiry_ms.unwrap_or(u64::MAX);
+            if expiry_ms > at_ms {
+                *next_expiry_ms = expiry_ms.min(*next_expiry_ms);
+            }
+            expiry_ms > at_ms
+        };
         if !is_live(record.expires_at_ms) {
             return Ok(());
         }
@@ -109,7 +123,7 @@ impl Contents {
         }
     }
 
-    /// Compares these contents of a backup with the restored data. Both must be of the same moment.
+    /// Compares these contents of a backup with the restored data. Both must be valid at one moment.
     pub fn compare(mut self, mut restored: Contents) -> Comparison {
         self.end_key();
         restored.end_key();
@@ -173,6 +187,17 @@ mod tests {
         let backup = r#"n a string <1>; m b string <2>,"expires_at_ms":10; n c expiring_hash [[<f>,<v>,9]]"#;
         let wanted = Comparison { keys: 1, expired_keys: 2, namespaces: 1, differences: Vec::new() };
         assert_eq!(contents(backup).compare(contents("n a string <1>")), wanted);
+    }
+
+    #[test]
+    fn contents_are_valid_until_the_next_key_or_field_expires() {
+        for records in [
+            r#"n a string <1>,"expires_at_ms":12; n b string <2>,"expires_at_ms":5; n c string <3>"#,
+            "n k expiring_hash [[<a>,<1>,10],[<b>,<2>,12],[<c>,<3>,20]]",
+        ] {
+            let valid = [9, 10, 11, 12].map(|at_ms| contents(records).is_valid_at(at_ms));
+            assert_eq!(valid, [false, true, true, false], "{records}");
+        }
     }
 
     #[test]

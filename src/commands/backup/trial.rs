@@ -3,19 +3,19 @@
 //! *Invariant:* only a verdict on the backup is recorded. An interruption, a missing key or a scratch store
 //! that cannot start leaves the last result in place.
 
-use dkc_cluster::control::ExportedRecord;
-use dkc_inventory::plan::Restoration;
+use std::collections::BTreeMap;
+
 use dkc_platform::clock::now_ms;
 use serde_json::json;
 
 use super::latest::LATEST;
 use super::{
-    ExistingBackupArgs, IdentityArgs, Location, VerifyArgs, Whose, absolute_text, check_all_files, find,
-    format_from_option, forms, location, location_text, open, read_all_files, unlock, verify, windows,
+    ExistingBackupArgs, IdentityArgs, Location, VerifyArgs, Whose, find, format_from_option, forms, location,
+    location_text, open, read_all_files, unlock, verify, windows,
 };
 use crate::archive::contents::{Comparison, Contents};
 use crate::archive::live::quota_bytes;
-use crate::archive::{self, Backup, Chunk, Selection};
+use crate::archive::{self, Backup, Pieces, Selection};
 use crate::arguments::OptionalCluster;
 use crate::commands::playground::ScratchStore;
 use crate::error::{CommandError, codes, remedy};
@@ -95,7 +95,7 @@ async fn find_and_test(session: &Session, args: TestArgs) -> Result<(), CommandE
             Err(backup.locked().into())
         };
     }
-    let outcome = judge(session, &backup, &args.key).await;
+    let outcome = judge(session, &backup).await;
     if session.interrupt.is_requested() {
         let error = CommandError::new(&codes::INTERRUPTED, format!("the test of {name} was interrupted"));
         return Err(error.now("no result is recorded"));
@@ -128,67 +128,73 @@ async fn find_and_test(session: &Session, args: TestArgs) -> Result<(), CommandE
 }
 
 /// Tests an unlocked backup. Fails if the test cannot run, and returns `None` at the end of a dry run.
-async fn judge(
-    session: &Session,
-    backup: &Backup,
-    key: &IdentityArgs,
-) -> Result<Option<Verdict>, CommandError> {
+async fn judge(session: &Session, backup: &Backup) -> Result<Option<Verdict>, CommandError> {
     if !session.settings.dry_run {
         ScratchStore::remove_abandoned(&session.ui)?;
     }
     // The compressed size can refuse a small disk before the whole backup is read.
     ScratchStore::check_space(backup.manifest.bytes())?;
-    let mut data_bytes = 0;
-    // A restore writes expired records too.
-    let measure = |_: &Chunk, record: &ExportedRecord| data_bytes += quota_bytes(record, 0);
-    let counted = match check_all_files(session, backup, Selection::default(), measure) {
-        Ok(counted) => counted,
+    let name = &backup.manifest.name;
+    let summary = match Summary::read(session, &format!("check of {name}"), backup, now_ms()) {
+        Ok(summary) => summary,
         Err(error) => return Ok(Some(Err(error))),
     };
-    session.ui.say(&ScratchStore::check_space(data_bytes)?);
+    session.ui.say(&ScratchStore::check_space(summary.data_bytes)?);
     if session.settings.dry_run {
         return Ok(None);
     }
-    let records = Restoration {
-        directory: location_text(backup.place())?,
-        digest: backup.manifest.digest(),
-        records: counted.records,
-        namespace: None,
-        prefixes: Vec::new(),
-        identity: key.identity.as_deref().map(absolute_text).transpose()?,
-    };
-    let (progress, name) = (session.ui.progress(session.settings.output), &backup.manifest.name);
+    let progress = session.ui.progress(session.settings.output);
     let task = format!("restore of {name}");
     progress.begin(&task, 3);
     progress.advance(&task, 0, "starting the scratch store");
     let scratch = ScratchStore::start(session).await?;
     let (inventory, server) = (scratch.session.inventory()?, scratch.server().await?);
     let on_progress = |text: &str| progress.advance(&task, 1, text);
-    let restored = trial_restore(&scratch.session, &inventory, &server, &records, &on_progress).await;
+    let restored =
+        trial_restore(&scratch.session, &inventory, &server, backup, &summary.pieces, &on_progress).await;
     progress.advance(&task, 2, "removing the scratch store");
     let removed = scratch.remove().await;
-    progress.end(&task, &numbers::count(counted.records, "record"), restored.is_ok());
+    progress.end(&task, &numbers::count(backup.manifest.records(), "record"), restored.is_ok());
     if let Err(error) = removed {
         session.ui.warn(&format!("the scratch store stays until the next test: {}", error.cause.join("; ")));
     }
     Ok(Some(match restored {
-        Ok(contents) => compare(session, backup, contents),
+        Ok(contents) => compare(session, backup, summary, contents),
         Err(error) => Err(CommandError::new(&codes::BACKUP_TEST, format!("{name} cannot be restored"))
             .cause(error.to_string())),
     }))
 }
 
-/// Reads the backup again, because the time by which keys count as expired is known only after the restore.
-fn compare(session: &Session, backup: &Backup, restored: Contents) -> Verdict {
-    let (mut stored, mut malformed) = (Contents::at(restored.at_ms()), None);
-    let task = format!("comparison with {}", backup.manifest.name);
-    read_all_files(session, &task, backup, Selection::default(), |chunk, record| {
-        if let Err(reason) = stored.add(&chunk.namespace, record) {
-            malformed = Some(reason);
-        }
-    })?;
-    let mut comparison = stored.compare(restored);
-    comparison.differences.extend(malformed);
+/// The result of reading and checking a whole backup.
+struct Summary {
+    contents: Contents,
+    malformed: Option<String>,
+    /// The size includes expired records, because a restore writes them too.
+    data_bytes: u64,
+    pieces: BTreeMap<String, Pieces>,
+}
+
+impl Summary {
+    fn read(session: &Session, task: &str, backup: &Backup, at_ms: u64) -> Result<Summary, CommandError> {
+        let (mut contents, mut malformed, mut data_bytes) = (Contents::at(at_ms), None, 0);
+        let (_, pieces) = read_all_files(session, task, backup, Selection::default(), |chunk, record| {
+            data_bytes += quota_bytes(record, 0);
+            if let Err(reason) = contents.add(&chunk.namespace, record) {
+                malformed = Some(reason);
+            }
+        })?;
+        Ok(Summary { contents, malformed, data_bytes, pieces })
+    }
+}
+
+/// Reads the backup again only if a key or field has expired since its summary was made.
+fn compare(session: &Session, backup: &Backup, mut stored: Summary, restored: Contents) -> Verdict {
+    if !stored.contents.is_valid_at(restored.at_ms()) {
+        let task = format!("comparison with {}", backup.manifest.name);
+        stored = Summary::read(session, &task, backup, restored.at_ms())?;
+    }
+    let mut comparison = stored.contents.compare(restored);
+    comparison.differences.extend(stored.malformed);
     if comparison.differences.is_empty() {
         return Ok(comparison);
     }

@@ -1,23 +1,28 @@
 //! Restores a backup into the scratch server of `backup test`, and reads the result back. It needs no plan
 //! and no journal, because an interrupted test discards the server.
 
+use std::collections::BTreeMap;
+
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{Endpoint, Restoration};
+use dkc_inventory::plan::Endpoint;
 use dkc_platform::clock::now_ms;
 
 use super::StepError;
 use super::backup::{PAGE_TIMEOUT, SNAPSHOT_TIMEOUT, new_snapshot_id, unexpected_reply};
 use super::servers::Servers;
 use crate::archive::contents::Contents;
+use crate::archive::{Backup, Chunk, Pieces, Selection};
 use crate::session::Session;
 
 /// Runs the step of a real restore on the only server of a cluster, and returns the server's contents.
+/// `checked` must have the pieces of every file of the backup, by the file's checksum.
 pub(crate) async fn trial_restore(
     scratch: &Session,
     inventory: &Inventory,
     server: &Endpoint,
-    from: &Restoration,
+    backup: &Backup,
+    checked: &BTreeMap<String, Pieces>,
     on_progress: &(dyn Fn(&str) + Send + Sync),
 ) -> Result<Contents, StepError> {
     let servers = Servers {
@@ -30,7 +35,8 @@ pub(crate) async fn trial_restore(
         on_progress,
         on_warning: &|_| {},
     };
-    servers.restore(from).await?;
+    let pieces = |chunk: &Chunk| Ok(checked[&chunk.sha256].clone());
+    servers.restore_selected(backup, Selection::default(), backup.manifest.records(), pieces).await?;
     let reply = servers.ask_any(&ControlRequest::Cut { id: new_snapshot_id() }, SNAPSHOT_TIMEOUT).await?;
     let ControlReply::Cut { id, parts, .. } = reply else {
         return Err(unexpected_reply("a snapshot", &reply));
