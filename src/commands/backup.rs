@@ -242,13 +242,19 @@ async fn run_subcommand(session: &mut Session, args: Args) -> Result<(), Command
         }
         Args::Delete(existing) => {
             let existing = existing.resolved_for_deletion(session)?;
-            deleted::recording(session, existing.at.from.as_ref(), |session| delete(session, &existing)).await
+            deleted::recording(session, existing.at.from.as_ref(), |session, outdated| {
+                delete(session, &existing, outdated)
+            })
+            .await
         }
         Args::Prune(args) => {
             if args.at.from.is_none() {
                 places::mention_others(session, "prune", args.of.name.as_ref())?;
             }
-            deleted::recording(session, args.at.from.as_ref(), |session| prune::run(session, &args)).await
+            deleted::recording(session, args.at.from.as_ref(), |session, outdated| {
+                prune::run(session, &args, outdated)
+            })
+            .await
         }
         Args::Schedule(args) => schedule::run(session, *args).await,
         Args::Key(args) => key::run(session, &args),
@@ -478,7 +484,11 @@ fn verify(session: &Session, args: &VerifyArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), CommandError> {
+fn delete(
+    session: &Session,
+    existing: &ExistingBackupArgs,
+    outdated: &mut deleted::NewestTimes,
+) -> Result<(), CommandError> {
     let location = location(session, existing.at.from.as_ref())?;
     if windows::cluster_of(&location, &existing.backup)?.is_some() {
         return windows::delete(session, &location.join(&existing.backup), &existing.backup);
@@ -502,11 +512,13 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
         return Err(ArchiveError::Needed { path: place.shown(), by }.into());
     }
     session.ui.say(&format!("deletes {place}: {text}"));
-    warn_of_owner(session, &location, &existing.backup)?;
+    let found = archive::list(&location)?;
+    warn_of_owner(session, &location, &found, &existing.backup)?;
     if session.settings.dry_run {
         return Ok(());
     }
     shown.confirm_word(session, "A backup that is deleted cannot be restored.", &existing.backup)?;
+    *outdated = deleted::outdated_times(&found, |name| name == existing.backup);
     archive::remove(&place)?;
     session.ui.say(&format!("{} is deleted", existing.backup));
     Ok(())
@@ -514,9 +526,14 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
 
 /// Warns if the backup that is about to be deleted belongs to a namesake of a registered cluster, or is the
 /// last restorable one of its owner.
-fn warn_of_owner(session: &Session, place: &BackupLocation, name: &str) -> Result<(), CommandError> {
-    let (found, inventory) = (archive::list(place)?, session.inventory().ok());
-    let owners = Owners::new(place, &found, inventory.as_ref());
+fn warn_of_owner(
+    session: &Session,
+    place: &BackupLocation,
+    found: &[archive::BackupEntry],
+    name: &str,
+) -> Result<(), CommandError> {
+    let inventory = session.inventory().ok();
+    let owners = Owners::new(place, found, inventory.as_ref());
     if let Some((_, manifest)) = owners.backups().iter().find(|(other, _)| *other == name) {
         warn_of_name_clash(session, name, manifest);
     }

@@ -9,26 +9,32 @@ use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_platform::clock::now_ms;
 
-use super::location;
-use crate::archive::{self, BackupLocation};
+use super::{is_left_by_restore, location};
+use crate::archive::{self, BackupEntry, BackupLocation};
 use crate::error::CommandError;
 use crate::observe::{DOWN_TIMEOUT, Scope};
 use crate::operation::host_record::backups::{RecordHosts, backup_time_s};
 use crate::operation::{self, ask_running};
 use crate::session::Session;
 
-/// Runs `delete`, which removes backups from the place `from`, and then corrects the records.
+/// The time of each cluster's newest backup in a place.
+pub(super) type NewestTimes = BTreeMap<(ClusterName, ClusterId), u64>;
+
+/// Runs `delete`, which removes backups from the place `from`, and then corrects the records. Before its
+/// first removal, `delete` must set its second argument to the result of [`outdated_times`].
 pub(super) async fn recording(
     session: &mut Session,
     from: Option<&BackupLocation>,
-    delete: impl FnOnce(&Session) -> Result<(), CommandError>,
+    delete: impl FnOnce(&Session, &mut NewestTimes) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
     let place = &location(session, from)?;
-    let before = if session.settings.dry_run { None } else { newest_times(place) };
-    // A command that fails may have deleted some backups.
-    let outcome = delete(session);
-    let Some(before) = before else { return outcome };
-    let Some(after) = newest_times(place) else { return outcome };
+    let mut before = NewestTimes::new();
+    let outcome = delete(session, &mut before);
+    if before.is_empty() {
+        return outcome;
+    }
+    // List the place again, because the command may have failed partway, or a new backup may have arrived.
+    let Ok(after) = archive::list(place).map(|found| newest_times(found.iter())) else { return outcome };
     for (owner, deleted_ms) in before {
         let left_ms = after.get(&owner).copied().unwrap_or(0);
         if left_ms < deleted_ms
@@ -40,16 +46,24 @@ pub(super) async fn recording(
     outcome
 }
 
-/// Returns the time of each cluster's newest snapshot, or `None` if the place cannot be read.
-fn newest_times(place: &BackupLocation) -> Option<BTreeMap<(ClusterName, ClusterId), u64>> {
-    let mut times = BTreeMap::new();
-    for manifest in archive::list(place).ok()?.into_iter().filter_map(|(_, read)| read.ok()) {
-        if !manifest.is_recovery() && !manifest.is_undo {
-            let newest_ms = times.entry((manifest.cluster, manifest.cluster_id)).or_insert(0);
+/// Returns the times of the clusters that are about to lose their newest backup.
+pub(super) fn outdated_times(found: &[BackupEntry], is_deleted: impl Fn(&str) -> bool) -> NewestTimes {
+    let left = newest_times(found.iter().filter(|(name, _)| !is_deleted(name)));
+    newest_times(found.iter())
+        .into_iter()
+        .filter(|(owner, time_ms)| left.get(owner) != Some(time_ms))
+        .collect()
+}
+
+fn newest_times<'a>(found: impl Iterator<Item = &'a BackupEntry>) -> NewestTimes {
+    let mut times = NewestTimes::new();
+    for manifest in found.filter_map(|(_, read)| read.as_ref().ok()) {
+        if !is_left_by_restore(manifest) {
+            let newest_ms = times.entry((manifest.cluster.clone(), manifest.cluster_id)).or_insert(0);
             *newest_ms = manifest.taken_at_ms.max(*newest_ms);
         }
     }
-    Some(times)
+    times
 }
 
 async fn correct(
@@ -102,4 +116,26 @@ async fn correct(
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_deletion_of_the_latest_backup_outdates_a_time() {
+        let entry = |name: &str, operation: &str, ring_version: u64, taken_at_ms: u64| -> BackupEntry {
+            let manifest = serde_json::json!({
+                "format": 1, "name": name, "cluster": "c0", "release": "0.3.0", "operation": operation,
+                "cluster_id": "11111111-2222-4333-8444-555555555555", "servers": 1,
+                "ring_version": ring_version, "taken_at_ms": taken_at_ms, "chunks": []
+            });
+            (name.to_owned(), Ok(serde_json::from_value(manifest).unwrap()))
+        };
+        let found =
+            [entry("old", "op-1", 1, 10), entry("recovery", "op-2", 0, 20), entry("moment", "moment", 0, 30)];
+        let outdated = ["old", "recovery", "moment"]
+            .map(|deleted| outdated_times(&found, |name| name == deleted).into_values().next());
+        assert_eq!(outdated, [None, Some(20), None]);
+    }
 }

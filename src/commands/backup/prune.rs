@@ -13,6 +13,7 @@ use dkc_base::ids::{ClusterId, ClusterName};
 use serde::Serialize;
 
 use self::scope::Scope;
+use super::deleted::{NewestTimes, outdated_times};
 use super::windows::{self, PruneEffect};
 use super::{Location, format_from_option, location, time_of, warn_of_last_backups};
 use crate::archive::continuous::{self, Run, SegmentName};
@@ -124,7 +125,11 @@ const KEEP: &str = "keep";
 /// milliseconds.
 const UNFINISHED_MAX_MS: u64 = 24 * 3_600_000;
 
-pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
+pub(super) fn run(
+    session: &Session,
+    args: &PruneArgs,
+    outdated: &mut NewestTimes,
+) -> Result<(), CommandError> {
     if args.keep.rules() == Rules::default() && !args.keep_none {
         let message = match args.keep.keep_window {
             Some(_) => "backup prune: --keep-window needs a rule for the backups themselves",
@@ -187,6 +192,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     // The word that timers pass never deletes the last backup of a cluster.
     let word = last.first().map_or_else(|| CONFIRM.to_owned(), |(_, manifest)| short_id(manifest.cluster_id));
     shown.confirm_word(session, &question, &word)?;
+    *outdated = outdated_times(&found, |name| removed.iter().any(|(other, _)| other == name));
     for (name, is_unfinished) in removed {
         let backup = place.join(&name);
         let gone = if is_unfinished { archive::remove_unfinished(&backup) } else { archive::remove(&backup) };
