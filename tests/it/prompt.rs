@@ -142,6 +142,14 @@ fn secrets_redacted_from_the_audit_log_are_also_kept_out_of_the_history() {
 }
 
 #[test]
+fn pruning_an_empty_place_prints_one_note() {
+    let stage = Stage::empty();
+    let mut terminal = open(&stage);
+    let text = terminal.line("backup prune --keep-last 1").expect("nothing to remove").text();
+    assert!(!text.contains("nothing to show"), "{text}");
+}
+
+#[test]
 fn sigterm_exits_the_prompt_and_a_nested_playground_without_leftovers() {
     let stage = Stage::empty();
     let mut terminal = open(&stage);

@@ -178,7 +178,13 @@ pub(super) fn run(
         .collect();
     let all = judged.len();
     judged.extend(segments.iter().map(|(cluster, names)| segments_decision(cluster, names)));
-    session.show(Format::Table, &Listing::of(&["backup", "cluster", "time", "decision", "why"], judged));
+    let listing = Listing::of(&["backup", "cluster", "time", "decision", "why"], judged);
+    if listing.rows.is_empty() {
+        // The note "nothing to remove" follows, so the session's note on an empty listing is left out.
+        session.ui.show(session.settings.output.unwrap_or(Format::Table), &listing);
+    } else {
+        session.show(Format::Table, &listing);
+    }
     pruner.report_other_owners(session)?;
     warn_of_last_backups(session, &owners, &last);
     if removed.is_empty() && segments.is_empty() {
