@@ -10,6 +10,8 @@ use super::error::UnitError;
 const PREFIXES: [&str; 5] = ["", "k", "m", "g", "t"];
 /// The unit at index n has 1024^n bytes.
 const PRINTED_UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
+const DECIMAL_UNITS: [(u64, &str); 4] =
+    [(1_000_000_000_000, "TB"), (1_000_000_000, "GB"), (1_000_000, "MB"), (1_000, "kB")];
 
 pub fn parse(text: &str) -> Result<u64, UnitError> {
     match parse_rounded(text)? {
@@ -53,8 +55,11 @@ pub fn format_size(bytes: u64) -> String {
     }
 }
 
-/// Formats the exact size as one word, in the largest binary unit that divides it.
+/// Formats the exact size as one word, in the largest binary or decimal unit that divides it.
 pub fn spell(bytes: u64) -> String {
     let power = (bytes.trailing_zeros() as usize / 10).min(PRINTED_UNITS.len() - 1);
-    format!("{}{}", bytes >> (10 * power), PRINTED_UNITS[power])
+    let binary = (1_u64 << (10 * power), PRINTED_UNITS[power]);
+    let decimal = DECIMAL_UNITS.into_iter().find(|(size, _)| *size > binary.0 && bytes.is_multiple_of(*size));
+    let (size, unit) = decimal.unwrap_or(binary);
+    format!("{}{unit}", bytes / size)
 }

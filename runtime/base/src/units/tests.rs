@@ -85,6 +85,13 @@ fn sizes_are_printed_in_binary_units() {
     }
 }
 
+#[test]
+fn a_size_is_spelled_in_the_largest_unit_that_divides_it() {
+    for text in ["1001B", "5kB", "125KiB", "300MB", "1000MiB", "2GB", "2GiB", "3TB"] {
+        assert_eq!(Unit::Bytes.spell(parse_size(text).unwrap()), text);
+    }
+}
+
 /// Numbers of every magnitude, many of them round.
 fn any_number() -> impl Strategy<Value = u64> {
     let factor = prop::sample::select(vec![1_u64, 60, 1_000, 1 << 10, 3_600_000, 1 << 30, 1 << 50]);
