@@ -58,6 +58,10 @@ pub use workers::WorkerStatus;
 
 pub use crate::meta::MetaView;
 
+/// The start of the error with which a server refuses a second [`ControlRequest::Cut`]. Released servers have
+/// no code for this refusal, so the shell recognises the text. It must not change.
+#[doc(hidden)]
+pub const SNAPSHOT_IN_USE: &str = "another backup of this cluster runs";
 /// The maximum length of a request line.
 pub const CONTROL_LINE_MAX_BYTES: usize = 96 * 1024 * 1024;
 /// The maximum number of keys that one request names, and the records in an `Import` of a migration or of a

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dkc_base::ids::{NodeId, TabletId};
-use dkc_cluster::control::SnapshotPart;
+use dkc_cluster::control::{SNAPSHOT_IN_USE, SnapshotPart};
 use dkc_cluster::feed::{TabletPosition, feed_slots};
 use dkc_cluster::ring::{RingMap, SLOTS};
 use dkc_platform::retry::{Retry, backoff};
@@ -90,7 +90,7 @@ pub enum ConsistentSnapshotError {
     NoRing,
     #[error("no consistent snapshot of the cluster after {ATTEMPTS_MAX} attempts: {0}")]
     Failed(String),
-    #[error("another backup of this cluster runs, or has just ended")]
+    #[error("{SNAPSHOT_IN_USE}, or has just ended")]
     InUse,
     #[error(
         "this server no longer has that snapshot: it has restarted, or the snapshot was idle for {} minutes",

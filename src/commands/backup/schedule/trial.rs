@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
+use dkc_cluster::control::SNAPSHOT_IN_USE;
 use dkc_platform::clock::now_ms;
 use dkc_platform::retry::Retry;
 use serde::Deserialize;
@@ -23,9 +24,6 @@ use crate::session::Session;
 const SCRIPT: &str = include_str!("trial.sh");
 /// The last line of the log of a successful trial.
 const SUCCEEDED: &str = "succeeded";
-/// Servers refuse a second backup with this text, and have no code for it. The first backup may be the base
-/// of a continuous backup that was just installed.
-const BUSY: &str = "another backup of this cluster runs";
 const BUSY_PAUSE: Duration = Duration::from_secs(2);
 const BUSY_PAUSE_MAX: Duration = Duration::from_secs(300);
 const BUSY_LIMIT: Duration = Duration::from_secs(12 * 3_600);
@@ -62,7 +60,8 @@ impl Trial<'_> {
         let mut retry =
             Retry::within(BUSY_LIMIT, BUSY_PAUSE).with_backoff(|pause| (pause * 2).min(BUSY_PAUSE_MAX));
         while let Err(error) = self.attempt(session, units).await {
-            if !error.cause.iter().any(|cause| cause.contains(BUSY)) {
+            // The other backup may be the base of a continuous backup that was just installed.
+            if !error.cause.iter().any(|cause| cause.contains(SNAPSHOT_IN_USE)) {
                 return Err(error);
             }
             session.ui.say(&format!("waiting for another backup of {} to end", self.cluster));
