@@ -15,6 +15,9 @@ use crate::pair_changes::pair_changes;
 use crate::render;
 use crate::zones::can_change_zones;
 
+/// The wire version of the first programs that need no restart for the parameters of the other role.
+const WIRE_VERSION_ROLE_PARAMETERS: u32 = 20;
+
 /// The action that brings a node to its wanted configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigAction {
@@ -79,7 +82,13 @@ pub fn change_in_use(view: &NodeView, wanted: &NodeConfig) -> Option<ConfigChang
 
 /// Like [`change_in_use`], with the added parameters.
 pub(crate) fn file_change_in_use(view: &NodeView, wanted: &NodeFile) -> Option<ConfigChange> {
-    let change = file_in_use(view)?.change_to(&render::file_as_read(wanted, view));
+    let mut change = file_in_use(view)?.change_to(&render::file_as_read(wanted, view));
+    if view
+        .running_program()
+        .is_none_or(|program| program.versions.wire.newest < WIRE_VERSION_ROLE_PARAMETERS)
+    {
+        change = change.with_fixed_parameters();
+    }
     let status = view.status.as_ref()?;
     Some(match &status.role {
         RoleStatus::Slave(slave) if !slave.reloads_pairs => change.with_fixed_pairs(),

@@ -1,7 +1,8 @@
 //! Tests the plans that apply parameters to running nodes: which nodes reload or restart, which health check
 //! runs between two nodes, and what is refused.
 
-use dkc_cluster::control::RoleStatus;
+use dkc_cluster::control::{RoleStatus, RunningProgram};
+use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::config_drift;
 use dkc_inventory::edit::{self, RegisterPair, UnregisterPair};
 use dkc_inventory::model::{Inventory, NodeName};
@@ -235,6 +236,37 @@ fn unit_parameters_reinstall_the_unit_even_after_an_interruption() {
         let left = plan::deploy(&changed, &end, &lab::deploy_request()).unwrap();
         assert!(left.is_empty(), "after {count} steps: {}", left.text());
     }
+}
+
+#[test]
+fn a_node_restarts_only_for_the_parameters_of_its_role() {
+    let (inventory, mut observed) = running();
+    let mut check = |wire: u32, name: &str, value: u64, [server, slave]: [&str; 2]| {
+        for number in 0..4 {
+            let mut versions = ProgramVersions::own("0.4.0");
+            versions.wire.newest = wire;
+            let status = view_mut(&inventory, &mut observed, number).status.as_mut().unwrap();
+            status.program = Some(RunningProgram { digest: None, versions, disk: None });
+        }
+        let mut changed = inventory.clone();
+        for cluster in changed.clusters.values_mut() {
+            cluster.parameters.insert(name.to_owned(), value.into());
+        }
+        let rows = config_drift::rows(&changed, &observed, &changed.node_names());
+        let actions: Vec<&str> = rows.iter().map(|row| row.takes).collect();
+        assert_eq!(actions, [server, server, server, slave], "{name}");
+    };
+    check(20, "heartbeat_ms", 60, ["restart", "reload"]);
+    check(20, "election_timeout_min_ms", 300, ["restart", "reload"]);
+    check(20, "election_timeout_max_ms", 500, ["restart", "reload"]);
+    check(20, "round_trip_ms", 50, ["restart", "reload"]);
+    check(20, "memory_bytes", 1 << 30, ["restart", "reload"]);
+    check(20, "worker_threads", 3, ["restart", "reload"]);
+    check(20, "slave_worker_threads", 3, ["reload", "restart"]);
+    check(20, "memcached_value_max_bytes", 2048, ["reload", "restart"]);
+    check(20, "value_max_bytes", 2 << 20, ["restart", "restart"]);
+    // A slave of 0.3.0 would refuse the reload.
+    check(19, "memory_bytes", 1 << 30, ["restart", "restart"]);
 }
 
 #[test]

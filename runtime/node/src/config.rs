@@ -225,9 +225,12 @@ parameters:
             Err("node.yaml:13:3: merge_incoming_max is a number from 1"),
         )
         .await;
-        let both = CONFIG.replace("heartbeat_ms: 75", "heartbeat_ms: 70");
-        check(&both, Err("heartbeat_ms differ from what is in use and need a restart; nothing was changed"))
-            .await;
+        let both = format!("{CONFIG}  value_max_bytes: 2MiB\n");
+        check(
+            &both,
+            Err("value_max_bytes differ from what is in use and need a restart; nothing was changed"),
+        )
+        .await;
         check(&format!("{more}  log_level: 'info,=,'\n"), Err("invalid log_level 'info,=,'")).await;
         check("version: 1", Err("missing field")).await;
         std::fs::remove_file(folder.path().join(layout::CONFIG)).expect("it was there");

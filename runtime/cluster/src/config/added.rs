@@ -15,7 +15,7 @@ use serde_yaml::Value;
 use super::NodeConfig;
 use super::change::ConfigChange;
 use super::hold::FormatHold;
-use super::parameters::{ADDED_PARAMETERS, Change, Parameter, Parameters};
+use super::parameters::{ADDED_PARAMETERS, Parameter, Parameters};
 use super::parse::BadConfig;
 use super::setting::Setting;
 
@@ -174,10 +174,7 @@ impl NodeFile {
     pub fn change_to(&self, wanted: &NodeFile) -> ConfigChange {
         let mut change = self.config.change_to(&wanted.config);
         for parameter in ADDED_PARAMETERS.iter().filter(|row| self.value_of(row) != wanted.value_of(row)) {
-            match parameter.change {
-                Change::Dynamic => change.dynamic.push(parameter.name),
-                Change::RestartNeeded => change.restart_needed.push(parameter.name),
-            }
+            change.add(parameter, &self.config.role);
         }
         change
     }

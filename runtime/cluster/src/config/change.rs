@@ -3,7 +3,9 @@
 
 use std::net::SocketAddr;
 
-use super::{Change, MovedAddresses, NodeConfig, PARAMETERS, Pair, Role, ServerEntry, ServerRole, SlaveRole};
+use super::{
+    Change, MovedAddresses, NodeConfig, PARAMETERS, Pair, Parameter, Role, ServerEntry, ServerRole, SlaveRole,
+};
 
 /// The name under which a [`ConfigChange`] lists a change of a slave's pairs.
 const PAIRS: &str = "pairs";
@@ -52,6 +54,23 @@ impl ConfigChange {
     #[doc(hidden)]
     pub fn reloads_zones(&self) -> bool {
         self.dynamic.contains(&ZONES)
+    }
+
+    /// Adjusts the result for a node of an earlier release, which refuses to reload a parameter that any role
+    /// reads at its start.
+    #[doc(hidden)]
+    pub fn with_fixed_parameters(self) -> ConfigChange {
+        let fixed = Parameter::all().filter(|parameter| parameter.change == Change::RestartNeeded);
+        fixed.fold(self, |change, parameter| change.require_restart(parameter.name))
+    }
+
+    /// Lists a changed parameter of a node with this role.
+    pub(super) fn add(&mut self, parameter: &Parameter, role: &Role) {
+        if needs_restart(parameter, role) {
+            self.restart_needed.push(parameter.name);
+        } else {
+            self.dynamic.push(parameter.name);
+        }
     }
 
     fn require_restart(mut self, setting: &str) -> ConfigChange {
@@ -120,14 +139,27 @@ impl NodeConfig {
         }
         for parameter in PARAMETERS {
             if parameter.value_in(&self.parameters) != parameter.value_in(&wanted.parameters) {
-                match parameter.change {
-                    Change::Dynamic => change.dynamic.push(parameter.name),
-                    Change::RestartNeeded => change.restart_needed.push(parameter.name),
-                }
+                change.add(parameter, &self.role);
             }
         }
         change
     }
+}
+
+/// Returns whether a node with this role reads the parameter only at its start. The other role still reloads
+/// it, because nodes report their values, and servers pass them on to joining slaves.
+fn needs_restart(parameter: &Parameter, role: &Role) -> bool {
+    let is_used = match parameter.name {
+        "heartbeat_ms"
+        | "election_timeout_min_ms"
+        | "election_timeout_max_ms"
+        | "round_trip_ms"
+        | "memory_bytes"
+        | "worker_threads" => matches!(role, Role::Server(_)),
+        "memcached_value_max_bytes" | "slave_worker_threads" => matches!(role, Role::Slave(_)),
+        _ => true,
+    };
+    is_used && parameter.change == Change::RestartNeeded
 }
 
 /// Compares two roles, except for the settings that a running node can reload.
