@@ -137,7 +137,7 @@ pub use ring::{RingRequest, RingSubcommand, ring};
 pub use scope::{Selection, Target};
 use serde::{Deserialize, Serialize};
 #[doc(hidden)]
-pub use slaves::{SlavesRequest, update_slaves};
+pub use slaves::{InactiveSlaves, SlavesRequest, update_slaves};
 pub use splitting::SplitPlan;
 pub use staleness::{InventoryDigest, check_unchanged};
 pub use standby::{

@@ -25,6 +25,15 @@ use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 
+/// What [`update_slaves`] does with the slaves that are stopped or not installed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum InactiveSlaves {
+    /// It neither installs nor starts them. A stopped slave only gets its files.
+    Leave,
+    /// It starts them, and first installs the new ones with this program.
+    Start(Box<Program>),
+}
+
 /// The arguments of [`update_slaves`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlavesRequest {
@@ -36,8 +45,8 @@ pub struct SlavesRequest {
     pub slaves: Vec<NodeName>,
     /// The generation on disk, which does not include the command's edit yet.
     pub base: Generation,
-    /// The program for new slaves. With `None`, no slave is installed, and stopped slaves stay stopped.
-    pub program: Option<Program>,
+    /// Whether to install and start the slaves that do not run.
+    pub inactive: InactiveSlaves,
     /// The cluster's authority, as in [`DeployRequest::authorities`].
     pub authorities: BTreeMap<ClusterName, AuthorityView>,
     /// Leave out installed slaves whose hosts do not answer (`--allow-silent`).
@@ -53,14 +62,15 @@ pub fn update_slaves(
 ) -> Result<(Plan, Vec<NodeName>), PlanRefusals> {
     let SlavesRequest { operation, cluster, slaves, authorities, .. } = request;
     let mut refusals = inventory_refusals(inventory, observed, slaves, authorities);
-    if request.program.is_some() {
+    let starts_slaves = request.inactive != InactiveSlaves::Leave;
+    if starts_slaves {
         refusals.extend(require_ring(inventory, observed, cluster).err());
         let places = nodes_with_facts(inventory, observed, slaves, &mut refusals);
         refusals.extend(places.iter().flat_map(|place| new_port_refusals(inventory, place)));
     }
     PlanRefusals::unless_empty(refusals)?;
 
-    let is_new = |node: &NodeName| request.program.is_some() && is_new_slave(inventory, observed, node);
+    let is_new = |node: &NodeName| starts_slaves && is_new_slave(inventory, observed, node);
     let (new, installed): (Vec<_>, Vec<_>) = slaves.iter().cloned().partition(is_new);
     let apply = ApplyRequest {
         operation: operation.clone(),
@@ -70,7 +80,7 @@ pub fn update_slaves(
         allow_no_quorum: false,
     };
     let mut plan = apply_to(inventory, observed, &apply, &installed)?;
-    if let Some(program) = &request.program {
+    if let InactiveSlaves::Start(program) = &request.inactive {
         plan.append(draft_starts(inventory, observed, operation, &installed)?);
         let deploy = DeployRequest::to_install(operation, program, authorities);
         plan.append(draft_new_slaves(inventory, observed, &deploy, &new)?);

@@ -13,7 +13,7 @@ use dkc_base::text::join;
 use dkc_inventory::edit::{self, App, EditOutcome, OldPassword, RegisterApp};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, Program, SlavesRequest};
+use dkc_inventory::plan::{self, InactiveSlaves, SlavesRequest};
 use uuid::Uuid;
 
 use self::connections::Connections;
@@ -187,8 +187,9 @@ pub(crate) async fn register(session: &mut Session, args: RegisterArgs) -> Resul
     let edited = edited.and(pairs);
     let mut slaves = slaves_of(&edited.inventory, &app);
     slaves.retain(|node| edited.inventory.host_of(node).is_some_and(|host| request.hosts.contains(&host)));
-    let (program, undo) = (Some(deploy::own_program()?), removal_commands(&edited, &app));
-    let rollout = Rollout { verb: REGISTER, app, slaves, program, allow_silent: false, password, undo };
+    let inactive = InactiveSlaves::Start(Box::new(deploy::own_program()?));
+    let undo = removal_commands(&edited, &app);
+    let rollout = Rollout { verb: REGISTER, app, slaves, inactive, allow_silent: false, password, undo };
     rollout.run(session, edited, &observed).await
 }
 
@@ -209,8 +210,8 @@ pub(crate) async fn modify(session: &mut Session, args: ModifyArgs) -> Result<()
     };
     let edited = edit::modify_app(&inventory, &app, password.as_ref().map(NewPassword::hash), old)?;
     let (edited, observed) = observe(session, MODIFY, &app, edited).await?;
-    let allow_silent = args.allow_silent;
-    let rollout = Rollout { verb: MODIFY, app, slaves, program: None, allow_silent, password, undo: None };
+    let (inactive, allow_silent) = (InactiveSlaves::Leave, args.allow_silent);
+    let rollout = Rollout { verb: MODIFY, app, slaves, inactive, allow_silent, password, undo: None };
     rollout.run(session, edited, &observed).await
 }
 
@@ -260,7 +261,7 @@ struct Rollout {
     verb: &'static str,
     app: App,
     slaves: Vec<NodeName>,
-    program: Option<Program>,
+    inactive: InactiveSlaves,
     allow_silent: bool,
     /// The generated password, which the edit may not have used.
     password: Option<NewPassword>,
@@ -274,13 +275,13 @@ impl Rollout {
         edited: EditOutcome,
         observed: &ObservedState,
     ) -> Result<(), CommandError> {
-        let Rollout { verb, app, slaves, program, allow_silent, password, undo } = self;
+        let Rollout { verb, app, slaves, inactive, allow_silent, password, undo } = self;
         let request = SlavesRequest {
             operation: operation::begin(session),
             cluster: app.cluster.clone(),
             slaves,
             base: edited.before.generation,
-            program,
+            inactive,
             authorities: deploy::authorities_of(session, &edited.inventory, [&app.cluster].into_iter())?,
             allow_silent,
         };
@@ -300,7 +301,7 @@ impl Rollout {
         }
         let mut connections = Connections::new(&inventory, observed, &app, &request.slaves, password);
         if result.is_ok() {
-            connections.test(session, request.program.is_some()).await;
+            connections.test(session, request.inactive != InactiveSlaves::Leave).await;
         }
         connections.print(session);
         result.and_then(|()| connections.require_success(verb))
