@@ -76,6 +76,7 @@ fn the_checklist_follows_the_evidence_and_its_advice_works() {
     let after = failures(&loopback);
     assert!(after("authority").is_empty() && after("backup test").is_empty());
     assert!(after("backups")[0].0.contains("no series"));
+    assert!(after("backups")[1].0.contains("on a server's host"));
     assert_eq!(after("alerts"), before("alerts"), "the port is not applied yet");
 
     follow("apply config -c c0");

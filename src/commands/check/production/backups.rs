@@ -1,6 +1,8 @@
 //! Judges a cluster's backups by the manifests in its places, by whatever repeats them, and by their last
 //! test. Only that test reads their records.
 
+use std::path::Path;
+
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::feed::{ClusterRole, ConsumerKind, ConsumerStatus, LAG_WARNING_MS};
 use dkc_inventory::model::Inventory;
@@ -10,6 +12,7 @@ use super::item::Item;
 use crate::archive::{self, BackupLocation};
 use crate::commands::backup::{self, TimerState};
 use crate::error::CommandError;
+use crate::preflight;
 use crate::session::Session;
 use crate::store::BackupTest;
 use crate::ui::{numbers, word};
@@ -21,6 +24,8 @@ const AGE_MAX_MS: u64 = 26 * HOUR_MS;
 const INTERVAL_MIN_MS: u64 = HOUR_MS / 2;
 /// The limit on the age of the backup that was last tested. A monthly test stays below it.
 const TESTED_AGE_MAX_MS: u64 = 35 * 24 * HOUR_MS;
+/// The types that `statfs` reports for NFS, CIFS, SMB2, Ceph and FUSE, whose files may be on other machines.
+const NETWORK_FILE_SYSTEMS: [u32; 5] = [0x6969, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400, 0x6573_5546];
 
 /// Where a place is, from the worst to the best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,12 +63,13 @@ pub fn of_standby(ring: &RingFacts<'_>) -> Option<Item> {
 }
 
 impl Evidence {
-    pub fn collect(
+    pub async fn collect(
         session: &Session,
         inventory: &Inventory,
         name: &ClusterName,
         ring: Option<&RingFacts<'_>>,
     ) -> Result<Evidence, CommandError> {
+        let is_on_server = runs_on_server(session, inventory, name).await;
         let mut evidence = Evidence {
             timer: backup::timer_state(session, name),
             is_followed: ring.is_some_and(|ring| ring.consumers().into_iter().any(is_current_backup)),
@@ -73,7 +79,8 @@ impl Evidence {
             backup::places::remembered(session, Some(name))?.into_iter().map(|place| place.location);
         let default = backup::location(session, None)?;
         for location in remembered.chain([default.clone()]) {
-            let (place, distance) = (location.to_string(), distance(inventory, name, &location));
+            let (place, distance) =
+                (location.to_string(), distance(inventory, name, &location, is_on_server));
             let entries = archive::list(&location).unwrap_or_else(|error| vec![(String::new(), Err(error))]);
             let failure = entries.iter().find_map(|(_, read)| read.as_ref().err());
             evidence.unread.extend(failure.map(|error| (place.clone(), error.to_string())));
@@ -209,11 +216,32 @@ fn is_current_backup(consumer: &ConsumerStatus) -> bool {
         && consumer.check.as_ref().is_some_and(|check| check.window.is_some() && check.problem.is_none())
 }
 
-fn distance(inventory: &Inventory, name: &ClusterName, location: &BackupLocation) -> Distance {
+/// Returns whether this shell runs on the host of one of the cluster's servers.
+async fn runs_on_server(session: &Session, inventory: &Inventory, name: &ClusterName) -> bool {
+    let hosts = inventory.hosts_of(inventory.servers_of(name));
+    let asking = hosts.into_iter().map(|address| async move {
+        let host = session.world.connected(&address).await?;
+        host.is_this_machine().await.ok()
+    });
+    preflight::concurrently(asking).await.contains(&Some(true))
+}
+
+fn is_network_mount(path: &Path) -> bool {
+    nix::sys::statfs::statfs(path)
+        .is_ok_and(|found| NETWORK_FILE_SYSTEMS.contains(&(found.filesystem_type().0 as u32)))
+}
+
+fn distance(
+    inventory: &Inventory,
+    name: &ClusterName,
+    location: &BackupLocation,
+    is_on_server: bool,
+) -> Distance {
     let is_of_server = |host: HostAddress| {
         inventory.hosts_of(inventory.servers_of(name)).contains(&inventory.address_of(&host))
     };
     match location {
+        BackupLocation::Directory(path) if is_on_server && !is_network_mount(path) => Distance::ServerHost,
         BackupLocation::Directory(_) => Distance::Directory,
         BackupLocation::Host { host, .. } if host_of_login(host).is_some_and(is_of_server) => {
             Distance::ServerHost

@@ -91,7 +91,7 @@ pub async fn findings(
     if let Some(item) = ring.as_ref().and_then(backups::of_standby) {
         list.add("backups", item);
     } else {
-        let stored = backups::Evidence::collect(session, inventory, name, ring.as_ref())?;
+        let stored = backups::Evidence::collect(session, inventory, name, ring.as_ref()).await?;
         for item in stored.judge(name, now_ms) {
             list.add("backups", item);
         }
