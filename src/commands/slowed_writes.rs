@@ -16,6 +16,9 @@ use crate::operation::ask_running;
 use crate::ui::numbers;
 use crate::world::World;
 
+/// The summary of `status` leaves out a smaller debt, which ordinary writes cause.
+const DEBT_SHOWN_MIN_BYTES: u64 = 1 << 30;
+
 /// Adds a problem for each server that slows writes, and returns each server's compaction debt in bytes.
 /// The states stay unchanged.
 pub(super) async fn add_problems(
@@ -43,6 +46,14 @@ pub(super) async fn add_problems(
         debts.extend(sample(&metrics, &COMPACTION_DEBT).map(|bytes| (node, bytes)));
     }
     debts
+}
+
+/// Returns the summary's line about the cluster's largest debt, if that is significant.
+pub(super) fn debt_line(debts: &BTreeMap<NodeName, u64>, cluster: &str) -> Option<String> {
+    let of_cluster = debts.iter().filter(|(node, _)| node.cluster().as_str() == cluster);
+    let (node, &bytes) = of_cluster.max_by_key(|(_, bytes)| **bytes)?;
+    (bytes >= DEBT_SHOWN_MIN_BYTES)
+        .then(|| format!("largest compaction debt: {} on {node}", numbers::bytes(bytes)))
 }
 
 /// Returns a warning of `check` for each of the `servers` that slows writes.
@@ -109,6 +120,17 @@ mod tests {
         let found = warnings(&"10.0.0.11".parse().unwrap(), &node, "dkc_tablets_slowed 2");
         let found: Vec<_> = found.iter().map(|finding| (finding.grade, finding.what.as_str())).collect();
         assert_eq!(found, [(Grade::Warn, "c0-1: slows writes to 2 tablets, so that a replica catches up")]);
+    }
+
+    #[test]
+    fn the_summary_names_the_largest_debt_if_it_is_significant() {
+        let debts: BTreeMap<NodeName, u64> =
+            [("c0-0", 1_u64 << 30), ("c0-1", 300 << 30), ("c1-0", 1023 << 20)]
+                .into_iter()
+                .map(|(node, bytes)| (node.parse().unwrap(), bytes))
+                .collect();
+        assert_eq!(debt_line(&debts, "c0").as_deref(), Some("largest compaction debt: 300 GiB on c0-1"));
+        assert_eq!(debt_line(&debts, "c1"), None);
     }
 
     #[test]

@@ -466,8 +466,10 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         let is_healthy = cluster.troubles.is_empty() && session.ui.columns().is_some();
         let clients = if is_healthy { connections(inventory, &cluster.name) } else { Vec::new() };
         let rollback = reports.rollbacks.get(&cluster.name).map(RollbackReport::words);
+        let debt = slowed_writes::debt_line(&reports.compaction_debts, &cluster.name);
         rollback
             .iter()
+            .chain(&debt)
             .chain(&backups)
             .chain(&clients)
             .fold(draw::answer(cluster, &reports.slaves), |text, line| format!("{text}  {line}\n"))
