@@ -108,7 +108,9 @@ pub fn is_final(parser: &mut Command, words: &[impl AsRef<OsStr>]) -> bool {
         return true;
     };
     let Syntax { misplaced, marks, .. } = Syntax::of(verb);
+    let below = line.subcommand().and_then(|(_, below)| verb.find_subcommand(below.subcommand_name()?));
     misplaced.is_none()
+        && below.is_none_or(|below| !Syntax::of(below).marks.contains(&Mark::YieldsToCluster))
         && !marks.contains(&Mark::Disruptive)
         && (LITERAL.iter().any(|mark| marks.contains(mark)) || !has_bare_word(parser, &line))
 }

@@ -200,6 +200,7 @@ fn read_own_command(
     }
     let outline = path::find(words, context);
     let stays = match parsed {
+        Ok(()) if path::cluster_hides_subcommand(words, context) => false,
         Ok(()) => !outline.as_ref().is_ok_and(|outline| fill::has_misplaced_name(outline, context)),
         // In `exec h2 df -h`, the flag does not ask for help.
         Err(error) => !error.use_stderr() && !outline.as_ref().is_ok_and(Outline::has_program),

@@ -223,6 +223,24 @@ fn is_taken_for_name(command: &Command, line: &[String], context: &Context) -> b
         && !super::is_full_form(line)
 }
 
+/// Returns whether the word after the verb is a cluster, although a subcommand has the same name (see
+/// [`Mark::YieldsToCluster`]).
+pub fn cluster_hides_subcommand(line: &[String], context: &Context) -> bool {
+    let mut bare = bare_positions(tree::root(), line).map(|at| &line[at]);
+    let verb = bare.next().and_then(|word| tree::root().find_subcommand(word));
+    let next = verb.zip(bare.next()).and_then(|(verb, word)| verb.find_subcommand(word));
+    next.is_some_and(|next| yields_to_cluster(next, line, context))
+}
+
+fn yields_to_cluster(command: &Command, line: &[String], context: &Context) -> bool {
+    let name = command.get_name();
+    Syntax::of(command).marks.contains(&Mark::YieldsToCluster)
+        && context.resolver().is_cluster(name)
+        // As the first word, the name is a verb.
+        && bare_positions(tree::root(), line).next().is_some_and(|at| !line[at].eq_ignore_ascii_case(name))
+        && !line.iter().any(|word| Flag::parse(word).is_some_and(|flag| flag.name == "n"))
+}
+
 impl Path {
     fn into_outline(self, words: &[String], context: &Context) -> Outline {
         let Path { commands, named, kind, rest } = self;
@@ -245,7 +263,9 @@ impl Path {
             return Ok(false);
         }
         let resolver = context.resolver();
-        let is_meant = |next: &Command| !is_taken_for_name(next, line, context);
+        let is_meant = |next: &Command| {
+            !is_taken_for_name(next, line, context) && !yields_to_cluster(next, line, context)
+        };
         // A cluster may precede the subcommand, as in `backup c0 list`.
         let mut positions = bare_positions(command, &self.rest);
         let first = positions.find(|at| {

@@ -317,6 +317,21 @@ fn a_host_may_still_be_named_app() {
 }
 
 #[test]
+fn a_cluster_named_test_is_still_backed_up() {
+    let mut script = Context { is_script: true, ..context(true) };
+    assert_eq!(parse_result("backup test", &script), "backup test");
+    let (_, cluster) = script.inventory.clusters.pop_last().unwrap();
+    script.inventory.clusters.insert("test".parse().unwrap(), cluster);
+    for rest in ["", "--yes", "/mnt/b", "--to /mnt/b", "--name nightly", "create nightly"] {
+        let [own, other] = ["test", "c0"].map(|name| parse_result(&format!("backup {name} {rest}"), &script));
+        assert!(own.starts_with("backup create "), "{rest}: {own}");
+        assert_eq!(own, other.replace("c0", "test"));
+    }
+    assert_eq!(parse_result("backup test -n test", &script), "backup test -n test");
+    assert_eq!(parse_result("test backup nightly", &script), "backup test nightly");
+}
+
+#[test]
 fn a_path_names_a_backup_and_at_the_prompt_also_the_newest_of_a_place() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("one")).unwrap();

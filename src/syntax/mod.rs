@@ -112,6 +112,8 @@ pub enum Mark {
     AllClusters,
     /// A cluster may precede its other bare words.
     ClusterBeforeText,
+    /// If a cluster has its name, that word means the cluster, unless the line has `-n`.
+    YieldsToCluster,
     /// It needs the cluster of its slave too.
     ClusterOfSlave,
     /// It must not work on a whole cluster if a part was named, although it changes nothing.

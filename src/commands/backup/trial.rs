@@ -55,6 +55,7 @@ fn syntax() -> Syntax {
         .main("from", Shape::Path)
         .prepare(forms::to_test)
         .mark(Mark::ClusterBeforeText)
+        .mark(Mark::YieldsToCluster)
         .search("drill rehearse")
 }
 
