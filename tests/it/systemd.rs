@@ -88,7 +88,7 @@ fn backup_services_are_enabled_only_after_a_backup_in_their_environment(lab: &La
         refused().says("is not installed").says("must be able to write to /mnt/backups");
         lab.sh("h1", &format!("ls /etc/systemd/system/{unit}.*[er]")).exits(2);
         install(&format!("/root/{unit}")).ok().says(success).never_says("waiting for another backup");
-        lab.sh("h1", &format!("ls /root/{unit}/c1-*Z")).ok();
+        lab.sh("h1", &format!("ls /root/{unit}/c1-*Z && systemctl start {unit}")).ok();
         refused().says("keeps its earlier settings");
         lab.sh("h1", &format!("systemctl cat {unit}")).says(&format!("--to /root/{unit}"));
     }

@@ -82,9 +82,11 @@ impl Trial<'_> {
         dkc_platform::durable_file::if_exists(fs::remove_file(&log))
             .map_err(|error| file_error("remove", &log, &error))?;
         let text = units::trial_service(self.text, &units.drop_ins(self.service), &self.command(&log)?);
-        // A backup is named after its second, in which the previous command may have made one too.
-        tokio::time::sleep(Duration::from_millis(1000 - now_ms() % 1000)).await;
+        // A backup is named after its second, in which the previous or the next command may make one too.
+        let next_second = || tokio::time::sleep(Duration::from_millis(1000 - now_ms() % 1000));
+        next_second().await;
         let outcome = units.run_once(&format!("{stem}.trial.service"), text, &session.interrupt).await;
+        next_second().await;
         let messages = fs::read_to_string(&log).unwrap_or_default();
         let _ = fs::remove_file(&log);
         let state = if units.path(self.service).exists() {
