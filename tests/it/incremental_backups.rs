@@ -51,7 +51,9 @@ fn check_backup_test(loopback: &Loopback, at: &Path, key: &str) {
     assert!(loopback.exits("backup test -n c0", 4).contains("--identity"));
     assert!(loopback.ok("backup test six").contains("six is only verified"));
     assert!(
-        loopback.ok(&format!("backup test six --identity {key} --dry-run")).contains("scratch store needs")
+        loopback
+            .ok(&format!("backup test six --restore --identity {key} --dry-run"))
+            .contains("scratch store needs")
     );
     let mut shell = test.spawn().unwrap();
     wait_for("the scratch store", LIMIT, || (!is_clean()).then_some(()));

@@ -35,7 +35,7 @@ use crate::ui::{Format, Listing, numbers};
 /// twice the data and another 1 GiB.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  backup test\n  backup test -n c0 --identity key.txt\n  backup test nightly --from /mnt/backups"
+    after_help = "EXAMPLES\n  backup test\n  backup test -n c0 --identity key.txt\n  backup test nightly --from /mnt/backups --restore"
 )]
 #[command(add = syntax())]
 pub(crate) struct TestArgs {
@@ -48,6 +48,9 @@ pub(crate) struct TestArgs {
     at: Location,
     #[command(flatten)]
     key: IdentityArgs,
+    /// Restore a named backup in a script or with -o too, where it is otherwise only verified
+    #[arg(long)]
+    restore: bool,
 }
 
 fn syntax() -> Syntax {
@@ -71,7 +74,8 @@ async fn find_and_test(session: &Session, args: TestArgs) -> Result<(), CommandE
     let whose = args.of.name.as_ref().map_or(Whose::Unnamed, Whose::Own);
     let (name, from) = find(session, args.backup.as_deref().unwrap_or(LATEST), args.at.from.as_ref(), whose)?;
     let place = location(session, from.as_ref())?;
-    // In release 0.3.0, `backup test BACKUP` meant `backup verify`, which also accepts these two cases.
+    // In release 0.3.0, `backup test BACKUP` meant `backup verify`. Scripts rely on its output and status.
+    let is_released_form = !args.restore && args.backup.as_ref() == Some(&name);
     let only_verify = |reason: &str| {
         session.ui.warn(&format!("{name} is only verified, and no test is recorded, because {reason}"));
         let existing = ExistingBackupArgs { backup: name.clone(), at: Location { from: from.clone() } };
@@ -79,6 +83,9 @@ async fn find_and_test(session: &Session, args: TestArgs) -> Result<(), CommandE
     };
     if windows::cluster_of(&place, &name)?.is_some() {
         return only_verify("it holds the changes of a continuous backup");
+    }
+    if is_released_form && !session.is_on_screen() {
+        return only_verify("a script needs --restore to test a named backup");
     }
     let mut backup = open(session, &name, from.as_ref())?;
     let owner = &backup.manifest.cluster;
@@ -89,7 +96,6 @@ async fn find_and_test(session: &Session, args: TestArgs) -> Result<(), CommandE
     }
     unlock(&mut backup, &args.key)?;
     if !backup.is_readable() {
-        let is_released_form = args.backup.is_some() && args.of.name.is_none();
         return if is_released_form {
             only_verify("a restore needs --identity")
         } else {

@@ -252,7 +252,8 @@ fn random_and_extreme_data_survives_backup_restore_export_and_import() {
     loopback.ok("backup create -n c0 --name one --yes");
     assert!(loopback.ok("backup verify one").contains("one: whole"));
     wait_for("the expiry", LIMIT, || (source.ok(words!["EXISTS", "brief"]).text() == b"0").then_some(()));
-    assert!(loopback.ok("backup test one").contains("passed"));
+    assert!(loopback.ok("backup test one --restore").contains("passed"));
+    assert_eq!(loopback.dkc("backup test one").ok().stdout, loopback.dkc("backup verify one").ok().stdout);
 
     let output = loopback.exits("restore -n c0 --backup one --namespace default --prefix item --yes", 4);
     assert!(output.contains("restore -n c0 --into-live --backup BACKUP"), "{output}");

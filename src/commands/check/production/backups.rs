@@ -180,11 +180,11 @@ impl Evidence {
         }
     }
 
-    pub fn judge_test(&self, test: Option<&BackupTest>, now_ms: u64) -> Item {
+    pub fn judge_test(&self, name: &ClusterName, test: Option<&BackupTest>, now_ms: u64) -> Item {
         let best = self.best(now_ms);
-        let advice = best.map_or("after the first backup: backup test".into(), |best| {
+        let advice = best.map_or(format!("after the first backup: backup test -n {name}"), |best| {
             let identity = if best.is_encrypted { " --identity FILE" } else { "" };
-            format!("backup test {} --from {}{identity}", best.name, word(&best.place))
+            format!("backup test -n {name} {} --restore --from {}{identity}", best.name, word(&best.place))
         });
         let Some(test) = test else { return Item::fail("no test is recorded here", advice) };
         let (tested, ago) = (&test.backup, age(test.tested_at_ms, now_ms));
@@ -325,7 +325,8 @@ mod tests {
 
     #[test]
     fn only_a_passed_test_of_a_recent_backup_in_the_same_place_counts() {
-        with(&[]).judge_test(None, NOW_MS).assert(Grade::Fail, "no test");
+        let name: ClusterName = "c0".parse().unwrap();
+        with(&[]).judge_test(&name, None, NOW_MS).assert(Grade::Fail, "no test");
         let passed = || BackupTest {
             backup: "b1".into(),
             place: "/my Remote/".into(),
@@ -342,7 +343,7 @@ mod tests {
             (BackupTest { taken_at_ms: 0, ..passed() }, Grade::Fail, "--identity"),
             (BackupTest { place: "/other".into(), ..passed() }, Grade::Warn, "another place"),
         ] {
-            with(&[(Remote, 1)]).judge_test(Some(&test), NOW_MS).assert(grade, text);
+            with(&[(Remote, 1)]).judge_test(&name, Some(&test), NOW_MS).assert(grade, text);
         }
     }
 

@@ -96,7 +96,7 @@ pub async fn findings(
             list.add("backups", item);
         }
         let test = session.store.last_backup_test(cluster.id)?;
-        list.add("backup test", stored.judge_test(test.as_ref(), now_ms));
+        list.add("backup test", stored.judge_test(name, test.as_ref(), now_ms));
     }
     list.add("authority", authority::judge(&session.store, name, cluster.id)?);
 
