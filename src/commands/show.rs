@@ -12,11 +12,11 @@ use dkc_inventory::status::InstanceReport;
 
 use super::data::namespaces;
 use crate::arguments::{Added, CLUSTER, ClusterNameFilter, ConfigOrCluster, ConfigTarget, OptionalCluster};
-use crate::error::CommandError;
+use crate::error::{CommandError, codes};
 use crate::operation;
 use crate::session::Session;
 use crate::spellings::{self, has};
-use crate::syntax::{Context, Mark, Owner, Syntax, is_parameter};
+use crate::syntax::{Context, Mark, Outline, Owner, Syntax, is_parameter};
 use crate::target::{Resolver, SelectorMatches};
 use crate::ui::{Format, Listing};
 
@@ -36,7 +36,7 @@ pub enum Args {
     #[command(alias = "memcache")]
     Slave(SlaveFilterArgs),
     /// Show the listen addresses of slaves
-    #[command(add = Syntax::new().search("url uri dsn connection port"))]
+    #[command(add = Syntax::new().search("url uri dsn connection port").prepare(with_app))]
     Pair(PairFilterArgs),
     /// Show the nodes of all clusters with their configuration group, version and health; asks their hosts
     #[command(add = Syntax::new().search("version pid process"))]
@@ -66,6 +66,8 @@ fn syntax() -> Syntax {
         .idiom("#show all|of #server", "instance")
         .idiom("#show all #slave", "slave")
         .idiom("#show of #host", "host")
+        .idiom("show|list|describe app NAME", "pair app NAME")
+        .idiom("show|list|describe app|apps", "pair")
         .idiom("get|describe pod|pods|po", "instance")
         .at_prompt()
         .idiom("get svc|services", "pair")
@@ -277,6 +279,28 @@ pub(super) async fn listing(
         Args::Pair(args) => show::show_pairs(inventory, &args.filter())?.into(),
         Args::Config(args) => parameter_listing(inventory, &session.config_target(&args.of)?, added.get()?)?,
     })
+}
+
+/// Reads `app shop` as a filter for the namespaces `{shop}` and `shop`, whichever have pairs.
+fn with_app(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    if outline.bare.len() < 2 || outline.bare[0] != "app" || context.resolver().is_name("app") {
+        return Ok(vec![outline]);
+    }
+    let name = outline.bare.remove(1);
+    outline.bare.remove(0);
+    let pairs = context.inventory.slaves.values().flat_map(|slave| &slave.pairs);
+    let served: Vec<String> = pairs.map(|pair| pair.namespace.to_string()).collect();
+    let mut lines = Vec::new();
+    for namespace in [format!("{{{name}}}"), name.clone()].into_iter().filter(|it| served.contains(it)) {
+        let mut line = outline.clone();
+        line.set("namespace", namespace);
+        lines.push(line);
+    }
+    if lines.is_empty() {
+        let message = format!("there is no application {name}");
+        return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, message).next("show pair"));
+    }
+    Ok(lines)
 }
 
 impl HostFilterArgs {

@@ -82,6 +82,13 @@ fn syntax() -> Syntax {
         .verbs("forget deregister")
         .shares("del", owner_of_del)
         .instead(&[Kind::Server, Kind::Host], "remove {}")
+        .refuse(
+            "unregister|deregister|remove app ...",
+            "to remove an application, unregister each of its pairs, and then run apply config",
+            "show pair\nhelp unregister pair",
+        )
+        // A script is checked before it runs, and may still register a host named `app`.
+        .at_prompt()
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -303,6 +303,23 @@ fn a_script_takes_no_description_of_a_pair_for_hosts() {
 }
 
 #[test]
+fn an_application_is_shown_and_removed_through_its_pairs() {
+    let mut prompt = context(false);
+    assert_eq!(parse_result("show app", &prompt), "show pair");
+    assert!(parse_result("show app shop", &prompt).starts_with("! there is no application shop"));
+    for namespace in ["shop", "{shop}"] {
+        for slave in prompt.inventory.slaves.values_mut() {
+            slave.pairs[0].namespace = namespace.parse().unwrap();
+        }
+        let line = parse_result("show app shop", &prompt);
+        assert_eq!(split_args(&line), ["show", "pair", "--namespace", namespace]);
+    }
+    assert!(parse_result("unregister app shop", &prompt).contains("help unregister pair"));
+    prompt.inventory.hosts.insert("app".parse().unwrap(), dkc_inventory::model::Host::with_defaults());
+    assert_eq!(parse_result("unregister app", &prompt), "unregister host app");
+}
+
+#[test]
 fn a_host_may_still_be_named_app() {
     let (mut prompt, script) = (context(false), Context { is_script: true, ..context(false) });
     assert_eq!(parse_result("register app web", &script), "register host app web");
