@@ -1,6 +1,6 @@
 //! Runs a store whose sizes are all scaled down (`scale.rs`), so that it has the levels and files of a large
 //! one. The sizes in this file are a real server's. For the shape of a terabyte, run
-//! `DKCD_TEST_GIGABYTES=1000 cargo test -p dkc-storage large_store -- --nocapture`.
+//! `DKCD_TEST_GIGABYTES=1000 cargo test --release -p dkc-storage large_store -- --nocapture`.
 
 use std::process::Command;
 
@@ -16,6 +16,8 @@ const TABLETS: usize = 8;
 const VALUE_BYTES: u64 = 400;
 /// One value in this many is large enough for a blob file.
 const LARGE_ONE_IN: u64 = 200;
+/// The run prints its progress after this many gigabytes of changes.
+const REPORT_GIGABYTES: u64 = 25;
 
 type Model = BTreeMap<Bytes, Bytes>;
 
@@ -32,6 +34,11 @@ struct Run {
 
 fn row(key: u64) -> Bytes {
     [&[4][..], &(key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 2).to_be_bytes()].concat().into()
+}
+
+/// Returns the gigabytes of a real server that correspond to a scaled size.
+fn real(bytes: u64) -> u64 {
+    bytes * FACTOR / GIGABYTE
 }
 
 fn size_of(row: &[u8], value: Option<&Bytes>) -> u64 {
@@ -77,15 +84,20 @@ impl Run {
                 self.live_bytes -= size_of(&row, model.remove(&row).as_ref());
                 model.extend(value.map(|value| (row, value)));
             }
+            let gigabytes_left = real(left * VALUE_BYTES);
             left = left.saturating_sub(rows);
             self.storage.ingest().await.unwrap();
-            self.measure();
+            let [debt, space, files] = self.measure();
+            if real(left * VALUE_BYTES) / REPORT_GIGABYTES < gigabytes_left / REPORT_GIGABYTES {
+                let (debt, space) = (real(debt), real(space));
+                println!("{gigabytes_left} GB to change: {debt} GB of debt, and {space} GB in {files} files");
+            }
             while self.storage.reclaim(self.live_bytes).await.unwrap() != ReclaimOutcome::Enough {}
         }
     }
 
-    /// Returns the size of the files.
-    fn measure(&mut self) -> u64 {
+    /// Returns the debt, the size of the files and their number.
+    fn measure(&mut self) -> [u64; 3] {
         let files = |directory: PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten();
         let sizes: Vec<u64> = files(self.directory.path().join("fjall/keyspaces"))
             .flat_map(|keyspace| ["tables", "blobs"].map(|name| keyspace.path().join(name)))
@@ -94,7 +106,7 @@ impl Run {
             .collect();
         let now = [self.storage.compaction_debt_bytes(), sizes.iter().sum(), sizes.len() as u64];
         self.worst = std::array::from_fn(|at| self.worst[at].max(now[at]));
-        now[1]
+        now
     }
 }
 
@@ -141,12 +153,11 @@ async fn child_process_with_scaled_sizes() {
     check_rows(&snapshot, &pinned);
     drop(snapshot);
     let ([debt, space, files], reserve) = (run.worst, scaled(StateSize::COMPACTION_RESERVE_BYTES.1));
-    let real = |bytes: u64| bytes * FACTOR / GIGABYTE;
     println!("{gigabytes} GB: at most {} GB of debt, and {} GB in {files} files", real(debt), real(space));
     assert!(debt <= 2 * scaled(bytes) && space <= 2 * scaled(bytes) + reserve && files <= 40 * gigabytes);
 
     run.write(bytes, 100).await;
-    let space = run.measure();
+    let [_, space, _] = run.measure();
     println!("after the deletions: {} GB of files for {} GB of rows", real(space), real(run.live_bytes));
     assert!(space <= 2 * run.live_bytes + reserve);
     run.tablets.iter().for_each(|(store, model)| check_rows(&store.snapshot().unwrap(), model));
