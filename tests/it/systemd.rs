@@ -81,6 +81,11 @@ fn backup_services_are_enabled_only_after_a_backup_in_their_environment(lab: &La
     ] {
         let install = |place: &str| dkc(&format!("backup {command} -n c1 --yes --to {place}"));
         install("/etc/hostname/below --units /tmp/units").ok().says("Not a directory").never_says(success);
+        // A script may store the S3 keys after it has installed the service.
+        let without_keys = install("s3://backups/c1 --unencrypted").ok().never_says(success);
+        without_keys.says("has made no backup").says("store the S3 keys in /etc/dkc/backup-c1.env");
+        let remove = format!("systemctl disable --now {unit}.* && rm {unit}.* && systemctl reset-failed");
+        lab.sh("h1", &format!("cd /etc/systemd/system && {remove}")).ok();
         // The shell can write to /mnt, but the service cannot.
         let dir = format!("/etc/systemd/system/{unit}.service.d");
         lab.sh("h1", &format!("mkdir {dir} && printf '[Service]\nReadOnlyPaths=/mnt' > {dir}/own.conf")).ok();

@@ -116,13 +116,17 @@ async fn install(
         return Ok(());
     }
     session.confirm("Apply?")?;
-    trial.run(session, units).await?;
+    let has_backup = trial.run(session, units).await?;
     units.write(&[(service, text.to_owned())])?;
     if !units.is_enabled {
         session.ui.say(&format!("{service} is written, but not enabled"));
         return Ok(());
     }
     units.enable(service)?;
+    if !has_backup {
+        session.ui.say(&format!("{service} is installed, but has made no backup"));
+        return Ok(());
+    }
     if !session.interrupt.until_ctrl_c(starts_reading(session, trial.cluster, consumer)).await?? {
         let message = format!("{service} has not begun to read the changes of {}", trial.cluster);
         let option = if units.is_of_system { "-u" } else { "--user-unit" };

@@ -174,9 +174,8 @@ async fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), 
     let (place, text) = (location(session, args.how.to.as_ref())?, schedule.service());
     let create =
         [backup_command_line("create", &cluster)?, args.how.words(session)?, vec!["--yes".into()]].concat();
-    Trial { cluster: &cluster, place: &place, service: &service, text: &text, create }
-        .run(session, &units)
-        .await?;
+    let trial = Trial { cluster: &cluster, place: &place, service: &service, text: &text, create };
+    let has_backup = trial.run(session, &units).await?;
     // Write the timer last, so that it never starts a service that does not exist.
     units.write(&[(&service, text), (&timer, schedule.timer())])?;
     if !units.is_enabled {
@@ -184,7 +183,8 @@ async fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), 
         return Ok(());
     }
     units.enable(&timer)?;
-    session.ui.say(&format!("{timer} is enabled: {every}"));
+    let state = if has_backup { "enabled" } else { "installed, but has made no backup" };
+    session.ui.say(&format!("{timer} is {state}: {every}"));
     Ok(())
 }
 

@@ -5,7 +5,7 @@
 //! *Invariant:* a trial touches no installed unit, so a failed change leaves the earlier service working.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
@@ -48,13 +48,13 @@ struct LoggedError {
 
 impl Trial<'_> {
     /// Makes the backup, however long it takes. If the units are not to be enabled, it only warns of a place
-    /// that this shell cannot read.
-    pub async fn run(&self, session: &Session, units: &Units) -> Result<(), CommandError> {
+    /// that this shell cannot read. Returns whether a backup was made.
+    pub async fn run(&self, session: &Session, units: &Units) -> Result<bool, CommandError> {
         if !units.is_enabled {
             if let Err(error) = self.place.open().and_then(|store| store.names()) {
                 session.ui.warn(&format!("{} may be unable to make backups: {error}", self.service));
             }
-            return Ok(());
+            return Ok(false);
         }
         session.ui.say(&format!("making a backup in the environment of {}", self.service));
         let mut retry =
@@ -62,7 +62,12 @@ impl Trial<'_> {
         while let Err(error) = self.attempt(session, units).await {
             // The other backup may be the base of a continuous backup that was just installed.
             if !error.cause.iter().any(|cause| cause.contains(SNAPSHOT_IN_USE)) {
-                return Err(error);
+                if session.is_on_screen() || session.interrupt.is_requested() || !self.awaits_keys(units) {
+                    return Err(error);
+                }
+                session.ui.warn(&format!("{}: {}", error.what, error.cause.join("; ")));
+                session.ui.warn(&format!("store the S3 keys in {}", self.keys_file(units).display()));
+                return Ok(false);
             }
             session.ui.say(&format!("waiting for another backup of {} to end", self.cluster));
             if !session.interrupt.until_ctrl_c(retry.pause()).await? {
@@ -73,7 +78,19 @@ impl Trial<'_> {
         if units.ends_at_logout() {
             session.ui.warn("backups stop when you log out; to prevent that, run: loginctl enable-linger");
         }
-        Ok(())
+        Ok(true)
+    }
+
+    /// Returns whether this is a new service whose S3 keys are not stored yet. A script for release 0.3.0 may
+    /// store them afterwards, so it gets the service without a first backup.
+    fn awaits_keys(&self, units: &Units) -> bool {
+        matches!(self.place, BackupLocation::Bucket { .. })
+            && !self.keys_file(units).exists()
+            && !units.path(self.service).exists()
+    }
+
+    fn keys_file(&self, units: &Units) -> PathBuf {
+        units.configuration_directory().join(format!("dkc/backup-{}.env", self.cluster))
     }
 
     async fn attempt(&self, session: &Session, units: &Units) -> Result<(), CommandError> {
@@ -119,7 +136,7 @@ impl Trial<'_> {
 
     /// Explains how the environment of a service differs from the operator's.
     fn advice(&self, units: &Units) -> String {
-        let file = units.configuration_directory().join(format!("dkc/backup-{}.env", self.cluster));
+        let file = self.keys_file(units);
         let for_place = match self.place {
             BackupLocation::Bucket { .. } => {
                 format!("the service reads its AWS_ variables from {}, not from your shell", file.display())
