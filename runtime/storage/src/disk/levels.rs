@@ -31,8 +31,8 @@ const TABLE_MAX_BYTES: u64 = 256 << 20;
 /// The last level is never a step's source, so its larger tables add only their overhang to a step.
 const LAST_TABLE_MAX_BYTES: u64 = 512 << 20;
 /// Tables grow beyond `TABLE_BYTES` to keep a level within this many. The engine's time for a step grows with
-/// the cube of the source level's tables, and with the square of the destination's.
-const INNER_TABLES: u64 = 512;
+/// the square of the number of tables in the source level, and in the destination.
+const INNER_TABLES: u64 = 256;
 const LAST_TABLES: u64 = 2048;
 /// One step reads at most this many tables of the destination's table size.
 const STEP_TABLES: u64 = 51;
@@ -125,7 +125,8 @@ impl Planner {
         let usual = (target / 8).clamp(scaled(TABLE_MIN_BYTES), scaled(TABLE_BYTES));
         let (tables, max_bytes) =
             if level == LAST { (LAST_TABLES, LAST_TABLE_MAX_BYTES) } else { (INNER_TABLES, TABLE_MAX_BYTES) };
-        (target / tables).clamp(usual, scaled(max_bytes))
+        // While writers are faster than compaction, every inner level has about three times its target size.
+        (target.max(shape.bytes[level]) / tables).clamp(usual, scaled(max_bytes))
     }
 
     /// Returns the level that exceeds its target by the largest factor, or `None` if there is no debt.
@@ -252,6 +253,12 @@ mod tests {
     fn the_last_level_of_a_terabyte_keeps_its_number_of_tables() {
         let shape = shape([0, 0, 500, 3_400, 23_000, 150_000, 1 << 20]);
         assert_eq!(shape.bytes[LAST] / Planner::new(shape).table_bytes(&shape, LAST), LAST_TABLES);
+    }
+
+    #[test]
+    fn a_level_above_its_target_keeps_its_number_of_tables() {
+        let shape = shape([1_600, 0, 1_500, 10_000, 60_000, 150_000, 1 << 20]);
+        assert_eq!(shape.bytes[4] / Planner::new(shape).table_bytes(&shape, 4), INNER_TABLES);
     }
 
     #[test]
