@@ -148,7 +148,8 @@ impl Planner {
     /// Estimates the bytes that compaction must write until every level is within its target.
     pub fn debt_bytes(&self, shape: &Shape) -> u64 {
         let mut excess = if shape.first_score() >= 1.0 { shape.bytes[0] } else { 0 };
-        let mut debt = if excess > 0 { excess + shape.bytes[shape.top()] } else { 0 };
+        let rewrites_top = excess > 0 && !Planner { earlier: *shape, ..*self }.adds_level(shape);
+        let mut debt = if rewrites_top { excess + shape.bytes[shape.top()] } else { excess };
         for level in shape.top()..LAST {
             let bytes = shape.bytes[level] + excess;
             excess =
@@ -181,11 +182,17 @@ impl Planner {
         [whole, usual, wide].into_iter().flatten().collect()
     }
 
-    fn first_step(&self, shape: &Shape) -> Step {
+    /// Returns whether level 0 becomes a new top, instead of being merged into the present one.
+    fn adds_level(&self, shape: &Shape) -> bool {
         let top = shape.top();
         let is_small = shape.largest_bytes() <= 2.0 * self.top_bytes();
         let needs_level = top > 1 && if top == LAST { !is_small } else { self.ratio(shape) > RATIO_MAX };
-        if needs_level && shape.bytes[top..].is_sorted() && shape.bytes[top] > scaled(TABLE_MIN_BYTES) {
+        needs_level && shape.bytes[top..].is_sorted() && shape.bytes[top] > scaled(TABLE_MIN_BYTES)
+    }
+
+    fn first_step(&self, shape: &Shape) -> Step {
+        let top = shape.top();
+        if self.adds_level(shape) {
             // The engine adds a level if all exceed their limits. Each then gets the next one's limit.
             let limits = shape.bytes[top + 1..].iter().map(|bytes| *bytes as f64 * 0.99);
             return Step {
@@ -259,6 +266,12 @@ mod tests {
     fn a_level_above_its_target_keeps_its_number_of_tables() {
         let shape = shape([1_600, 0, 1_500, 10_000, 60_000, 150_000, 1 << 20]);
         assert_eq!(shape.bytes[4] / Planner::new(shape).table_bytes(&shape, 4), INNER_TABLES);
+    }
+
+    #[test]
+    fn an_installed_snapshot_is_no_debt() {
+        let shape = shape([600, 0, 0, 0, 0, 0, 1 << 20]);
+        assert_eq!(Planner::new(shape).debt_bytes(&shape), shape.bytes[0]);
     }
 
     #[test]
