@@ -31,9 +31,9 @@ pub fn unknown_option(
     let known = known.flat_map(|arg| arg.get_long_and_visible_aliases().unwrap_or_default());
     let known: Words = known.map(|name| format!("--{name}")).collect();
     let mut similar_words = similar(option, known.clone());
-    if similar_words.is_empty() && option.len() > 4 {
-        similar_words
-            .extend(known.into_iter().filter(|name| is_harmless(name) && name.contains(&option[2..])));
+    let typed = option.trim_start_matches('-');
+    if similar_words.is_empty() && option.len() > 4 && !typed.is_empty() {
+        similar_words.extend(known.into_iter().filter(|name| is_harmless(name) && name.contains(typed)));
     }
     let Some(at) = line.iter().position(|word| word.split('=').next() == Some(option)) else { return error };
     let help = format!("help {}     (lists its options)", outline.name());

@@ -320,6 +320,17 @@ fn an_application_is_shown_and_removed_through_its_pairs() {
 }
 
 #[test]
+fn an_unknown_option_may_contain_any_character() {
+    let prompt = context(false);
+    for verb in ["status", "stop", "backup create"] {
+        for option in ["-é", "-école", "-é-stopé", "--é", "--école=é", "-日本語"] {
+            let result = parse_result(&format!("{verb} {option}"), &prompt);
+            assert!(result.starts_with("! "), "{verb} {option}: {result}");
+        }
+    }
+}
+
+#[test]
 fn a_host_may_still_be_named_app() {
     let (mut prompt, script) = (context(false), Context { is_script: true, ..context(false) });
     assert_eq!(parse_result("register app web", &script), "register host app web");
