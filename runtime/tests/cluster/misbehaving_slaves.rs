@@ -54,7 +54,8 @@ pub fn request(server: &Server, command: Command) -> (GroupId, Bytes) {
         is_retry: false,
         reply_is_bounded: false,
         is_tracked: false,
-        timeout_ms: 10_000,
+        // This is the most that a server grants. An unoptimised one needs seconds for hundreds of megabytes.
+        timeout_ms: 30_000,
         command,
     };
     let mut body = BytesMut::new();
