@@ -25,7 +25,7 @@ use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 
-/// What [`update_slaves`] does with the slaves that are stopped or not installed.
+/// Tells [`update_slaves`] whether to start the slaves that are stopped or not installed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InactiveSlaves {
     /// It neither installs nor starts them. A stopped slave only gets its files.
