@@ -57,6 +57,7 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
 
+pub mod backup_node;
 pub mod certificate;
 pub mod config;
 pub mod control;
