@@ -58,6 +58,7 @@
 
 mod arguments;
 mod authority;
+mod backup_node;
 mod batch;
 mod behaviour;
 pub mod cli;

@@ -30,6 +30,9 @@ pub const LEAF_MAX_S: i64 = LEAF_DAYS * DAY_S + CLOCK_TOLERANCE_S;
 pub const CHAIN_MAX: usize = 2;
 /// The maximum size of a signing request. It is far more than a P-256 key needs.
 pub const REQUEST_MAX_BYTES: usize = 4096;
+/// The SAN URI that makes a slave a [backup node](crate::backup_node), which may read all data and the
+/// status of the servers. Earlier releases ignore it.
+pub const BACKUP_URI: &str = "dkc-grant:backup";
 
 const DAY_S: i64 = 86_400;
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";

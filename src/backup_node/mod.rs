@@ -1,0 +1,2 @@
+//! Runs the shell on a *backup node*, which is a slave without pairs that backs up and watches its cluster.
+//! [`dkc_cluster::backup_node`] defines the files of such a node.
