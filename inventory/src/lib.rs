@@ -59,6 +59,7 @@
 #![warn(missing_docs)]
 
 pub mod autoscale;
+pub mod backup_node;
 pub mod calendar;
 mod certificate_expiry;
 pub mod certificates;

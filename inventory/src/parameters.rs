@@ -7,7 +7,7 @@
 use dkc_base::ids::{ClusterName, ConfigName};
 use dkc_cluster::config::{AddedParameters, Parameter, Parameters, Setting};
 
-use crate::model::{Cluster, Inventory, Overrides};
+use crate::model::{Cluster, Inventory, NodeName, Overrides};
 
 /// The source of a parameter's value.
 #[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
@@ -51,6 +51,15 @@ impl Inventory {
     /// Returns a cluster's values of the parameters that [`Parameters`] has no fields for.
     pub fn added_parameters_of(&self, cluster: &Cluster) -> AddedParameters {
         AddedParameters::in_overrides(&self.overrides_of(cluster))
+    }
+
+    /// Returns the added parameters in a node's file. An application's slave lacks the record of the backup node.
+    pub(crate) fn added_parameters_of_node(&self, node: &NodeName) -> Option<AddedParameters> {
+        let mut overrides = self.overrides_of(self.clusters.get(node.cluster())?);
+        if !node.is_server() && self.as_backup_node(node).is_none() {
+            overrides.remove(AddedParameters::BACKUP_NODE);
+        }
+        Some(AddedParameters::in_overrides(&overrides))
     }
 
     /// Returns the clusters that are attached to a configuration group.

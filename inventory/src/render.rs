@@ -71,7 +71,7 @@ pub fn node_config(inventory: &Inventory, node: &NodeName) -> Option<NodeConfig>
 
 /// Like [`node_config`], with the added parameters.
 pub fn node_file(inventory: &Inventory, node: &NodeName) -> Option<NodeFile> {
-    let added = inventory.added_parameters_of(inventory.clusters.get(node.cluster())?);
+    let added = inventory.added_parameters_of_node(node)?;
     Some(NodeFile { config: node_config(inventory, node)?, added })
 }
 

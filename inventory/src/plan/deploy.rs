@@ -321,7 +321,7 @@ pub(super) fn added_parameters_step(
     if vocabulary <= Vocabulary::EIGHTH || !vocabulary.reads(view.config_text.as_deref()?) {
         return None;
     }
-    let added = inventory.added_parameters_of(inventory.clusters.get(place.node.cluster())?);
+    let added = inventory.added_parameters_of_node(&place.node)?;
     let present = view.written_file().filter(|present| present.added != added)?;
     config_step(&place.dir(), &NodeFile { config: present.config, added }, &view, vocabulary)
 }

@@ -156,7 +156,9 @@ fn needs_restart(parameter: &Parameter, role: &Role) -> bool {
         | "round_trip_ms"
         | "memory_bytes"
         | "worker_threads" => matches!(role, Role::Server(_)),
-        "memcached_value_max_bytes" | "slave_worker_threads" => matches!(role, Role::Slave(_)),
+        "memcached_value_max_bytes" | "slave_worker_threads" | "backup_node" => {
+            matches!(role, Role::Slave(_))
+        }
         _ => true,
     };
     is_used && parameter.change == Change::RestartNeeded

@@ -377,6 +377,8 @@ parameters! {
         fitted_parameters = Setting::Text(NONE.to_owned()), "", Range::Text { max_bytes: 256 }, Dynamic,
             "The parameters that dkc has fitted to the hosts. dkc maintains this list. Reset it to keep \
              their values as your own.";
+        backup_node = Setting::Text(NONE.to_owned()), "", Range::Text { max_bytes: 16384 }, RestartNeeded,
+            "The backup node and its settings. Use `backup enable` to change them. Only that node restarts.";
     ]
 }
 
