@@ -1,2 +1,6 @@
 //! Runs the shell on a *backup node*, which is a slave without pairs that backs up and watches its cluster.
 //! [`dkc_cluster::backup_node`] defines the files of such a node.
+
+mod control;
+
+pub(crate) use self::control::{report, start_over};

@@ -4,6 +4,7 @@
 //! *Invariant:* `status`, `check` and `top` all use these functions, so they agree on whether a node is
 //! healthy.
 
+mod backup_node;
 mod cluster;
 mod continuous_backup;
 mod distance;
@@ -25,6 +26,7 @@ mod unreachable;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use backup_node::troubles_of_backup_node;
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
 use dkc_cluster::control::Health;
 pub use node::RESTARTED_LATELY_S;

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 /// The file with the [`Settings`], in YAML.
 pub const SETTINGS_FILE: &str = "backup.yaml";
@@ -17,6 +18,21 @@ pub const STATE_DIR: &str = "data/backup";
 pub const REPORT_FILE: &str = "data/backup/report.json";
 /// The variable that names a backup node's directory. The shell then acts as that node.
 pub const NODE_DIR_VARIABLE: &str = "DKC_BACKUP_NODE";
+/// The argument after `dkc daemon` that runs the service.
+pub const SERVICE_ARGUMENT: &str = "backup-service";
+/// The control word that returns the [`Report`] in JSON, or `null` from a slave without settings.
+pub const REPORT_WORD: &str = "BACKUPREPORT";
+/// The control word that changes the [`START_OVER_FILE`], and then returns the report.
+pub const START_OVER_WORD: &str = "BACKUPSTARTOVER";
+/// A change of this file has the same effect as new settings.
+pub const START_OVER_FILE: &str = "data/backup/start-over";
+/// The files whose change restarts the service and empties its report.
+pub const INPUT_FILES: [&str; 3] = [SETTINGS_FILE, SECRETS_FILE, START_OVER_FILE];
+
+/// Returns the digest of the contents of the [`INPUT_FILES`]. A missing file counts as empty.
+pub fn inputs_digest(contents: &[Vec<u8>]) -> String {
+    hex::encode(Sha256::digest(contents.join(&0_u8)))
+}
 
 /// What a backup node does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,8 +70,13 @@ pub struct Secrets {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
-    /// The settings to which the results belong.
+    /// The settings to which the results belong, or `None` until the service has read the present files.
     pub settings: Option<Settings>,
+    /// The digest of the files that the service has read. It covers secrets, so the slave does not serve it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inputs_digest: Option<String>,
+    /// Why the service does not run. The slave fills this in.
+    pub service_error: Option<String>,
     /// The regular backup.
     pub backup: Job,
     /// The continuous backup, which succeeds whenever it stores changes or finds none.

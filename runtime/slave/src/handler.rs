@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::RingVersion;
+use dkc_cluster::backup_node::{REPORT_WORD, START_OVER_WORD};
 use dkc_cluster::config::{ConfigChange, Parameters};
 use dkc_cluster::control::{
     ControlReply, ControlRequest, NodeStatus, RestartProgress, RoleStatus, SlaveStatus,
@@ -57,7 +58,7 @@ impl Handler for Slave {
                         .await
                         .unwrap_or_else(ControlReply::refusal)
                 }
-                ControlRequest::Word { line } => self.answer_control_word(&line),
+                ControlRequest::Word { line } => self.answer_control_word(&line).await,
                 ControlRequest::Found => {
                     ControlReply::refusal("a slave cannot found a cluster; ask a server")
                 }
@@ -187,7 +188,7 @@ impl Slave {
         }
     }
 
-    fn answer_control_word(&self, line: &str) -> ControlReply {
+    async fn answer_control_word(&self, line: &str) -> ControlReply {
         match line.split_whitespace().next().unwrap_or_default() {
             "VERSION" => ControlReply::Text(format!("dkcd {}\n", env!("CARGO_PKG_VERSION"))),
             "SELFSTATUS" => ControlReply::Text(self.self_status()),
@@ -197,6 +198,8 @@ impl Slave {
                 ControlReply::Text(format!("{}\n", self.shared.handover.progress()))
             }
             RestartProgress::QUERY => ControlReply::Text(format!("{}\n", self.shared.handover.progress())),
+            REPORT_WORD => self.backup_service.answer_report().await,
+            START_OVER_WORD => self.backup_service.start_over().await,
             word => ControlReply::refusal(format!(
                 "ERROR: a slave does not know {word}; it knows VERSION, SELFSTATUS, RESTART and RESTARTSTATUS"
             )),

@@ -112,6 +112,7 @@
 
 mod activity;
 mod admission;
+mod backup_service;
 mod batch;
 mod command_target;
 mod connection;
@@ -194,6 +195,7 @@ pub(crate) struct Slave {
     pub id: SlaveId,
     pairs: Pairs,
     consoles: console::Consoles,
+    backup_service: Arc<backup_service::BackupService>,
     pub router: Router,
     pub certificates: Arc<Certificates>,
     /// The namespaces that the slave's certificate granted when the router last connected. If a reloaded
@@ -240,6 +242,7 @@ impl Slave {
         let certificates = Certificates::new(tls, directory.clone());
         Ok(Slave {
             in_use: ActiveConfig::of_file(&directory, NodeFile { config: config.clone(), added }),
+            backup_service: backup_service::BackupService::new(&directory),
             directory,
             config,
             id,
@@ -377,6 +380,8 @@ impl RunningSlave {
                 () = listener::until_stopped(&mut stop) => return,
                 saved = prepared => saved,
             };
+            // The next program would not collect the exit status of this child.
+            slave.backup_service.close().await;
             history.close().await;
             handover.begin();
             slave.pairs.close().await;
@@ -387,6 +392,7 @@ impl RunningSlave {
     fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.slave.pairs.close().await;
+            self.slave.backup_service.close().await;
             self.history.close().await;
             // Remove the control socket's file, because a leftover file makes the node look crashed. It may
             // already be gone.
@@ -411,7 +417,8 @@ async fn start(
     let added = returned.map_or_else(|| dkc_node::config::read_added(directory), |file| file.added);
     let slave = Arc::new(Slave::new(directory, NodeFile { config, added }, role.id, own.clone())?);
     let possible = pairs::openable_pairs(&role.pairs);
-    if inheritance.is_some() {
+    let is_alone_in_process = inheritance.is_some();
+    if is_alone_in_process {
         slave.shared.handover.set_progress(RestartProgress::Serving);
     }
     let mut nothing = Inheritance::default();
@@ -445,6 +452,9 @@ async fn start(
     workers.spawn(&mut tasks, "history", history.clone().keep());
     workers.spawn(&mut tasks, "control-socket", control::serve(control, history.clone()));
     workers.spawn(&mut tasks, "client-tracking", async move { own.tracked.invalidate_periodically().await });
+    if is_alone_in_process {
+        workers.spawn(&mut tasks, "backup-service", slave.backup_service.clone().supervise());
+    }
     tracing::info!(id = %slave.id, pairs = role.pairs.len(), "serving");
     Ok(RunningSlave { slave, history, tasks })
 }
