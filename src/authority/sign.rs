@@ -64,6 +64,19 @@ impl Authority {
         Ok(NodeFiles { node_pem, issuer_pem, anchors_pem: self.anchors_pem.clone() })
     }
 
+    /// Creates the key and certificate of a backup node. It names no namespace, so it allows no write.
+    pub fn issue_for_backup_node(&self, subject: &Subject) -> Result<NodeFiles, AuthorityError> {
+        let slave = Subject { is_server: false, namespaces: Vec::new(), addresses: Vec::new(), ..*subject };
+        let uris = [slave.uris(), vec![certificate::BACKUP_URI.to_owned()]].concat();
+        let node_pem = leaf_params(&uris, &[], validity(LEAF_DAYS, self.until_s))
+            .and_then(|params| self.sign_certificate(params))
+            .map_err(|source| AuthorityError::Certificate {
+                what: slave.uri(CertificateRole::Slave),
+                source,
+            })?;
+        Ok(NodeFiles { node_pem, issuer_pem: None, anchors_pem: self.anchors_pem.clone() })
+    }
+
     fn leaf(&self, subject: &Subject) -> Result<String, rcgen::Error> {
         self.sign_certificate(leaf_params(
             &subject.uris(),
