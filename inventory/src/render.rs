@@ -323,6 +323,45 @@ pub fn unit_text(
     Some(format!("{UNIT_HEAD}{}\n{body}", short_digest(&body)))
 }
 
+/// Extends the unit of a backup node whose place is `to`.
+///
+/// The node starts after the disks of a directory, but does not require them, because it must report a missing
+/// disk. A job that the kernel kills for its memory does not stop the node.
+#[doc(hidden)]
+pub fn unit_with_backups(text: &str, to: &str) -> String {
+    let mut body = text.split_once('\n').map_or(text, |(_, body)| body).to_owned();
+    let mut add_after = |start: &str, more: &str| body = body.replacen(start, &format!("{start}{more}"), 1);
+    add_after("\nRestart=on-failure\n", "OOMPolicy=continue\n");
+    let path = to.strip_prefix("file://").unwrap_or(to);
+    if path.starts_with('/') && !path.contains(char::is_control) {
+        add_after("\nAfter=network-online.target", &format!(" remote-fs.target{}", mount_units(path)));
+        add_after("\nReadWritePaths=", &format!("{} ", unit_word(&format!("-{path}"))));
+        if path.starts_with("/tmp/") || path.starts_with("/var/tmp/") {
+            body = body.replacen("\nPrivateTmp=yes\n", "\nPrivateTmp=no\n", 1);
+        }
+    }
+    // ssh and the scratch store of a backup test need temporary files.
+    let body = body.replacen("\nPrivateTmp=no\n", "\nPrivateTmp=no\nReadWritePaths=-/tmp -/var/tmp\n", 1);
+    format!("{UNIT_HEAD}{}\n{body}", short_digest(&body))
+}
+
+/// Names the mount units that a path and its parents would have, each after a space.
+fn mount_units(path: &str) -> String {
+    let (mut units, mut name) = (String::new(), String::new());
+    for part in path.split('/').filter(|part| !part.is_empty()) {
+        for byte in part.bytes() {
+            if byte.is_ascii_alphanumeric() || b":_".contains(&byte) || (byte == b'.' && !name.is_empty()) {
+                name.push(char::from(byte));
+            } else {
+                name += &format!("\\x{byte:02x}");
+            }
+        }
+        units += &format!(" {name}.mount");
+        name.push('-');
+    }
+    units
+}
+
 /// Quotes a path for a unit if necessary. A home directory may be named after a user such as `CORP\rita`.
 fn unit_word(path: &str) -> String {
     if !path.contains([' ', '\\', '\'', '"', '%']) {

@@ -60,6 +60,10 @@ pub struct Settings {
 pub struct Secrets {
     /// The variables with which the node reaches its place, such as `AWS_ACCESS_KEY_ID`.
     pub environment: BTreeMap<String, String>,
+    /// Further variables that name a file, such as `AWS_CA_BUNDLE`, each with the text of that file.
+    pub files: BTreeMap<String, String>,
+    /// The bucket or the login to which those credentials belong.
+    pub prepared_for: Option<String>,
     /// The URL to which the node posts new and resolved problems.
     pub webhook: Option<String>,
     /// The URL that the node requests regularly, so that another service notices its silence.

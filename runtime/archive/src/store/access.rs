@@ -1,7 +1,8 @@
 //! Resolves the keys and the address of an S3 server from the environment and from the AWS tools' files.
 //! `docs/src/operations/buckets.md` lists the supported settings. Nothing here uses the network.
 //!
-//! *Invariant:* keys stay in this process. They appear in no plan, journal, argument or message.
+//! *Invariant:* keys leave this process only in the secrets of a backup node. They appear
+//! in no plan, journal, argument or message.
 //!
 //! *Invariant:* a configuration file that cannot be read or parsed is an error. Skipping it could send
 //! requests for a private server to Amazon.

@@ -116,3 +116,30 @@ fn a_faulty_configuration_is_refused_and_never_falls_back_to_amazon() {
         assert!(error.contains(cause), "{config}: {error}");
     }
 }
+
+#[test]
+fn copied_settings_lead_to_the_same_bucket_and_reveal_temporary_keys() {
+    let copy = |config: &str, set: Variables<'_>| {
+        super::BucketSettings::of(&access(config, set).unwrap(), "backups").unwrap()
+    };
+    let certificate = "-----BEGIN CERTIFICATE-----\nAA\n-----END CERTIFICATE-----\n";
+    let bundle = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(bundle.path(), format!("a key\n{certificate}another key\n")).unwrap();
+    let config =
+        "[default]\nregion = eu-x\nendpoint_url = https://store\ns3 =\n  addressing_style = virtual\n";
+    let copied = copy(config, &[("AWS_CA_BUNDLE", bundle.path().to_str().unwrap())]);
+    assert_eq!((copied.is_temporary, copied.ca_bundle.as_deref()), (false, Some(certificate)));
+    let mut set =
+        Vec::from_iter(copied.variables.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+    set.push(("AWS_SHARED_CREDENTIALS_FILE", "/missing"));
+    assert_eq!(url(&copied.config, &set), "https://backups.store/");
+    let node = access(&copied.config, &set).unwrap();
+    assert_eq!((node.keys.current(), node.region.as_str()), (Ok(Credentials::new("one", "first")), "eu-x"));
+
+    assert!(copy("", &[("AWS_PROFILE", "team")]).is_temporary);
+    for (more, expires) in [("", false), (r#","Expiration":"2999-01-31T12:00:00Z""#, true)] {
+        let keys = format!(r#"{{"Version":1,"AccessKeyId":"k","SecretAccessKey":"s"{more}}}"#);
+        let config = format!("[profile tool]\ncredential_process = echo '{keys}'\n");
+        assert_eq!(copy(&config, &[("AWS_PROFILE", "tool")]).is_temporary, expires);
+    }
+}

@@ -49,6 +49,12 @@ pub fn credentials(command: &str, now: SystemTime) -> Result<Credentials, String
     Ok(credentials)
 }
 
+/// Returns new keys, and whether they expire.
+pub(super) fn fetch_once(command: &str) -> Result<(Credentials, bool), String> {
+    let now = SystemTime::now();
+    fetch(command, now).map(|(keys, expires_at)| (keys, expires_at != now + DEFAULT_TTL))
+}
+
 fn fetch(command: &str, now: SystemTime) -> Result<(Credentials, SystemTime), String> {
     let args = shlex::split(command).ok_or("credential_process has an unclosed quote")?;
     let (program, arguments) = args.split_first().ok_or("credential_process names no program")?;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use dkc_platform::durable_file;
 
 use super::super::{ArchiveError, FILE_MODE};
-use super::{NewFile, Store, join_path};
+use super::{NewFile, Store, join_path, shared};
 
 pub struct DirectoryStore {
     path: PathBuf,
@@ -19,7 +19,9 @@ impl DirectoryStore {
     }
 
     fn create_directory(&self) -> Result<(), ArchiveError> {
-        durable_file::create_private_directory(&self.path).map_err(ArchiveError::file("create", &self.path))
+        durable_file::create_private_directory(&self.path)
+            .and_then(|()| shared::open_entry(&self.path))
+            .map_err(ArchiveError::file("create", &self.path))
     }
 }
 
@@ -60,14 +62,20 @@ impl Store for DirectoryStore {
     fn create(&self, file: &str) -> Result<Box<dyn NewFile>, ArchiveError> {
         self.create_directory()?;
         let path = self.path(file);
-        let opened = durable_file::create_new(&path, FILE_MODE);
+        let opened = durable_file::create_new(&path, FILE_MODE)
+            .and_then(|file| shared::open_entry(&path).map(|()| file));
         Ok(Box::new(OpenFile(BufWriter::new(opened.map_err(ArchiveError::file("create", &path))?))))
     }
 
     fn replace(&self, file: &str, bytes: &[u8]) -> Result<(), ArchiveError> {
         self.create_directory()?;
         let path = self.path(file);
-        durable_file::replace_in_backup(&path, bytes, FILE_MODE).map_err(ArchiveError::file("write", &path))
+        let written = if shared::contains(&self.path) {
+            shared::replace(&path, bytes)
+        } else {
+            durable_file::replace_in_backup(&path, bytes, FILE_MODE)
+        };
+        written.map_err(ArchiveError::file("write", &path))
     }
 
     fn sizes(&self) -> Result<Vec<(String, Option<u64>)>, ArchiveError> {

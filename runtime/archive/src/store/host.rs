@@ -11,12 +11,13 @@ use dkc_platform::remote_file::WRITE;
 use dkc_platform::with_digest;
 use sha2::{Digest as _, Sha256};
 
-use super::super::{ArchiveError, FILE_MODE};
+use super::super::ArchiveError;
 use super::ssh::{Login, Ssh};
 use super::{NewFile, Store, join_path};
 use crate::login_shell::quote;
 
-const CREATE_SCRIPT: &str = with_digest!(include_str!("scripts/create.sh"));
+const CREATE_SCRIPT: &str =
+    with_digest!(concat!(include_str!("scripts/make_parent.sh"), include_str!("scripts/create.sh")));
 const SYNC_SCRIPT: &str = with_digest!(include_str!("scripts/sync.sh"));
 const NAMES_SCRIPT: &str = include_str!("scripts/names.sh");
 const SIZES_SCRIPT: &str = include_str!("scripts/sizes.sh");
@@ -57,6 +58,18 @@ impl HostStore {
         let read = ssh.0.stdout.take().map_or(Ok(0), |mut stdout| stdout.read_to_string(&mut output));
         ssh.wait_for_exit().and(written).and(read).map(|_| output)
     }
+}
+
+/// Runs a script on `[USER@]HOST[:PORT]` with the login of a backup location, and returns its output.
+pub fn run_on_host(host: &str, script: &str, arguments: &[String]) -> io::Result<String> {
+    let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
+    // A store passes its directory as the first argument.
+    HostStore::new(host, Path::new("/"), Path::new(host)).run(
+        &format!("shift\n{script}"),
+        "",
+        &arguments,
+        b"",
+    )
 }
 
 struct RemoteFile {
@@ -133,9 +146,11 @@ impl Store for HostStore {
     }
 
     fn replace(&self, file: &str, bytes: &[u8]) -> Result<(), ArchiveError> {
-        let script = [include_str!("scripts/make_parent.sh"), WRITE].concat();
+        let script =
+            [include_str!("scripts/make_parent.sh"), "set -- \"$1\" new \"$file_mode\" \"$2\" '*'\n", WRITE]
+                .concat();
         let digest = hex::encode(Sha256::digest(bytes));
-        let written = self.run(&script, file, &["new", &format!("{FILE_MODE:o}"), &digest, "*"], bytes);
+        let written = self.run(&script, file, &[digest.as_str()], bytes);
         written.map(drop).map_err(ArchiveError::file("write", &self.path(file)))
     }
 

@@ -11,12 +11,14 @@ mod access;
 mod access_tests;
 mod aws_files;
 mod bucket;
+mod bucket_settings;
 mod credential_process;
 mod directory;
 mod host;
 mod object;
 mod remote;
 mod retry;
+mod shared;
 mod ssh;
 #[cfg(test)]
 #[path = "tests.rs"]
@@ -30,6 +32,12 @@ use self::bucket::BucketStore;
 use self::directory::DirectoryStore;
 use self::host::HostStore;
 pub use self::ssh::set_second_login;
+#[doc(hidden)]
+pub use self::{
+    bucket_settings::BucketSettings,
+    host::run_on_host,
+    ssh::{SSH_CONFIG_VARIABLE, SSH_KEY_VARIABLE, SSH_KNOWN_HOSTS_VARIABLE},
+};
 use super::ArchiveError;
 
 const S3_SCHEME: &str = "s3";

@@ -33,6 +33,13 @@ const REASON_MAX_BYTES: u64 = 4096;
 const GREETING_MAX_BYTES: usize = 1 << 20;
 const MASTER_SCRIPT: &str = include_str!("scripts/master.sh");
 
+/// On a backup node, this variable names the configuration for ssh, which has the address of its only place.
+pub const SSH_CONFIG_VARIABLE: &str = "DKC_BACKUP_SSH_CONFIG";
+/// The variable that names a backup node's private key.
+pub const SSH_KEY_VARIABLE: &str = "DKC_BACKUP_SSH_KEY";
+/// The variable that names the file with the host keys that a backup node accepts.
+pub const SSH_KNOWN_HOSTS_VARIABLE: &str = "DKC_BACKUP_SSH_KNOWN_HOSTS";
+
 /// Returns ssh's options and destination for a host's name.
 type SecondLogin = Box<dyn Fn(&str) -> Option<Vec<String>> + Send>;
 
@@ -57,6 +64,9 @@ pub(super) struct Login {
 impl Login {
     /// `host` has the form `[USER@]HOST[:PORT]`.
     pub(super) fn of(host: &str) -> Login {
+        if let Some(plain) = login_of_backup_node() {
+            return Login { plain, second: None };
+        }
         let second = SECOND_LOGIN.lock().as_ref().and_then(|login| login(host));
         Login { plain: vec![format!("ssh://{host}")], second }
     }
@@ -84,6 +94,18 @@ impl Login {
         };
         Ok(masters.entry(self.clone()).or_insert(master).client_arguments.clone())
     }
+}
+
+fn login_of_backup_node() -> Option<Vec<String>> {
+    let file = |option: &str, variable: &str| {
+        Some(format!("-o{option}=\"{}\"", std::env::var(variable).ok()?.replace('%', "%%")))
+    };
+    Some(vec![
+        format!("-F{}", std::env::var(SSH_CONFIG_VARIABLE).ok()?),
+        file("IdentityFile", SSH_KEY_VARIABLE)?,
+        file("UserKnownHostsFile", SSH_KNOWN_HOSTS_VARIABLE)?,
+        "backups".to_owned(),
+    ])
 }
 
 fn command_line(script: &str) -> String {
