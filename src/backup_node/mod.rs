@@ -2,5 +2,6 @@
 //! [`dkc_cluster::backup_node`] defines the files of such a node.
 
 mod control;
+pub(crate) mod place;
 
 pub(crate) use self::control::{report, start_over};

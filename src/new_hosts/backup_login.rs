@@ -1,6 +1,7 @@
 //! Lets a backup location on a registered host use that host's login and pinned key.
 
-use dkc_inventory::model::DEFAULT_SSH_PORT;
+use dkc_base::ids::HostAddress;
+use dkc_inventory::model::{DEFAULT_SSH_PORT, Host};
 
 use crate::store::Store;
 use crate::target::{Entity, Resolver};
@@ -11,9 +12,26 @@ pub fn offer_logins_to_backups(store: Store) {
     dkc_archive::store::set_second_login(Box::new(move |name| ssh_arguments(&store, name)));
 }
 
+/// Returns a registered host as `USER@HOST[:PORT]`. Without the user, plain ssh might log in as another one.
+pub(crate) fn login_in_location(address: &HostAddress, host: &Host) -> String {
+    let escape = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b".-_".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+    let user: String = host.user.bytes().map(escape).collect();
+    let name = host.ssh_alias.as_ref().unwrap_or(address).as_str();
+    let port = if host.port == DEFAULT_SSH_PORT { String::new() } else { format!(":{}", host.port) };
+    if name.contains(':') { format!("{user}@[{name}]{port}") } else { format!("{user}@{name}{port}") }
+}
+
 /// Returns ssh's arguments up to the destination, if the host is registered and its key is pinned.
 fn ssh_arguments(store: &Store, name: &str) -> Option<Vec<String>> {
     let inventory = store.load().ok()?;
+    let with_login = inventory.hosts.iter().find(|(address, host)| login_in_location(address, host) == name);
+    let name = with_login.map_or(name, |(address, _)| address.as_str());
     let Entity::Host(address) = Resolver::new(&inventory, None).host(name)? else { return None };
     let host = inventory.hosts.get(&address).filter(|host| !host.host_key.is_empty())?;
     let details = store.host_details().ok()?.remove(&address).unwrap_or_default().valid_for(host);

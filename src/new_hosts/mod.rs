@@ -15,6 +15,7 @@ mod survey;
 
 use std::collections::BTreeMap;
 
+pub(crate) use backup_login::login_in_location;
 pub use backup_login::offer_logins_to_backups;
 pub use choice::Network;
 pub use destination::{Destination, HostSettings, key_path, read_hosts_file};
