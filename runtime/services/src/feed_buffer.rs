@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use dkc_base::ids::TabletId;
 use dkc_base::mutant::{self, Mutant};
 use dkc_kv::OPERATIONS_MAX_BYTES;
 use dkc_kv::change::{ChangeForm, Slots};
@@ -51,6 +52,10 @@ const PAGE_ENTRIES_MAX: usize = 16 * 1024;
 pub struct FeedBuffer {
     pub gate: FeedGate,
     is_recording: AtomicBool,
+    /// See [`FeedBuffer::is_recovering`].
+    is_recovering: AtomicBool,
+    /// After a crash, the last log index that each tablet need not record again, until its replica opens.
+    unneeded_through: Mutex<BTreeMap<TabletId, u64>>,
     limit_bytes: AtomicU64,
     queue: Mutex<Queue>,
 }
@@ -75,7 +80,6 @@ impl Queue {
             && let Some((replica, index, bytes)) = self.entries.pop_front()
         {
             self.bytes -= bytes;
-            // Entries that were saved before a restart are not in the count.
             self.large_count = self.large_count.saturating_sub(usize::from(bytes > LARGE_ENTRY_BYTES));
             if self.large_count == 0 {
                 self.uncounted_bytes = 0;
@@ -111,6 +115,7 @@ impl FeedBuffer {
     pub fn want(&self, consumer: &str) {
         let mut queue = self.queue.lock();
         queue.wanted_until.insert(consumer.into(), Instant::now() + IDLE_MAX);
+        self.is_recovering.store(false, Ordering::SeqCst);
         self.is_recording.store(true, Ordering::SeqCst);
     }
 
@@ -178,6 +183,8 @@ struct State {
     applied: ReplicaPosition,
     /// `entries` has the changes of all applied entries after this index.
     complete_after: u64,
+    /// See [`ReplicaFeed::recovered_through`].
+    recovered_through: u64,
     entries: VecDeque<(u64, CapturedChanges)>,
 }
 
@@ -215,6 +222,7 @@ impl ReplicaFeed {
             admitted: applied.index,
             applied,
             complete_after: applied.index,
+            recovered_through: if buffer.is_recovering() { applied.index } else { 0 },
             entries: VecDeque::new(),
         };
         Arc::new_cyclic(|this| ReplicaFeed { buffer, this: this.clone(), state: Mutex::new(state) })
@@ -244,8 +252,11 @@ impl ReplicaFeed {
         let mut state = self.state.lock();
         state.applied = applied;
         let Some(changes) = changes else { return state.forget_through(applied.index) };
-        if changes.size_bytes() == 0 || is_skipped {
+        if changes.size_bytes() == 0 || is_skipped || applied.index <= state.complete_after {
             return;
+        }
+        if self.buffer.is_recovering() {
+            state.recovered_through = applied.index;
         }
         let bytes = ENTRY_BYTES + changes.size_bytes() as u64;
         state.entries.push_back((applied.index, changes));
@@ -320,7 +331,6 @@ impl ReplicaFeed {
 
 #[cfg(test)]
 mod tests {
-    use dkc_base::ids::TabletId;
     use dkc_kv::change::Change;
     use dkc_tablet::CapturedWriter;
 
@@ -428,6 +438,39 @@ mod tests {
             assert_eq!(indexes(&replica, 2, 4), Err(Missing::Lost));
         }
         assert_eq!(first.buffer.export(&both, 2 * entry_bytes).ranges[&TabletId(1)], (2, 3));
+    }
+
+    #[test]
+    fn a_replay_of_stored_changes_does_not_evict_those_that_a_backup_needs() {
+        let buffer = Arc::<FeedBuffer>::default();
+        buffer.set_limit(10_000);
+        buffer.recover(vec!["backup".into()], [(TabletId(1), 99)].into());
+        let [quiet, busy] = [0, 1].map(|tablet| {
+            let replica = ReplicaFeed::new(buffer.clone(), at(0));
+            replica.skip_unneeded(TabletId(tablet));
+            replica
+        });
+        let entries = vec![(TabletId(1), 99, rows(&["a"], 500).unwrap())];
+        let saved = Recording { ranges: [(TabletId(1), (98, 99))].into(), entries };
+        buffer.import(&[(TabletId(1), &*busy)].into(), saved);
+        quiet.advance(at(1), rows(&["a"], 1));
+        (1..=100).for_each(|index| busy.advance(at(index), rows(&["a"], 500)));
+        assert_eq!((indexes(&quiet, 1, 1), indexes(&busy, 100, 100)), (Ok(vec![1]), Ok(vec![100])));
+        assert_eq!(indexes(&busy, 99, 100), Err(Missing::Lost));
+
+        buffer.want("backup");
+        busy.advance(at(101), rows(&["a"], 1));
+        assert_eq!(busy.recovered_through(), 100);
+    }
+
+    #[test]
+    fn a_saved_large_entry_does_not_count_towards_the_limit() {
+        let [replica, _] = replicas(1 << 20);
+        replica.advance(at(1), None);
+        let entries = vec![(TabletId(0), 1, rows(&["a"], LARGE_ENTRY_BYTES as usize).unwrap())];
+        let recording = Recording { ranges: [(TabletId(0), (0, 1))].into(), entries };
+        replica.buffer.import(&[(TabletId(0), &*replica)].into(), recording);
+        assert_eq!(indexes(&replica, 1, 1), Ok(vec![1]));
     }
 
     #[tokio::test(start_paused = true)]

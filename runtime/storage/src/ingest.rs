@@ -76,7 +76,17 @@ enum Stage {
 /// The guard of the ingestion lock.
 pub type IngestionGuard = tokio::sync::OwnedMutexGuard<()>;
 
+pub(super) type BeforeIngestion = Box<dyn Fn(u64) + Send + Sync>;
+
 impl Storage {
+    /// Sets the work that precedes every ingestion, even an empty one. It runs when the rows are frozen, so
+    /// it is the last chance to save anything that a replay of their log entries would yield. It may block,
+    /// and gets the free bytes that the ingestion does not need. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn before_ingestion(&self, work: impl Fn(u64) + Send + Sync + 'static) {
+        let _ = self.shared.before_ingestion.set(Box::new(work));
+    }
+
     /// Makes applied rows durable, while commits continue, and frees the space of released incarnations. If
     /// an earlier call left a frozen generation unfinished, this call ingests only that generation.
     ///
@@ -116,13 +126,16 @@ impl Storage {
     /// Fails if the disk has no room for the rows in memory. If the engine itself ran out of space, it would
     /// accept no more writes and the process would have to end.
     fn check_room(&self) -> Result<(), StorageError> {
-        let usage = self.usage();
-        let needed_bytes = usage.growing_bytes + usage.frozen_bytes + MANIFEST_ROOM_BYTES;
-        if self.free_bytes()? < needed_bytes {
+        if self.free_bytes()? < self.room_for_ingestion() {
             Err(StorageError::disk_full("ingest rows into", &self.shared.directory))
         } else {
             Ok(())
         }
+    }
+
+    fn room_for_ingestion(&self) -> u64 {
+        let usage = self.usage();
+        usage.growing_bytes + usage.frozen_bytes + MANIFEST_ROOM_BYTES
     }
 
     /// Frees the space of released incarnations.
@@ -143,6 +156,9 @@ impl Storage {
             }
             current.clone()
         };
+        if let Some(work) = self.shared.before_ingestion.get() {
+            work(self.free_bytes()?.saturating_sub(self.room_for_ingestion()));
+        }
         let Some(generation) = generation else { return Ok(None) };
         if mutant::is_active(Mutant::AppliedOutsideBatch) {
             let mut ingestion = self.shared.engine.begin()?;

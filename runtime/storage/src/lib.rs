@@ -167,6 +167,8 @@ struct Shared {
     durable_splits: tokio::sync::watch::Sender<u64>,
     /// The ingestion lock, which keeps older rows from being ingested over newer ones.
     ingestion_lock: Arc<tokio::sync::Mutex<()>>,
+    /// See [`Storage::before_ingestion`].
+    before_ingestion: std::sync::OnceLock<ingest::BeforeIngestion>,
     /// Signals that there may be space to reclaim.
     ingested: tokio::sync::Notify,
     reclaiming: Mutex<space::reclaim::ReclaimRun>,
@@ -227,6 +229,7 @@ impl Storage {
             pending_tablets: Mutex::default(),
             durable_splits: tokio::sync::watch::channel(0).0,
             ingestion_lock: Arc::default(),
+            before_ingestion: Default::default(),
             ingested: tokio::sync::Notify::new(),
             reclaiming: Mutex::default(),
             files_bytes: AtomicU64::default(),

@@ -378,14 +378,23 @@ fn a_running_follower_survives_destroy_and_recover_and_each_history_stays_restor
 
 #[test]
 #[ignore = "needs procps"]
-fn a_crash_ends_a_restore_window_and_prune_keeps_that_window_by_default() {
+fn a_restore_window_survives_a_crash_and_ends_at_a_gap_and_prune_keeps_it_by_default() {
     let loopback = Loopback::running(1);
     let follower = Follower::start(&loopback, "");
     stored_moment(&loopback);
+    drop(follower);
     loopback.ok("data set -n c0 k first");
+    loopback.crash("c0-0");
+    loopback.wait_until_running();
+    let follower = Follower::start(&loopback, "");
     let first = stored_moment(&loopback);
     follower.stop();
+    let bases = std::fs::read_dir(loopback.stage.inventory().join("backups")).unwrap();
+    let bases = bases.flatten().filter(|it| it.file_name().to_string_lossy().ends_with("-base"));
+    assert_eq!((windows(&loopback).len(), bases.count()), (1, 1));
+
     loopback.ok("data set -n c0 k missed");
+    std::fs::remove_file(loopback.dir("c0-0").join("data/feed-journal/head")).unwrap();
     loopback.crash("c0-0");
     loopback.wait_until_running();
     assert!(

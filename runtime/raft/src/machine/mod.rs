@@ -279,7 +279,9 @@ impl Machine {
     pub(crate) fn join_feed(&self, buffer: &Arc<FeedBuffer>) {
         let state = self.lock_for_reading();
         if let Some(tablet) = state.tablet() {
-            self.recorder.get_or_init(|| FeedRecorder::new(buffer.clone(), tablet, state.applied));
+            let recorder =
+                self.recorder.get_or_init(|| FeedRecorder::new(buffer.clone(), tablet, state.applied));
+            self.group.tablet().inspect(|id| recorder.feed.skip_unneeded(*id));
         }
     }
 

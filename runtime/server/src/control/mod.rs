@@ -12,7 +12,7 @@ mod snapshot;
 use std::sync::Arc;
 
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest};
-use dkc_cluster::feed::FeedRequest;
+use dkc_cluster::feed::{FeedReply, FeedRequest};
 use dkc_cluster::member::{ControlWord, status_text};
 use dkc_cluster::meta::{MemberChange, MetaRefusal};
 use dkc_node::config;
@@ -155,13 +155,14 @@ impl ServerControl {
         {
             return failure.to_control();
         }
-        let is_mark = matches!(request, FeedRequest::Mark(_));
-        let serving = self.server.standby().serve(request);
-        if !is_mark {
-            return serving.await.to_control();
-        }
-        let (reply, history) = tokio::join!(serving, feed.announce_history());
-        reply.to_control_with_history(history)
+        let reply = match request {
+            FeedRequest::ChangesIn(form, request) if history.is_some() => {
+                feed.changes(crate::feed::History::Confirmed, form, request).await
+            }
+            request => self.server.standby().serve(request).await,
+        };
+        let FeedReply::Marker(marker, _) = &reply else { return reply.to_control() };
+        reply.to_control_with_history(feed.announce_history(&marker.position).await)
     }
 
     async fn answer_control_word(&self, line: &str) -> ControlReply {

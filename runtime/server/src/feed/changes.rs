@@ -30,9 +30,20 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// Whether a consumer's position is known to belong to this cluster's history.
+///
+/// A server cannot tell a crash from a start on an earlier copy of its directory. The changes that it has
+/// recovered are therefore a gap for a consumer without a history id, such as a standby (C1).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum History {
+    Confirmed,
+    Unknown,
+}
+
 impl Feed {
-    pub(super) async fn changes(
+    pub async fn changes(
         &self,
+        history: History,
         form: ChangeForm,
         ChangesRequest { from, to, cursor, namespace }: ChangesRequest,
     ) -> FeedReply {
@@ -51,7 +62,7 @@ impl Feed {
         wanted.sort_unstable_by_key(|(start, _)| start.tablet);
 
         let reading = stream::iter(wanted.clone())
-            .map(|(start, last)| self.tablet_changes(form, start, last, &namespace));
+            .map(|(start, last)| self.tablet_changes(history, form, start, last, &namespace));
         let mut replies = reading.buffered(if cursor.is_some() { LATER_PAGE_JOBS } else { FIRST_PAGE_JOBS });
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for (start, _) in wanted {
@@ -78,6 +89,7 @@ impl Feed {
     /// forces the consumer to make a new copy. Other failures return `Unavailable`.
     async fn tablet_changes(
         &self,
+        history: History,
         form: ChangeForm,
         start: ChangeCursor,
         last: u64,
@@ -90,7 +102,7 @@ impl Feed {
         nodes.sort_by_key(|node| (*node != self.replicas.node(), !self.liveness.is_up(*node)));
         let (mut missing, mut is_awaited, mut reason) = (0, false, "no replica has them yet".to_owned());
         for node in nodes {
-            match self.replica_changes(node, form, start, last, namespace).await {
+            match self.replica_changes(node, history, form, start, last, namespace).await {
                 Ok(PeerReply::Feed(changes @ FeedReply::Changes(..))) => return changes,
                 Ok(PeerReply::Feed(FeedReply::Gap)) => missing += usize::from(place.voters.contains(&node)),
                 Ok(PeerReply::Feed(other)) => (is_awaited, reason) = (true, other.into_error()),
@@ -104,16 +116,24 @@ impl Feed {
         FeedReply::Unavailable(format!("the changes of tablet {}: {reason}", start.tablet))
     }
 
-    /// Asks one server for a tablet's changes. A server of release 0.2.0 is asked again for its own form,
-    /// which every consumer can use.
+    /// Asks one server for a tablet's changes. A server of an earlier release is asked again with an older
+    /// request, whose reply every consumer can use.
     async fn replica_changes(
         &self,
         node: NodeId,
+        history: History,
         form: ChangeForm,
         start: ChangeCursor,
         last: u64,
         namespace: &Option<Namespace>,
     ) -> Result<PeerReply, AskError> {
+        if history == History::Confirmed {
+            let request = PeerRequest::ConfirmedChanges(form, start, last, namespace.clone());
+            match self.request(node, &request, READ_TIMEOUT).await {
+                Err(AskError::OldRelease) => {}
+                reply => return reply,
+            }
+        }
         if form != ChangeForm::Released {
             let request = PeerRequest::ChangesIn(form, start, last, namespace.clone());
             match self.request(node, &request, READ_TIMEOUT).await {
@@ -127,6 +147,7 @@ impl Feed {
     /// Reads one page of a tablet's recorded changes from this server's replica, up to the log index `last`.
     pub(super) async fn local_changes(
         &self,
+        history: History,
         form: ChangeForm,
         start: ChangeCursor,
         last: u64,
@@ -139,6 +160,9 @@ impl Feed {
         let reading = spawn_blocking(move || {
             let Some(feed) = group.machine.feed() else { return PeerReply::NoReplica };
             PeerReply::Feed(match feed.page_in_form(form, (start.index, start.offset), last) {
+                Ok(_) if history == History::Unknown && start.index <= feed.recovered_through() => {
+                    FeedReply::Gap
+                }
                 Ok(page) => decode(start.tablet, form, page, namespace.as_ref()),
                 // A running replica that is behind can still record the changes. A replica that has stopped
                 // or waits for its first Raft snapshot never will, so it reports a gap below.

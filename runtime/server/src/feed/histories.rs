@@ -5,44 +5,66 @@
 //! adds it to its markers, and announces it to the other servers. An id that no server remembers comes from
 //! another history.
 //!
-//! The ids survive a clean restart (`saved.rs`), but deliberately no crash. A copy of a running server's
-//! directory would otherwise have the id of markers that were taken after the copy.
+//! The process counts its id up for each marker with a new position, and an id vouches only for itself and its
+//! predecessors. The ids can therefore be saved at any time (`saved.rs`): a copy of a running server's
+//! directory does not vouch for markers that were taken after the copy.
 
 use std::collections::VecDeque;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use dkc_cluster::control::FeedHistoryId;
-use dkc_cluster::feed::FeedReply;
+use dkc_cluster::feed::{FeedPosition, FeedReply};
 use dkc_platform::random;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 
 use super::messages::{PeerReply, PeerRequest};
 use super::{AskError, Feed};
 
-/// The limit on remembered ids. Beyond it, the id that was announced longest ago is forgotten.
+/// The limit on remembered ids. Beyond it, an id for which another one vouches is forgotten, or else the
+/// oldest. Ids of the first kind are kept until then, because release 0.3.0 needs them after a rollback.
 const KNOWN_IDS_MAX: usize = 1024;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The ids of one process differ only in this many low bits. An overflow acts like a new process.
+const COUNTER_BITS: u32 = 24;
+
+fn vouches_for(known: FeedHistoryId, id: FeedHistoryId) -> bool {
+    known.0 >> COUNTER_BITS == id.0 >> COUNTER_BITS && known.0 >= id.0
+}
 
 #[derive(Default)]
 pub struct Histories {
-    own: OnceLock<FeedHistoryId>,
+    /// The id and the position of the last marker that this process has taken.
+    own: Mutex<Option<(FeedHistoryId, FeedPosition)>>,
     /// The ids in the order of their last announcement.
     known: Mutex<VecDeque<FeedHistoryId>>,
 }
 
 impl Histories {
+    fn id_for(&self, position: &FeedPosition) -> FeedHistoryId {
+        let mut own = self.own.lock();
+        let id = FeedHistoryId(match &*own {
+            Some((id, last)) => id.0.wrapping_add(u64::from(last != position)),
+            None => random::unique_u64() & (u64::MAX << COUNTER_BITS),
+        });
+        *own = Some((id, position.clone()));
+        id
+    }
+
     pub fn remember(&self, id: FeedHistoryId) {
         let mut known = self.known.lock();
         known.retain(|other| *other != id);
         known.push_back(id);
         if known.len() > KNOWN_IDS_MAX {
-            known.pop_front();
+            let implied =
+                known.iter().position(|old| known.iter().any(|new| new != old && vouches_for(*new, *old)));
+            known.remove(implied.unwrap_or(0));
         }
     }
 
     pub fn contains(&self, id: FeedHistoryId) -> bool {
-        self.known.lock().contains(&id)
+        self.known.lock().iter().any(|known| vouches_for(*known, id))
     }
 
     pub fn known(&self) -> Vec<FeedHistoryId> {
@@ -51,12 +73,21 @@ impl Histories {
 }
 
 impl Feed {
-    /// Announces this process's id to all servers, and returns it. Call it for every marker, so that servers
-    /// that have crashed or joined learn the id too.
-    pub async fn announce_history(&self) -> FeedHistoryId {
-        let id = *self.histories.own.get_or_init(|| FeedHistoryId(random::unique_u64()));
+    /// Returns the id for a marker that has just been taken, and announces it to all servers. Waits only for a
+    /// majority, because it takes another majority to deny the id.
+    pub async fn announce_history(&self, position: &FeedPosition) -> FeedHistoryId {
+        let id = self.histories.id_for(position);
         self.histories.remember(id);
-        self.request_all(&PeerRequest::RememberHistory(id), ANSWER_TIMEOUT).await;
+        let (ring, request) = (self.ring.map(), PeerRequest::RememberHistory(id));
+        let nodes = ring.iter().flat_map(|ring| &ring.nodes);
+        let mut pending: FuturesUnordered<_> =
+            nodes.map(|node| self.request(node.node_id, &request, ANSWER_TIMEOUT)).collect();
+        let (mut missing, deadline) = (pending.len() / 2 + 1, tokio::time::Instant::now() + ANSWER_TIMEOUT);
+        while missing > 0
+            && let Ok(Some(reply)) = tokio::time::timeout_at(deadline, pending.next()).await
+        {
+            missing -= usize::from(reply.is_ok());
+        }
         id
     }
 
@@ -89,6 +120,23 @@ fn check_replies(replies: &[Result<PeerReply, AskError>]) -> Result<(), FeedRepl
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_id_vouches_for_earlier_markers_of_its_process_and_evicts_no_other_process() {
+        let histories = Histories::default();
+        let [first, second] = ["AQAA_38J", "AQAA_38K"].map(|word| FeedPosition::of_word(word).unwrap());
+        let start = histories.id_for(&first);
+        assert_eq!(histories.id_for(&first), start);
+        let other = FeedHistoryId(!start.0);
+        histories.remember(other);
+        for position in [&second, &first].repeat(KNOWN_IDS_MAX) {
+            let id = histories.id_for(position);
+            assert!(!histories.contains(id));
+            histories.remember(id);
+        }
+        assert!(histories.contains(start) && histories.contains(other));
+        assert_eq!(histories.known().len(), KNOWN_IDS_MAX);
+    }
 
     #[test]
     fn a_history_is_foreign_only_if_a_majority_denies_it_and_no_server_may_know_it() {

@@ -27,7 +27,7 @@ pub enum PeerRequest {
     Changes(ChangeCursor, u64, Option<Namespace>),
     /// Describes, reads or drops the single-tablet snapshot that the server keeps under this number.
     Copy(u64, CopyRequest),
-    /// Tells the server the id that the sender gives to its markers.
+    /// Tells the server the id that the sender has given to a marker.
     RememberHistory(FeedHistoryId),
     /// Asks whether the server remembers this id. The reply is `Done` or `Gap`.
     FindHistory(FeedHistoryId),
@@ -38,6 +38,8 @@ pub enum PeerRequest {
     /// An extra round before `Close`. The server pauses the decisions of transactions until `Open`, and waits
     /// for the committed ones. The fields are the marker's number and the longest wait in milliseconds.
     Drain(u64, u32),
+    /// Like `ChangesIn`, for a consumer whose history is confirmed. It also gets changes from before a crash.
+    ConfirmedChanges(ChangeForm, ChangeCursor, u64, Option<Namespace>),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

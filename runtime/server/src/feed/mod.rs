@@ -1,10 +1,13 @@
 //! Serves the change feed ([`dkc_cluster::feed`]). The server that a consumer asks collects the parts from
 //! the other servers, so a consumer needs a connection to only one of them.
 
+mod backup_progress;
 mod changes;
 mod consumers;
 mod copies;
+mod format;
 mod histories;
+mod journal;
 mod markers;
 mod messages;
 mod saved;
@@ -12,7 +15,9 @@ mod saved;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backup_progress::BackupProgress;
 use bytes::Bytes;
+pub use changes::History;
 pub use consumers::Consumers;
 use consumers::safe;
 use dkc_base::ids::NodeId;
@@ -26,7 +31,9 @@ use dkc_platform::clock::agreed::AgreedClock;
 use dkc_raft::Transport;
 use dkc_services::feed_buffer::FeedBuffer;
 pub use histories::Histories;
+pub use journal::Journal;
 use messages::{PREFIX, PeerReply, PeerRequest};
+use parking_lot::Mutex;
 
 use crate::consistent_snapshot::ConsistentSnapshots;
 use crate::state::known_ring::KnownRing;
@@ -59,6 +66,8 @@ pub struct Feed {
     pub buffer: Arc<FeedBuffer>,
     pub consumers: Arc<Consumers>,
     pub histories: Histories,
+    pub journal: Journal,
+    pub backup_progress: Mutex<BackupProgress>,
 }
 
 impl Feed {
@@ -80,9 +89,9 @@ impl Feed {
                 if !self.buffer.wanted_copies_within(COPIES_RENEWAL_INTERVAL) {
                     self.request_all(&PeerRequest::Prepare(None), FORGET_TIMEOUT).await;
                 }
-                self.changes(ChangeForm::Released, request).await
+                self.changes(History::Unknown, ChangeForm::Released, request).await
             }
-            FeedRequest::ChangesIn(form, request) => self.changes(form, request).await,
+            FeedRequest::ChangesIn(form, request) => self.changes(History::Unknown, form, request).await,
             FeedRequest::Forget(name) => {
                 self.request_all(&PeerRequest::Forget(name), FORGET_TIMEOUT).await;
                 FeedReply::Done
@@ -180,14 +189,20 @@ impl Feed {
                 FeedReply::Done
             }
             PeerRequest::Changes(start, last, namespace) => {
-                return self.local_changes(ChangeForm::Released, start, last, namespace).await;
+                return self
+                    .local_changes(History::Unknown, ChangeForm::Released, start, last, namespace)
+                    .await;
             }
             PeerRequest::ChangesIn(form, start, last, namespace) => {
-                return self.local_changes(form, start, last, namespace).await;
+                return self.local_changes(History::Unknown, form, start, last, namespace).await;
+            }
+            PeerRequest::ConfirmedChanges(form, start, last, namespace) => {
+                return self.local_changes(History::Confirmed, form, start, last, namespace).await;
             }
             PeerRequest::Copy(number, request) => self.local_copy(number, request).await,
             PeerRequest::RememberHistory(id) => {
                 self.histories.remember(id);
+                self.save_head().await;
                 FeedReply::Done
             }
             PeerRequest::FindHistory(id) if self.histories.contains(id) => FeedReply::Done,

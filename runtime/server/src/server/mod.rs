@@ -45,7 +45,7 @@ use crate::drivers::replica_checks::ReplicaChecks;
 use crate::drivers::serviceout::take_out_the_overdue;
 use crate::drivers::split_driver::SplitDriver;
 use crate::drivers::token_sweep::keep_tokens_swept;
-use crate::feed::{Consumers, Feed, Histories};
+use crate::feed::{Consumers, Feed, Histories, Journal};
 use crate::lock_holders::LockHeartbeats;
 use crate::measurements::HealthMonitor;
 use crate::node_port;
@@ -128,9 +128,7 @@ impl Server {
         let recording = server.feed.load(&server.home.directory);
         // Open the groups that are on disk before the first request can arrive.
         follower.open_groups(&server.meta.state()).await;
-        if let Some(recording) = recording {
-            server.feed.restore(recording);
-        }
+        server.feed.restore(recording, server.disk.store());
         server.workers.spawn(tasks, "peer-set", server.peer_set_keeper().start());
         server.serve(listener, tasks);
         server.workers.spawn(tasks, "ring-map", follower.clone().keep_ring_map());
@@ -205,6 +203,8 @@ impl Server {
             buffer: local.tuning().feed.clone(),
             consumers: Arc::new(Consumers::load(directory.join(dkc_cluster::config::layout::CONSUMERS))),
             histories: Histories::default(),
+            journal: Journal::new(&directory),
+            backup_progress: Default::default(),
         });
         let standby =
             Arc::new(Standby::new(local.config().cluster.clone(), feed.clone(), certificates.clone()));

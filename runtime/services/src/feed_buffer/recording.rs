@@ -1,4 +1,4 @@
-//! Copies the recorded changes out of a buffer when a server stops, and into the buffer of its next process.
+//! Copies the recorded changes out of a server's buffer, and into the buffer of its next process.
 //!
 //! *Invariant (C1):* a replica takes earlier changes only if they reach the start of its own record.
 
@@ -10,7 +10,7 @@ use dkc_base::ids::TabletId;
 use dkc_tablet::CapturedChanges;
 use tokio::time::Instant;
 
-use super::{ENTRY_BYTES, FeedBuffer, IDLE_MAX, ReplicaFeed};
+use super::{ENTRY_BYTES, FeedBuffer, IDLE_MAX, LARGE_ENTRY_BYTES, ReplicaFeed, UNCOUNTED_MAX_BYTES};
 
 /// The recorded changes of all replicas of a server.
 #[derive(Debug, Clone, Default)]
@@ -36,6 +36,23 @@ impl FeedBuffer {
             queue.wanted_until.insert(name, Instant::now() + left.min(IDLE_MAX));
             self.is_recording.store(true, Ordering::SeqCst);
         }
+    }
+
+    /// Starts recording for the consumers of a process that has crashed. Call it before the replicas open.
+    ///
+    /// Each tablet leaves out the entries up to its index in `unneeded_through`. Tablets replay their logs at
+    /// different speeds, so the old changes of one would otherwise evict the newest changes of another.
+    #[doc(hidden)]
+    pub fn recover(&self, consumers: Vec<String>, unneeded_through: BTreeMap<TabletId, u64>) {
+        *self.unneeded_through.lock() = unneeded_through;
+        self.is_recovering.store(true, Ordering::SeqCst);
+        self.resume(consumers.into_iter().map(|name| (name, IDLE_MAX)).collect());
+    }
+
+    /// Returns whether no consumer has asked for the recording since [`FeedBuffer::recover`].
+    #[doc(hidden)]
+    pub fn is_recovering(&self) -> bool {
+        self.is_recovering.load(Ordering::SeqCst)
     }
 
     /// Drops the oldest changes beyond `bytes_max`, and returns the remaining changes of these replicas.
@@ -72,7 +89,8 @@ impl FeedBuffer {
             let Some(replica) = replicas.get(&tablet) else { continue };
             let mut state = replica.state.lock();
             let own_start = state.complete_after;
-            if (complete_after..=last).contains(&own_start) {
+            // A replica that still skips unneeded entries would record them in addition to the saved ones.
+            if (complete_after..=last.min(state.applied.index)).contains(&own_start) {
                 let mut entries = earlier.remove(&tablet).unwrap_or_default();
                 entries.retain(|(index, _)| *index <= own_start);
                 entries.append(&mut state.entries);
@@ -85,8 +103,48 @@ impl FeedBuffer {
                 let bytes = ENTRY_BYTES + changes.size_bytes() as u64;
                 queue.entries.push_front((replica.this.clone(), index, bytes));
                 queue.bytes += bytes;
+                if bytes > LARGE_ENTRY_BYTES {
+                    queue.large_count += 1;
+                    if queue.large_count == 1 {
+                        queue.uncounted_bytes = bytes.min(UNCOUNTED_MAX_BYTES);
+                    }
+                }
             }
         }
-        queue.shrink_to(self.limit_bytes());
+        let bytes_max = self.limit_bytes().saturating_add(queue.uncounted_bytes);
+        queue.shrink_to(bytes_max);
+    }
+}
+
+#[doc(hidden)]
+impl ReplicaFeed {
+    /// Leaves out the entries that [`FeedBuffer::recover`] has named for this tablet.
+    pub fn skip_unneeded(&self, tablet: TabletId) {
+        let Some(index) = self.buffer.unneeded_through.lock().remove(&tablet) else { return };
+        self.state.lock().forget_through(index);
+    }
+
+    /// Returns the last index whose changes the replica has only because of [`FeedBuffer::recover`], or 0.
+    pub fn recovered_through(&self) -> u64 {
+        self.state.lock().recovered_through
+    }
+
+    /// Returns the index after which the replica records all changes.
+    pub fn complete_after(&self) -> u64 {
+        self.state.lock().complete_after
+    }
+
+    /// Returns the changes that this replica of `tablet` has after an index.
+    pub fn export_after(&self, tablet: TabletId, index: u64) -> Recording {
+        let state = self.state.lock();
+        let after = index.max(state.complete_after);
+        if after >= state.applied.index {
+            return Recording::default();
+        }
+        let later = state.entries.range(state.entries.partition_point(|(index, _)| *index <= after)..);
+        Recording {
+            ranges: [(tablet, (after, state.applied.index))].into(),
+            entries: later.map(|(index, changes)| (tablet, *index, changes.clone())).collect(),
+        }
     }
 }
