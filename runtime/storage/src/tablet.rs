@@ -18,7 +18,7 @@ use dkc_base::mutant::AnyMutant;
 use dkc_cluster::ring::SlotId;
 use dkc_kv::{Capability, Feature, Key};
 use dkc_platform::blocking::LongRwLock;
-use dkc_tablet::rows::set_data_row;
+use dkc_tablet::rows::{KIND_DATA, set_data_row};
 use dkc_tablet::{Changes, Rows};
 use parking_lot::{RwLockReadGuard, RwLockWriteGuard};
 
@@ -27,7 +27,7 @@ use crate::incarnation::{PREFIX_BYTES, Part};
 use crate::memory::cache::RowCache;
 use crate::memory::hashed_row::HashedRow;
 use crate::memory::layer::ROWS_PER_TOUCH;
-use crate::memory::memtable::{FrozenMemtable, Memtables, PendingSplits};
+use crate::memory::memtable::{FrozenMemtable, Growth, Memtables, PendingSplits};
 use crate::position::Position;
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, check_row, decode_applied};
 use crate::row_prefix::{RowLocation, SharedRows};
@@ -143,6 +143,24 @@ impl TabletStore {
         Ok(())
     }
 
+    /// Like [`TabletStore::commit_entry`], for an entry that loads a table. Only the cost differs.
+    #[doc(hidden)]
+    pub fn commit_table(
+        &self,
+        mut changes: Changes,
+        applied: Bytes,
+        entry_bytes: Option<usize>,
+    ) -> Result<(), StorageError> {
+        changes.iter().try_for_each(|(row, value)| check_row(row, value.as_ref()))?;
+        let mut data = changes.split_off(&[KIND_DATA][..]);
+        changes.append(&mut data.split_off(&[KIND_DATA + 1][..]));
+        let state = &mut *self.write();
+        self.live(state)?;
+        self.charge(state.memtable.load(data, &state.cache));
+        self.take(state, changes, applied, None, entry_bytes);
+        Ok(())
+    }
+
     /// Like [`TabletStore::commit`], for a split after which this tablet keeps only `slots`. Requests an
     /// immediate ingestion.
     ///
@@ -180,6 +198,10 @@ impl TabletStore {
         state.position.commits += 1;
         state.position.applied = Some(applied);
         state.position.membership = membership.or(state.position.membership.take());
+        self.charge(growth);
+    }
+
+    fn charge(&self, growth: Growth) {
         self.inner
             .unpaid_bytes
             .fetch_add(growth.replay_bytes.max(growth.memory_bytes.max(0) as u64), Ordering::Relaxed);

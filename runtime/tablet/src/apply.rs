@@ -1,7 +1,8 @@
 //! Applies the items of a batch, and implements the writes that memcached and Redis share.
 //!
 //! Each item sees the changes of the items before it, because reads go through an overlay. All record writes
-//! pass through `put_row` or `remove_row`, which update the expiry rows and the namespace's counts.
+//! pass through `put_row` or `remove_row`, which update the expiry rows and the namespace's counts. The
+//! exception is a new key of a table (`operations/load.rs`).
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
@@ -24,6 +25,7 @@ use crate::rows::{
     encode_record, encode_sweep, expiry_row, feature_row, marker_rows,
 };
 use crate::sessions::{CLOCK_STEP_MAX_MS, KEPT_VALUE_MAX_BYTES, Verdict, is_large};
+use crate::table::table_of_write;
 use crate::view::{KeyRow, View};
 use crate::{Changes, Item, Outcome, Rows, Tablet};
 
@@ -187,7 +189,12 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             }
             Write::Standby(write) => return self.standby(write).map(Some),
             _ if write.key().is_some_and(|key| key.bytes.len() > KEY_MAX_BYTES) => Reply::TooLarge,
-            Write::Operations(operations) => return self.operations(operations),
+            Write::Operations(operations) => match table_of_write(write) {
+                Some(table) if self.tablet.has_large_elements() => {
+                    self.load_table(write.namespace(), table)?
+                }
+                _ => return self.operations(operations),
+            },
             _ => self.plain_write(write)?,
         };
         let bytes = reply.value_bytes();
@@ -197,7 +204,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// Applies a write other than Redis operations, and publishes its key events. Such a write changes at
     /// most one record and therefore cannot exceed the memory budget.
-    fn plain_write(&mut self, write: &Write) -> Result<Reply, R::Error> {
+    pub(super) fn plain_write(&mut self, write: &Write) -> Result<Reply, R::Error> {
         let Some(key) = write.key() else { return self.carry_out(write) };
         self.settle(&key.namespace, &key.bytes)?;
         if !self.tablet.events(&key.namespace).is_on() {
@@ -515,7 +522,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.tablet.convert_from = from;
     }
 
-    fn has_expired(&self, expires_at_ms: Option<u64>) -> bool {
+    pub(super) fn has_expired(&self, expires_at_ms: Option<u64>) -> bool {
         expires_at_ms.is_some_and(|at| at <= self.tablet.state.clock_ms)
     }
 
@@ -538,15 +545,19 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
                 self.remove_expiry_row(&key_row, at_ms);
             }
             if let Some(at_ms) = new_expiry {
-                let row = expiry_row(at_ms, &key_row.row);
-                self.tablet.census.note_added(key_row.key.namespace.as_str(), &row, at_ms);
-                self.changes.insert(row, Some(Bytes::new()));
-                let bound = &mut self.tablet.expiry_not_before_ms;
-                *bound = Some(bound.map_or(at_ms, |earliest| earliest.min(at_ms)));
+                self.add_expiry_row(&key_row.key.namespace, &key_row.row, at_ms);
             }
         }
         self.count(&key_row, Some(value_bytes));
         self.changes.insert(key_row.row, Some(encoded));
+    }
+
+    pub(super) fn add_expiry_row(&mut self, namespace: &Namespace, data_row: &[u8], at_ms: u64) {
+        let row = expiry_row(at_ms, data_row);
+        self.tablet.census.note_added(namespace.as_str(), &row, at_ms);
+        self.changes.insert(row, Some(Bytes::new()));
+        let bound = &mut self.tablet.expiry_not_before_ms;
+        *bound = Some(bound.map_or(at_ms, |earliest| earliest.min(at_ms)));
     }
 
     fn remove_expiry_row(&mut self, key_row: &KeyRow, at_ms: u64) {

@@ -13,6 +13,7 @@ use dkc_kv::operation::{
 use dkc_kv::{Capability, KEY_MAX_BYTES, Operation, Operations, Value, Write};
 
 use crate::sessions::KEPT_VALUE_MAX_BYTES;
+use crate::table::table_of_write;
 use crate::{Batch, Item, Tablet};
 
 const UNTIL_UPGRADED: &str = "only when all servers run dkc 0.4.0 or later, and hold_formats is off";
@@ -50,7 +51,7 @@ pub struct Need {
 impl Need {
     /// A field or member is longer than a key, or a write has more than `OPERATIONS_MAX` operations.
     pub const REQUIRED: Need = Need { capability: Capability::LargeElements, is_required: true };
-    /// A reply may be large, or a command of a transaction may exceed a limit.
+    /// A reply may be large, a command of a transaction may exceed a limit, or a restore sends a table.
     pub const LARGE_DATA: Need = Need { capability: Capability::LargeElements, is_required: false };
     /// A stream has consumers, whose times should follow Redis 7.4.
     pub const CONSUMERS: Need = Need { capability: Capability::Transactions, is_required: false };
@@ -143,6 +144,7 @@ impl Tablet {
             add(Need::LARGE_DATA, &|| all.all.len() > 1 && all.has(extends_string));
             add(Need::LARGE_DATA, &|| all.all.iter().any(adds_large_elements));
             add(Need::LARGE_DATA, &|| all.has(pops_several) || has_large_reply(all));
+            add(Need::LARGE_DATA, &|| table_of_write(&item.write).is_some());
             add(Need::REQUIRED, &|| refusal_before_large_elements(&item.write).is_some());
         }
         needs.sort_unstable();

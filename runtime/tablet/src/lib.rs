@@ -85,6 +85,8 @@ mod sessions;
 mod sizes;
 mod split;
 mod stop;
+#[doc(hidden)]
+pub mod table;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod transactions;

@@ -95,6 +95,17 @@ impl Overlay {
         rows.into_iter().for_each(|(row, value)| self.insert(row, value));
     }
 
+    /// Writes many rows in one pass, outside of a command.
+    pub fn append(&mut self, mut rows: Changes) {
+        debug_assert!(self.pending.is_none(), "the rows could not be rolled back");
+        self.writes += rows.len() as u64;
+        let sizes = rows.iter().map(|(row, value)| ROW_COST_BYTES + row.len() + value_bytes(value));
+        self.committed.bytes += sizes.sum::<usize>();
+        self.committed.rows.append(&mut rows);
+        // The next `insert` builds a filter that has these rows.
+        self.committed.filter = None;
+    }
+
     /// Returns the row's new value, or `None` if the batch has not changed the row.
     pub fn get(&self, row: &[u8]) -> Option<&Option<Bytes>> {
         let pending = self.pending.as_ref().and_then(|pending| pending.get(row));

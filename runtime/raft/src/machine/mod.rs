@@ -46,6 +46,7 @@ use dkc_services::wait_queues::WaitQueues;
 use dkc_storage::{Install, LongWorkPolicy, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows};
 use dkc_tablet::evaluation::{EvaluatedBatch, Evaluation, Leader, ScriptAbort};
 use dkc_tablet::eviction::{EvictionHand, Usage, Victims};
+use dkc_tablet::table::table_of_write;
 use dkc_tablet::{Batch, Capture, Changes, EntryTerms, Layout, Need, Outcome, Rows, Split, Tablet, rows};
 use futures::{Stream, TryStreamExt};
 use openraft::impls::EmptyNode;
@@ -691,6 +692,7 @@ impl Machine {
             "group {}: entries are applied in order, each once",
             self.group
         );
+        let mut has_table = false;
         let (result, changes) = match &entry.payload {
             Payload::Blank => (ApplyOutcome::Nothing, Changes::new()),
             Payload::Membership(membership) => {
@@ -703,8 +705,10 @@ impl Machine {
                     self.report(state, Some(Capture::default()));
                     return Ok(outcome);
                 }
-                None => catch(|| self.apply_in_memory(&mut state.kind, &proposal.0, entry.log_id.index))
-                    .map_err(MachineError::Entry)??,
+                None => catch(|| {
+                    self.apply_in_memory(&mut state.kind, &proposal.0, entry.log_id.index, &mut has_table)
+                })
+                .map_err(MachineError::Entry)??,
             },
         };
         state.applied = Some(entry.log_id);
@@ -718,24 +722,25 @@ impl Machine {
         };
         let recording = self.recorder.get().zip(state.tablet());
         let capture = recording.and_then(|(recorder, tablet)| recorder.begin(tablet, &self.store, &changes));
-        self.store.commit_entry(
-            changes,
-            codec::encode_log_id(Some(&entry.log_id)),
-            membership,
-            entry_bytes,
-        )?;
+        let applied = codec::encode_log_id(Some(&entry.log_id));
+        if has_table {
+            self.store.commit_table(changes, applied, entry_bytes)?;
+        } else {
+            self.store.commit_entry(changes, applied, membership, entry_bytes)?;
+        }
         self.report(state, capture);
         Ok(result)
     }
 
     /// Applies a batch to the tablet in memory, notifies the services, and returns the row changes to commit.
     /// A batch changes nothing if the leader evaluated it for another log index, because its effects were
-    /// computed from another state (S1).
+    /// computed from another state (S1). Sets `has_table` if the batch carries a table of a restore.
     fn apply_in_memory(
         &self,
         kind: &mut Kind,
         proposal: &Bytes,
         index: u64,
+        has_table: &mut bool,
     ) -> Result<(ApplyOutcome, Changes), MachineError> {
         let Kind::Tablet(tablet) = kind else { panic!("group {} is not a tablet", self.group) };
         dkc_platform::blocking::leave_runtime_if_large(proposal.len());
@@ -752,6 +757,7 @@ impl Machine {
         if batch.is_void_at(index) {
             return Ok((ApplyOutcome::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
         }
+        *has_table = batch.items.iter().any(|item| table_of_write(&item.write).is_some());
         self.touch_keys(batch.items.iter().map(|item| item.write.key()));
         let flushed = self.tracking.is_used().then(|| tablet.flushed());
         let value_max_bytes = self.bounds.value_max_bytes;

@@ -1,20 +1,25 @@
 //! Implements an ordered map of rows in memory, with two indexes. Lookups and overwrites use a hash table.
 //! Only scans, insertions and removals use the B-tree, whose comparisons are slow if keys share a long
-//! prefix, as they do in a one-slot namespace.
+//! prefix, as they do in a one-slot namespace. The rows of loaded tables stay outside both indexes.
 //!
 //! *Invariant:* rows are ordered bytewise, as in the engine.
+//!
+//! *Invariant:* if a row is both in the indexes and in a run, the indexed one is newer.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, btree_map};
 use std::hint::black_box;
+use std::iter::Peekable;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dkc_tablet::Changes;
 use hashbrown::HashTable;
 
 use super::hashed_row::{HashedRow, widen_hash};
+use super::sorted_run::{RunRows, SortedRuns};
 
 /// The number of rows that [`Layer::touch`] loads. A processor overlaps about this many cache misses.
 pub const ROWS_PER_TOUCH: usize = 32;
@@ -28,6 +33,7 @@ pub struct Layer {
     /// The hash and the index of each entry. With the hash here, the table grows without reading any key.
     by_hash: HashTable<(u32, u32)>,
     in_order: BTreeMap<Row, u32>,
+    runs: SortedRuns,
 }
 
 #[derive(Debug, Default)]
@@ -51,21 +57,46 @@ pub enum WriteEffect {
 
 /// An iterator over a range of a layer's rows, in order.
 pub struct LayerRows<'l> {
-    indexes: btree_map::Range<'l, Row, u32>,
+    indexes: Peekable<btree_map::Range<'l, Row, u32>>,
+    runs: RunRows<'l>,
     entries: &'l [Entry],
 }
 
 impl<'l> Iterator for LayerRows<'l> {
-    type Item = (&'l Row, &'l Option<Bytes>);
+    type Item = (&'l [u8], &'l Option<Bytes>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.indexes.next().map(|(row, index)| (row, &self.entries[*index as usize].value))
+        if let Some((loaded, _)) = self.runs.peek() {
+            match self.indexes.peek().map_or(Ordering::Less, |(row, _)| loaded.cmp(&row.bytes[..])) {
+                Ordering::Less => return self.runs.next(),
+                Ordering::Equal => {
+                    self.runs.next();
+                }
+                Ordering::Greater => {}
+            }
+        }
+        self.indexes.next().map(|(row, index)| (&row.bytes[..], &self.entries[*index as usize].value))
     }
 }
 
 impl Layer {
     pub fn get(&self, row: HashedRow<'_>) -> Option<&Option<Bytes>> {
-        self.index_of(row).map(|index| &self.entries[index as usize].value)
+        self.index_of(row)
+            .map(|index| &self.entries[index as usize].value)
+            .or_else(|| self.runs.get(row.bytes))
+    }
+
+    /// Returns whether the layer has nothing in the range of these rows.
+    pub fn can_add_run(&self, rows: &Changes) -> bool {
+        rows.first_key_value().zip(rows.last_key_value()).is_some_and(|((first, _), (last, _))| {
+            !self.runs.overlaps(first, last)
+                && self.rows_from(Bound::Included(&first[..])).next().is_none_or(|(row, _)| row > &last[..])
+        })
+    }
+
+    /// Adds rows that [`Layer::can_add_run`] has accepted.
+    pub fn add_run(&mut self, rows: Changes) {
+        self.runs.add(rows);
     }
 
     fn index_of(&self, row: HashedRow<'_>) -> Option<u32> {
@@ -102,7 +133,7 @@ impl Layer {
     }
 
     /// Writes a row, or removes it with `None`. If the layer does not have the row, it calls `is_new`, which
-    /// may return true only if the row is absent from the older layers and the engine taken together.
+    /// may return true only if the row is absent from the runs, the older layers and the engine together.
     pub fn write(
         &mut self,
         row: HashedRow<'_>,
@@ -147,10 +178,11 @@ impl Layer {
     }
 
     pub fn rows_from(&self, from: Bound<&[u8]>) -> LayerRows<'_> {
-        let sought = from.map(LookupKey::new);
+        let (runs, sought) = (self.runs.rows_from(from), from.map(LookupKey::new));
         let from = sought.as_ref().map(|sought| sought as &dyn RowOrder);
         LayerRows {
-            indexes: self.in_order.range::<dyn RowOrder, _>((from, Bound::Unbounded)),
+            indexes: self.in_order.range::<dyn RowOrder, _>((from, Bound::Unbounded)).peekable(),
+            runs,
             entries: &self.entries,
         }
     }
@@ -164,29 +196,29 @@ impl Layer {
     }
 
     pub fn len(&self) -> usize {
-        self.in_order.len()
+        self.in_order.len() + self.runs.row_count()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.in_order.is_empty()
+        self.len() == 0
     }
 }
 
 /// The last holder of a layer may be a request, through a snapshot.
 impl Drop for Layer {
     fn drop(&mut self) {
+        let (rows, runs) = (self.len(), std::mem::take(&mut self.runs));
         // The entries go last. They then free the rows in the order of allocation, which is much faster.
-        let parts = (std::mem::take(&mut self.in_order), std::mem::take(&mut self.entries));
-        dkc_platform::blocking::free(parts.0.len(), parts);
+        let parts = (runs, std::mem::take(&mut self.in_order), std::mem::take(&mut self.entries));
+        dkc_platform::blocking::free(rows, parts);
     }
 }
 
-impl<'r> FromIterator<(&'r Row, &'r Option<Bytes>)> for Layer {
-    fn from_iter<I: IntoIterator<Item = (&'r Row, &'r Option<Bytes>)>>(rows: I) -> Layer {
+impl<'r> FromIterator<(&'r [u8], &'r Option<Bytes>)> for Layer {
+    fn from_iter<I: IntoIterator<Item = (&'r [u8], &'r Option<Bytes>)>>(rows: I) -> Layer {
         let mut layer = Layer::default();
         for (row, value) in rows {
-            let entry =
-                Entry { row: row.bytes.clone(), value: value.clone(), is_new: false, is_rewritten: false };
+            let entry = Entry { row: row.into(), value: value.clone(), is_new: false, is_rewritten: false };
             layer.insert(HashedRow::new(row).hash as u32, entry);
         }
         layer
@@ -195,17 +227,9 @@ impl<'r> FromIterator<(&'r Row, &'r Option<Bytes>)> for Layer {
 
 /// The key of a row, with a copy of its first bytes for fast comparison.
 #[derive(Debug, Clone)]
-pub struct Row {
+struct Row {
     head: Head,
     bytes: Arc<[u8]>,
-}
-
-impl std::ops::Deref for Row {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        &self.bytes
-    }
 }
 
 /// A borrowed key for lookups.
@@ -309,7 +333,6 @@ impl<'r> Borrow<dyn RowOrder + 'r> for Row {
 
 #[cfg(test)]
 mod tests {
-    use dkc_tablet::Changes;
     use proptest::prelude::*;
 
     use super::*;
@@ -321,6 +344,33 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn runs_and_single_writes_form_one_map(
+            steps in proptest::collection::vec((any::<bool>(), 0..60_u8, 1..5_u8, any::<Option<u8>>()), 0..20),
+        ) {
+            let (mut layer, mut model) = (Layer::default(), Changes::new());
+            for (is_run, first, count, value) in steps {
+                let value = value.map(|byte| Bytes::from(vec![byte]));
+                let rows: Changes = (0..count).map(|at| (vec![first + 2 * at], value.clone())).collect();
+                model.extend(rows.clone());
+                if is_run && layer.can_add_run(&rows) {
+                    layer.add_run(rows);
+                    continue;
+                }
+                for (row, value) in rows {
+                    layer.write(HashedRow::new(&row), value, || false);
+                }
+            }
+            prop_assert_eq!(layer.is_empty(), model.is_empty());
+            for sought in (0..70_u8).map(|byte| vec![byte]) {
+                prop_assert_eq!(layer.get(HashedRow::new(&sought)), model.get(&sought));
+                for from in [Bound::Included(&sought[..]), Bound::Excluded(&sought[..])] {
+                    let want = model.range::<[u8], _>((from, Bound::Unbounded));
+                    prop_assert!(layer.rows_from(from).eq(want.map(|(row, value)| (&row[..], value))));
+                }
+            }
+        }
+
         /// A layer behaves like a map with plain byte keys, including its order.
         #[test]
         fn a_layer_is_a_map_in_the_order_of_bytes(
@@ -346,7 +396,7 @@ mod tests {
             for sought in model.keys().cloned().chain(sought) {
                 prop_assert_eq!(layer.get(HashedRow::new(&sought)), model.get(&sought));
                 for from in [Bound::Included(&sought[..]), Bound::Excluded(&sought[..])] {
-                    let found: Vec<_> = layer.rows_from(from).map(|(row, value)| (&**row, value)).collect();
+                    let found: Vec<_> = layer.rows_from(from).collect();
                     let want = model.range::<[u8], _>((from, Bound::Unbounded));
                     prop_assert_eq!(found, want.map(|(row, value)| (&**row, value)).collect::<Vec<_>>());
                 }

@@ -19,7 +19,8 @@ use dkc_tablet::Changes;
 
 use super::cache::RowCache;
 use super::hashed_row::HashedRow;
-use super::layer::{Layer, LayerRows, Row, WriteEffect};
+use super::layer::{Layer, LayerRows, WriteEffect};
+use super::sorted_run::RUN_ROW_OVERHEAD_BYTES;
 use crate::position::Position;
 use crate::row_prefix::RowLocation;
 use crate::split::PendingTablet;
@@ -118,6 +119,22 @@ impl Memtables {
                 row_bytes as i64 * added_rows + value_bytes as i64 - old_value_bytes as i64;
             growth.large_value_bytes += size_if_large(value_bytes) - size_if_large(old_value_bytes);
         }
+        self.growing_bytes = self.growing_bytes.saturating_add_signed(growth.memory_bytes);
+        growth
+    }
+
+    /// Like [`Self::commit`], for the data rows of a table. They stay one sorted run if their range is free.
+    pub fn load(&mut self, rows: Changes, cache: &RowCache) -> Growth {
+        if !self.growing.can_add_run(&rows) {
+            return self.commit(rows, Some(0), cache);
+        }
+        let mut growth = Growth::default();
+        for (row, value) in &rows {
+            cache.invalidate(HashedRow::new(row));
+            growth.memory_bytes += (RUN_ROW_OVERHEAD_BYTES + row.len() + size_of_value(value)) as i64;
+            growth.large_value_bytes += size_if_large(size_of_value(value));
+        }
+        self.growing.add_run(rows);
         self.growing_bytes = self.growing_bytes.saturating_add_signed(growth.memory_bytes);
         growth
     }
@@ -244,7 +261,7 @@ impl<'l> MergedRows<'l> {
 }
 
 impl<'l> Iterator for MergedRows<'l> {
-    type Item = (&'l Row, &'l Option<Bytes>);
+    type Item = (&'l [u8], &'l Option<Bytes>);
 
     fn next(&mut self) -> Option<Self::Item> {
         if let [only] = &mut self.layers[..] {
@@ -264,6 +281,20 @@ impl<'l> Iterator for MergedRows<'l> {
 mod tests {
     use super::super::cache::NodeCache;
     use super::*;
+
+    #[test]
+    fn a_loaded_row_leaves_the_cache_and_its_removal_leaves_a_tombstone() {
+        let (mut memtable, cache) = (Memtables::default(), RowCache::new(NodeCache::new(1 << 20)));
+        let (row, value) = (HashedRow::new(b"r"), Some(Bytes::from_static(b"v")));
+        cache.keep(row, None);
+        memtable.load(Changes::from([(b"r".to_vec(), value.clone())]), &cache);
+        assert_eq!(memtable.growing_bytes(), RUN_ROW_OVERHEAD_BYTES as u64 + 2);
+        assert_eq!((memtable.get(row), cache.get(row)), (Some(value.clone()), None));
+        for value in [value, None] {
+            memtable.commit(Changes::from([(b"r".to_vec(), value)]), None, &cache);
+        }
+        assert_eq!(memtable.get(row), Some(None));
+    }
 
     #[test]
     fn snapshots_never_copy_a_large_layer() {

@@ -6,3 +6,4 @@ mod clock;
 pub(super) mod hashed_row;
 pub(super) mod layer;
 pub(super) mod memtable;
+mod sorted_run;

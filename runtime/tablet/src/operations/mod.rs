@@ -16,6 +16,7 @@ pub mod feed;
 mod hash;
 mod key;
 mod list;
+mod load;
 mod namespace;
 mod read_stamp;
 mod set;

@@ -4,6 +4,7 @@ pub(super) mod budget;
 mod expiry_counts;
 mod model;
 mod split;
+mod tables;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
