@@ -7,6 +7,7 @@ mod client;
 pub mod point_in_time;
 mod round_trip;
 mod standby;
+mod tables;
 mod transfers;
 
 use std::collections::BTreeSet;

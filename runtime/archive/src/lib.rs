@@ -63,6 +63,8 @@ mod reused_records;
 pub mod seal;
 mod selection;
 pub mod store;
+#[doc(hidden)]
+pub mod table_load;
 mod tablet;
 mod unfinished;
 mod whole_keys;

@@ -16,6 +16,7 @@ use dkc_cluster::control::{
     RoleStatus, SnapshotPart,
 };
 use dkc_cluster::feed::{FeedPosition, FeedReply, FeedRequest};
+use dkc_cluster::ring::SlotId;
 use dkc_inventory::plan::{ClusterAction, Endpoint, Restoration};
 use dkc_kv::Reply;
 use dkc_kv::quota::Policy;
@@ -24,6 +25,7 @@ use dkc_platform::retry::Retry;
 use super::StepError;
 use super::overlap::store_overlapping;
 use super::servers::{ANSWER_TIMEOUT, Servers};
+use crate::archive::table_load::TableLoad;
 use crate::archive::{
     ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, Chunk, ChunkBatches, ChunkOptions,
     KeyCounter, Manifest, Pieces, Selection, TabletWriter, UnfinishedBackup,
@@ -41,6 +43,8 @@ const ATTEMPTS_MAX: u32 = 20;
 /// The most times that a restored namespace is counted before a mismatch with the backup fails the step.
 const COUNT_ATTEMPTS_MAX: u32 = 60;
 const RESTORE_RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// The batches that are only imported after the cluster has taken no table. Each attempt sends a batch twice.
+const BATCHES_WITHOUT_TABLES: u32 = 32;
 /// The number of servers that record the time of a backup, so that it survives the loss of some of them.
 const BACKUP_RECORDERS: usize = 5;
 
@@ -280,7 +284,11 @@ impl Servers<'_> {
             (self.on_progress)(&format!("checking {}", chunk.file));
             checked.push((chunk, check(chunk)?));
         }
-        let importer = BatchImporter::new(self, total);
+        let mut importer = BatchImporter::new(self, total);
+        // An undo backup may hold a key twice, so a table whose reply was lost must not arrive late.
+        if !backup.manifest.is_undo {
+            importer.use_tables().await;
+        }
         for (chunk, pieces) in checked {
             let counts = counted.entry(&chunk.namespace).or_default();
             let mut reader = ChunkBatches::for_bulk_import(backup.chunk(chunk, Some(pieces))?);
@@ -396,12 +404,35 @@ pub(super) struct BatchImporter<'s, 'a> {
     total: u64,
     is_guarded: bool,
     guard: Cell<Option<ImportGuard>>,
+    /// The last slot of each tablet in ascending order, or nothing if the importer sends no tables.
+    last_slots: Vec<SlotId>,
+    batches_until_tables: Cell<u32>,
 }
 
 impl<'s, 'a> BatchImporter<'s, 'a> {
     pub(super) fn new(steps: &'s Servers<'a>, total: u64) -> Self {
-        let (idle_clients, stored, guard) = Default::default();
-        BatchImporter { steps, idle_clients, stored, total, is_guarded: false, guard }
+        let (idle_clients, stored, guard, last_slots, batches_until_tables) = Default::default();
+        BatchImporter {
+            steps,
+            idle_clients,
+            stored,
+            total,
+            is_guarded: false,
+            guard,
+            last_slots,
+            batches_until_tables,
+        }
+    }
+
+    /// Makes the importer send small strings as tables. If a tablet splits later, it declines a table that
+    /// crosses the new boundary.
+    async fn use_tables(&mut self) {
+        if let Ok(ControlReply::Ring(Some(ring))) =
+            self.steps.ask_any(&ControlRequest::Ring, ANSWER_TIMEOUT).await
+        {
+            self.last_slots = ring.tablets.iter().map(|place| place.last_slot).collect();
+            self.last_slots.sort_unstable();
+        }
     }
 
     /// Makes the importer fail if another client changes a collection between its parts. The caller must then
@@ -415,10 +446,16 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
     pub(super) async fn store(
         &self,
         namespace: &Namespace,
-        records: Vec<ExportedRecord>,
+        mut records: Vec<ExportedRecord>,
         meanwhile: &dyn Fn(),
     ) -> Result<(), StepError> {
         let count = records.len() as u64;
+        self.steps.stop_if_requested()?;
+        self.load_tables(namespace, &mut records, meanwhile).await;
+        if records.is_empty() {
+            self.count_stored(count);
+            return Ok(());
+        }
         let attempts = if is_repeatable(&records) { ATTEMPTS_MAX } else { 1 };
         let mut request = if self.is_guarded {
             ControlRequest::guarded_import(namespace.clone(), records, false, self.guard.take())
@@ -431,9 +468,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
             self.steps.stop_if_requested()?;
             match self.try_store(attempt, &request, meanwhile).await? {
                 None => {
-                    let stored = self.stored.get() + count;
-                    self.stored.set(stored);
-                    (self.steps.on_progress)(&format!("{stored} of {} records stored", self.total));
+                    self.count_stored(count);
                     return Ok(());
                 }
                 Some(reason) => last = reason,
@@ -447,6 +482,44 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         Err(StepError::Refused(format!("records cannot be stored: {last}")))
     }
 
+    fn count_stored(&self, records: u64) {
+        let stored = self.stored.get() + records;
+        self.stored.set(stored);
+        (self.steps.on_progress)(&format!("{stored} of {} records stored", self.total));
+    }
+
+    /// Loads records as tables and removes them from the batch. After any failure they stay in it, so that
+    /// the import retries them or reports the error.
+    async fn load_tables(
+        &self,
+        namespace: &Namespace,
+        records: &mut Vec<ExportedRecord>,
+        meanwhile: &dyn Fn(),
+    ) {
+        let pause = self.batches_until_tables.get();
+        self.batches_until_tables.set(pause.saturating_sub(1));
+        if pause > 0 || self.last_slots.is_empty() {
+            return;
+        }
+        let Some(load) = TableLoad::new(namespace, records, &self.last_slots) else { return };
+        let Ok(mut client) = self.client_for(0).await else { return };
+        let Ok(reply) = client.ask_while(&load.request, PAGE_TIMEOUT, meanwhile).await else { return };
+        self.idle_clients.borrow_mut().push(client);
+        if !load.remove_loaded(&reply, records) {
+            self.batches_until_tables.set(BATCHES_WITHOUT_TABLES);
+        }
+    }
+
+    async fn client_for(&self, attempt: u32) -> Result<ControlClient, String> {
+        // A retry must not get another connection to the server that has just failed.
+        let idle = self.idle_clients.borrow_mut().pop().filter(|_| attempt == 0);
+        if let Some(client) = idle {
+            return Ok(client);
+        }
+        let endpoint = &self.steps.endpoints[attempt as usize % self.steps.endpoints.len()];
+        self.steps.client(endpoint).await.map_err(|error| error.to_string())
+    }
+
     /// Makes one attempt. Returns `None` if the records were stored, or the message of an error that is worth
     /// retrying.
     async fn try_store(
@@ -455,17 +528,9 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         request: &ControlRequest,
         meanwhile: &dyn Fn(),
     ) -> Result<Option<String>, StepError> {
-        // A retry must not get another connection to the server that has just failed.
-        let idle = self.idle_clients.borrow_mut().pop().filter(|_| attempt == 0);
-        let mut client = match idle {
-            Some(client) => client,
-            None => {
-                let endpoints = self.steps.endpoints;
-                match self.steps.client(&endpoints[attempt as usize % endpoints.len()]).await {
-                    Ok(client) => client,
-                    Err(error) => return Ok(Some(error.to_string())),
-                }
-            }
+        let mut client = match self.client_for(attempt).await {
+            Ok(client) => client,
+            Err(reason) => return Ok(Some(reason)),
         };
         match client.ask_while(request, PAGE_TIMEOUT, meanwhile).await {
             Ok(reply @ (ControlReply::Imported { .. } | ControlReply::ImportedGuarded { .. })) => {
