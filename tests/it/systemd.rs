@@ -74,7 +74,11 @@ fn backup_services_are_enabled_only_after_a_backup_in_their_environment(lab: &La
     std::fs::copy(env!("CARGO_BIN_EXE_dkc"), lab.path_on("h1", "/tmp/dkc")).unwrap();
     let dkc = |line: &str| lab.sh("h1", &format!("HOME=/root DKC_INVENTORY=/root/inventory /tmp/dkc {line}"));
     dkc("register host --local 127.0.0.1").ok();
-    dkc("--yes -c 'register cluster -n c1 --tablets 1 127.0.0.1:8030; deploy; start cluster -n c1'").ok();
+    dkc("--yes -c 'register cluster -n c1 --tablets 1 127.0.0.1:8030; deploy'").ok();
+    // A script may start the cluster after it has installed the timer.
+    let early = dkc("backup schedule --every yearly -n c1 --yes --to /mnt/backups").ok();
+    early.says("backups fail until the cluster runs").never_says("timer is enabled").never_says("S3 keys");
+    dkc("--yes -c 'backup schedule remove -n c1; start cluster -n c1'").ok();
     for (command, unit, success) in [
         ("schedule --every yearly", "dkc-backup-c1", "timer is enabled"),
         ("follow --install", "dkc-follow-c1", "service is running"),

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::control::SNAPSHOT_IN_USE;
+use dkc_cluster::control::{ControlRequest, SNAPSHOT_IN_USE};
 use dkc_platform::clock::now_ms;
 use dkc_platform::retry::Retry;
 use serde::Deserialize;
@@ -18,6 +18,7 @@ use super::units;
 use crate::archive::BackupLocation;
 use crate::commands::backup::absolute_text;
 use crate::commands::backup::systemd::{Units, file_error};
+use crate::commands::feed_client::FeedClient;
 use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
 
@@ -62,11 +63,9 @@ impl Trial<'_> {
         while let Err(error) = self.attempt(session, units).await {
             // The other backup may be the base of a continuous backup that was just installed.
             if !error.cause.iter().any(|cause| cause.contains(SNAPSHOT_IN_USE)) {
-                if session.is_on_screen() || session.interrupt.is_requested() || !self.awaits_keys(units) {
-                    return Err(error);
-                }
+                let Some(step) = self.later_step(session, units, &error).await else { return Err(error) };
                 session.ui.warn(&format!("{}: {}", error.what, error.cause.join("; ")));
-                session.ui.warn(&format!("store the S3 keys in {}", self.keys_file(units).display()));
+                session.ui.warn(&step);
                 return Ok(false);
             }
             session.ui.say(&format!("waiting for another backup of {} to end", self.cluster));
@@ -81,12 +80,23 @@ impl Trial<'_> {
         Ok(true)
     }
 
-    /// Returns whether this is a new service whose S3 keys are not stored yet. A script for release 0.3.0 may
-    /// store them afterwards, so it gets the service without a first backup.
-    fn awaits_keys(&self, units: &Units) -> bool {
-        matches!(self.place, BackupLocation::Bucket { .. })
-            && !self.keys_file(units).exists()
-            && !units.path(self.service).exists()
+    /// A script for release 0.3.0 may store the S3 keys or start the cluster after it has installed a new service.
+    /// If such a missing step explains the error, this returns it, and the service is installed without a backup.
+    async fn later_step(&self, session: &Session, units: &Units, error: &CommandError) -> Option<String> {
+        if session.is_on_screen() || session.interrupt.is_requested() || units.path(self.service).exists() {
+            return None;
+        }
+        let keys = self.keys_file(units);
+        if !keys.exists() && error.cause.iter().any(|cause| cause.contains("s3://")) {
+            return Some(format!("store the S3 keys in {}", keys.display()));
+        }
+        let mut servers = FeedClient::new(session, self.cluster);
+        for _ in session.inventory().ok()?.servers_of(self.cluster) {
+            if let Ok(Ok(_)) = servers.request_once(&ControlRequest::STATUS).await {
+                return None;
+            }
+        }
+        Some(format!("backups fail until the cluster runs: start cluster -n {}", self.cluster))
     }
 
     fn keys_file(&self, units: &Units) -> PathBuf {
