@@ -85,7 +85,7 @@ groups:
           severity: warning
         annotations:
           summary: "no backup of {{ $labels.cluster }} is recorded"
-          description: "Schedule backups, or check the job that takes them. See: dkc help backup schedule"
+          description: "Schedule backups, or check the job that takes them. See: dkc help backup enable"
       - alert: DkcBackupOld
         expr: time() - (max by (cluster) (dkc_backup_timestamp_seconds) > 0) > 26 * 3600
         for: 15m

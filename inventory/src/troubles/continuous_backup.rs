@@ -9,7 +9,22 @@ use super::{DiagnosisContext, HealthProblem, Severity};
 
 pub(super) fn continuous_backups(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let consumers = context.ring.iter().flat_map(|ring| ring.consumers());
-    consumers.filter_map(|consumer| problem_of(context.cluster, consumer)).collect()
+    let problems = consumers.filter_map(|consumer| {
+        let problem = problem_of(context.cluster, consumer)?;
+        Some(match node_advice(context, consumer) {
+            Some(advice) => problem.advise(advice),
+            None => problem,
+        })
+    });
+    problems.collect()
+}
+
+/// Returns the advice for a continuous backup that the cluster's backup node makes.
+pub(super) fn node_advice(context: &DiagnosisContext<'_>, consumer: &ConsumerStatus) -> Option<String> {
+    let node = context.inventory.recorded_backup_node(context.cluster)?;
+    // Servers shorten a long name.
+    let is_of_node = node.settings.to.starts_with(consumer.name.strip_prefix("backup to ")?);
+    is_of_node.then(|| format!("read the log of the backup node: logs --id {}", node.id))
 }
 
 /// Skips a follower that has stopped. That is reported as a problem of its own, and its check is outdated.

@@ -31,6 +31,8 @@ fn lagging_consumer(context: &DiagnosisContext<'_>, consumer: &ConsumerStatus) -
     };
     let advice = if consumer.kind == ConsumerKind::Standby {
         format!("standby status -n {cluster}")
+    } else if let Some(advice) = super::continuous_backup::node_advice(context, consumer) {
+        advice
     } else {
         format!(
             "see the output of backup follow; if it was stopped for good: backup follow -n {cluster} --uninstall"

@@ -58,12 +58,12 @@ pub const SETTINGS: &[(&str, &str, Equivalent)] = &[
     (
         "appendonly appendfsync",
         "dkc always syncs a write to disk before it replies, so only backups are left to set up",
-        Command("help backup schedule"),
+        Command("help backup enable"),
     ),
     (
         "save dbfilename appendfilename appenddirname",
         "dkc keeps every write on disk, and its snapshots are backups",
-        Command("help backup schedule"),
+        Command("help backup enable"),
     ),
     ("dir", "each host has a data directory, which --data-dir sets", Command("help modify host")),
     (

@@ -1,14 +1,17 @@
-//! Says in one line how current a cluster's backups are.
+//! Says how current a cluster's backups are, and what fails on its backup node.
 
 use std::collections::BTreeMap;
 
 use dkc_base::ids::ClusterName;
+use dkc_cluster::backup_node::Report;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::ClusterRole;
-use dkc_inventory::model::Inventory;
+use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::status::{ClusterReport, State};
+use dkc_inventory::status::{ClusterReport, SlaveReport, State};
+use dkc_inventory::troubles::troubles_of_backup_node;
 
+use crate::observe::home_of;
 use crate::operation::ask_running;
 use crate::operation::host_record::backups::backup_time_s;
 use crate::ui::numbers;
@@ -46,13 +49,42 @@ pub(super) async fn ages_s(
     times_s.into_iter().map(|(cluster, taken_s)| (cluster, age_s(taken_s))).collect()
 }
 
+/// Returns the report of a backup node that was observed running.
+pub(crate) async fn node_report(
+    world: &World,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    node: &NodeName,
+) -> Option<Report> {
+    observed.node(node)?.status.as_ref()?;
+    let (host, dir) = home_of(world, inventory, node).await.ok()?;
+    crate::backup_node::report(&mut host.control(&dir).await.ok()?).await.ok()?
+}
+
+/// Adds the problems of each backup node's jobs to the report of its slave.
+pub(super) async fn add_node_problems(
+    world: &World,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    slaves: &mut [SlaveReport],
+) {
+    for slave in slaves.iter_mut().filter(|slave| inventory.is_backup_node(slave.id)) {
+        if let Some(node) = inventory.slave_node(slave.id)
+            && let Some(report) = node_report(world, inventory, observed, &node).await
+        {
+            let now_ms = dkc_platform::clock::now_ms();
+            slave.troubles.extend(troubles_of_backup_node(node.cluster(), slave.id, &report, now_ms));
+        }
+    }
+}
+
 /// Returns the line for a cluster whose servers know of no backup. A standby needs no backup, and a server
 /// that is down may know of one.
 pub(super) fn missing_line(cluster: &ClusterReport) -> Option<String> {
     let pair = cluster.ring.as_ref().and_then(|ring| ring.standby.as_ref());
     let is_due =
         cluster.status == State::Running && pair.is_none_or(|pair| pair.role == ClusterRole::Primary);
-    is_due.then(|| "Backups: none recorded; see help backup schedule".to_owned())
+    is_due.then(|| "Backups: none recorded; see help backup enable".to_owned())
 }
 
 /// Returns a line such as `Backups: 2 h ago; continuous, 5 s behind`, or `None` if no backup is known.

@@ -24,6 +24,7 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::rollback::RollbackReport;
 use dkc_inventory::status::{ClusterReport, JoinedSlave, SlaveReport, State, joined_slaves};
 
+pub(crate) use self::backups::node_report;
 pub use self::clients::connections;
 pub(crate) use self::clients::{client_address, is_host_only};
 use self::workers::NodeWorkers;
@@ -306,6 +307,7 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
             refusals::add_notices(&session.world, &inventory, &observed, &mut slaves),
             slowed_writes::add_problems(&session.world, &inventory, &observed, &mut clusters),
         );
+        backups::add_node_problems(&session.world, &inventory, &observed, &mut slaves).await;
     }
     // Slaves that joined with a token come and go, so they affect the exit status only when named with
     // `--id`.
