@@ -1,5 +1,5 @@
-//! Judges whether Prometheus can read a node's metrics. Its rules and receivers are outside dkc, so this
-//! topic never passes.
+//! Judges whether Prometheus can read a node's metrics. Its rules and receivers are outside dkc, so only a
+//! backup node's webhook can pass this topic.
 
 use dkc_base::ids::ClusterName;
 use dkc_inventory::observed::HostFacts;

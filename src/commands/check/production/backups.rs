@@ -9,6 +9,7 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::ring_facts::RingFacts;
 
 use super::item::Item;
+use super::node::Node;
 use crate::archive::{self, BackupLocation};
 use crate::commands::backup::{self, TimerState};
 use crate::error::CommandError;
@@ -49,6 +50,7 @@ pub struct Evidence {
     /// Each place that could not be read completely, with the reason.
     unread: Vec<(String, String)>,
     timer: Option<TimerState>,
+    node: Option<Node>,
     /// Whether a continuous backup reports that it can restore the newest writes.
     is_followed: bool,
 }
@@ -68,10 +70,12 @@ impl Evidence {
         inventory: &Inventory,
         name: &ClusterName,
         ring: Option<&RingFacts<'_>>,
+        node: Option<Node>,
     ) -> Result<Evidence, CommandError> {
         let is_on_server = runs_on_server(session, inventory, name).await;
         let mut evidence = Evidence {
             timer: backup::timer_state(session, name),
+            node,
             is_followed: ring.is_some_and(|ring| ring.consumers().into_iter().any(is_current_backup)),
             ..Evidence::default()
         };
@@ -121,24 +125,38 @@ impl Evidence {
                 format!("backup list --from {}", word(place)),
             )
         }));
-        let elsewhere = format!("choose a bucket or another host: {}", schedule(name, "PLACE"));
+        let elsewhere = format!("choose a bucket or another host: {}", enable(name, "PLACE"));
         let Some(best) = self.best(now_ms) else {
-            items.push(Item::fail("no backup was found", elsewhere));
+            match &self.node {
+                // Only the node may have the keys of its place.
+                Some(node)
+                    if self.unread.iter().any(|(place, reason)| {
+                        *place == node.place && reason != backup::places::NOTHING_FOUND
+                    }) =>
+                {
+                    items.push(node.repetition(now_ms));
+                }
+                Some(node) => items.push(Item::fail("no backup was found", node.command(""))),
+                None => items.push(Item::fail("no backup was found", elsewhere)),
+            }
             return items;
         };
         let place = &best.place;
         let what = format!("{} in {place} is {} old", best.name, age(best.taken_at_ms, now_ms));
         // A new schedule would lose the options of the existing timer.
-        let renew = match self.timer {
-            Some(_) => systemctl("start", &backup::units::service_name(name)),
-            None => schedule(name, place),
+        let renew = match (&self.node, self.timer) {
+            (Some(node), _) => node.command(""),
+            (None, Some(_)) => systemctl("start", &backup::units::service_name(name)),
+            (None, None) => enable(name, place),
         };
         items.push(if best.is_recent(now_ms) || self.is_followed {
             Item::ok(what)
         } else {
             Item::fail(what, renew)
         });
-        items.push(self.repetition(name, best));
+        items.push(
+            self.node.as_ref().map_or_else(|| self.repetition(name, best), |node| node.repetition(now_ms)),
+        );
         match best.distance {
             Distance::ServerHost => items.push(Item::fail("that place is on a server's host", elsewhere)),
             Distance::Directory => {
@@ -147,8 +165,15 @@ impl Evidence {
             Distance::Remote => {}
         }
         if !best.is_encrypted {
-            let advice =
-                "make a key, and add its recipient to backup-recipients.txt: backup key backup-key.txt";
+            let advice = match &self.node {
+                Some(node) => {
+                    format!("backup key backup-key.txt, then {}", node.command("--encrypt-to RECIPIENT"))
+                }
+                None => {
+                    "make a key, and add its recipient to backup-recipients.txt: backup key backup-key.txt"
+                        .into()
+                }
+            };
             items.push(Item::warn("that backup is not encrypted", advice));
         }
         items
@@ -175,7 +200,7 @@ impl Evidence {
             ),
             None => Item::fail(
                 "you have no timer on this machine, and no series of backups was found",
-                schedule(name, &best.place),
+                enable(name, &best.place),
             ),
         }
     }
@@ -190,7 +215,10 @@ impl Evidence {
         let (tested, ago) = (&test.backup, age(test.tested_at_ms, now_ms));
         if let Some(reason) = &test.failure {
             let advice = match best.filter(|best| best.name == *tested) {
-                Some(failed) => format!("backup create -n {} --to {}", test.cluster, word(&failed.place)),
+                Some(failed) => {
+                    let keys = if failed.is_encrypted { " --encrypt-to RECIPIENT" } else { "" };
+                    format!("backup create -n {} --to {}{keys}", test.cluster, word(&failed.place))
+                }
                 None => advice,
             };
             Item::fail(format!("{tested} failed {ago} ago: {reason}"), advice)
@@ -257,8 +285,8 @@ fn host_of_login(login: &str) -> Option<HostAddress> {
     parts.next()?.parse().ok()
 }
 
-fn schedule(name: &ClusterName, place: &str) -> String {
-    format!("backup schedule -n {name} --every daily --to {}", word(place))
+fn enable(name: &ClusterName, place: &str) -> String {
+    format!("backup enable -n {name} --to {}", word(place))
 }
 
 fn systemctl(verb: &str, unit: &str) -> String {
@@ -339,7 +367,11 @@ mod tests {
         for (test, grade, text) in [
             (passed(), Grade::Ok, "passed"),
             (BackupTest { failure: Some("damaged".into()), ..passed() }, Grade::Fail, "damaged"),
-            (BackupTest { failure: Some("damaged".into()), ..passed() }, Grade::Fail, "backup create"),
+            (
+                BackupTest { failure: Some("damaged".into()), ..passed() },
+                Grade::Fail,
+                "backup create -n c0 --to '/my Remote' --encrypt-to",
+            ),
             (BackupTest { taken_at_ms: 0, ..passed() }, Grade::Fail, "--identity"),
             (BackupTest { place: "/other".into(), ..passed() }, Grade::Warn, "another place"),
         ] {

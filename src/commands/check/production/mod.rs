@@ -8,6 +8,7 @@ mod authority;
 mod backups;
 mod boot;
 mod item;
+mod node;
 mod ports;
 mod sizes;
 mod zones;
@@ -24,6 +25,8 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::status::joined_slaves;
 
 use self::item::Item;
+use crate::backup_node::place;
+use crate::commands::status::node_report;
 use crate::error::CommandError;
 use crate::preflight;
 use crate::session::Session;
@@ -88,15 +91,30 @@ pub async fn findings(
         return Ok(list.into_findings(inventory, name));
     }
     let (ring, now_ms) = (RingFacts::of(inventory, observed, name), dkc_platform::clock::now_ms());
+    let mut backup_node = None;
+    if let Some(record) = inventory.backup_node_of(name) {
+        let report = node_report(&session.world, inventory, observed, &record.node()).await;
+        let place = place::for_admin(inventory, &record.node(), &record.settings.to)?.to_string();
+        backup_node = Some(node::Node { record, report, place });
+    }
+    let own_alerts = backup_node.as_ref().map(node::Node::alerts).unwrap_or_default();
+    let has_webhook = !own_alerts.is_empty();
+    own_alerts.into_iter().for_each(|item| list.add("alerts", item));
     if let Some(item) = ring.as_ref().and_then(backups::of_standby) {
         list.add("backups", item);
     } else {
-        let stored = backups::Evidence::collect(session, inventory, name, ring.as_ref()).await?;
+        let failed_test = backup_node.as_ref().and_then(node::Node::failed_test);
+        let node_test = backup_node.as_ref().and_then(|node| node.passed_test(cluster.id));
+        let stored = backups::Evidence::collect(session, inventory, name, ring.as_ref(), backup_node).await?;
         for item in stored.judge(name, now_ms) {
             list.add("backups", item);
         }
-        let test = session.store.last_backup_test(cluster.id)?;
-        list.add("backup test", stored.judge_test(name, test.as_ref(), now_ms));
+        let tests = session.store.last_backup_test(cluster.id)?.into_iter().chain(node_test);
+        let test = tests.max_by_key(|test| test.tested_at_ms);
+        list.add(
+            "backup test",
+            failed_test.unwrap_or_else(|| stored.judge_test(name, test.as_ref(), now_ms)),
+        );
     }
     list.add("authority", authority::judge(&session.store, name, cluster.id)?);
 
@@ -105,7 +123,7 @@ pub async fn findings(
     let placement = ring.as_ref().map(|ring| zones::Placement::of(inventory, ring, shares_machine));
     list.add("zones", placement.map_or_else(|| Item::unanswered(name), |it| zones::judge(name, &it)));
 
-    add_nodes(&mut list, session, inventory, observed, name).await?;
+    add_nodes(&mut list, session, inventory, observed, name, has_webhook).await?;
     let outside =
         joined_slaves(inventory, observed, name).len() + unknown_slaves(inventory, observed, name).len();
     if outside > 0 {
@@ -120,6 +138,7 @@ async fn add_nodes(
     inventory: &Inventory,
     observed: &ObservedState,
     name: &ClusterName,
+    has_webhook: bool,
 ) -> Result<(), CommandError> {
     let nodes = inventory.nodes_of(name);
     let host_sizes = preflight::measure(session, inventory, Some(observed), name).await?.unwrap_or_default();
@@ -144,7 +163,12 @@ async fn add_nodes(
         let is_shared = others
             .filter_map(|(_, view)| ports::metrics_listener(&deployed_config(view)?))
             .any(|other| metrics.as_ref().is_some_and(|own| own.port == other.port));
-        list.add_for(node, "alerts", alerts::judge(name, metrics.as_ref(), facts, is_shared));
+        if metrics.is_some() || inventory.backup_node_of(name).is_none() {
+            list.add_for(node, "alerts", alerts::judge(name, metrics.as_ref(), facts, is_shared));
+        } else if !has_webhook {
+            let advice = format!("backup enable -n {name} --webhook URL");
+            list.add_for(node, "alerts", Item::fail("nobody is told of a problem", advice));
+        }
         list.add_for(node, "boot", boot::judge(node, &host, facts, enabled.get(&host).map(String::as_str)));
         if let Some(server) = status.server() {
             list.add_for(node, "sizes", sizes::disk(name, &server.state, facts.disk_free_bytes));
