@@ -9,6 +9,7 @@ mod round_trip;
 mod standby;
 mod tables;
 mod transfers;
+mod unattended;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -85,8 +85,9 @@ impl Lab {
         Lab::up_with(count, &["--disk", disk])
     }
 
+    /// Starts `count` hosts with these options of `lab up`.
     #[track_caller]
-    fn up_with(count: usize, options: &[&str]) -> Lab {
+    pub fn up_with(count: usize, options: &[&str]) -> Lab {
         let permit = LabSlot::wait();
         let name = name_of(permit.0);
         let lab = Lab { name, home: PathBuf::from(env!("CARGO_MANIFEST_DIR")), _slot: permit };

@@ -24,26 +24,31 @@ impl S3Server {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("its address").port();
         drop(listener);
-        let directory = tempfile::tempdir().expect("a directory");
-        // The tests of two packages include this file, and `target` is at the root of their workspace.
-        let parents = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
-        let program = parents.map(|parent| parent.join(PROGRAM)).find(|path| path.exists());
-        let program = program.unwrap_or_else(|| panic!("{PROGRAM} is missing: tests/gate installs it"));
-        let child = Command::new("node")
-            .arg(program)
-            .args(["--silent", "--address", "127.0.0.1", "--port", &port.to_string()])
-            .args(["--configure-bucket", "backups", "--directory"])
-            .arg(directory.path())
-            .stdout(Stdio::null())
-            .spawn()
-            .expect("node runs");
-        let server = S3Server { child, port, directory };
+        let server = S3Server::spawn(Command::new("node"), "127.0.0.1", port);
         let answers = |_: u32| {
             std::thread::sleep(POLL_INTERVAL);
             TcpStream::connect(("127.0.0.1", port)).is_ok()
         };
         assert!((0..TRIES_MAX).any(answers), "the server does not answer");
         server
+    }
+
+    /// Starts a server without waiting for it. `node` runs Node.js, for example in the network of a lab's host.
+    pub fn spawn(mut node: Command, address: &str, port: u16) -> S3Server {
+        let directory = tempfile::tempdir().expect("a directory");
+        // The tests of two packages include this file, and `target` is at the root of their workspace.
+        let parents = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+        let program = parents.map(|parent| parent.join(PROGRAM)).find(|path| path.exists());
+        let program = program.unwrap_or_else(|| panic!("{PROGRAM} is missing: tests/gate installs it"));
+        let child = node
+            .arg(program)
+            .args(["--silent", "--address", address, "--port", &port.to_string()])
+            .args(["--configure-bucket", "backups", "--directory"])
+            .arg(directory.path())
+            .stdout(Stdio::null())
+            .spawn()
+            .expect("node runs");
+        S3Server { child, port, directory }
     }
 }
 
