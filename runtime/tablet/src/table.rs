@@ -8,8 +8,8 @@
 //! [`Write`] is a released type and cannot get a variant. A table therefore travels as a transaction that
 //! watches a version which no key ever has.
 //!
-//! *Invariant (R1):* a tablet loads tables only from state format 12 on. Until then, every release aborts that
-//! transaction in the same way.
+//! *Invariant (R1):* a tablet loads tables only from state format 12 on. Until then, every release aborts
+//! that transaction in the same way.
 
 use bytes::{Buf, Bytes, BytesMut};
 use dkc_kv::codec::PutFields;

@@ -69,5 +69,5 @@ fn a_restore_loads_tables_that_survive_a_crash_of_all_servers() {
 
     loopback.wait_until_running();
     assert!(exported(&loopback, "c0") == wanted);
-    loopback.ok("check -n c0 --data");
+    loopback.ok("check cluster -n c0 --data");
 }

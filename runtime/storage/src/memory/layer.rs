@@ -346,7 +346,7 @@ mod tests {
     proptest! {
         #[test]
         fn runs_and_single_writes_form_one_map(
-            steps in proptest::collection::vec((any::<bool>(), 0..60_u8, 1..5_u8, any::<Option<u8>>()), 0..20),
+            steps in proptest::collection::vec((any::<bool>(), 0..60_u8, 1..5_u8, any::<Option<u8>>()), ..20),
         ) {
             let (mut layer, mut model) = (Layer::default(), Changes::new());
             for (is_run, first, count, value) in steps {
