@@ -238,3 +238,23 @@ fn a_unit_quotes_the_home_directory_of_a_domain_user() {
         assert!(text.contains(part), "{part} is not in\n{text}");
     }
 }
+
+#[test]
+fn a_backup_node_may_write_to_its_directory_and_starts_after_its_disk() {
+    let (inventory, host) = (three_servers(), crate::lab::unit_host(ServiceManager::SystemdSystem));
+    let node = inventory.slave_node(SlaveId(0)).unwrap();
+    let config = render::node_config(&inventory, &node).unwrap();
+    let plain = render::unit_text(&node, "/node", "dkc", host, &config).unwrap();
+    for (to, line) in [
+        ("s3://backups", "OOMPolicy=continue"),
+        ("s3://backups", "ReadWritePaths=/node"),
+        ("/mnt/my disk", r#"ReadWritePaths="-/mnt/my disk" /node"#),
+        ("/mnt/a-b/", r"After=network-online.target remote-fs.target mnt.mount mnt-a\x2db.mount"),
+        ("/mnt/a", "PrivateTmp=yes"),
+        ("/var/tmp/a", "PrivateTmp=no"),
+    ] {
+        let unit = render::unit_with_backups(&plain, to);
+        assert!(unit.lines().any(|found| found == line), "{line}: {unit}");
+        assert_eq!(render::is_unit_as_written(&unit), Some(true));
+    }
+}
