@@ -2,6 +2,7 @@
 # job is dkc-server or dkc-slave, and cluster is the cluster's name. One copy serves all clusters.
 #
 # A node in maintenance raises no alert for one day. After that it counts as down, in case it was forgotten.
+# Prometheus keeps the target of a removed server, so the rules compare its label ring_host with the ring's members.
 groups:
   - name: dkc
     rules:
@@ -9,12 +10,24 @@ groups:
         expr: >-
           up{job="dkc-server"} == 0
           unless (max without (uuid) (max_over_time(dkc_info[1d]) and on (cluster, uuid) dkc_maintenance == 1))
+          unless (up{ring_host!=""} and on (cluster) dkc_member
+          unless on (cluster, ring_host) label_replace(dkc_member, "ring_host", "$1", "member_host", "(.*)"))
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: "A cluster of three servers serves without one of them and tolerates no other failure. See: dkc status cluster"
+      - alert: DkcServerNotScraped
+        expr: >-
+          max by (cluster, ring_host) (label_replace(dkc_member{ring_host!=""}, "ring_host", "$1", "member_host", "(.*)"))
+          unless on (cluster, ring_host) up{ring_host!=""}
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus has not found the server of {{ $labels.cluster }} on {{ $labels.ring_host }}"
+          description: "No server in the scrape configuration answers its service discovery. Write the configuration again. See: dkc help prometheus"
       - alert: DkcSlaveDown
         expr: >-
           up{job="dkc-slave"} == 0

@@ -29,7 +29,8 @@ const SECRET_MODE: u32 = 0o600;
 /// restart. The ports need TLS and a bearer token. DIR receives the scrape configuration (dkc-NAME.yml), the
 /// token, the authority's certificate and the alert rules. Copy these files to Prometheus.
 ///
-/// Run the command again after nodes were added or removed, and after tls rotate --ca. It keeps the token.
+/// Prometheus finds new servers by itself. Run the command again after slaves were added or removed, and
+/// after tls rotate --ca. It keeps the token.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  prometheus -n c0 --to monitoring\n  prometheus -n c0 --to monitoring --address :: --port 9700\n  prometheus -n c0 --to monitoring --new-token"

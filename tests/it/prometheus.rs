@@ -22,11 +22,11 @@ const MACHINE_DEPENDENT: &[&str] = &[
     "DkcPacketsLost",
     "DkcStateBehind",
 ];
-/// Starts Prometheus with the written files. Only the waiting times of the rules are shortened.
+/// Starts Prometheus with the written files. Only the waiting times are shortened.
 const START: &str = r#"set -e
 cd /tmp/monitoring
 sed -E 's/for: [0-9]+[sm]/for: 2s/' dkc-alerts.yml > rules.yml
-{ echo 'global: {scrape_interval: 2s, evaluation_interval: 2s}'; echo 'rule_files: [rules.yml]'; cat dkc-c0.yml; } > main.yml
+{ echo 'global: {scrape_interval: 2s, evaluation_interval: 2s}'; echo 'rule_files: [rules.yml]'; sed 's/30s/2s/' dkc-c0.yml; } > main.yml
 promtool check config main.yml
 setsid prometheus --config.file=main.yml --storage.tsdb.path=data --web.listen-address=127.0.0.1:9090 >log 2>&1 </dev/null &"#;
 
@@ -79,6 +79,7 @@ fn a_central_prometheus_scrapes_a_protected_cluster_and_alerts_on_real_outages()
     let curl =
         "curl --silent --noproxy '*' --insecure --max-time 20 --output /dev/null --write-out '%{http_code}'";
     lab.sh("admin", &format!("{curl} https://10.77.0.11:9620/metrics")).prints("401");
+    lab.sh("admin", &format!("{curl} https://10.77.0.11:9620/servers")).prints("401");
     lab.sh("admin", &format!("{curl} http://10.77.0.14:9621/metrics")).prints("000");
     wait_for_series(&lab, "time() - max by (cluster) (dkc_backup_timestamp_seconds) < 3600", 1);
     wait_for_series(&lab, "dkc_certificate_expiry_timestamp_seconds > time()", 3 * 3 + 2);
@@ -96,6 +97,14 @@ fn a_central_prometheus_scrapes_a_protected_cluster_and_alerts_on_real_outages()
     wait_until_firing(&lab, &["DkcNoLeader"]);
     lab.dkc("start cluster -n c0 --yes").ok();
     wait_for_slowly("no alert fires", LIMIT, || firing(&lab).is_empty().then_some(()));
+
+    // With the same files, Prometheus finds the successor of a stopped server and no longer misses the old one.
+    lab.dkc("stop cluster -n c0 --no 0 --yes").ok();
+    lab.dkc("replace -n c0 --no 0 --address 10.77.0.14:8020 --yes").ok();
+    wait_for_series(&lab, r#"up{job="dkc-server", cluster="c0", instance="10.77.0.14:9620"} == 1"#, 1);
+    wait_for_series(&lab, r#"up{job="dkc-server"} == 1"#, 3);
+    wait_for_series(&lab, r#"max_over_time(up{instance="10.77.0.11:9620"}[8s]) == 0"#, 1);
+    wait_for_series(&lab, r#"absent(ALERTS{alertname=~"DkcServerDown|DkcServerNotScraped"})"#, 1);
 }
 
 #[test]

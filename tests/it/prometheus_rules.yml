@@ -97,3 +97,23 @@ tests:
         eval_time: 15m
         exp_samples:
           - { labels: '{alertname="DkcReplicasMissing",cluster="bad"}', value: 1 }
+  # Only a server that the ring is known to lack counts as removed. The targets of "agent" have no label ring_host.
+  - interval: 5m
+    input_series:
+      - { series: 'up{job="dkc-server",cluster="c0",ring_host="alive"}', values: 1+0x3 }
+      - { series: 'up{job="dkc-server",cluster="c0",ring_host="dead"}', values: 0+0x3 }
+      - { series: 'up{job="dkc-server",cluster="c0",ring_host="removed"}', values: 0+0x3 }
+      - { series: 'dkc_member{cluster="c0",ring_host="alive",member_host="alive"}', values: 1+0x3 }
+      - { series: 'dkc_member{cluster="c0",ring_host="alive",member_host="dead"}', values: 1+0x3 }
+      - { series: 'dkc_member{cluster="c0",ring_host="alive",member_host="new"}', values: 1+0x3 }
+      - { series: 'up{job="dkc-server",cluster="dark",ring_host="dead"}', values: 0+0x3 }
+      - { series: 'up{job="dkc-server",cluster="agent"}', values: 0+0x3 }
+      - { series: 'dkc_member{cluster="agent",member_host="dead"}', values: 1+0x3 }
+    promql_expr_test:
+      - expr: count by (alertname, cluster, ring_host) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="DkcServerDown",cluster="c0",ring_host="dead"}', value: 1 }
+          - { labels: '{alertname="DkcServerDown",cluster="dark",ring_host="dead"}', value: 1 }
+          - { labels: '{alertname="DkcServerDown",cluster="agent"}', value: 1 }
+          - { labels: '{alertname="DkcServerNotScraped",cluster="c0",ring_host="new"}', value: 1 }

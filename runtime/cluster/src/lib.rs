@@ -70,6 +70,8 @@ pub mod metrics;
 pub mod promotion;
 pub mod ring;
 pub mod salvage;
+#[doc(hidden)]
+pub mod scrape_targets;
 pub mod token;
 pub mod versions;
 pub mod wire;

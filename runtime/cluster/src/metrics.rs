@@ -91,6 +91,7 @@ metrics! {
     TASK_TIME = "dkc_task_processor_seconds_total", Counter, "Processor time of each running task. Only a node that was started with DKC_TASK_TIMES=1 reports it.";
     INFO = "dkc_info", Gauge, "Always 1. The label uuid identifies this server.";
     MAINTENANCE = "dkc_maintenance", Gauge, "1 for each node in maintenance, by uuid and, for a server, by number. 0 for this server while it is in service.";
+    MEMBER = "dkc_member", Gauge, "1 for each host that has a server of the ring. Only the voters of the meta group report it.";
 }
 
 metrics! {

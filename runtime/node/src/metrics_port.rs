@@ -1,16 +1,16 @@
-//! Serves a node's metrics to Prometheus. Each connection carries one request, and the only path is
-//! `/metrics`. On loopback the port speaks plain HTTP. On other addresses it needs TLS and a bearer token,
-//! unless `metrics_protection` is off.
+//! Serves a node's metrics to Prometheus at `/metrics`. A server also lists the ring's servers for
+//! Prometheus's service discovery. Each connection carries one request. On loopback the port speaks plain
+//! HTTP. On other addresses it needs TLS and a bearer token, unless `metrics_protection` is off.
 //!
-//! *Invariant:* the port serves only metrics, which contain no keys or values. Its memory use is bounded for
-//! any input.
+//! *Invariant:* the port serves no keys or values. Its memory use is bounded for any input.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_cluster::config::{NodeConfig, Parameters, PasswordHash};
+use dkc_cluster::config::{NodeConfig, Parameters, PasswordHash, Role};
 use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::scrape_targets::{DISCOVERY_PATH, discovery_text};
 use dkc_net::http::{HeadError, RequestHead};
 use dkc_net::{Handshakes, Tls};
 use dkc_platform::{accept, worker};
@@ -33,6 +33,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a failed bind or accept.
 const PAUSE: Duration = Duration::from_secs(10);
 const UNAUTHORIZED: &str = "401 Unauthorized";
+const NOT_FOUND: &str = "404 Not Found";
+const OK: &str = "200 OK";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Page {
+    Metrics,
+    Servers,
+}
 
 /// The settings of an open metrics port.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,6 +54,8 @@ struct Responder {
     handler: Arc<dyn Handler>,
     tls: Option<Arc<Tls>>,
     responses: Semaphore,
+    /// `None` on a slave, which offers no service discovery.
+    server_config: Option<watch::Receiver<Arc<NodeConfig>>>,
 }
 
 /// Like [`serve_with`], but without a certificate. The port stays closed if it would need TLS.
@@ -66,7 +76,10 @@ pub async fn serve_with(
     tls: Option<Arc<Tls>>,
 ) {
     let has_tls = tls.is_some();
-    let responder = Arc::new(Responder { handler, tls, responses: Semaphore::new(RESPONSES_MAX) });
+    let is_server = matches!(config.borrow().role, Role::Server(_));
+    let server_config = is_server.then(|| config.clone());
+    let responder =
+        Arc::new(Responder { handler, tls, server_config, responses: Semaphore::new(RESPONSES_MAX) });
     let settings_in = |config: &NodeConfig| {
         let (access, port) = (config.parameters.metrics_access().ok()?, port_of(&config.parameters));
         let is_open = port != 0 && (has_tls || access.token.is_none());
@@ -126,6 +139,22 @@ async fn bind(address: SocketAddr) -> TcpListener {
 }
 
 impl Responder {
+    /// Returns the status and the body of a response.
+    async fn page(&self, page: Page) -> (&'static str, String) {
+        match (page, &self.server_config) {
+            (Page::Metrics, _) => match self.handler.handle(ControlRequest::Metrics).await {
+                ControlReply::Text(text) => (OK, text),
+                _ => ("500 Internal Server Error", "no metrics\n".into()),
+            },
+            (Page::Servers, Some(config)) => match self.handler.handle(ControlRequest::Ring).await {
+                ControlReply::Ring(Some(ring)) => (OK, discovery_text(&config.borrow(), &ring)),
+                // After an error Prometheus keeps its targets, whereas an empty list would remove them.
+                _ => ("503 Service Unavailable", "this server does not know the ring yet\n".into()),
+            },
+            (Page::Servers, None) => (NOT_FOUND, "only a server lists the servers\n".into()),
+        }
+    }
+
     async fn serve(
         &self,
         stream: TcpStream,
@@ -150,24 +179,25 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     let request = (&mut stream).chain(&b"\r\n\r\n"[..]);
     let checked = check_request(RequestHead::read(request, HEAD_MAX_BYTES).await, token);
     let _turn = match checked {
-        Ok(()) => responder.responses.acquire().await.ok(),
+        Ok(_) => responder.responses.acquire().await.ok(),
         Err(_) => None,
     };
     let (status, body) = match checked {
-        Ok(()) => {
+        Ok(page) => {
             on_valid_request();
-            match responder.handler.handle(ControlRequest::Metrics).await {
-                ControlReply::Text(text) => ("200 OK", text),
-                _ => ("500 Internal Server Error", "no metrics\n".into()),
-            }
+            responder.page(page).await
         }
         Err(UNAUTHORIZED) => (UNAUTHORIZED, "the bearer token is missing or wrong\n".into()),
         Err(status) => (status, "GET /metrics\n".into()),
     };
     let length = body.len();
+    let content_type = match (checked, status) {
+        (Ok(Page::Servers), OK) => "application/json",
+        _ => "text/plain; version=0.0.4; charset=utf-8",
+    };
     let challenge = if status == UNAUTHORIZED { "WWW-Authenticate: Bearer\r\n" } else { "" };
     let head = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n{challenge}\
+        "HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\n{challenge}\
          Content-Length: {length}\r\nConnection: close\r\n\r\n"
     );
     stream.write_all(head.as_bytes()).await?;
@@ -182,19 +212,22 @@ fn has_token(head: &RequestHead, token: PasswordHash) -> bool {
     })
 }
 
-/// Accepts `GET /metrics` with the right token, if one is needed. For any other request, the error is the
+/// Accepts a `GET` of a page with the right token, if one is needed. For any other request, the error is the
 /// status of the response.
 fn check_request(
     head: Result<RequestHead, HeadError>,
     token: Option<PasswordHash>,
-) -> Result<(), &'static str> {
+) -> Result<Page, &'static str> {
     match head {
         Err(HeadError::TooLarge) => Err("431 Request Header Fields Too Large"),
         Err(_) => Err("400 Bad Request"),
         Ok(head) if token.is_some_and(|token| !has_token(&head, token)) => Err(UNAUTHORIZED),
         Ok(head) if head.method != "GET" => Err("405 Method Not Allowed"),
-        Ok(head) if head.target.split('?').next() == Some("/metrics") => Ok(()),
-        Ok(_) => Err("404 Not Found"),
+        Ok(head) => match head.target.split('?').next() {
+            Some("/metrics") => Ok(Page::Metrics),
+            Some(DISCOVERY_PATH) => Ok(Page::Servers),
+            _ => Err(NOT_FOUND),
+        },
     }
 }
 
@@ -221,8 +254,12 @@ mod tests {
         client.write_all(request).await.unwrap();
         // Signal the end of the stream, so that an unterminated request does not block.
         client.shutdown().await.unwrap();
-        let responder =
-            Responder { handler: Arc::new(FixedHandler), tls: None, responses: Semaphore::new(1) };
+        let responder = Responder {
+            handler: Arc::new(FixedHandler),
+            tls: None,
+            server_config: None,
+            responses: Semaphore::new(1),
+        };
         answer(server, &responder, token, || {}).await.unwrap();
         let mut response = String::new();
         client.read_to_string(&mut response).await.unwrap();
@@ -251,6 +288,7 @@ mod tests {
         check(b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n", "200 OK", response).await;
         check(b"GET /metrics?x=1 HTTP/1.0\r\n\r\n", "200 OK", response).await;
         check(b"GET /metrics HTTP/1.0\n", "200 OK", response).await;
+        check(b"GET /servers HTTP/1.1\r\n\r\n", NOT_FOUND, "only a server lists the servers\n").await;
         let usage = "GET /metrics\n";
         check(b"GET / HTTP/1.1\r\n\r\n", "404 Not Found", usage).await;
         check(b"POST /metrics HTTP/1.1\r\n\r\n", "405 Method Not Allowed", usage).await;

@@ -4,6 +4,7 @@ use dkc_base::ids::NodeId;
 use dkc_cluster::control::{PeerHealth, QuotaStatus};
 use dkc_cluster::metrics;
 use dkc_cluster::metrics::Metric;
+use dkc_cluster::scrape_targets::members_by_host;
 use dkc_node::directory_metrics;
 use dkc_node::prometheus::Text;
 use dkc_platform::resident::resident_bytes;
@@ -51,6 +52,7 @@ impl Server {
         self.slowdown_metrics(&mut text);
         self.risk_metrics(&mut text);
         self.maintenance_metrics(&mut text);
+        self.member_metrics(&mut text);
         self.health_metrics(&mut text);
         self.quota_metrics(&mut text);
         self.feed_metrics(&mut text);
@@ -115,6 +117,16 @@ impl Server {
                 None => format!("{{uuid=\"{uuid}\"}}"),
             };
             text.sample(&metrics::MAINTENANCE, &labels, value);
+        }
+    }
+
+    /// Adds the hosts of the ring, with which the alert rules tell a removed server from a dead one. If every
+    /// server listed them, the number of series would grow with the square of the ring's size.
+    fn member_metrics(&self, text: &mut Text) {
+        let is_voter = self.meta.group().voters().contains(&self.local.id());
+        let Some(ring) = self.ring.map().filter(|_| is_voter) else { return };
+        for host in members_by_host(&self.local.in_use().config(), &ring).keys() {
+            text.sample(&metrics::MEMBER, &format!("{{member_host=\"{}\"}}", host.as_str()), 1);
         }
     }
 
