@@ -18,6 +18,11 @@ pub const STATE_DIR: &str = "data/backup";
 pub const REPORT_FILE: &str = "data/backup/report.json";
 /// The variable that names a backup node's directory. The shell then acts as that node.
 pub const NODE_DIR_VARIABLE: &str = "DKC_BACKUP_NODE";
+/// The start of the name under which servers know a continuous backup. Its place follows.
+pub const CONSUMER_PREFIX: &str = "backup to ";
+/// The control word that asks an initial member when it first started, in milliseconds since the Unix epoch.
+/// Other servers and earlier releases refuse it.
+pub const FIRST_START_WORD: &str = "FIRSTSTART";
 /// The argument after `dkc daemon` that runs the service.
 pub const SERVICE_ARGUMENT: &str = "backup-service";
 /// The control word that returns the [`Report`] in JSON, or `null` from a slave without settings.

@@ -30,7 +30,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::NetError;
-use crate::identity::Peer;
+use crate::identity::{Peer, grants_backups};
 use crate::large_frames::{LARGE_FRAME_BYTES, LargeFrames};
 use crate::script_sources::ScriptSources;
 use crate::stream::{Stream, peer_chain};
@@ -75,6 +75,12 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Returns whether the peer is a slave whose certificate makes it a backup node.
+    #[doc(hidden)]
+    pub fn is_of_backup_node(&self) -> bool {
+        self.alpn == Alpn::Slave && grants_backups(self.sender.peer_chain())
+    }
+
     /// Returns whether this is a further connection beside the peer's main one.
     pub fn is_lane(&self) -> bool {
         self.frames.is_lane

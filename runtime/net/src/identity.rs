@@ -143,6 +143,12 @@ impl Peer {
     }
 }
 
+/// Returns whether the leaf of a verified chain has the grant of a backup node.
+pub(crate) fn grants_backups(chain: &[CertificateDer<'_>]) -> bool {
+    let leaf = chain.first().and_then(|leaf| X509Certificate::from_der(leaf).ok());
+    leaf.is_some_and(|(_, leaf)| uris(&leaf).any(|uri| uri == certificate::BACKUP_URI))
+}
+
 /// Returns the server that owns the `issuer` certificate, after checking that it may vouch for `leaf`.
 fn issuer_of(issuer: &CertificateDer<'_>, leaf: Identity) -> Result<NodeUuid, IdentityError> {
     let none = || IdentityError::NoIssuer(leaf.cluster);

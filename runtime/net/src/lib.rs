@@ -76,6 +76,8 @@ mod progress;
 pub mod quality;
 #[doc(hidden)]
 pub mod redis_client;
+#[doc(hidden)]
+pub mod remote_control;
 mod script_sources;
 #[cfg(not(feature = "simulation"))]
 mod socket;

@@ -132,6 +132,7 @@ mod control;
 mod disk;
 mod drivers;
 mod feed;
+mod first_start;
 #[cfg(not(feature = "simulation"))]
 mod formats;
 mod lock_holders;

@@ -152,6 +152,9 @@ async fn start(
         listening.map_err(|source| StartError::Listen { address: role.listen.to_string(), source })?;
     let socket = directory.join(layout::CONTROL_SOCKET);
     let control = control::open(&socket)?;
+    if role.is_founder {
+        crate::first_start::record(&directory);
+    }
     let began = Instant::now();
     let disk = Disk::open(&directory, &config, &role).await?;
     let parts = Parts {
@@ -173,6 +176,7 @@ async fn start(
     let workers = server.workers();
     workers.spawn(&mut tasks, "certificates", server.certificates().clone().keep(Signer::Own));
     let handler = Arc::new(crate::control::ServerControl::new(server.clone(), router));
+    server.serve_backup_nodes(handler.clone());
     let history = History::new(&directory, handler.clone());
     workers.spawn(&mut tasks, "history", history.clone().keep());
     workers.spawn(&mut tasks, "merge-events", note_merges(server.meta().group().clone()));

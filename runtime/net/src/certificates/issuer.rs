@@ -87,10 +87,11 @@ impl LeafIssuer {
 
     /// Signs a certificate for `key` with the same contents as `before` and a new validity period. Returns
     /// the chain in PEM. Fails if this issuer has expired, or if the new certificate would expire before
-    /// `before`. The latter is allowed if `before` is not valid yet.
+    /// `before`. The latter is allowed if `before` is not valid yet. `grant` is a further URI of `before`.
     pub fn renew(
         &self,
         before: &Peer,
+        grant: Option<&str>,
         now_s: i64,
         key: &impl PublicKeyData,
     ) -> Result<String, CertificateError> {
@@ -99,8 +100,9 @@ impl LeafIssuer {
         if expires_earlier || validity.until_s <= now_s {
             return Err(CertificateError::IssuerEnds);
         }
-        let leaf =
-            leaf_params(&uris_of(before), &before.addresses, validity)?.signed_by(key, &self.issuer)?;
+        let mut uris = uris_of(before);
+        uris.extend(grant.map(str::to_owned));
+        let leaf = leaf_params(&uris, &before.addresses, validity)?.signed_by(key, &self.issuer)?;
         Ok(leaf.pem() + &self.certificate_pem)
     }
 }
@@ -156,7 +158,7 @@ mod tests {
             validity: Validity::days(now_s - 60 * 86_400, 90),
             serial: String::new(),
         };
-        let chain = issuer.renew(&before, now_s, &KeyPair::generate().unwrap()).unwrap();
+        let chain = issuer.renew(&before, None, now_s, &KeyPair::generate().unwrap()).unwrap();
         let renewed = Peer::of_chain(&crate::tls::certificates(chain.as_bytes()).unwrap()).unwrap();
         assert_eq!((renewed.identity, renewed.issuer), (before.identity, Some(node)));
         assert_eq!((renewed.namespaces, renewed.addresses), (before.namespaces, before.addresses));

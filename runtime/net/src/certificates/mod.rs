@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{Namespace, NodeUuid};
-use dkc_cluster::certificate::{LEAF_DAYS, REQUEST_MAX_BYTES, Validity};
+use dkc_cluster::certificate::{BACKUP_URI, LEAF_DAYS, REQUEST_MAX_BYTES, Validity};
 use dkc_cluster::control::CertificateStatus;
 use dkc_cluster::wire::CertifyOutcome;
 use dkc_platform::retry::Retry;
@@ -136,15 +136,16 @@ impl Certificates {
     /// Signs a slave's renewal request. The new certificate copies the identity, namespaces and addresses
     /// from the slave's current certificate. Only the public key comes from the request.
     pub fn certify(&self, peer: &Peer, request: &[u8]) -> CertifyOutcome {
-        logged_outcome(peer, self.sign_for_slave(peer, request))
+        logged_outcome(peer, self.sign_for_slave(peer, None, request))
     }
 
     /// Like [`Self::certify`], but refuses if the slave's certificate and this server's issuer have different
     /// authorities. Otherwise a stolen certificate of the old authority could be renewed under the new one
-    /// during a rotation.
+    /// during a rotation. A backup node keeps its grant.
     #[doc(hidden)]
     pub fn certify_connected(&self, connection: &Connection, request: &[u8]) -> CertifyOutcome {
-        let signed = self.sign_for_slave(&connection.peer, request).and_then(|chain| {
+        let grant = connection.is_of_backup_node().then_some(BACKUP_URI);
+        let signed = self.sign_for_slave(&connection.peer, grant, request).and_then(|chain| {
             let renewed = certificates(chain.as_bytes()).map_err(CertificateError::Refused)?;
             if self.tls.have_one_authority(connection.sender.peer_chain(), &renewed) {
                 Ok(chain)
@@ -194,10 +195,15 @@ impl Certificates {
             validity: Validity::days(now_s, LEAF_DAYS),
             serial: String::new(),
         };
-        first_request.issuer.renew(&first, now_s, &first_request.key)
+        first_request.issuer.renew(&first, None, now_s, &first_request.key)
     }
 
-    fn sign_for_slave(&self, peer: &Peer, request: &[u8]) -> Result<String, CertificateError> {
+    fn sign_for_slave(
+        &self,
+        peer: &Peer,
+        grant: Option<&str>,
+        request: &[u8],
+    ) -> Result<String, CertificateError> {
         if peer.identity.role != NodeRole::Slave {
             return Err(CertificateError::NotASlave(peer.identity));
         }
@@ -206,7 +212,7 @@ impl Certificates {
         }
         let key = key_of(request)?;
         let issuer = LeafIssuer::open(&self.directory, self.tls.identity())?;
-        issuer.renew(peer, clock::certificate_now_s(), &key)
+        issuer.renew(peer, grant, clock::certificate_now_s(), &key)
     }
 
     /// Reloads the TLS files when they change, and renews the certificate when it is due or its signing

@@ -72,7 +72,7 @@ impl Certificates {
         let Some(own) = self.tls.own() else {
             return Err(CertificateError::Refused("no certificate".into()));
         };
-        issuer.renew(&own, clock::certificate_now_s(), &key.0)
+        issuer.renew(&own, None, clock::certificate_now_s(), &key.0)
     }
 
     async fn ask_servers(&self, servers: &[Target], key: &NewKey) -> Result<String, CertificateError> {

@@ -11,6 +11,7 @@ mod snapshot;
 
 use std::sync::Arc;
 
+use dkc_cluster::backup_node::FIRST_START_WORD;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest};
 use dkc_cluster::feed::{FeedReply, FeedRequest};
 use dkc_cluster::member::{ControlWord, status_text};
@@ -91,6 +92,9 @@ impl Handler for ServerControl {
                 ControlRequest::Console { .. } => ControlReply::refusal("a server has no pairs; ask a slave"),
                 ControlRequest::Workers => ControlReply::Workers(self.server.workers().statuses()),
                 ControlRequest::Metrics => ControlReply::Text(self.server.metrics_text()),
+                ControlRequest::Word { line } if line == FIRST_START_WORD => {
+                    crate::first_start::reply(self.server.directory()).await
+                }
                 ControlRequest::Word { line } => self.answer_control_word(&line).await,
                 ControlRequest::Meta => self.server.meta().view(),
                 ControlRequest::BeginOperation { id, holder, what } => {

@@ -5,6 +5,7 @@
 //! connection.
 
 mod admission;
+mod backup_access;
 mod connections;
 mod enrolment;
 mod gets;
@@ -19,6 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use admission::Admission;
+use backup_access::BackupAccess;
+pub use backup_access::LateHandler;
 use bytes::Bytes;
 pub use connections::PortConnections;
 use dkc_base::ids::{GroupId, NodeId, NodeUuid};
@@ -95,6 +98,7 @@ pub struct NodePort {
     pub large_frames: Arc<LargeFrames>,
     /// Returns the reply to a `PeerControl` message from another server.
     pub peer_control: Box<dyn Fn(NodeUuid, Bytes) -> BoxFuture<'static, Bytes> + Send + Sync>,
+    pub control: LateHandler,
     pub liveness: Arc<Liveness>,
     pub ring: Arc<KnownRing>,
     pub meta: Arc<MetaGroup>,
@@ -145,12 +149,13 @@ async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
     let mut work: FuturesUnordered<Work> = FuturesUnordered::new();
     let queries = QueryCounter::default();
     let mut ring = port.ring.subscribe();
+    let backup = BackupAccess::of(&connection, &port.control);
     let mut held = QueuedFrames::default();
     loop {
         tokio::select! {
             Ok(()) = takes_part.changed(), if !held.is_empty() => {
                 let batch = held.pass(Vec::new(), *takes_part.borrow_and_update());
-                dispatch_frames(&port, &connection, batch, &mut work, &queries);
+                dispatch_frames(&port, &connection, batch, &mut work, &queries, backup.as_ref());
             }
             // Check on every ring change whether the peer has lost its access, because a removed node may
             // keep an idle connection open. If so, close the connection. The peer learns the reason when its
@@ -167,7 +172,7 @@ async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
                 if held.is_full() {
                     return connection.sender.close("too many messages before this server may take part");
                 }
-                dispatch_frames(&port, &connection, batch, &mut work, &queries);
+                dispatch_frames(&port, &connection, batch, &mut work, &queries, backup.as_ref());
             }
             Some(()) = work.next(), if !work.is_empty() => {}
         }
@@ -197,12 +202,17 @@ fn dispatch_frames(
     batch: Vec<Frame>,
     work: &mut FuturesUnordered<Work>,
     queries: &QueryCounter,
+    backup: Option<&Arc<BackupAccess>>,
 ) {
     let mut reads = Reads::new();
     let mut gets = GetCollector::new(&port.ring, &port.replicas, connection);
     for frame in batch {
         if matches!(frame.kind, Kind::Request | Kind::Run | Kind::Relay) {
             dkc_platform::blocking::leave_runtime_if_large(frame.body.len());
+        }
+        if let Some(backup) = backup.filter(|_| frame.kind == Kind::PeerControl) {
+            backup.clone().take(frame);
+            continue;
         }
         match frame.kind {
             Kind::Request | Kind::Reads if gets.take(&frame).is_some() => {}

@@ -50,7 +50,7 @@ use crate::lock_holders::LockHeartbeats;
 use crate::measurements::HealthMonitor;
 use crate::node_port;
 use crate::node_port::{
-    Admission, NodePort, OwnProgram, PortConnections, Relays, Requests, learn_member_sources,
+    Admission, LateHandler, NodePort, OwnProgram, PortConnections, Relays, Requests, learn_member_sources,
 };
 use crate::roll_call::NodeHome;
 use crate::rollback_check::RollbackCheck;
@@ -116,6 +116,7 @@ pub struct Server {
     lock_heartbeats: Arc<LockHeartbeats>,
     leave_watcher: Arc<LeaveWatcher>,
     home: NodeHome,
+    control: LateHandler,
     workers: Workers,
 }
 
@@ -245,9 +246,19 @@ impl Server {
             lock_heartbeats: leave_watcher.heartbeats.clone(),
             leave_watcher,
             home: NodeHome { directory, has_failed_before },
+            control: LateHandler::default(),
             workers: Workers::default(),
         };
         Ok((server, listener))
+    }
+
+    /// Lets backup nodes reach the handler of the control socket, for as long as the caller keeps it.
+    pub(crate) fn serve_backup_nodes(&self, handler: Arc<dyn dkc_node::control::Handler>) {
+        self.control.get_or_init(|| Arc::downgrade(&handler));
+    }
+
+    pub(crate) fn directory(&self) -> &std::path::Path {
+        &self.home.directory
     }
 
     fn meta_follower(&self) -> MetaFollower {
@@ -292,6 +303,7 @@ impl Server {
             certificates: self.certificates.clone(),
             slaves: listener.connected_slaves(),
             large_frames: self.local.tuning().large_frames.clone(),
+            control: self.control.clone(),
             peer_control: Box::new(move |from, body| {
                 let server = server.clone();
                 Box::pin(async move { server.answer_peer(from, &body).await })

@@ -1,0 +1,31 @@
+//! Records when an initial member first started. The cluster has no data from before that time, so a backup
+//! can show that its cluster was created again, whoever writes that backup.
+
+use std::path::{Path, PathBuf};
+
+use dkc_cluster::config::layout;
+use dkc_cluster::control::ControlReply;
+use dkc_platform::durable_file::{self, PUBLIC_MODE};
+
+fn path_in(directory: &Path) -> PathBuf {
+    directory.join(layout::DATA_DIR).join("first-start")
+}
+
+/// Records the present time if the server has never opened its log. A failure prevents no start.
+pub fn record(directory: &Path) {
+    let text = format!("{}\n", dkc_platform::clock::now_ms());
+    if matches!(directory.join(layout::RAFT_LOG_DIR).try_exists(), Ok(false))
+        && let Err(error) = durable_file::replace(&path_in(directory), text.as_bytes(), PUBLIC_MODE)
+    {
+        tracing::warn!(%error, "time of the first start not recorded");
+    }
+}
+
+/// Answers [`dkc_cluster::backup_node::FIRST_START_WORD`].
+pub async fn reply(directory: &Path) -> ControlReply {
+    let path = path_in(directory);
+    match dkc_platform::task::spawn_blocking(move || std::fs::read_to_string(path)).await {
+        Ok(Ok(text)) => ControlReply::Text(text),
+        _ => ControlReply::refusal("this server has no record of the cluster's first start"),
+    }
+}
