@@ -2,14 +2,17 @@
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
+use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::pack;
 use dkc_kv::{Key, Read, Reply, Value};
 
 use crate::budget::Meter;
+use crate::erased_rows::{AnyRows, RowError, with_any_rows};
 use crate::head::due_ms;
 use crate::overlay::Overlay;
 use crate::rows::{
-    KIND_DATA, data_row, decode_record, is_head, peek_record, prefix_end, split_data_row, try_scan_range,
+    KIND_DATA, borrow_string, data_row, decode_record, is_head, peek_record, prefix_end, split_data_row,
+    try_scan_range,
 };
 use crate::view::View;
 use crate::{Rows, Tablet};
@@ -80,10 +83,53 @@ fn scan<R: Rows>(
     after: &Bytes,
     limit: u32,
 ) -> Result<Reply, R::Error> {
-    let Some(state) = tablet.namespaces.get(namespace) else {
-        return Ok(Reply::Keys { keys: Vec::new(), next: None });
-    };
-    let mut from = [&[KIND_DATA], &after[..]].concat();
+    let limit = (limit as usize).clamp(1, SCAN_KEYS_MAX);
+    let (mut keys, mut key_bytes) = (Vec::new(), 0);
+    let next = scan_live_rows(tablet, rows, namespace, after, |key, _| {
+        key_bytes += key.len();
+        keys.push(Bytes::copy_from_slice(key));
+        keys.len() < limit && key_bytes < SCAN_BYTES_MAX
+    })?;
+    Ok(Reply::Keys { keys, next })
+}
+
+type VisitKey<'v> = &'v mut dyn FnMut(&[u8], Option<RecordRef<'_>>) -> bool;
+
+impl Tablet {
+    /// Visits the keys that [`Read::Scan`] would list, until `visit` returns false, and returns the cursor. A
+    /// string that is stored in one row comes with its record, which saves the caller a lookup.
+    #[doc(hidden)]
+    pub fn scan_records<R: Rows>(
+        &self,
+        rows: &R,
+        namespace: &Namespace,
+        after: &[u8],
+        visit: VisitKey<'_>,
+    ) -> Result<Option<Bytes>, R::Error> {
+        with_any_rows(rows, |rows| self.scan_own_records(rows, namespace, after, visit))
+    }
+
+    fn scan_own_records(
+        &self,
+        rows: &AnyRows<'_>,
+        namespace: &Namespace,
+        after: &[u8],
+        visit: VisitKey<'_>,
+    ) -> Result<Option<Bytes>, RowError> {
+        scan_live_rows(self, &self.own(rows), namespace, after, |key, value| visit(key, borrow_string(value)))
+    }
+}
+
+/// Passes each live key and the value of its data row to `visit`, which returns whether it wants more.
+fn scan_live_rows<R: Rows>(
+    tablet: &Tablet,
+    rows: &R,
+    namespace: &Namespace,
+    after: &[u8],
+    mut visit: impl FnMut(&[u8], &[u8]) -> bool,
+) -> Result<Option<Bytes>, R::Error> {
+    let Some(state) = tablet.namespaces.get(namespace) else { return Ok(None) };
+    let mut from = [&[KIND_DATA][..], after].concat();
     if !after.is_empty() {
         from.push(0); // the smallest row after the cursor
     }
@@ -92,11 +138,10 @@ fn scan<R: Rows>(
         Some(_) => data_row(&Key { namespace: namespace.clone(), bytes: Bytes::new() }),
         None => vec![KIND_DATA],
     };
-    let limit = (limit as usize).clamp(1, SCAN_KEYS_MAX);
-    let (mut keys, mut key_bytes, mut visited) = (Vec::new(), 0, 0);
+    let (mut wants_more, mut visited) = (true, 0);
     let (mut last, mut is_more) = (Vec::new(), false);
     try_scan_range(rows, (&from).max(&prefix), &prefix_end(&prefix), |row, value| {
-        if keys.len() == limit || visited == SCAN_VISITED_MAX || key_bytes >= SCAN_BYTES_MAX {
+        if !wants_more || visited == SCAN_VISITED_MAX {
             is_more = true;
             return Ok(false);
         }
@@ -106,10 +151,9 @@ fn scan<R: Rows>(
         let (name, key) = split_data_row(row)?;
         let (version, expires_at_ms, _) = peek_record(value)?;
         if name == namespace.as_str() && tablet.is_live(state, version, expires_at_ms) {
-            key_bytes += key.len();
-            keys.push(Bytes::copy_from_slice(key));
+            wants_more = visit(key, value);
         }
         Ok(true)
     })?;
-    Ok(Reply::Keys { keys, next: is_more.then(|| Bytes::from(last)) })
+    Ok(is_more.then(|| Bytes::from(last)))
 }

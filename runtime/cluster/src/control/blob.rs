@@ -1,10 +1,19 @@
 //! Represents bytes in JSON. Valid UTF-8 is written as readable text, and anything else as base64 (RFC 4648,
 //! standard alphabet, padded).
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use std::sync::LazyLock;
+
+use base64::{Engine, engine};
 
 use super::Blob;
+
+/// The standard encoding, with vector instructions if the processor has them.
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+pub(super) static BASE64: LazyLock<engine::Simd> =
+    LazyLock::new(|| engine::Simd::standard(engine::general_purpose::PAD));
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+pub(super) static BASE64: LazyLock<engine::GeneralPurpose> =
+    LazyLock::new(|| engine::general_purpose::STANDARD);
 
 /// [`Blob::compact`] keeps text up to this length as text, however many escapes it needs.
 const SHORT_BYTES: usize = 256;
@@ -20,6 +29,17 @@ fn escaped_bytes(text: &[u8]) -> usize {
         _ => 1,
     };
     text.iter().map(of_byte).sum()
+}
+
+/// Returns the text for [`Blob::from_bytes`], or `None` if the bytes need base64.
+pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
+    let text = std::str::from_utf8(bytes).ok()?;
+    (bytes.len() <= ESCAPED_MAX_BYTES / 6 || escaped_bytes(bytes) <= ESCAPED_MAX_BYTES).then_some(text)
+}
+
+/// Returns the text for [`Blob::compact`], or `None` if the bytes need base64.
+pub(super) fn as_compact_text(bytes: &[u8]) -> Option<&str> {
+    as_text(bytes).filter(|_| bytes.len() <= SHORT_BYTES || escaped_bytes(bytes) <= 2 * bytes.len())
 }
 
 /// The content of a [`Blob::Base64`] is not valid base64.
@@ -40,35 +60,28 @@ impl Blob {
     /// Wraps bytes as text if they are UTF-8 and their escaped form is short enough to send. Otherwise it
     /// uses base64.
     pub fn from_bytes(bytes: &[u8]) -> Blob {
-        match std::str::from_utf8(bytes) {
-            Ok(text) if bytes.len() <= ESCAPED_MAX_BYTES / 6 || escaped_bytes(bytes) <= ESCAPED_MAX_BYTES => {
-                Blob::Text(text.to_owned())
-            }
-            _ => Blob::Base64(STANDARD.encode(bytes)),
-        }
+        as_text(bytes).map_or_else(|| Blob::Base64(BASE64.encode(bytes)), |text| Blob::Text(text.into()))
     }
 
     /// Like `from_bytes`, but also uses base64 if escapes would more than double the length. A bitmap of zero
     /// bytes is valid UTF-8, and takes six times its size as JSON text.
     pub fn compact(bytes: &[u8]) -> Blob {
-        if bytes.len() > SHORT_BYTES && escaped_bytes(bytes) > 2 * bytes.len() {
-            Blob::Base64(STANDARD.encode(bytes))
-        } else {
-            Blob::from_bytes(bytes)
-        }
+        as_compact_text(bytes)
+            .map_or_else(|| Blob::Base64(BASE64.encode(bytes)), |text| Blob::Text(text.into()))
     }
 
     /// Returns the bytes. This fails only for invalid base64, which dkc itself never writes.
     pub fn to_bytes(&self) -> Result<Vec<u8>, BadBase64> {
         match self {
             Blob::Text(text) => Ok(text.clone().into_bytes()),
-            Blob::Base64(text) => Ok(STANDARD.decode(text)?),
+            Blob::Base64(text) => Ok(BASE64.decode(text)?),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use base64::engine::general_purpose::STANDARD;
     use proptest::prelude::*;
 
     use super::*;
@@ -117,6 +130,13 @@ mod tests {
         fn any_bytes_round_trip(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
             prop_assert_eq!(Blob::from_bytes(&bytes).to_bytes().unwrap(), bytes.clone());
             prop_assert_eq!(Blob::Base64(STANDARD.encode(&bytes)).to_bytes().unwrap(), bytes);
+        }
+
+        #[test]
+        fn long_base64_is_decoded_as_without_vector_instructions(
+            text in "[A-Za-z0-9+/]{0,150}[ -~é]?[A-Za-z0-9+/]{0,50}={0,2}",
+        ) {
+            prop_assert_eq!(BASE64.decode(&text).ok(), STANDARD.decode(&text).ok());
         }
 
         #[test]

@@ -33,6 +33,8 @@ mod history;
 mod import;
 mod json;
 mod latency;
+#[doc(hidden)]
+pub mod packed;
 mod replicas;
 mod restart;
 #[cfg(test)]

@@ -10,9 +10,11 @@
 
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::feed::{CopyCursor, CopyPage, CopyScope, TabletPosition, feed_slots};
 use dkc_cluster::ring::SlotId;
+use dkc_kv::borrowed::RecordRef;
 use dkc_kv::standby::Mode;
 use dkc_kv::{Read, Reply};
 use dkc_platform::retry::Retry;
@@ -152,6 +154,17 @@ impl FrozenTabletReader {
         // the snapshot's own slots decide whether the key belongs to it.
         let reply = self.tablet.read(&self.snapshot, read, u32::MAX)?;
         Ok(reply.unwrap_or(Reply::NotFound))
+    }
+
+    /// Visits the next keys of a namespace. See `Tablet::scan_records`.
+    #[doc(hidden)]
+    pub fn scan_records(
+        &self,
+        namespace: &Namespace,
+        after: &[u8],
+        mut visit: impl FnMut(&[u8], Option<RecordRef<'_>>) -> bool,
+    ) -> Result<Option<Bytes>, StorageError> {
+        self.tablet.scan_records(&self.snapshot, namespace, after, &mut visit)
     }
 
     /// Returns the snapshot's position in the change feed, and its approximate number of keys.

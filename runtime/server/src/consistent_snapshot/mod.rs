@@ -53,6 +53,8 @@ const ROUND_WAIT: Duration = Duration::from_secs(4);
 /// The limit on attempts, including the first, to take one consistent snapshot. After that the request fails.
 /// Retrying helps because attempts fail during elections and leadership transfers, which are short.
 const ATTEMPTS_MAX: u32 = 10;
+/// A backup reads this many tablets at once.
+const OPEN_READERS_MAX: usize = 4;
 /// The number of low bits in a snapshot id that count the attempts.
 const ATTEMPT_BITS: u32 = 8;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
@@ -105,8 +107,8 @@ pub enum ConsistentSnapshotError {
 struct LocalSnapshotPart {
     id: u64,
     tablets: BTreeMap<TabletId, Arc<FrozenTablet>>,
-    /// The reader of the tablet that was opened last, kept so that the next page need not open it again.
-    open: Option<(TabletId, Arc<FrozenTabletReader>)>,
+    /// The readers that were opened last, oldest first, so that the next page need not open its tablet again.
+    open: Vec<(TabletId, Arc<FrozenTabletReader>)>,
     used_at: Instant,
     /// Whether this part was read since this server last sent [`Step::Keep`].
     was_read: bool,
@@ -274,8 +276,13 @@ impl ConsistentSnapshots {
         }
         let taken = tablets.iter().map(|(tablet, snapshot)| SnapshotRange::new(*tablet, snapshot)).collect();
         self.may_take(id)?;
-        *self.kept.lock() =
-            Some(LocalSnapshotPart { id, tablets, open: None, used_at: Instant::now(), was_read: false });
+        *self.kept.lock() = Some(LocalSnapshotPart {
+            id,
+            tablets,
+            open: Vec::new(),
+            used_at: Instant::now(),
+            was_read: false,
+        });
         Ok(taken)
     }
 
@@ -314,14 +321,17 @@ impl ConsistentSnapshots {
             let mut kept = self.kept.lock();
             let kept = kept.as_mut().filter(|kept| kept.id == id).ok_or(ConsistentSnapshotError::Gone)?;
             (kept.used_at, kept.was_read) = (Instant::now(), true);
-            match &kept.open {
-                Some((open, snapshot)) if *open == tablet => return Ok(snapshot.clone()),
-                _ => kept.tablets.get(&tablet).ok_or(ConsistentSnapshotError::Gone)?.clone(),
+            match kept.open.iter().find(|(open, _)| *open == tablet) {
+                Some((_, snapshot)) => return Ok(snapshot.clone()),
+                None => kept.tablets.get(&tablet).ok_or(ConsistentSnapshotError::Gone)?.clone(),
             }
         };
         let open = Arc::new(snapshot.open()?);
         if let Some(kept) = self.kept.lock().as_mut().filter(|kept| kept.id == id) {
-            kept.open = Some((tablet, open.clone()));
+            if kept.open.len() == OPEN_READERS_MAX {
+                kept.open.remove(0);
+            }
+            kept.open.push((tablet, open.clone()));
         }
         Ok(open)
     }

@@ -1,17 +1,25 @@
 //! Handles the control requests of a backup. They take a consistent snapshot, read pages of the tablets that
 //! this server keeps, and drop the snapshot.
 
+use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
-use dkc_cluster::control::{ControlReply, ExportedRecord, SnapshotPage};
+use dkc_cluster::control::packed::{self, PackedString};
+use dkc_cluster::control::{Blob, ControlReply, ExportedRecord, SnapshotPage};
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::salvage::SlotRange;
+use dkc_kv::borrowed::RecordRef;
+use dkc_kv::change::Attributes;
 use dkc_kv::{Key, Read, Reply};
 use dkc_raft::read::consistent_snapshot::FrozenTabletReader;
+use dkc_tablet::rows::data_row;
 
 use super::ServerControl;
 use super::export::{ExportPosition, ExportSource, KeyReadResult, PAGE_KEYS_MAX, Page, ReadStop};
 use super::kv::{Cursor, DataRequestError, SCANS_MAX, error_reply, invalid_cursor};
 use crate::consistent_snapshot::ConsistentSnapshotError;
+
+/// The scan for a packed page ends with the key that brings it to this size. No larger value is packed.
+const PACKED_BYTES: usize = 2 * 1024 * 1024;
 
 impl From<ConsistentSnapshotError> for DataRequestError {
     fn from(error: ConsistentSnapshotError) -> DataRequestError {
@@ -38,10 +46,16 @@ impl ServerControl {
     }
 
     pub async fn snapshot_page(&self, id: u64, tablet: TabletId, cursor: Option<&str>) -> ControlReply {
-        match self.server.cuts().open(id, tablet) {
-            Ok(open) => page_reply(page_of((&open, false), tablet, cursor).await),
-            Err(error) => open_error_reply(error),
-        }
+        let open = match self.server.cuts().open(id, tablet) {
+            Ok(open) => open,
+            Err(error) => return open_error_reply(error),
+        };
+        // A page takes milliseconds and may wait for the disk, so it must not hold a thread that serves clients.
+        let cursor = cursor.map(str::to_owned);
+        let read = async move { page_reply(page_of((&open, false), tablet, cursor.as_deref()).await) };
+        dkc_platform::task::spawn_long(read)
+            .await
+            .unwrap_or_else(|error| ControlReply::refusal(error.to_string()))
     }
 
     pub async fn snapshot_page_of(
@@ -88,6 +102,10 @@ pub async fn page_of_salvaged(
         let key = record.key.to_bytes().unwrap_or_default();
         slots.iter().any(|range| range.contains(slot_of(namespace, &key)))
     };
+    // A run would hide its keys from the filter.
+    if let Some(cursor) = cursor.filter(|cursor| packed::allows_runs(cursor)) {
+        return error_reply(invalid_cursor(cursor));
+    }
     match page_of(open, tablet, cursor).await {
         Ok(mut page) => {
             page.records.retain(|record| is_wanted(&page.namespace, record));
@@ -106,7 +124,11 @@ async fn page_of(
     let (index, place) = parse_cursor(cursor, tablet)?;
     let Some(namespace) = namespaces.get(index) else { return Ok(SnapshotPage::default()) };
     let source = if is_damaged { ExportSource::Remains(open) } else { ExportSource::Frozen(open) };
-    let (records, next) = read_page(&source, namespace, tablet, place).await?;
+    let (records, next) = if cursor.is_some_and(packed::allows_runs) && place.within.is_none() {
+        read_packed_page(open, namespace, tablet, &place.at.after).await?
+    } else {
+        read_page(&source, namespace, tablet, place).await?
+    };
     let next = match next {
         Some(place) => Some(format!("{index}/{}", place.text())),
         None => {
@@ -158,6 +180,50 @@ async fn read_page(
         }
     }
     Ok((Vec::new(), Some(ExportPosition { at, within: None })))
+}
+
+/// Like [`read_page`], but packs strings straight from the scan. Only the other keys are looked up.
+async fn read_packed_page(
+    open: &FrozenTabletReader,
+    namespace: &Namespace,
+    tablet: TabletId,
+    after: &[u8],
+) -> Result<Page, DataRequestError> {
+    // Each key that needs a lookup, with the run of strings before it.
+    let mut others: Vec<(Vec<u8>, Bytes)> = Vec::new();
+    let (mut run, mut page_bytes) = (Vec::new(), 0);
+    let scanned = open.scan_records(namespace, after, |key, string| {
+        page_bytes += key.len() + string.map_or(0, |string| string.value.len());
+        match string {
+            Some(RecordRef { value, flags, expires_at_ms, recache, .. }) if value.len() <= PACKED_BYTES => {
+                PackedString { key, value, attributes: Attributes { flags, expires_at_ms, recache } }
+                    .pack(&mut run);
+            }
+            _ => others.push((std::mem::take(&mut run), Bytes::copy_from_slice(key))),
+        }
+        page_bytes < PACKED_BYTES && others.len() < PAGE_KEYS_MAX as usize
+    });
+    let next = scanned.map_err(|error| DataRequestError::Bad(error.to_string()))?;
+    let keys: Vec<Bytes> = others.iter().map(|(_, key)| key.clone()).collect();
+    let (found, stop) = ExportSource::Frozen(open).read_all(tablet, namespace, keys).await?;
+    let (mut found, mut records) = (found.into_iter().peekable(), Vec::new());
+    for (run_before, bytes) in others {
+        records.extend(packed::record_of_run(&run_before));
+        records.extend(found.next_if(|record| record.key == Blob::from_bytes(&bytes)));
+        let key = Key { namespace: namespace.clone(), bytes };
+        if stop.as_ref().is_some_and(|stop| data_row(&key)[1..] == stop.at.after) {
+            break;
+        }
+    }
+    let next = match stop {
+        Some(ReadStop { at, large: Some((_, first)) }) => return page_of_part(records, first, at),
+        Some(ReadStop { at, large: None }) => Some(at),
+        None => {
+            records.extend(packed::record_of_run(&run));
+            next.map(|next| Cursor { tablet, after: next.to_vec() })
+        }
+    };
+    Ok((records, next.map(|at| ExportPosition { at, within: None })))
 }
 
 /// Ends a page with a part of a collection.

@@ -24,9 +24,44 @@ impl PlainRecord<'_> {
     }
 }
 
+/// Parses a record without escapes and spaces, whose fields have the order of an export.
+fn parse_unescaped(json: &[u8]) -> Option<(ExportedRecord, usize)> {
+    let (key, rest) = split_blob(json.strip_prefix(br#"{"key":"#)?)?;
+    let (value, rest) = split_blob(rest.strip_prefix(br#","type":"string","value":"#)?)?;
+    let (flags, rest) = split_number(rest, br#","flags":"#)?;
+    let (expires_at_ms, rest) = split_number(rest, br#","expires_at_ms":"#)?;
+    let flags = u32::try_from(flags.unwrap_or(0)).ok()?;
+    let record = PlainRecord { key, r#type: "string", value, flags, expires_at_ms }.into_record()?;
+    Some((record, json.len() - rest.strip_prefix(b"}")?.len()))
+}
+
+fn split_blob(json: &[u8]) -> Option<(Blob, &[u8])> {
+    let after_text = json.strip_prefix(br#"{"text":""#);
+    let rest = after_text.or_else(|| json.strip_prefix(br#"{"base64":""#))?;
+    let (text, rest) = rest.split_at(memchr::memchr2(b'"', b'\\', rest)?);
+    let rest = rest.strip_prefix(br#""}"#)?;
+    // JSON forbids control characters. A loop without an early exit compiles to vector instructions.
+    if text.iter().copied().fold(u8::MAX, u8::min) < b' ' {
+        return None;
+    }
+    let text = std::str::from_utf8(text).ok()?.to_owned();
+    Some((if after_text.is_some() { Blob::Text(text) } else { Blob::Base64(text) }, rest))
+}
+
+/// Splits off an optional field with a positive number.
+fn split_number<'j>(json: &'j [u8], prefix: &[u8]) -> Option<(Option<u64>, &'j [u8])> {
+    let Some(rest) = json.strip_prefix(prefix) else { return Some((None, json)) };
+    let (digits, rest) = rest.split_at(rest.iter().position(|byte| !byte.is_ascii_digit())?);
+    let number = std::str::from_utf8(digits).ok()?.parse::<u64>().ok()?;
+    (!digits.starts_with(b"0")).then_some((Some(number), rest))
+}
+
 impl ExportedRecord {
     /// Returns the plain string record at the start of a JSON text and its length, if there is one.
     pub fn parse_plain(json: &[u8]) -> Option<(ExportedRecord, usize)> {
+        if let Some(parsed) = parse_unescaped(json) {
+            return Some(parsed);
+        }
         json.strip_prefix(b"{\"key\":{")?;
         let mut records = serde_json::Deserializer::from_slice(json).into_iter::<PlainRecord<'_>>();
         Some((records.next()?.ok()?.into_record()?, records.byte_offset()))
@@ -40,6 +75,20 @@ mod tests {
 
     const LINE: &str =
         r#"{"key":{"text":"k\n"},"type":"string","value":{"base64":"AA=="},"flags":7,"expires_at_ms":9}"#;
+
+    #[test]
+    fn the_parser_of_unescaped_records_agrees_with_serde_after_any_changed_byte() {
+        let line = LINE.replace("\\n", "é").replace(":7", ":4294967295").into_bytes();
+        assert_eq!(parse_unescaped(&line).unwrap().1, line.len());
+        for (at, byte) in (0..line.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+            for rest in [&line[at..], &line[at + 1..]] {
+                let changed = [&line[..at], &[byte][..], rest].concat();
+                if let Some((record, length)) = parse_unescaped(&changed) {
+                    assert_eq!(serde_json::from_slice(&changed[..length]).ok(), Some(record));
+                }
+            }
+        }
+    }
 
     #[test]
     fn the_fast_record_parser_agrees_with_serde_or_declines() {
