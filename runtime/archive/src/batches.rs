@@ -31,6 +31,14 @@ impl<'b> ChunkBatches<'b> {
         &mut self,
         is_wanted: impl Fn(&ExportedRecord) -> bool,
     ) -> Result<Option<Vec<ExportedRecord>>, ArchiveError> {
+        self.read_batch(&is_wanted)
+    }
+
+    /// This is not generic, so that it is compiled here with optimisation and not in the shell.
+    fn read_batch(
+        &mut self,
+        is_wanted: &dyn Fn(&ExportedRecord) -> bool,
+    ) -> Result<Option<Vec<ExportedRecord>>, ArchiveError> {
         let (mut batch, mut batch_bytes) =
             self.held.take().map_or((Vec::new(), 0), |(record, bytes)| (vec![record], bytes));
         while let Some((record, bytes)) = self.reader.next_record()? {

@@ -19,11 +19,13 @@ use std::{fs, io};
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::ExportedRecord;
+use dkc_cluster::control::packed::PackedString;
+use ring::digest::SHA256;
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use sha2::{Digest as _, Sha256};
 
-use super::{ArchiveError, RecordCounts, lines};
+use super::{ArchiveError, RecordCounts};
 
 /// Minimum number of keys before a key's hash may end a block. For smaller blocks, the digests would cost
 /// more than they save.
@@ -73,11 +75,11 @@ impl BlocksKey {
         Ok(BlocksKey(hmac::Key::new(hmac::HMAC_SHA256, &bytes)))
     }
 
-    fn digest(&self, namespace: &Namespace, text: &str) -> Digest {
+    fn digest(&self, namespace: &Namespace, text: &[u8]) -> Digest {
         let mut context = hmac::Context::with_key(&self.0);
         context.update(namespace.as_str().as_bytes());
         context.update(b"\n");
-        context.update(text.as_bytes());
+        context.update(text);
         let mut digest = NEVER;
         digest.copy_from_slice(&context.sign().as_ref()[..DIGEST_BYTES]);
         digest
@@ -88,7 +90,7 @@ impl BlocksKey {
 #[derive(Debug, Default)]
 pub struct Block {
     /// The records as they appear in the chunk, one per line.
-    pub text: String,
+    pub text: Vec<u8>,
     pub counted: RecordCounts,
     /// Whether the block has a part of a collection that spans several records. Such blocks are never reused,
     /// because the parts must be restored in order.
@@ -98,18 +100,38 @@ pub struct Block {
 
 impl Block {
     pub fn push(&mut self, record: &ExportedRecord) {
-        self.text.push_str(&lines::record_line(record));
+        serde_json::to_writer(&mut self.text, record).expect("a record is plain data");
+        self.text.push(b'\n');
         self.counted.take(record);
         self.is_part |= record.continues;
-        let key = record.key.to_bytes().unwrap_or_default();
-        let is_end = Sha256::digest(&key)[0] % BLOCK_END_ONE_IN == 0 && self.counted.keys >= KEYS_MIN;
+        self.decide_end(&record.key.to_bytes().unwrap_or_default());
+    }
+
+    pub fn push_string(&mut self, string: &PackedString<'_>) {
+        string.write_line(&mut self.text);
+        let expiring = u64::from(string.attributes.expires_at_ms.is_some());
+        self.counted +=
+            RecordCounts { records: 1, keys: 1, expiring, largest_value_bytes: string.value.len() };
+        self.decide_end(string.key);
+    }
+
+    /// Empties the block, and keeps its buffer unless a large record has enlarged it.
+    pub fn cleared(mut self) -> Block {
+        self.text.clear();
+        self.text.shrink_to(2 * TEXT_BYTES_MAX);
+        Block { text: self.text, ..Block::default() }
+    }
+
+    fn decide_end(&mut self, key: &[u8]) {
+        let is_end = self.counted.keys >= KEYS_MIN
+            && ring::digest::digest(&SHA256, key).as_ref()[0].is_multiple_of(BLOCK_END_ONE_IN);
         self.ends = is_end || self.text.len() >= TEXT_BYTES_MAX || self.counted.records == RECORDS_MAX;
     }
 
-    /// Returns whether `next` must start a new block. Only the second record of a collection reveals that it
-    /// has several parts, so that record joins the block of the first.
-    pub fn is_full(&self, next: &ExportedRecord) -> bool {
-        self.counted.records > 0 && if next.continues { self.is_part } else { self.ends || self.is_part }
+    /// Returns whether the next record must start a new block. Only the second record of a collection reveals
+    /// that it has several parts, so that record joins the block of the first.
+    pub fn is_full(&self, next_continues: bool) -> bool {
+        self.counted.records > 0 && if next_continues { self.is_part } else { self.ends || self.is_part }
     }
 
     pub fn digest(&self, key: &BlocksKey, namespace: &Namespace) -> Digest {
@@ -177,6 +199,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::lines;
 
     fn record(key: u32, value: u32, continues: bool) -> ExportedRecord {
         let content = ExportedContent::String(Blob::Text(value.to_string()));
@@ -193,7 +216,7 @@ mod tests {
     fn blocks(records: &[ExportedRecord]) -> Vec<Block> {
         let mut all = vec![Block::default()];
         for record in records {
-            if all.last().is_some_and(|block| block.is_full(record)) {
+            if all.last().is_some_and(|block| block.is_full(record.continues)) {
                 all.push(Block::default());
             }
             all.last_mut().unwrap().push(record);
@@ -204,7 +227,7 @@ mod tests {
     #[test]
     fn a_changed_key_changes_one_block_and_an_added_or_deleted_key_a_few() {
         let records: Vec<_> = (0..1000).map(|key| record(key, 0, false)).collect();
-        let texts = |records: &[ExportedRecord]| -> Vec<String> {
+        let texts = |records: &[ExportedRecord]| -> Vec<Vec<u8>> {
             blocks(records).into_iter().map(|block| block.text).collect()
         };
         let before = texts(&records);
@@ -240,7 +263,7 @@ mod tests {
     fn digests_depend_on_key_and_namespace_and_a_damaged_file_is_not_used() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("key");
-        let digest = |key: &BlocksKey, namespace: &str| key.digest(&namespace.parse().unwrap(), "x");
+        let digest = |key: &BlocksKey, namespace: &str| key.digest(&namespace.parse().unwrap(), b"x");
         let key = BlocksKey::read_or_make(&path).unwrap();
         let same = BlocksKey::read_or_make(&path).unwrap();
         let other = BlocksKey::read_or_make(&directory.path().join("other")).unwrap();
@@ -276,8 +299,8 @@ mod tests {
                 .iter()
                 .flat_map(|&(key, more)| (0..=more / 3).map(move |part| record(key, 0, part > 0)))
                 .collect();
-            let text: String = blocks(&records).into_iter().map(|block| block.text).collect();
-            prop_assert_eq!(text, records.iter().map(lines::record_line).collect::<String>());
+            let text: Vec<u8> = blocks(&records).into_iter().flat_map(|block| block.text).collect();
+            prop_assert_eq!(text, records.iter().map(lines::record_line).collect::<String>().into_bytes());
         }
 
         #[test]
@@ -292,7 +315,7 @@ mod tests {
                 let records: Vec<_> = map.iter().map(|(&key, &value)| record(key, value, false)).collect();
                 blocks(&records)
             };
-            let known: Vec<(Digest, String)> =
+            let known: Vec<(Digest, Vec<u8>)> =
                 of(&before).into_iter().map(|block| (block.digest(&key, &namespace), block.text)).collect();
             for block in of(&after) {
                 let digest = block.digest(&key, &namespace);

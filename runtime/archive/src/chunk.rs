@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dkc_base::ids::{ClusterName, Namespace, TabletId};
-use dkc_cluster::control::ExportedRecord;
-use dkc_kv::VALUE_MAX_BYTES_LIMIT;
+use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord};
+use dkc_kv::{KEY_MAX_BYTES, VALUE_MAX_BYTES_LIMIT};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +22,11 @@ use super::reused_records::{ChunkReference, Runs};
 use super::seal::{self, EncryptingWriter, Identities, PlaintextReader};
 use super::store::{NewFile, Store};
 
-/// The default zstd level. It is faster than a disk and shrinks the data to about a third.
-const COMPRESSION_LEVEL: i32 = 3;
+/// The fastest zstd level that still removes the overhead of base64. At the default level, compression takes
+/// longer than the rest of a backup.
+const COMPRESSION_LEVEL: i32 = 1;
+/// The size of the buffer for decompressed text, and the most that the buffer of a line keeps.
+const READ_BUFFER_BYTES: usize = 64 * 1024;
 const SUFFIX: &str = ".jsonl.zst";
 const SEALED_SUFFIX: &str = ".jsonl.zst.age";
 /// Suffix of the file with a chunk's block digests. `KEPT_SUFFIX` marks a file that lists the reused records
@@ -91,13 +94,19 @@ pub fn is_name_of_chunk(name: &str) -> bool {
 /// The running size and digests of the data so far.
 #[derive(Default)]
 struct RunningTotal {
-    pieces: PieceRecorder,
+    recorder: PieceRecorder,
+    /// The digests that a [`VerifyingReader`] enforces on the data, which then need not be hashed again.
+    enforced: Option<Pieces>,
     bytes: u64,
 }
 
 impl RunningTotal {
     fn digest(&self) -> String {
-        hex::encode(self.pieces.digest())
+        hex::encode(self.pieces().digest())
+    }
+
+    fn pieces(&self) -> Pieces {
+        self.enforced.clone().unwrap_or_else(|| self.recorder.pieces())
     }
 }
 
@@ -115,7 +124,9 @@ impl<F> HashingStream<F> {
 
     fn record(&mut self, bytes: &[u8]) {
         let mut total = self.total.lock();
-        total.pieces.record(bytes);
+        if total.enforced.is_none() {
+            total.recorder.record(bytes);
+        }
         total.bytes += bytes.len() as u64;
     }
 }
@@ -169,7 +180,7 @@ impl ChunkWriter {
         let (namespace, file) = (namespace.clone(), name);
         let chunk = Chunk { file, tablet, namespace, ..Chunk::default() };
         let mut writer = ChunkWriter { path, out, chunk, blocks: Blocks::default(), text_bytes: 0 };
-        writer.lines(&lines::header_line(cluster, &writer.chunk.namespace))?;
+        writer.lines(lines::header_line(cluster, &writer.chunk.namespace).as_bytes())?;
         Ok(writer)
     }
 
@@ -177,9 +188,9 @@ impl ChunkWriter {
         &self.chunk.namespace
     }
 
-    fn lines(&mut self, text: &str) -> Result<(), ArchiveError> {
+    fn lines(&mut self, text: &[u8]) -> Result<(), ArchiveError> {
         self.text_bytes += text.len() as u64;
-        self.out.write_all(text.as_bytes()).map_err(ArchiveError::file("write", &self.path))
+        self.out.write_all(text).map_err(ArchiveError::file("write", &self.path))
     }
 
     pub fn block(&mut self, block: &Block, digest: Digest) -> Result<(), ArchiveError> {
@@ -192,7 +203,7 @@ impl ChunkWriter {
 
     /// Finishes the chunk. Its content is then durable, but its directory entry needs [`Store::sync`].
     pub fn finish(mut self) -> Result<(Chunk, Blocks), ArchiveError> {
-        self.lines(&lines::end_line(self.chunk.records))?;
+        self.lines(lines::end_line(self.chunk.records).as_bytes())?;
         let failed = || ArchiveError::file("write", &self.path);
         let sum = self.out.finish().and_then(EncryptingWriter::finish).map_err(failed())?;
         let (bytes, sha256) = {
@@ -209,10 +220,11 @@ impl ChunkWriter {
 pub fn check_sum(store: &dyn Store, chunk: &Chunk) -> Result<Pieces, ArchiveError> {
     let (path, file) = open_chunk_file(store, chunk)?;
     let mut sum = HashingStream::new(file);
-    io::copy(&mut sum, &mut io::sink()).map_err(ArchiveError::file("read", &path))?;
+    io::copy(&mut BufReader::with_capacity(READ_BUFFER_BYTES, &mut sum), &mut io::sink())
+        .map_err(ArchiveError::file("read", &path))?;
     let total = sum.total.lock();
     check_size_and_digest(chunk, &total).map_err(|why| ArchiveError::Damaged { path, why })?;
-    Ok(total.pieces.pieces())
+    Ok(total.pieces())
 }
 
 fn open_chunk_file(
@@ -234,6 +246,15 @@ fn check_size_and_digest(chunk: &Chunk, total: &RunningTotal) -> Result<(), Stri
     }
 }
 
+/// Returns whether this is a string that [`ExportedRecord::writes`] accepts, without building its write.
+fn is_valid_string(record: &ExportedRecord) -> bool {
+    let fits = |blob: &Blob, bytes_max: usize| {
+        blob.decoded_len() <= bytes_max && (matches!(blob, Blob::Text(_)) || blob.to_bytes().is_ok())
+    };
+    matches!(&record.content, ExportedContent::String(value) if fits(value, VALUE_MAX_BYTES_LIMIT))
+        && fits(&record.key, KEY_MAX_BYTES)
+}
+
 /// Reads a chunk record by record. The records can be trusted only after the end was reached without an
 /// error, or if the reader was opened with the [`Pieces`] of an earlier successful read.
 pub struct ChunkReader<'c> {
@@ -243,6 +264,7 @@ pub struct ChunkReader<'c> {
     from: BufReader<zstd::Decoder<'static, BufReader<PlaintextReader>>>,
     total: Arc<Mutex<RunningTotal>>,
     lines: Lines,
+    line: Vec<u8>,
     number: u64,
     /// The records of the file that belong to this backup. `None` means all.
     kept: Option<Runs>,
@@ -260,16 +282,17 @@ impl<'c> ChunkReader<'c> {
         (kept, pieces): (Option<Runs>, Option<Pieces>),
     ) -> Result<Self, ArchiveError> {
         let (path, mut file) = open_chunk_file(store, chunk)?;
-        if let Some(pieces) = pieces {
+        if let Some(pieces) = pieces.clone() {
             file = Box::new(VerifyingReader::new(file, pieces));
         }
         let sum = HashingStream::new(file);
         let total = sum.total.clone();
+        total.lock().enforced = pieces;
         let opened = seal::open(sum, identities)
             .map_err(|error| ArchiveError::Damaged { path: path.clone(), why: error.to_string() })?;
         let opened = opened.ok_or_else(|| ArchiveError::WrongKey { path: path.clone() })?;
         let decoder = zstd::Decoder::new(opened).map_err(ArchiveError::file("read", &path))?;
-        let from = BufReader::new(decoder);
+        let from = BufReader::with_capacity(READ_BUFFER_BYTES, decoder);
         Ok(ChunkReader {
             path,
             chunk,
@@ -277,6 +300,7 @@ impl<'c> ChunkReader<'c> {
             from,
             total,
             lines: Lines::default(),
+            line: Vec::new(),
             number: 0,
             kept,
             records: 0,
@@ -285,11 +309,14 @@ impl<'c> ChunkReader<'c> {
 
     /// Returns the digests of the file's pieces. They are valid once the end was reached without an error.
     pub fn pieces(&self) -> Pieces {
-        self.total.lock().pieces.pieces()
+        self.total.lock().pieces()
     }
 
     /// Refuses the record that was read last if no cluster could store it.
     pub fn check(&self, record: &ExportedRecord) -> Result<(), ArchiveError> {
+        if is_valid_string(record) {
+            return Ok(());
+        }
         match record.writes(&self.chunk.namespace, false, VALUE_MAX_BYTES_LIMIT) {
             Ok(_) => Ok(()),
             Err(reason) => {
@@ -305,8 +332,8 @@ impl<'c> ChunkReader<'c> {
     /// Returns the next record and the length of its line in bytes.
     pub fn next_record(&mut self) -> Result<Option<(ExportedRecord, usize)>, ArchiveError> {
         loop {
-            let mut line = Vec::new();
-            let read = (&mut self.from).take(LINE_MAX_BYTES + 1).read_until(b'\n', &mut line);
+            self.line.clear();
+            let read = (&mut self.from).take(LINE_MAX_BYTES + 1).read_until(b'\n', &mut self.line);
             // Report read errors as damage, because that is how the decompressor signals a corrupt file.
             let bytes = read.map_err(|error| self.damaged_error(error.to_string()))?;
             if bytes == 0 {
@@ -316,7 +343,11 @@ impl<'c> ChunkReader<'c> {
             if bytes as u64 > LINE_MAX_BYTES {
                 return Err(self.damaged_error(format!("line {} is too long", self.number)));
             }
-            let record = self.lines.take(self.number, &line).map_err(|reason| self.damaged_error(reason))?;
+            let record =
+                self.lines.take(self.number, &self.line).map_err(|reason| self.damaged_error(reason))?;
+            if bytes > READ_BUFFER_BYTES {
+                self.line = Vec::new();
+            }
             if let Some(record) = record.filter(|_| self.kept.as_mut().is_none_or(Runs::has_next)) {
                 self.records += 1;
                 return Ok(Some((record, bytes)));
@@ -343,7 +374,6 @@ impl<'c> ChunkReader<'c> {
 mod tests {
     use std::path::Path;
 
-    use dkc_cluster::control::{Blob, ExportedContent};
     use dkc_kv::Recache;
 
     use super::super::BackupLocation;
@@ -417,6 +447,23 @@ mod tests {
         std::fs::remove_file(&path).unwrap();
         assert!(read(directory, &chunk).unwrap_err().contains("it is missing"));
     }
+
+    #[test]
+    fn the_short_check_of_a_string_agrees_with_its_writes() {
+        let mut blobs = Vec::from(["", "Z", "Zg==", "Zh==", "Zm 9"].map(|text| Blob::Base64(text.into())));
+        for length in [0, KEY_MAX_BYTES, KEY_MAX_BYTES + 1] {
+            blobs.extend([b'x', 0xff].map(|byte| Blob::from_bytes(&vec![byte; length])));
+        }
+        for key in &blobs {
+            for value in &blobs {
+                let content = ExportedContent::String(value.clone());
+                let record = ExportedRecord { key: key.clone(), content, ..record(0) };
+                let writes = record.writes(&Namespace::default(), false, VALUE_MAX_BYTES_LIMIT);
+                assert_eq!(is_valid_string(&record), writes.is_ok());
+            }
+        }
+    }
+
     #[test]
     fn a_chunk_modified_after_its_check_yields_no_records() {
         let directory = tempfile::tempdir().unwrap();
@@ -435,6 +482,15 @@ mod tests {
         while reader.next_record().unwrap().is_some() {}
         let pieces = reader.pieces();
         assert!(open(Some(pieces.clone())).next_record().unwrap().is_some());
+        let other = Chunk { sha256: "0".repeat(64), ..chunk.clone() };
+        for (entry, is_right) in [(&chunk, true), (&other, false)] {
+            let mut reader =
+                ChunkReader::open(&*store, entry, &cluster, None, (None, Some(pieces.clone()))).unwrap();
+            assert_eq!(
+                std::iter::from_fn(|| reader.next_record().transpose()).all(|read| read.is_ok()),
+                is_right
+            );
+        }
 
         let path = directory.path().join(&chunk.file);
         let mut changed = std::fs::read(&path).unwrap();

@@ -56,6 +56,8 @@ mod manifest;
 pub mod migrate;
 #[doc(hidden)]
 pub mod owners;
+#[doc(hidden)]
+pub mod parallel;
 mod pieces;
 pub mod rdb_export;
 pub mod retention;
@@ -63,6 +65,8 @@ mod reused_records;
 pub mod seal;
 mod selection;
 pub mod store;
+#[doc(hidden)]
+pub mod survey;
 #[doc(hidden)]
 pub mod table_load;
 mod tablet;

@@ -6,7 +6,7 @@
 
 use std::io::{self, Read};
 
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 
 /// Size of a piece, which is held in memory while it is verified. The digests take about 1/30,000 of the
 /// file's size.
@@ -17,10 +17,38 @@ const PIECE_BYTES: usize = 1024 * 1024;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pieces(Vec<[u8; 32]>);
 
+impl Pieces {
+    /// Returns the SHA-256 of the whole file.
+    pub(crate) fn digest(&self) -> [u8; 32] {
+        self.0.last().copied().unwrap_or_else(|| RunningHash::default().digest())
+    }
+}
+
+/// A running SHA-256. On a processor without SHA instructions, ring is faster than the `sha2` crate.
+struct RunningHash(Context);
+
+impl Default for RunningHash {
+    fn default() -> RunningHash {
+        RunningHash(Context::new(&SHA256))
+    }
+}
+
+impl RunningHash {
+    fn update(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    fn digest(&self) -> [u8; 32] {
+        let mut digest = [0; 32];
+        digest.copy_from_slice(self.0.clone().finish().as_ref());
+        digest
+    }
+}
+
 /// Records the digests of the pieces during the first read.
 #[derive(Default)]
 pub struct PieceRecorder {
-    hash: Sha256,
+    hash: RunningHash,
     piece_bytes: usize,
     pieces: Pieces,
 }
@@ -45,7 +73,7 @@ impl PieceRecorder {
 
     /// Returns the SHA-256 of all bytes so far.
     pub fn digest(&self) -> [u8; 32] {
-        self.hash.clone().finalize().into()
+        self.hash.digest()
     }
 
     /// Returns the digests of all pieces so far, including a final partial piece.
@@ -62,7 +90,7 @@ impl PieceRecorder {
 pub struct VerifyingReader<F> {
     inner: F,
     wanted: std::vec::IntoIter<[u8; 32]>,
-    hash: Sha256,
+    hash: RunningHash,
     piece: Vec<u8>,
     /// Number of bytes of `piece` that have been returned.
     given: usize,
@@ -71,7 +99,7 @@ pub struct VerifyingReader<F> {
 impl<F: Read> VerifyingReader<F> {
     pub fn new(inner: F, wanted: Pieces) -> VerifyingReader<F> {
         let (wanted, piece) = (wanted.0.into_iter(), Vec::new());
-        VerifyingReader { inner, wanted, hash: Sha256::new(), piece, given: 0 }
+        VerifyingReader { inner, wanted, hash: RunningHash::default(), piece, given: 0 }
     }
 
     /// Reads the next piece, and fails if it has changed.
@@ -81,7 +109,7 @@ impl<F: Read> VerifyingReader<F> {
         self.given = 0;
         (&mut self.inner).take(PIECE_BYTES as u64).read_to_end(&mut piece)?;
         self.hash.update(&piece);
-        let now: [u8; 32] = self.hash.clone().finalize().into();
+        let now = self.hash.digest();
         let is_same = match self.wanted.next() {
             Some(wanted) => !piece.is_empty() && wanted == now,
             None => piece.is_empty(),
@@ -107,6 +135,8 @@ impl<F: Read> Read for VerifyingReader<F> {
 
 #[cfg(test)]
 mod tests {
+    use sha2::{Digest as _, Sha256};
+
     use super::*;
 
     fn pieces_of(bytes: &[u8], step: usize) -> Pieces {

@@ -1,7 +1,8 @@
 //! Writes the records of one tablet into chunks as they arrive.
 
 use dkc_base::ids::{ClusterName, Namespace, TabletId};
-use dkc_cluster::control::SnapshotPage;
+use dkc_cluster::control::packed::{self, PackedString};
+use dkc_cluster::control::{Blob, SnapshotPage};
 
 use super::blocks::{Block, BlocksKey, NEVER};
 use super::increment::Reuse;
@@ -57,17 +58,59 @@ impl<'a> TabletWriter<'a> {
 
     pub fn take(&mut self, page: &SnapshotPage) -> Result<(), ArchiveError> {
         for record in &page.records {
-            if self.namespace != page.namespace || self.block.is_full(record) {
-                self.end_block()?;
-                self.namespace.clone_from(&page.namespace);
-            }
-            self.block.push(record);
+            self.block_for(&page.namespace, record.continues)?.push(record);
         }
         Ok(())
     }
 
+    /// Like [`Self::take`], for a page that may have runs of packed strings. Returns the number of records.
+    #[doc(hidden)]
+    pub fn take_packed(&mut self, page: SnapshotPage) -> Result<u64, ArchiveError> {
+        let mut records = 0;
+        for record in page.records {
+            if let Some(run) = packed::run_in(&record) {
+                records += self.take_run(&page.namespace, run)?;
+            } else {
+                self.block_for(&page.namespace, record.continues)?.push(&record);
+                records += 1;
+            }
+        }
+        Ok(records)
+    }
+
+    fn take_run(&mut self, namespace: &Namespace, run: &Blob) -> Result<u64, ArchiveError> {
+        let store = self.store;
+        let malformed = || {
+            ArchiveError::file("write", &store.path(""))(std::io::Error::other(
+                "a server has sent a malformed page",
+            ))
+        };
+        let run = run.to_bytes().map_err(|_| malformed())?;
+        let (mut rest, mut records) = (&run[..], 0);
+        while let Some(string) = PackedString::unpack(&mut rest) {
+            self.block_for(namespace, false)?.push_string(&string);
+            records += 1;
+        }
+        if rest.is_empty() { Ok(records) } else { Err(malformed()) }
+    }
+
+    /// Returns the block for the next record, after it has written the previous block if that is complete.
+    fn block_for(&mut self, namespace: &Namespace, continues: bool) -> Result<&mut Block, ArchiveError> {
+        if self.namespace != *namespace || self.block.is_full(continues) {
+            self.end_block()?;
+            self.namespace.clone_from(namespace);
+        }
+        Ok(&mut self.block)
+    }
+
     fn end_block(&mut self) -> Result<(), ArchiveError> {
         let block = std::mem::take(&mut self.block);
+        self.write_block(&block)?;
+        self.block = block.cleared();
+        Ok(())
+    }
+
+    fn write_block(&mut self, block: &Block) -> Result<(), ArchiveError> {
         if block.counted.records == 0 {
             return Ok(());
         }
@@ -96,7 +139,7 @@ impl<'a> TabletWriter<'a> {
                 self.writer.insert(new)
             }
         };
-        writer.block(&block, digest)
+        writer.block(block, digest)
     }
 
     fn end_chunk(&mut self) -> Result<(), ArchiveError> {
@@ -118,5 +161,51 @@ impl<'a> TabletWriter<'a> {
             self.chunks.extend(kept);
         }
         Ok(self.chunks)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_cluster::control::{ExportedContent, ExportedRecord};
+    use dkc_kv::change::Attributes;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::BackupLocation;
+
+    /// Returns the chunk that these records give, and its block digests.
+    fn written(records: Vec<ExportedRecord>) -> Result<(Chunk, Vec<u8>), ArchiveError> {
+        let directory = tempfile::tempdir().unwrap();
+        let store = BackupLocation::Directory(directory.path().into()).open()?;
+        std::fs::write(store.path("key"), [7_u8; 32]).unwrap();
+        let (cluster, key) = ("c0".parse().unwrap(), BlocksKey::read_or_make(&store.path("key"))?);
+        let form = ChunkOptions { cluster: &cluster, recipients: &[], key: Some(&key), parent: None };
+        let mut writer = TabletWriter::begin(&*store, TabletId(0), form)?;
+        let count = writer.take_packed(SnapshotPage { records, ..SnapshotPage::default() })?;
+        let chunk = writer.finish()?.remove(0);
+        assert_eq!(count, chunk.records);
+        let digests = std::fs::read(store.path(&chunk.blocks_file())).unwrap();
+        Ok((chunk, digests))
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(16))]
+
+        #[test]
+        fn a_run_gives_the_same_files_as_ordinary_records(
+            strings in vec((vec(any::<u8>(), 0..4), vec(any::<u8>(), 0..40), any::<Option<u64>>()), 1..200),
+        ) {
+            let (mut records, mut run) = (Vec::new(), Vec::new());
+            for (key, value, expires_at_ms) in &strings {
+                let attributes = Attributes { expires_at_ms: *expires_at_ms, ..Attributes::default() };
+                PackedString { key, value, attributes }.pack(&mut run);
+                let content = ExportedContent::String(Blob::compact(value));
+                records.push(ExportedRecord::new(Blob::from_bytes(key), content, attributes, false));
+            }
+            let of_run = |run: &[u8]| written(Vec::from_iter(packed::record_of_run(run)));
+            prop_assert_eq!(of_run(&run).unwrap(), written(records).unwrap());
+            prop_assert!(of_run(&run[..run.len() - 1]).is_err());
+        }
     }
 }
