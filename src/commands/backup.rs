@@ -19,7 +19,7 @@ mod systemd;
 pub(crate) mod trial;
 pub mod windows;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use dkc_base::ids::{ClusterId, ClusterName};
@@ -38,9 +38,7 @@ pub(crate) use self::schedule::{TimerState, timer_state, units};
 pub use self::source::{CheckedBackup, Source};
 use self::windows::Window;
 use crate::archive::owners::Owners;
-use crate::archive::{
-    self, ArchiveError, Backup, BackupLocation, Manifest, Pieces, RecordCounts, Selection, continuous,
-};
+use crate::archive::{self, ArchiveError, Backup, BackupLocation, Chunk, Manifest, Selection, continuous};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes, remedy};
 use crate::operation::loss::ShownBackups;
@@ -474,7 +472,12 @@ fn verify(session: &Session, args: &VerifyArgs) -> Result<(), CommandError> {
     }
     let mut backup = open(session, name, from)?;
     unlock(&mut backup, &args.key)?;
-    let largest = check_all_files(session, &backup, Selection::default(), |_, _| {})?.largest_value_bytes;
+    let mut largest = 0;
+    let check = |chunk: &Chunk| backup.check(chunk, Selection::default());
+    read_all_files(session, &format!("check of {}", backup.manifest.name), &backup, check, |_, counted| {
+        largest = counted?.largest_value_bytes.max(largest);
+        Ok(())
+    })?;
     let manifest = &backup.manifest;
     if largest > VALUE_MAX_BYTES_DEFAULT {
         session.ui.say(&format!("a restore needs a cluster whose value_max_bytes is at least {largest}"));
@@ -579,48 +582,28 @@ pub fn unlock(backup: &mut Backup, key: &IdentityArgs) -> Result<(), CommandErro
     Ok(key.identity.as_ref().map_or(Ok(()), |file| backup.unlock(file))?)
 }
 
-/// Reads and checks every file of the backup, and counts the records in `selection`.
-pub fn check_all_files(
-    session: &Session,
-    backup: &Backup,
-    selection: Selection<'_>,
-    on_record: impl FnMut(&archive::Chunk, &dkc_cluster::control::ExportedRecord),
-) -> Result<RecordCounts, CommandError> {
-    let task = format!("check of {}", backup.manifest.name);
-    Ok(read_all_files(session, &task, backup, selection, on_record)?.0)
-}
-
-/// Like [`check_all_files`], with `task` as the title of the progress. Also returns the pieces of each
-/// decoded file, by the file's checksum.
-fn read_all_files(
+/// Calls `read` for several files of the backup at once, and passes the results to `take` in order. `task` is
+/// the title of the progress.
+fn read_all_files<T: Send>(
     session: &Session,
     task: &str,
     backup: &Backup,
-    selection: Selection<'_>,
-    mut on_record: impl FnMut(&archive::Chunk, &dkc_cluster::control::ExportedRecord),
-) -> Result<(RecordCounts, BTreeMap<String, Pieces>), CommandError> {
-    let manifest = &backup.manifest;
+    read: impl Fn(&Chunk) -> T + Sync,
+    mut take: impl FnMut(&Chunk, T) -> Result<(), ArchiveError>,
+) -> Result<(), CommandError> {
+    let (chunks, mut number) = (&backup.manifest.chunks, 0);
     let progress = session.ui.progress(session.settings.output);
-    progress.begin(task, manifest.chunks.len() as u64);
-    let (mut counted, mut files) = (RecordCounts::default(), BTreeMap::new());
-    let checked: Result<(), CommandError> =
-        manifest.chunks.iter().zip(0..).try_for_each(|(chunk, number)| {
-            if session.interrupt.is_requested() {
-                return Err(CommandError::unchanged(&codes::INTERRUPTED, "interrupted"));
-            }
-            progress.advance(task, number, &chunk.file);
-            counted += if backup.is_readable() {
-                let (counts, pieces) =
-                    backup.read_each(chunk, selection, &mut |record| on_record(chunk, record))?;
-                files.insert(chunk.sha256.clone(), pieces);
-                counts
-            } else {
-                backup.check(chunk, selection)?
-            };
-            Ok(())
-        });
-    progress.end(task, &numbers::count(manifest.chunks.len(), "file"), checked.is_ok());
-    checked.map(|()| (counted, files))
+    progress.begin(task, chunks.len() as u64);
+    let checked = archive::parallel::read_chunks(chunks, read, |chunk, result| {
+        if session.interrupt.is_requested() {
+            return Err(CommandError::unchanged(&codes::INTERRUPTED, "interrupted"));
+        }
+        progress.advance(task, number, &chunk.file);
+        number += 1;
+        take(chunk, result).map_err(CommandError::from)
+    });
+    progress.end(task, &numbers::count(chunks.len(), "file"), checked.is_ok());
+    checked
 }
 
 /// Returns the id of a cluster. Fails if it is not registered, and names `backup VERB` in that error.

@@ -2,18 +2,17 @@
 //! before anything changes.
 
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::control::{ExportedContent, ExportedRecord};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Restoration;
 use dkc_inventory::plan::forecast::Growth;
 
 use super::{
-    IdentityArgs, absolute_text, check_all_files, location, location_text, open, parameters, time_of, unlock,
+    IdentityArgs, absolute_text, location, location_text, open, parameters, read_all_files, time_of, unlock,
     warn_of_name_clash,
 };
-use crate::archive::live::quota_bytes;
 use crate::archive::owners::Owners;
-use crate::archive::{self, Backup, BackupLocation, Selection};
+use crate::archive::survey::Survey;
+use crate::archive::{self, Backup, BackupLocation, Chunk, RecordCounts, Selection};
 use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
 use crate::store::RECIPIENTS_FILE;
@@ -134,15 +133,22 @@ impl OpenedBackup<'_> {
         let Source { backup: name, key, selection, .. } = &self.source;
         let (mut growth, now_ms) = (Growth::default(), dkc_platform::clock::now_ms());
         let (mut has_live, mut has_expired) = (false, false);
-        let counted = check_all_files(session, &self.backup, *selection, |chunk, record| {
-            if !chunk.namespace.is_settings() {
-                let is_live = is_live(record, now_ms);
-                has_live |= is_live;
-                has_expired |= !is_live;
-            }
-            let key = record.key.to_bytes().unwrap_or_default();
-            growth.add(&chunk.namespace, &key, quota_bytes(record, now_ms), 0);
-        })?;
+        let (backup, mut counted) = (&self.backup, RecordCounts::default());
+        let read = |chunk: &Chunk| Survey::of(backup, chunk, *selection, now_ms);
+        read_all_files(
+            session,
+            &format!("check of {}", backup.manifest.name),
+            backup,
+            read,
+            |chunk, survey| {
+                let survey = survey?;
+                survey.add_to(&mut growth, &chunk.namespace);
+                counted += survey.counted;
+                has_live |= survey.has_live;
+                has_expired |= survey.has_expired;
+                Ok(())
+            },
+        )?;
         // An undo backup uses expired records to delete keys.
         if has_expired && !has_live && !self.backup.manifest.is_undo {
             session.ui.warn(&format!("all selected keys of {name} have expired by now, so none is restored"));
@@ -175,14 +181,4 @@ impl OpenedBackup<'_> {
             target.map(|target| parameters::differences(manifest.parameters.as_ref(), &target, &added, into));
         Ok(CheckedBackup { records, notes: notes.unwrap_or_default(), growth })
     }
-}
-
-/// Returns whether anything of a record remains if it is stored at `now_ms`.
-fn is_live(record: &ExportedRecord, now_ms: u64) -> bool {
-    let lasts = |at_ms: Option<u64>| at_ms.is_none_or(|at_ms| at_ms > now_ms);
-    lasts(record.expires_at_ms)
-        && match &record.content {
-            ExportedContent::ExpiringHash(fields) => fields.iter().any(|(.., at_ms)| lasts(*at_ms)),
-            _ => true,
-        }
 }

@@ -184,12 +184,19 @@ struct Summary {
 impl Summary {
     fn read(session: &Session, task: &str, backup: &Backup, at_ms: u64) -> Result<Summary, CommandError> {
         let (mut contents, mut malformed, mut data_bytes) = (Contents::at(at_ms), None, 0);
-        let (_, pieces) = read_all_files(session, task, backup, Selection::default(), |chunk, record| {
-            data_bytes += quota_bytes(record, 0);
-            if let Err(reason) = contents.add(&chunk.namespace, record) {
-                malformed = Some(reason);
-            }
-        })?;
+        let mut pieces = BTreeMap::new();
+        let add_file = |chunk: &crate::archive::Chunk, ()| {
+            let read = backup.read_each(chunk, Selection::default(), &mut |record| {
+                data_bytes += quota_bytes(record, 0);
+                if let Err(reason) = contents.add(&chunk.namespace, record) {
+                    malformed = Some(reason);
+                }
+            });
+            pieces.insert(chunk.sha256.clone(), read?.1);
+            Ok(())
+        };
+        // A collection may continue in the next file, so the files are read one after the other.
+        read_all_files(session, task, backup, |_| (), add_file)?;
         Ok(Summary { contents, malformed, data_bytes, pieces })
     }
 }

@@ -1,19 +1,20 @@
 //! Executes the steps that write and restore a backup. In this file, a "cut" is the consistent snapshot that
 //! the servers keep while a backup reads it.
 //!
-//! *Invariant:* at most one page or three batches are in memory, regardless of the backup's size.
+//! *Invariant:* only a few pages or batches are in memory, regardless of the backup's size.
 //!
 //! *Invariant:* repeating a step results in the same backup or the same restored records.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{Namespace, NodeId, TabletId};
 use dkc_cluster::control::{
     ControlReply, ControlRequest, DataRequest, ExportedContent, ExportedRecord, ImportGuard, NodeStatus,
-    RoleStatus, SnapshotPart,
+    RoleStatus, SnapshotPage, SnapshotPart, packed,
 };
 use dkc_cluster::feed::{FeedPosition, FeedReply, FeedRequest};
 use dkc_cluster::ring::SlotId;
@@ -21,14 +22,18 @@ use dkc_inventory::plan::{ClusterAction, Endpoint, Restoration};
 use dkc_kv::Reply;
 use dkc_kv::quota::Policy;
 use dkc_platform::retry::Retry;
+use futures::StreamExt as _;
+use tokio::sync::mpsc;
 
 use super::StepError;
+use super::backup_writer::{BackupWriter, SharedProgress};
 use super::overlap::store_overlapping;
 use super::servers::{ANSWER_TIMEOUT, Servers};
+use crate::archive::parallel::read_chunks;
 use crate::archive::table_load::TableLoad;
 use crate::archive::{
-    ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, Chunk, ChunkBatches, ChunkOptions,
-    KeyCounter, Manifest, Pieces, Selection, TabletWriter, UnfinishedBackup,
+    ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, Chunk, ChunkBatches, KeyCounter,
+    Manifest, Pieces, Selection, UnfinishedBackup,
 };
 use crate::operation::journal;
 use crate::store;
@@ -36,6 +41,8 @@ use crate::world::ControlClient;
 
 /// The timeout for one page or batch. It allows for slow networks and slow disks.
 pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of tablets that a backup copies at once. Each takes a thread and holds two pages.
+const TABLETS_AT_ONCE: usize = 4;
 /// The most snapshots that one backup tries. A server loses its snapshot when it restarts.
 const SNAPSHOTS_MAX: u32 = 3;
 /// The most attempts to store one batch before the step fails.
@@ -88,14 +95,17 @@ impl Servers<'_> {
         };
         let key = blocks_key.as_deref().map(|path| BlocksKey::read_or_make(Path::new(path))).transpose()?;
         let parent = parent.as_deref().map(|name| Backup::open(&destination.beside(name))).transpose()?;
-        let form =
-            ChunkOptions { cluster, recipients: encrypt_to, key: key.as_ref(), parent: parent.as_ref() };
+        let (cluster, recipients) = (cluster.clone(), encrypt_to.clone());
+        let writer = Arc::new(BackupWriter { unfinished, cluster, recipients, key, parent });
+        let unfinished = &writer.unfinished;
         for _ in 0..SNAPSHOTS_MAX {
-            let mut progress = match unfinished.progress()? {
+            let shared = Arc::new(SharedProgress::new(match unfinished.progress()? {
                 Some(progress) => progress,
-                None => self.begin_backup(action, &unfinished).await?,
-            };
-            match self.copy(&unfinished, &mut progress, form).await? {
+                None => self.begin_backup(action, unfinished).await?,
+            }));
+            let outcome = self.copy(&writer, &shared).await?;
+            let progress = shared.saved.lock().clone();
+            match outcome {
                 CopyOutcome::Complete => {
                     unfinished.finish(&progress.manifest)?;
                     self.report_backup(progress.manifest.taken_at_ms).await;
@@ -176,70 +186,75 @@ impl Servers<'_> {
         FeedPosition::complete(answers.into_iter().flatten().flatten().collect())
     }
 
+    /// Copies the remaining tablets. After a failure it waits for all threads, so that none of them still
+    /// writes when the backup starts over.
     async fn copy(
         &self,
-        unfinished: &UnfinishedBackup,
-        progress: &mut BackupProgress,
-        form: ChunkOptions<'_>,
+        writer: &Arc<BackupWriter>,
+        progress: &Arc<SharedProgress>,
     ) -> Result<CopyOutcome, StepError> {
         let by_node = self.endpoints_by_node().await;
-        let mut parts = progress.parts.clone();
-        parts.retain(|part| !progress.done.contains(&part.tablet));
-        for part in parts {
-            let Some(endpoint) = by_node.get(&part.node) else {
-                return Err(StepError::Refused(format!(
-                    "the server that keeps tablet {} does not answer",
-                    part.tablet
-                )));
-            };
-            let mut client = self.client(endpoint).await?;
-            let mut tablet = TabletWriter::begin(unfinished.store(), part.tablet, form)?;
-            if let Some(parent) = form.parent {
-                let (old, new) = (&parent.manifest.name, &progress.manifest.name);
-                for error in tablet.parent_damage() {
-                    (self.on_warning)(format!(
-                        "{error}; {old} cannot be restored, but {new} does not need that file"
-                    ));
-                }
+        let BackupProgress { mut parts, done, .. } = progress.saved.lock().clone();
+        parts.retain(|part| !done.contains(&part.tablet));
+        let has_failed = Cell::new(false);
+        let copies = parts.into_iter().take_while(|_| !has_failed.get()).map(|part| {
+            self.copy_tablet(part.tablet, by_node.get(&part.node).copied(), writer, progress, &has_failed)
+        });
+        let mut copies = futures::stream::iter(copies).buffer_unordered(TABLETS_AT_ONCE);
+        let mut outcome = Ok(CopyOutcome::Complete);
+        while let Some(copied) = copies.next().await {
+            progress.warnings.lock().drain(..).for_each(self.on_warning);
+            (self.on_progress)(&progress.text());
+            if !matches!(copied, Ok(CopyOutcome::Complete)) && !has_failed.replace(true) {
+                outcome = copied;
             }
-            if let CopyOutcome::MomentLost =
-                self.copy_tablet(&mut client, progress, part.tablet, &mut tablet).await?
-            {
-                return Ok(CopyOutcome::MomentLost);
-            }
-            progress.manifest.chunks.extend(tablet.finish()?);
-            progress.done.push(part.tablet);
-            unfinished.save(progress)?;
         }
-        Ok(CopyOutcome::Complete)
+        outcome
     }
 
+    /// Fetches a tablet's pages for a thread that writes them. `has_failed` means that another tablet has failed.
     async fn copy_tablet(
         &self,
-        client: &mut ControlClient,
-        progress: &BackupProgress,
         tablet: TabletId,
-        to: &mut TabletWriter<'_>,
+        endpoint: Option<&Endpoint>,
+        writer: &Arc<BackupWriter>,
+        progress: &Arc<SharedProgress>,
+        has_failed: &Cell<bool>,
     ) -> Result<CopyOutcome, StepError> {
-        let (tablets, before) = (progress.parts.len(), progress.manifest.records());
-        let (mut records, mut cursor) = (0, None);
-        loop {
-            self.stop_if_requested()?;
-            let request = ControlRequest::CutPage { id: progress.cut, tablet, cursor };
-            let page = match client.ask(&request, PAGE_TIMEOUT).await? {
-                ControlReply::CutPage(Some(page)) => page,
-                ControlReply::CutPage(None) => return Ok(CopyOutcome::MomentLost),
-                other => return Err(unexpected_reply("a page of a backup", &other)),
-            };
-            records += page.records.len() as u64;
-            to.take(&page)?;
-            let done = progress.done.len();
-            (self.on_progress)(&format!("{} records, {done} of {tablets} tablets", before + records));
-            match page.next {
-                Some(next) => cursor = Some(next),
-                None => return Ok(CopyOutcome::Complete),
+        let Some(endpoint) = endpoint else {
+            return Err(StepError::Refused(format!("the server that keeps tablet {tablet} does not answer")));
+        };
+        let mut client = self.client(endpoint).await?;
+        let (pages, receiver) = mpsc::channel::<SnapshotPage>(1);
+        let (writer, shared) = (writer.clone(), progress.clone());
+        let writing = tokio::task::spawn_blocking(move || writer.write_tablet(tablet, receiver, &shared));
+        let fetching = async {
+            let mut next: Option<String> = None;
+            // The channel closes early only if the writer has failed, and its error is returned below.
+            while let Ok(room) = pages.reserve().await {
+                if has_failed.get() || self.interrupt.is_requested() {
+                    return Err(StepError::Interrupted);
+                }
+                let cursor = Some(packed::cursor(tablet, next.as_deref()));
+                let request = ControlRequest::CutPage { id: progress.snapshot, tablet, cursor };
+                let page = match client.ask(&request, PAGE_TIMEOUT).await? {
+                    ControlReply::CutPage(Some(page)) => page,
+                    ControlReply::CutPage(None) => return Ok(CopyOutcome::MomentLost),
+                    other => return Err(unexpected_reply("a page of a backup", &other)),
+                };
+                next.clone_from(&page.next);
+                room.send(page);
+                (self.on_progress)(&progress.text());
+                if next.is_none() {
+                    break;
+                }
             }
-        }
+            Ok(CopyOutcome::Complete)
+        };
+        let fetched = fetching.await;
+        drop(pages);
+        writing.await.map_err(|error| StepError::Refused(error.to_string()))??;
+        fetched
     }
 
     /// Tells a few servers that the backup is complete, for their metrics. A failure does not fail the
@@ -275,15 +290,17 @@ impl Servers<'_> {
         backup: &Backup,
         selection: Selection<'_>,
         total: u64,
-        check: impl Fn(&Chunk) -> Result<Pieces, ArchiveError>,
+        check: impl Fn(&Chunk) -> Result<Pieces, ArchiveError> + Sync,
     ) -> Result<(), StepError> {
         let mut counted: BTreeMap<&Namespace, KeyCounter> = BTreeMap::new();
         let mut checked = Vec::new();
-        for chunk in backup.manifest.chunks.iter().filter(|chunk| selection.is_in(chunk)) {
+        let selected = backup.manifest.chunks.iter().filter(|chunk| selection.is_in(chunk));
+        read_chunks(selected, check, |chunk, pieces| {
             self.stop_if_requested()?;
             (self.on_progress)(&format!("checking {}", chunk.file));
-            checked.push((chunk, check(chunk)?));
-        }
+            checked.push((chunk, pieces?));
+            Ok::<(), StepError>(())
+        })?;
         let mut importer = BatchImporter::new(self, total);
         // An undo backup may hold a key twice, so a table whose reply was lost must not arrive late.
         if !backup.manifest.is_undo {
