@@ -5,7 +5,10 @@
 //!
 //! *Invariant:* only servers tell `fetch` which slave has the role, because that slave can read all data.
 
+use std::time::Duration;
+
 use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
+use dkc_base::units::{self, Unit};
 use dkc_cluster::backup_node::Settings;
 use dkc_cluster::config::{AddedParameters, Setting};
 use serde::{Deserialize, Serialize};
@@ -13,6 +16,72 @@ use serde::{Deserialize, Serialize};
 use crate::model::{Inventory, NodeName};
 
 pub(crate) const RECORD: &str = AddedParameters::BACKUP_NODE;
+
+const HOUR_S: u64 = 3600;
+const DAY_S: u64 = 24 * HOUR_S;
+const WEEK_S: u64 = 7 * DAY_S;
+const NAMED_INTERVALS: [(&str, u64); 3] = [("hourly", HOUR_S), ("daily", DAY_S), ("weekly", WEEK_S)];
+/// The word that switches an optional part off.
+pub const OFF: &str = "off";
+
+/// Returns the default settings for a place.
+pub fn default_settings(to: String) -> Settings {
+    Settings {
+        to,
+        encrypt_to: Vec::new(),
+        every_s: DAY_S,
+        keep_daily: 7,
+        keep_weekly: 5,
+        is_continuous: true,
+        test_every_s: Some(WEEK_S),
+    }
+}
+
+/// Parses an interval such as `daily` or `6h` into seconds.
+pub fn parse_interval(word: &str) -> Result<u64, String> {
+    let named = NAMED_INTERVALS.iter().find(|(name, _)| *name == word).map(|(_, seconds)| *seconds);
+    // `--every 1` is more likely to mean a day than a second.
+    let has_unit = word.contains(char::is_alphabetic);
+    let time = units::parse_unambiguous_time(word, Duration::from_secs(1)).ok().filter(|_| has_unit);
+    named
+        .or(time.map(|time| time.as_secs()))
+        .filter(|seconds| (1..=366 * DAY_S).contains(seconds))
+        .ok_or_else(|| "use hourly, daily, weekly, or a time from 1s to 366d, such as 6h".to_owned())
+}
+
+/// Like [`parse_interval`], and returns `None` for [`OFF`].
+pub fn parse_optional_interval(word: &str) -> Result<Option<u64>, String> {
+    (word != OFF).then(|| parse_interval(word)).transpose()
+}
+
+/// Returns the word from which [`parse_interval`] gets this interval.
+pub(crate) fn spell_interval(seconds: u64) -> String {
+    let named = NAMED_INTERVALS.iter().find(|(_, named)| *named == seconds);
+    named.map_or_else(
+        || Unit::Milliseconds.spell(seconds.saturating_mul(1000)),
+        |(name, _)| (*name).to_owned(),
+    )
+}
+
+/// Describes the settings in one line.
+pub fn summary(settings: &Settings) -> String {
+    let often = |seconds: u64| match spell_interval(seconds) {
+        time if time.starts_with(char::is_numeric) => format!("every {time}"),
+        name => name,
+    };
+    format!(
+        "backs up to {} {}{}, {}; keeps {} daily and {} weekly backups; {}",
+        settings.to,
+        often(settings.every_s),
+        if settings.is_continuous { " and continuously" } else { "" },
+        if settings.encrypt_to.is_empty() { "unencrypted" } else { "encrypted" },
+        settings.keep_daily,
+        settings.keep_weekly,
+        settings
+            .test_every_s
+            .map_or("tests none".to_owned(), |seconds| format!("tests one {}", often(seconds))),
+    )
+}
 
 /// The record of a backup node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,12 +96,21 @@ pub struct BackupNode {
     pub settings: Settings,
     /// A random number that changes with the node's secrets.
     pub revision: u32,
+    /// The nodes that had the role before. They are listed so that an interrupted move can be completed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaces: Vec<(SlaveId, NodeUuid)>,
 }
 
 impl BackupNode {
     /// Returns the name of the slave.
     pub fn node(&self) -> NodeName {
         NodeName::Slave(self.cluster.clone(), self.id)
+    }
+
+    /// Returns the earlier nodes that are still registered.
+    pub fn retired(&self, inventory: &Inventory) -> Vec<SlaveId> {
+        let registered = self.replaces.iter().filter(|(id, uuid)| inventory.has_slave(*id, *uuid));
+        registered.map(|(id, _)| *id).collect()
     }
 
     /// Stores the record in the inventory.
@@ -45,6 +123,16 @@ impl BackupNode {
 }
 
 impl Inventory {
+    pub(crate) fn has_slave(&self, id: SlaveId, uuid: NodeUuid) -> bool {
+        self.slaves.get(&id).is_some_and(|slave| slave.node_uuid == uuid)
+    }
+
+    pub(crate) fn remove_backup_record(&mut self, cluster: &ClusterName) {
+        if let Some(cluster) = self.clusters.get_mut(cluster) {
+            cluster.parameters.remove(RECORD);
+        }
+    }
+
     /// Returns a cluster's record, even if the slave is not registered because `fetch` did not reach its host.
     pub fn recorded_backup_node(&self, cluster: &ClusterName) -> Option<BackupNode> {
         let Setting::Text(text) = self.clusters.get(cluster)?.parameters.get(RECORD)? else { return None };
@@ -71,7 +159,12 @@ impl Inventory {
 
     /// Returns the slaves of a cluster that can have pairs.
     pub fn proxies_of(&self, cluster: &ClusterName) -> Vec<SlaveId> {
+        let retired =
+            self.recorded_backup_node(cluster).map(|record| record.retired(self)).unwrap_or_default();
         let backup = self.backup_node_of(cluster).map(|record| record.id);
-        self.slaves_of(cluster).into_iter().filter(|id| Some(*id) != backup).collect()
+        self.slaves_of(cluster)
+            .into_iter()
+            .filter(|id| Some(*id) != backup && !retired.contains(id))
+            .collect()
     }
 }

@@ -19,10 +19,11 @@ pub(crate) fn values(own: &Overrides) -> Overrides {
     names.split(',').filter_map(|name| Some((name.to_owned(), own.get(name)?.clone()))).collect()
 }
 
-/// Returns the parameters without the fitted values and their record.
+/// Returns the parameters without the fitted values and dkc's own records.
 pub fn chosen(own: &Overrides) -> Overrides {
     let (fitted, mut chosen) = (values(own), own.clone());
-    chosen.retain(|name, _| name != RECORD && !fitted.contains_key(name));
+    chosen
+        .retain(|name, _| name != RECORD && name != crate::backup_node::RECORD && !fitted.contains_key(name));
     chosen
 }
 

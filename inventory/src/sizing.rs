@@ -65,7 +65,9 @@ fn shared_host(
 /// values that were fitted to other hosts, such as the values that a standby has copied from its primary.
 fn refit(inventory: &Inventory, name: &ClusterName, sizes: &HostSizes) -> Option<(Cluster, Fit)> {
     let mut cluster = inventory.clusters.get(name)?.clone();
+    let backup_node = cluster.parameters.remove_entry(crate::backup_node::RECORD);
     cluster.parameters = fitted::chosen(&cluster.parameters);
+    cluster.parameters.extend(backup_node.filter(|_| inventory.recorded_backup_node(name).is_some()));
     let hosts = inventory.hosts_of(inventory.servers_of(name));
     let hosts = hosts.iter().map(|host| Some(shared_host(inventory, name, host, *sizes.get(host)?)));
     let hosts: Vec<SharedHost> = hosts.collect::<Option<_>>()?;

@@ -75,7 +75,7 @@ impl App {
     }
 
     fn slave_on(&self, inventory: &Inventory, host: &HostAddress) -> Option<SlaveId> {
-        inventory.slaves_of(&self.cluster).into_iter().find(|id| self.is_on(inventory, *id, host))
+        inventory.proxies_of(&self.cluster).into_iter().find(|id| self.is_on(inventory, *id, host))
     }
 
     fn differs(&self, difference: String, modify: String) -> EditError {

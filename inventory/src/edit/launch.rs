@@ -134,7 +134,7 @@ fn with_slave(
     lines: &mut Vec<String>,
 ) -> Result<Inventory, EditError> {
     let is_on_host = |id: &SlaveId| inventory.slaves.get(id).is_some_and(|s| s.host.as_ref() == Some(host));
-    if inventory.slaves_of(cluster).iter().any(is_on_host) {
+    if inventory.proxies_of(cluster).iter().any(is_on_host) {
         return Ok(inventory.clone());
     }
     let request = RegisterSlave { cluster: cluster.clone(), id: None, host: Some(host.clone()) };

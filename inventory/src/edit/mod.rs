@@ -6,6 +6,7 @@
 mod address;
 mod adopt;
 mod app;
+mod backup_node;
 mod catch_up;
 mod cluster;
 mod config;
@@ -29,6 +30,8 @@ pub use address::change_addresses;
 pub use adopt::{AdoptSlave, adopt_slave};
 #[doc(hidden)]
 pub use app::{App, RegisterApp, modify_app, register_app_pairs, register_app_slaves};
+#[doc(hidden)]
+pub use backup_node::{backup_hosts, forget_backup_node, set_backup_node};
 pub use cluster::{
     ModifyCluster, RegisterCluster, TABLETS_MAX, UnregisterCluster, modify_cluster, new_host_line,
     register_cluster, unregister_cluster,

@@ -107,6 +107,10 @@ pub fn register_pair_with_options(
     options: &PairOptions,
 ) -> Result<EditOutcome, EditError> {
     let slave = known_slave(inventory, request.id)?;
+    if !inventory.proxies_of(&slave.cluster).contains(&request.id) {
+        let rule = "a backup node can have no pair; register another slave".into();
+        return Err(EditError::BadValue { what: format!("slave {}", request.id), rule });
+    }
     let protocol = request.protocol.unwrap_or(Protocol::Memcache);
     let listen = request.listen.clone().unwrap_or_else(|| protocol.default_listen().into());
     let mut pair = Pair::new(listen, protocol, request.namespace.clone().unwrap_or_default());

@@ -5,8 +5,8 @@ use dkc_cluster::config::{Parameter, Parameters};
 
 use super::EditError;
 use super::next_command::NextCommand;
-use crate::fitted;
 use crate::model::{Inventory, Overrides};
+use crate::{backup_node, fitted};
 
 /// Validates the parameters' names, their values and their combination.
 pub(crate) fn check_parameters(parameters: &Overrides) -> Result<(), EditError> {
@@ -58,6 +58,14 @@ pub(super) fn check_cluster(
 ) -> Result<(), EditError> {
     let Some(cluster) = after.clusters.get(name) else { return Ok(()) };
     let bad = |rule| EditError::BadValue { what: format!("parameter of cluster {name}"), rule };
+    let record = |inventory: &Inventory| {
+        inventory.overrides_of(inventory.clusters.get(name)?).remove(backup_node::RECORD)
+    };
+    // The record that a standby has copied from its primary may be removed.
+    let is_in_use = before.recorded_backup_node(name).is_some() || record(after).is_some();
+    if before.clusters.contains_key(name) && is_in_use && record(before) != record(after) {
+        return Err(bad(format!("only backup enable and backup disable change {}", backup_node::RECORD)));
+    }
     let wanted = after.parameters_of(cluster).map_err(bad)?;
     let was = before.clusters.get(name).and_then(|was| before.parameters_of(was).ok());
     if cluster.founded && was.is_some_and(|was| was.value_max_bytes > wanted.value_max_bytes) {

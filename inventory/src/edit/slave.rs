@@ -69,7 +69,7 @@ pub(super) fn check_cluster_and_host(
     }
 }
 
-fn smallest_free_id(inventory: &Inventory) -> SlaveId {
+pub(super) fn smallest_free_id(inventory: &Inventory) -> SlaveId {
     (0..).map(SlaveId).find(|id| !inventory.slaves.contains_key(id)).unwrap_or_default()
 }
 
@@ -97,6 +97,10 @@ pub fn modify_slave(inventory: &Inventory, request: &ModifySlave) -> Result<Edit
     }
     check_cluster_and_host(inventory, &slave.cluster, slave.host.as_ref())?;
     let moves = slave.host != present.host || slave.cluster != present.cluster;
+    if moves && inventory.is_backup_node(request.id) {
+        let rule = format!("it is a backup node; to move it: backup enable -n {} --on HOST", present.cluster);
+        return Err(EditError::BadValue { what: format!("slave {}", request.id), rule });
+    }
     if moves && present.deployed.is_some() {
         return Err(EditError::Fixed {
             what: "host and cluster of a slave",
@@ -116,12 +120,17 @@ pub fn modify_slave(inventory: &Inventory, request: &ModifySlave) -> Result<Edit
 pub fn unregister_slave(inventory: &Inventory, request: &UnregisterSlave) -> Result<EditOutcome, EditError> {
     let slave = known_slave(inventory, request.id)?;
     if slave.deployed.is_some() && !request.forget {
-        return Err(EditError::Deployed {
-            what: format!("slave {}", request.id),
-            remove: format!("destroy slave --id {}", request.id),
-        });
+        let remove = if inventory.is_backup_node(request.id) {
+            format!("backup disable -n {}", slave.cluster)
+        } else {
+            format!("destroy slave --id {}", request.id)
+        };
+        return Err(EditError::Deployed { what: format!("slave {}", request.id), remove });
     }
     let mut after = inventory.clone();
     after.slaves.remove(&request.id);
+    if inventory.is_backup_node(request.id) {
+        after.remove_backup_record(&slave.cluster);
+    }
     Ok(EditOutcome::from(inventory, after, Vec::new()))
 }

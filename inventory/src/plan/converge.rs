@@ -5,6 +5,7 @@
 //! 1. Roll out parameters and pairs to the nodes that stay.
 //! 2. Install and start new slaves.
 //! 3. Remove and revoke the slaves that are no longer listed. A partner cluster revokes them too.
+//!    A new backup node starts only now, so that two nodes never write to one place.
 //! 4. Add and remove servers, in one merge.
 //! 5. Change the zones of servers, in another merge.
 //! 6. Change the number of replicas, in another merge.
@@ -14,6 +15,8 @@
 //!
 //! *Invariant:* every stage is derived from the observed state, so the same command continues an interrupted
 //! run.
+
+pub(super) mod backup_node;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -80,11 +83,7 @@ pub fn converge(
     let name = &request.cluster;
     let ring = require_ring(inventory, observed, name)?;
     let (joining, leave) = member_changes(inventory, &ring, request);
-    let mut stages = Stages {
-        request,
-        observed: Cow::Borrowed(observed),
-        plan: Draft::new(inventory, &request.operation, Danger::Reversible),
-    };
+    let mut stages = Stages::new(inventory, observed, request);
     // The first stages see only the servers that the ring already has.
     let mut present = inventory.clone();
     if let Some(cluster) = present.clusters.get_mut(name) {
@@ -99,11 +98,18 @@ pub fn converge(
     let remaining = present.nodes_of(name).into_iter().filter(|node| !is_leaving(node));
     let (new, installed): (Vec<_>, Vec<_>) =
         remaining.partition(|node| is_new_slave(inventory, observed, node));
+    let (backup, new): (Vec<_>, Vec<_>) =
+        new.into_iter().partition(|node| inventory.as_backup_node(node).is_some());
     stages.reconfigure(&present, &installed)?;
     stages.add_slaves(&present, &new)?;
     stages.remove_slaves(&present)?;
     if let Some(partner) = ring.partner(inventory) {
         stages.revoke_in_partner(&present, partner);
+    }
+    if let Some(record) = present.backup_node_of(name).filter(|_| !backup.is_empty()) {
+        stages.require_backup_support(&present)?;
+        stages.revoke_unregistered(&present, &ring, &record.replaces);
+        stages.add_slaves(&present, &backup)?;
     }
     let members = (!joining.is_empty() || !leave.is_empty()).then_some((&joining[..], &leave[..]));
     if members.is_some() {
@@ -166,7 +172,12 @@ struct Stages<'a> {
     plan: Draft,
 }
 
-impl Stages<'_> {
+impl<'a> Stages<'a> {
+    fn new(inventory: &Inventory, observed: &'a ObservedState, request: &'a ConvergeRequest) -> Stages<'a> {
+        let plan = Draft::new(inventory, &request.operation, Danger::Reversible);
+        Stages { request, observed: Cow::Borrowed(observed), plan }
+    }
+
     fn reconfigure(&mut self, inventory: &Inventory, nodes: &[NodeName]) -> Result<(), PlanRefusals> {
         let request = ApplyRequest {
             operation: self.request.operation.clone(),
@@ -210,7 +221,9 @@ impl Stages<'_> {
             let revoke = ClusterAction::RevokeSlave { uuid, id: *id, by: lock.holder.clone() };
             steps.cluster_action(Phase::Finish, endpoints.clone(), revoke);
             endpoints.truncate(REVOKE_ENDPOINTS_MAX);
-            stage.impact.push(format!("removes slave {id} on {host}; its applications lose their listeners"));
+            let has_pairs = inventory.slaves.get(id).is_some_and(|slave| !slave.pairs.is_empty());
+            let effect = if has_pairs { "; its applications lose their listeners" } else { "" };
+            stage.impact.push(format!("removes slave {id} on {host}{effect}"));
         }
         if silent > 0 {
             stage.impact.push("slaves on hosts that do not answer are only revoked; their files stay".into());

@@ -103,6 +103,8 @@ pub use authority::{AuthorityView, CERTIFICATE_RENEW_DAYS};
 pub use backup::{BackupRequest, backup};
 pub use change_members::{Lock, MembersRequest, change_members};
 pub use check::{RepairRequest, mend};
+#[doc(hidden)]
+pub use converge::backup_node::{disable_backup_node, enable_backup_node};
 pub use converge::{ConvergeRequest, converge};
 pub use deploy::{CLOCK_OFFSET_MAX_MS, DeployRequest, deploy};
 pub(crate) use deploy::{exposure_refusals, restart_command};

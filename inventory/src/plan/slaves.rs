@@ -104,7 +104,7 @@ fn new_port_refusals(inventory: &Inventory, place: &ObservedNode<'_>) -> Vec<Ref
 }
 
 /// Drafts the start of the installed slaves that are stopped.
-fn draft_starts(
+pub(super) fn draft_starts(
     inventory: &Inventory,
     observed: &ObservedState,
     operation: &Operation,
@@ -163,7 +163,8 @@ pub(super) fn draft_new_slaves(
             steps.node(Phase::InstallNodes, place, HostAction::CheckConfiguration { dir: place.dir() });
         }
         start_steps(&mut steps, place);
-        stage.impact.push(format!("adds {} on {}", place.node.spoken(), place.host));
+        let role = if inventory.as_backup_node(&place.node).is_some() { " as the backup node" } else { "" };
+        stage.impact.push(format!("adds {} on {}{role}", place.node.spoken(), place.host));
     }
     stage.steps = steps.into_numbered();
     Ok(stage)

@@ -221,6 +221,7 @@ fn config_differs(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
 pub(super) fn port_refusals(inventory: &Inventory, place: &ObservedNode<'_>) -> Vec<Refusal> {
     if let NodeName::Slave(_, id) = &place.node
         && inventory.slaves.get(id).is_some_and(|slave| slave.pairs.is_empty())
+        && !inventory.is_backup_node(*id)
     {
         let refusal = Refusal::new(error_ids::NO_PAIR, format!("slave {id} has no pair to listen on"));
         return vec![refusal.advise([format!("register pair --id {id} --listen 127.0.0.1:11211")])];

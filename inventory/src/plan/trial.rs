@@ -51,6 +51,11 @@ pub fn upgrade_with_parameters(
     if request.to == UpgradeTarget::Before
         && previous_program_lacks_added_parameters(inventory, observed, request)
     {
+        if inventory.recorded_backup_node(name).is_some() {
+            let message = format!("the previous program of {name} does not support its backup node");
+            let refusal = Refusal::new(error_ids::PROGRAM_TOO_OLD, message);
+            return Err(refusal.advise([format!("backup disable -n {name}")]).into());
+        }
         let added = ADDED_PARAMETERS.iter().map(|row| row.name).filter(|name| *name != FormatHold::PARAMETER);
         change.unset.extend(added.filter(|name| set.contains_key(*name)).map(str::to_owned));
     }

@@ -11,6 +11,7 @@ use crate::edit::{
     EditError, ROTATION_LABEL, TLS_LABEL, describe_read_options, known_cluster, known_slave, upstream_text,
 };
 use crate::model::{Inventory, Slave, this_machine};
+use crate::spec::backup_fields;
 
 /// Selects the slaves that match all fields that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,7 +46,12 @@ pub fn list_slaves(inventory: &Inventory, filter: &SlaveFilter) -> Result<Vec<St
 pub fn show_slaves(inventory: &Inventory, filter: &SlaveFilter) -> Result<ShowOutput, EditError> {
     let mut shown = ShowOutput::new(&["ID", "CLUSTER", "HOST", "PAIRS", "DEPLOYED"]);
     for (id, slave) in select(inventory, filter)? {
-        let pairs: Vec<String> = slave.pairs.iter().map(describe_pair).collect();
+        let mut pairs: Vec<String> = slave.pairs.iter().map(describe_pair).collect();
+        let mut fields = fields(id, slave);
+        if let Some(record) = inventory.backup_node_of(&slave.cluster).filter(|record| record.id == id) {
+            pairs.push("none (backup node)".into());
+            fields.push(field("backup", Document::Map(backup_fields(&record.settings))));
+        }
         let row = vec![
             id.to_string(),
             slave.cluster.to_string(),
@@ -53,7 +59,7 @@ pub fn show_slaves(inventory: &Inventory, filter: &SlaveFilter) -> Result<ShowOu
             pairs.join(", "),
             if slave.deployed.is_some() { "yes" } else { "no" }.into(),
         ];
-        shown.push(fields(id, slave), row);
+        shown.push(fields, row);
     }
     Ok(shown)
 }

@@ -8,7 +8,7 @@ use dkc_cluster::config::{Pair, Parameter, Setting};
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use serde::Serialize;
 
-use super::QUOTAS;
+use super::{QUOTAS, backup_fields};
 use crate::document::Document;
 use crate::edit::{EditError, known_cluster, remove_initial_limits};
 use crate::fitted;
@@ -24,8 +24,14 @@ pub fn describe(inventory: &Inventory, name: &ClusterName) -> Result<Document, E
         .filter(|slave| slave.cluster == *name && !slave.pairs.is_empty())
         .map(|slave| (slave.host.clone().unwrap_or_else(this_machine), &slave.pairs[..]))
         .collect();
+    let backup_node = inventory.backup_node_of(name);
+    let backup_host = backup_node.as_ref().and_then(|record| inventory.host_of(&record.node()));
+    let mut backup: Fields =
+        backup_host.iter().map(|host| ("host".into(), host.to_string().into())).collect();
+    backup.extend(backup_node.iter().flat_map(|record| backup_fields(&record.settings)));
     let of_servers = cluster.servers.iter().map(|server| &server.address.host);
-    let used: BTreeSet<&HostAddress> = of_servers.chain(slaves.iter().map(|(host, _)| host)).collect();
+    let used: BTreeSet<&HostAddress> =
+        of_servers.chain(slaves.iter().map(|(host, _)| host)).chain(&backup_host).collect();
     let hosts = used.into_iter().filter_map(|address| {
         let settings = host_fields(inventory.hosts.get(address)?);
         (!settings.is_empty()).then(|| (address.to_string(), Document::Map(settings)))
@@ -43,6 +49,7 @@ pub fn describe(inventory: &Inventory, name: &ClusterName) -> Result<Document, E
         ("parameters", Document::Map(parameter_fields(inventory, cluster))),
         (QUOTAS, Document::Map(quota_fields(inventory, cluster))),
         ("slaves", Document::List(slaves.iter().map(slave).collect())),
+        ("backup", Document::Map(backup)),
     ];
     let is_empty =
         |section: &Document| *section == Document::Map(vec![]) || *section == Document::List(vec![]);

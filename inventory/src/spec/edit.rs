@@ -10,11 +10,11 @@ use dkc_cluster::config::{AddedParameters, Pair, Parameters, PasswordHash, Setti
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use dkc_kv::VALUE_MAX_BYTES_LIMIT;
 
-use super::{ClusterSpec, HostSpec, PairSpec};
+use super::{BackupSpec, ClusterSpec, HostSpec, PairSpec};
 use crate::edit::{
     Change, EditError, EditOutcome, ModifyCluster, ModifyHost, RegisterCluster, UnregisterSlave, UuidSource,
     add_members, apply_to_host, check_free, check_host, check_listen, is_same_listener, kept_settings,
-    modify_cluster, register_cluster, unregister_slave, validate_pairs,
+    modify_cluster, register_cluster, set_backup_node, unregister_slave, validate_pairs,
 };
 use crate::fitted;
 use crate::model::{Host, Inventory, Slave, THIS_MACHINE, this_machine};
@@ -121,6 +121,16 @@ pub fn match_spec(
     edited = edited.and(servers);
     let mut after = edited.inventory.clone();
     let mut retired = match_slaves(&mut after, spec, fresh, new_password)?;
+    if let BackupSpec::On { host, settings, .. } = &spec.backup {
+        let backup = set_backup_node(&after, name, host, settings.clone(), fresh)?;
+        after = backup.inventory;
+        edited.lines.extend(backup.lines);
+    }
+    retired.extend(after.recorded_backup_node(name).iter().flat_map(|record| record.retired(&after)));
+    if spec.backup == BackupSpec::Off {
+        retired.extend(after.backup_node_of(name).map(|record| record.id));
+        after.remove_backup_record(name);
+    }
     if !is_bootstrapped {
         for id in retired.drain(..) {
             after = unregister_slave(&after, &UnregisterSlave { id, forget: false })?.inventory;
@@ -134,7 +144,8 @@ pub fn match_spec(
 /// operator, so their runs would remove each other's slaves.
 fn check_local_slaves(inventory: &Inventory, spec: &ClusterSpec) -> Result<(), EditError> {
     let local_host = this_machine();
-    let is_listed = spec.slaves.iter().any(|slave| slave.hosts.contains(&local_host));
+    let is_listed = spec.slaves.iter().any(|slave| slave.hosts.contains(&local_host))
+        || spec.backup.host() == Some(&local_host);
     let is_known = inventory.nodes_on(&local_host).iter().any(|node| *node.cluster() == spec.cluster);
     let is_remote =
         spec.servers.iter().any(|item| inventory.host(&item.host).is_some_and(|host| !host.local));
@@ -199,7 +210,7 @@ fn match_slaves(
         let pairs: Vec<Pair> = slave.pairs.iter().map(PairSpec::pair).collect::<Result<_, _>>()?;
         wanted.extend(slave.hosts.iter().map(|host| (host, &slave.pairs, pairs.clone(), None)));
     }
-    let mut left: BTreeSet<SlaveId> = inventory.slaves_of(&spec.cluster).into_iter().collect();
+    let mut left: BTreeSet<SlaveId> = inventory.proxies_of(&spec.cluster).into_iter().collect();
     left.retain(|id| *id < ENROLLED_ID_FIRST);
     // A slave is identified by its host. Among several on one host, a shared listen address decides.
     for needs_listener in [true, false] {

@@ -58,5 +58,8 @@ fn first_entries(spec: &ClusterSpec, count: usize) -> (ClusterSpec, Vec<Vec<Stri
         slave.pairs.truncate(pairs);
     }
     part.slaves.retain(|slave| !slave.pairs.is_empty());
+    if !takes(&["backup"]) {
+        part.backup = Default::default();
+    }
     (part, paths)
 }

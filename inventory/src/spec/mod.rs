@@ -6,6 +6,7 @@
 //!
 //! *Invariant:* applying the description that [`describe()`] prints changes nothing.
 
+mod backup;
 mod describe;
 mod edit;
 mod locate;
@@ -13,6 +14,9 @@ mod pair;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+#[doc(hidden)]
+pub use backup::BackupSpec;
+pub(crate) use backup::backup_fields;
 pub use describe::describe;
 use dkc_base::ids::{ClusterName, HostAddress, NodeAddress};
 use dkc_cluster::config::{Parameter, Parameters, Range, Setting};
@@ -60,6 +64,9 @@ pub struct ClusterSpec {
     /// The slaves to deploy over SSH. Slaves that join with a token are not listed.
     #[serde(default, deserialize_with = "or_empty")]
     pub slaves: Vec<SlaveSpec>,
+    /// The backup node.
+    #[serde(default)]
+    pub backup: BackupSpec,
 }
 
 /// A host's settings, with the meanings that [`crate::model::Host`] gives them. A setting that is left out
@@ -129,11 +136,14 @@ impl ClusterSpec {
         for host in self.servers.iter_mut().map(|server| &mut server.host).chain(of_slaves) {
             *host = renamed(host);
         }
+        if let BackupSpec::On { host, .. } = &mut self.backup {
+            *host = renamed(host);
+        }
     }
 
     /// Returns the hosts of all servers and slaves.
     pub fn node_hosts(&self) -> BTreeSet<HostAddress> {
-        let of_slaves = self.slaves.iter().flat_map(|slave| &slave.hosts);
+        let of_slaves = self.slaves.iter().flat_map(|slave| &slave.hosts).chain(self.backup.host());
         self.servers.iter().map(|server| &server.host).chain(of_slaves).cloned().collect()
     }
 }

@@ -75,10 +75,11 @@ impl SlaveReport {
             };
             slave.servers.iter().any(|link| link.is_connected) && slave.servers.iter().all(is_expected_down)
         };
+        let has_work = |slave: &SlaveStatus| !slave.listeners.is_empty() || inventory.is_backup_node(id);
         let links = reported.as_ref().and_then(|status| match &status.role {
             // After a promotion, a slave does not need the servers of its own cluster.
-            RoleStatus::Slave(slave) if observed.uses_partner(&node) && !slave.listeners.is_empty() => None,
-            RoleStatus::Slave(slave) if misses_only_maintained(slave) && !slave.listeners.is_empty() => None,
+            RoleStatus::Slave(slave) if observed.uses_partner(&node) && has_work(slave) => None,
+            RoleStatus::Slave(slave) if misses_only_maintained(slave) && has_work(slave) => None,
             RoleStatus::Slave(slave) => link_problem(inventory, observed, &entry.cluster, slave),
             RoleStatus::Server(_) => None,
         });

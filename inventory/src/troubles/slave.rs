@@ -106,7 +106,7 @@ fn connectivity_problem(
     status: &SlaveStatus,
 ) -> Option<HealthProblem> {
     let subject = format!("slave {}", status.id);
-    if status.listeners.is_empty() {
+    if status.listeners.is_empty() && !context.inventory.is_backup_node(status.id) {
         let advice = format!("register pair --id {} --listen 127.0.0.1:11211", status.id);
         return Some(HealthProblem::new(Severity::Outage, subject, "has no listener").advise(advice));
     }
@@ -172,7 +172,7 @@ pub(crate) fn link_problem(
     cluster: &ClusterName,
     slave: &SlaveStatus,
 ) -> Option<String> {
-    if slave.listeners.is_empty() {
+    if slave.listeners.is_empty() && !inventory.is_backup_node(slave.id) {
         return Some("no listeners".into());
     }
     let lost: Vec<&ServerLink> = slave.servers.iter().filter(|link| !link.is_connected).collect();
