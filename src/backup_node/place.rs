@@ -8,6 +8,7 @@ mod directory;
 mod host;
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::{fs, io};
 
@@ -16,6 +17,7 @@ use dkc_base::ids::ClusterId;
 use dkc_cluster::backup_node::{STATE_DIR, Secrets, Settings};
 use dkc_inventory::model::{Inventory, NodeName, this_machine};
 use dkc_platform::durable_file;
+use nix::sys::statvfs::{FsFlags, statvfs};
 use parking_lot::Mutex;
 
 use crate::error::CommandError;
@@ -123,7 +125,22 @@ pub(crate) fn environment(
         }
         variables.insert(name.clone(), path.display().to_string());
     }
+    variables.extend(scratch_directory(dir)?.map(|path| ("TMPDIR".to_owned(), path)));
     Ok(variables)
+}
+
+/// Returns a directory for the scratch store of a backup test, if the host forbids programs in `/var/tmp`.
+fn scratch_directory(dir: &Path) -> io::Result<Option<String>> {
+    let is_usable = statvfs("/var/tmp").is_ok_and(|disk| !disk.flags().contains(FsFlags::ST_NOEXEC));
+    if is_usable || std::env::var_os("TMPDIR").is_some() {
+        return Ok(None);
+    }
+    // The name is short, because the path of the store's control socket is limited.
+    let path = std::path::absolute(dir)?.join("data/tmp");
+    durable_file::create_private_directory(&path)?;
+    // The sandbox refuses a `chmod` that keeps an inherited setgid bit.
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o700))?;
+    Ok(Some(path.display().to_string()))
 }
 
 #[cfg(test)]
@@ -150,7 +167,9 @@ mod tests {
         let error = environment(dir.path(), &settings, &Secrets::default()).unwrap_err();
         assert!(error.to_string().contains("mount its disk"), "{error}");
         fs::write(dir.path().join(".dkc-place"), "").unwrap();
-        assert!(environment(dir.path(), &settings, &Secrets::default()).unwrap().is_empty());
+        assert!(
+            !environment(dir.path(), &settings, &Secrets::default()).unwrap().contains_key("AWS_CA_BUNDLE")
+        );
         assert!(!file.exists());
     }
 }

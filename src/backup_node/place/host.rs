@@ -16,7 +16,7 @@ use dkc_inventory::model::{Inventory, NodeName, this_machine};
 
 use crate::error::{CommandError, codes, remedy};
 use crate::observe;
-use crate::operation::world_error;
+use crate::operation::{pin_learned, world_error};
 use crate::session::Session;
 use crate::world::{STEP_LIMIT, Script};
 
@@ -59,11 +59,6 @@ pub(super) async fn prepare(
         .cause(cause)
         .next(remedy::repeat(advice))
     };
-    let inventory_dir = std::path::absolute(session.store.dir()).unwrap_or_default();
-    let facts =
-        run(login, SURVEY, vec![path.display().to_string(), inventory_dir.display().to_string()]).await;
-    let facts =
-        Facts(facts.map_err(|error| refusal(error.to_string(), "let ssh log in there without a question"))?);
     let configured = Facts(run_here(session, inventory, r#"ssh -G "ssh://$1""#, login).await?);
     let names = [configured.get("host"), configured.get("hostname")];
     let is_named = |address: &HostAddress| names.contains(&Some(address.as_str()));
@@ -71,7 +66,19 @@ pub(super) async fn prepare(
         .hosts
         .iter()
         .find(|(address, host)| is_named(address) || host.ssh_alias.as_ref().is_some_and(is_named));
+    // A location uses the login of a registered host only once its key is pinned. Plain ssh may work anyway.
+    if let Some((address, _)) = registered.filter(|(_, host)| host.host_key.is_empty())
+        && observe::open(&session.world, inventory, address).await.is_ok()
+    {
+        pin_learned(session)?;
+    }
     let registered = registered.map(|(address, _)| address);
+    let inventory_dir = std::path::absolute(session.store.dir()).unwrap_or_default();
+    let facts =
+        run(login, SURVEY, vec![path.display().to_string(), inventory_dir.display().to_string()]).await;
+    let facts = Facts(facts.map_err(|error| {
+        refusal(error.to_string(), "register that host, or let ssh log in there without a question")
+    })?);
     let is_same_machine = |address: &HostAddress| {
         registered == Some(address)
             || facts.get("address") == Some(address.as_str())
