@@ -4,6 +4,7 @@
 
 mod churn;
 mod client;
+mod node_places;
 pub mod point_in_time;
 mod round_trip;
 mod standby;
