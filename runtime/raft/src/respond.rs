@@ -6,6 +6,7 @@
 //! `Busy`. The caller may retry in both cases. Only the answers to a run wait for room.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Kind, REPLY_BOUNDED_MAX_BYTES, encode_answers};
@@ -35,11 +36,24 @@ enum Destination {
         group: GroupId,
     },
     Task(oneshot::Sender<Answer>),
+    /// A task that may withdraw its write.
+    Withdrawable(oneshot::Sender<Answer>, WriteClaim),
     /// One of several answers that go in one frame.
     Part {
         all: Arc<Answers>,
         index: usize,
     },
+}
+
+/// Settles the race between the proposer that takes a queued write and the task that withdraws it.
+#[derive(Clone, Default)]
+pub struct WriteClaim(Arc<AtomicBool>);
+
+impl WriteClaim {
+    /// Returns true for the first caller. If that is the task, the write never enters the log.
+    pub fn take(&self) -> bool {
+        !self.0.swap(true, Ordering::SeqCst)
+    }
 }
 
 /// Collects the answers to requests that came in one frame. They are sent together when the last one is
@@ -127,6 +141,21 @@ impl ReplySender {
         (ReplySender(Some(Destination::Task(sender))), receiver)
     }
 
+    /// Like `task`, but the task can withdraw its write by taking `claim` before the proposer does.
+    pub fn withdrawable(claim: WriteClaim) -> (ReplySender, oneshot::Receiver<Answer>) {
+        let (sender, receiver) = oneshot::channel();
+        (ReplySender(Some(Destination::Withdrawable(sender, claim))), receiver)
+    }
+
+    pub(crate) fn is_withdrawable(&self) -> bool {
+        matches!(self.0, Some(Destination::Withdrawable(..)))
+    }
+
+    /// Claims the write for an entry. Returns false if it has been withdrawn.
+    pub(crate) fn claim(&self) -> bool {
+        if let Some(Destination::Withdrawable(_, claim)) = &self.0 { claim.take() } else { true }
+    }
+
     /// Creates one responder for each of `count` requests that came in one frame. Their answers share one
     /// frame.
     pub fn together(
@@ -201,7 +230,7 @@ impl ReplySender {
                 log_send_error(sender.send_with(Kind::Answer, id, group, |out| answer.encode(out)));
             }
             Some(Destination::Part { all, index }) => all.set(index, answer),
-            Some(Destination::Task(sender)) => {
+            Some(Destination::Task(sender) | Destination::Withdrawable(sender, _)) => {
                 let _ = sender.send(answer);
             }
             None => {}

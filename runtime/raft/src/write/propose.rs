@@ -234,6 +234,7 @@ impl Proposer {
             }
             *is_alone =
                 needs_evaluation || waiting.iter().any(|queued| changes_locks(&queued.write.item.write));
+            let ready = if needs_evaluation { separate_decisions(&mut waiting[..ready]) } else { ready };
             let (batch, taken) = next_batch(waiting, ready);
             if !batch.items.is_empty() {
                 return Some((batch, taken, permit));
@@ -423,9 +424,23 @@ fn rejection_reason(error: &RaftError<Types, ClientWriteError<Types>>) -> Option
     }
 }
 
+/// Keeps scripts and the decisions that hold locks in different entries, because a decision could not be
+/// withdrawn while a script of its entry runs. The kind that comes second moves to the end, and so goes first
+/// in the next entry. Returns the number of the other writes.
+fn separate_decisions(ready: &mut [AdmittedWrite]) -> usize {
+    let is_decision = |queued: &AdmittedWrite| queued.write.respond.is_withdrawable();
+    let has_script = |queued: &AdmittedWrite| queued.all().any(|one| one.write.item.write.has_script());
+    let Some(first) = ready.iter().position(is_decision) else { return ready.len() };
+    let is_script_first = ready[..first].iter().any(has_script);
+    let must_wait =
+        |queued: &AdmittedWrite| if is_script_first { is_decision(queued) } else { has_script(queued) };
+    ready.sort_by_cached_key(must_wait);
+    ready.partition_point(|queued| !must_wait(queued))
+}
+
 /// Takes the writes for the next entry from the front of the queue. They have the same epoch and fit the
-/// limits of one entry. Writes past their deadline are answered with `Busy`. The caller sets the batch's
-/// time.
+/// limits of one entry. Writes that are withdrawn or past their deadline are answered with `Busy`. The caller
+/// sets the batch's time.
 fn next_batch(waiting: &mut Vec<AdmittedWrite>, count_max: usize) -> (Batch, PendingReplies) {
     let now = Instant::now();
     let count = count_fitting(waiting).min(count_max);
@@ -435,7 +450,7 @@ fn next_batch(waiting: &mut Vec<AdmittedWrite>, count_max: usize) -> (Batch, Pen
     let mut take = |write: QueuedWrite, reservation, begins_request| {
         let QueuedWrite { item, until, reply_is_bounded, respond, .. } = write;
         // The writes of a run have the same deadline, so they expire together.
-        if until <= now {
+        if until <= now || !respond.claim() {
             respond.send(Answer::Busy);
         } else {
             batch.items.push(item);
@@ -479,6 +494,7 @@ pub(crate) fn size_bytes(write: &Write) -> usize {
 mod tests {
     use bytes::Bytes;
     use dkc_base::ids::NAME_MAX_BYTES;
+    use dkc_kv::operation::{Act, Operation, Operations};
     use dkc_kv::{
         Adjustment, Command, Delta, Expiry, Initial, KEY_MAX_BYTES, Key, StoreMode, VALUE_MAX_BYTES_LIMIT,
     };
@@ -487,6 +503,7 @@ mod tests {
 
     use super::*;
     use crate::limits::ENTRY_MAX_BYTES;
+    use crate::respond::WriteClaim;
     use crate::write_budget::WriteBudget;
 
     fn reservation_for(write: &Write) -> WriteReservation {
@@ -597,6 +614,42 @@ mod tests {
             next_batch(&mut waiting, usize::MAX).0.items.iter().map(|item| item.sequence).collect::<Vec<_>>()
         };
         assert_eq!([next(), next()], [vec![0], vec![1, 2, 3]]);
+    }
+
+    fn decision(sequence: u64, claim: &WriteClaim) -> AdmittedWrite {
+        let mut queued = write(sequence, 0, false);
+        queued.write.respond = ReplySender::withdrawable(claim.clone()).0;
+        queued
+    }
+
+    #[test]
+    fn a_decision_is_either_withdrawn_or_proposed() {
+        let (early, late) = (WriteClaim::default(), WriteClaim::default());
+        let mut waiting = vec![decision(0, &early), decision(1, &late)];
+        assert!(early.take());
+        let (batch, _) = next_batch(&mut waiting, usize::MAX);
+        assert_eq!(Vec::from_iter(batch.items.iter().map(|item| item.sequence)), [1]);
+        assert!(!late.take());
+    }
+
+    #[test]
+    fn scripts_and_decisions_take_turns() {
+        let queued = |(kind, sequence): (char, u64)| {
+            let mut queued = write(sequence, 0, false);
+            if kind == 's' {
+                let script = Operation { key: "k".into(), act: Act::Script(Box::default()) };
+                queued.write.item.write =
+                    Write::Operations(Box::new(Operations::one(Default::default(), script)));
+            }
+            if kind == 'd' { decision(sequence, &WriteClaim::default()) } else { queued }
+        };
+        for (kinds, order, count) in
+            [("swsw", [0, 1, 2, 3], 4), ("sdws", [0, 2, 3, 1], 3), ("dssd", [0, 3, 1, 2], 2)]
+        {
+            let mut ready = Vec::from_iter(kinds.chars().zip(0..).map(queued));
+            assert_eq!(separate_decisions(&mut ready), count, "{kinds}");
+            assert_eq!(Vec::from_iter(ready.iter().map(|one| one.write.item.sequence)), order, "{kinds}");
+        }
     }
 
     #[test]

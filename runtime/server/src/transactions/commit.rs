@@ -15,20 +15,21 @@ use dkc_kv::standby::{FENCED, Mode, READ_ONLY};
 use dkc_kv::{Fault, Key, Operations, Reply, Value, Write};
 use dkc_platform::retry::Retry;
 use dkc_platform::{random, task};
+use dkc_raft::respond::WriteClaim;
 use dkc_raft::{Group, QueuedWrite, ReplySender};
 use dkc_router::Router;
 use dkc_tablet::evaluation::LOGGED_MAX_BYTES;
 use dkc_tablet::transactions::{Transactions, claims_of_operations, merge_answers};
 use dkc_tablet::{Item, KEPT_VALUE_MAX_BYTES, abort_text};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::answer_room::AnswerMemory;
 use super::parts::{Part, divide};
 use super::preparation::{Obstacle, Preparation};
 use super::steps::{inquire, resolve};
 
-/// How long an attempt holds locks while it waits for another tablet. It then releases them, so that an
+/// How long an attempt holds locks while it waits for any tablet. It then releases them, so that a slow or
 /// unavailable tablet does not block healthy ones. The time doubles whenever it runs out.
 pub const LOCK_HOLD_TIMEOUT: Duration = Duration::from_millis(500);
 /// The first restart is immediate. The pause before later ones doubles from the first to the second value.
@@ -76,11 +77,15 @@ fn encode(value: &Value) -> Bytes {
     out.freeze()
 }
 
-async fn propose(group: &Group, step: Operations, ticket: Ticket, epoch: u32, until: Instant) -> Answer {
+fn queued(step: Operations, ticket: Ticket, epoch: u32, until: Instant, respond: ReplySender) -> QueuedWrite {
     let Ticket { session, sequence, answered_below, is_retry } = ticket;
     let item = Item { session, sequence, answered_below, is_retry, write: Write::Operations(Box::new(step)) };
+    QueuedWrite { item, epoch, until, reply_is_bounded: false, respond }
+}
+
+async fn propose(group: &Group, step: Operations, ticket: Ticket, epoch: u32, until: Instant) -> Answer {
     let (respond, answer) = ReplySender::task();
-    group.write(QueuedWrite { item, epoch, until, reply_is_bounded: false, respond });
+    group.write(queued(step, ticket, epoch, until, respond));
     answer.await.unwrap_or(Answer::Unknown)
 }
 
@@ -153,7 +158,7 @@ impl Transaction {
         let writers = writers.map(|part| part.operations.key.clone()).collect();
         let (mut preparation, count) = (Preparation::new(self.router.clone(), id), others.len());
         let Err(obstacle) = self.prepare(&mut preparation, others, history).await else {
-            return self.decide(id, own, writers, preparation).await;
+            return self.decide(id, own, writers, preparation, history).await;
         };
         preparation.abort();
         match obstacle {
@@ -198,7 +203,14 @@ impl Transaction {
         }
     }
 
-    async fn decide(&self, id: AttemptId, own: Part, writers: Vec<Key>, preparation: Preparation) -> Answer {
+    async fn decide(
+        &self,
+        id: AttemptId,
+        own: Part,
+        writers: Vec<Key>,
+        preparation: Preparation,
+        history: &mut RetryState,
+    ) -> Answer {
         let Preparation { locked, answers, .. } = preparation;
         let (other_bytes, others) = (answers.bytes, answers.in_order());
         // The session can keep the reply only if the entry has the answers of the other tablets.
@@ -214,8 +226,11 @@ impl Transaction {
             other_bytes: other_bytes as u64,
         };
         let step = own.operations.with_step(TransactionStep::Decide(decision));
-        let answer = propose(&self.group, step, self.ticket, self.epoch, self.until).await;
-        self.finish(id, locked, &answer);
+        let answer = if locked.is_empty() {
+            propose(&self.group, step, self.ticket, self.epoch, self.until).await
+        } else {
+            self.decide_with_locks(id, step, locked, history).await
+        };
         match answer {
             Answer::Reply(Reply::Value(Value::Array(answers))) if answers.len() == own.positions.len() => {
                 Answer::Reply(Reply::Value(Value::Array(merge_answers(answers, &own.positions, others))))
@@ -224,11 +239,35 @@ impl Transaction {
         }
     }
 
+    /// Proposes the decision, and releases the locks. A decision that stays queued for too long is withdrawn.
+    async fn decide_with_locks(
+        &self,
+        id: AttemptId,
+        step: Operations,
+        locked: Vec<Key>,
+        history: &mut RetryState,
+    ) -> Answer {
+        let claim = WriteClaim::default();
+        let (respond, mut receiver) = ReplySender::withdrawable(claim.clone());
+        self.group.write(queued(step, self.ticket, self.epoch, self.until, respond));
+        let received = match timeout(history.patience, &mut receiver).await {
+            Ok(received) => received,
+            Err(_) if claim.take() => {
+                drop(resolve(&self.router, id, false, locked));
+                history.patience *= 2;
+                // Locking the parts again is futile until the proposer has reached the withdrawn decision.
+                drop(receiver.await);
+                return Answer::Reply(RESTART);
+            }
+            Err(_) => receiver.await,
+        };
+        let answer = received.unwrap_or(Answer::Unknown);
+        self.finish(id, locked, &answer);
+        answer
+    }
+
     /// Resolves the parts in the background, after the decision got this answer.
     fn finish(&self, id: AttemptId, locked: Vec<Key>, answer: &Answer) {
-        if locked.is_empty() {
-            return;
-        }
         let (router, decider) = (self.router.clone(), self.operations.key.clone());
         if !matches!(answer, Answer::Reply(_) | Answer::Busy) {
             self.running.lock().remove(&id);

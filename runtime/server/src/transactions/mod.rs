@@ -51,7 +51,7 @@ const COUNTED_MAX_BYTES: usize = RUNNING_MAX_BYTES / 4 * 3;
 const TRANSACTION_BYTES: usize = 8 * 1024;
 /// The extra time for preparing a large transaction, such as the `MOVE` of a million elements. The slave
 /// waits for it beyond its deadline, as it does for any slow write.
-const PREPARE_TIME_PER_MIB: Duration = Duration::from_secs(8);
+const PREPARE_TIME_PER_128_KIB: Duration = Duration::from_secs(1);
 const OVERTIME_MAX: Duration = Duration::from_secs(60);
 
 /// The coordinator of all transactions whose deciding tablet this server leads.
@@ -131,7 +131,7 @@ impl Coordinator {
             return respond.send(Answer::Refused(hold.refusal()));
         }
         let payload_bytes = operations.payload_bytes();
-        let overtime = OVERTIME_MAX.min(PREPARE_TIME_PER_MIB * (payload_bytes >> 20) as u32);
+        let overtime = OVERTIME_MAX.min(PREPARE_TIME_PER_128_KIB * (payload_bytes >> 17) as u32);
         let bytes = COUNTED_MAX_BYTES.min(TRANSACTION_BYTES + payload_bytes);
         let (Some(router), Ok(memory)) =
             (self.router.get(), self.memory.clone().try_acquire_many_owned(bytes as u32))
