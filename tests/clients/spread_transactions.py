@@ -46,6 +46,32 @@ def namespace_commands() -> None:
         assert plain.dbsize() == 0
 
 
+def flushes() -> None:
+    """A flush is atomic with its own transaction and with all others."""
+    load = [("SET", key, 1) for key in KEYS]
+    with ThreadPoolExecutor(1) as pool:
+        for _ in range(15):
+            loading = pool.submit(transaction, plain, load)
+            assert plain.flushdb() and all(loading.result())
+            assert plain.exists(*KEYS) in (0, len(KEYS))
+        transaction(plain, load)
+        reloads = pool.submit(lambda: [transaction(plain, [("FLUSHDB",), *load]) for _ in range(10)])
+        while not reloads.done():
+            assert transaction(plain, [("EXISTS", *KEYS)]) == [len(KEYS)]
+        assert reloads.result() == 10 * [[True] * (1 + len(KEYS))]
+    too_large = ("SETRANGE", KEYS[0], 64 << 20, "x")
+    assert "Transaction discarded" in (error := error_of(plain, [("FLUSHDB",), too_large])), error
+    assert transaction(plain, [("EXISTS", *KEYS), ("FLUSHDB",), ("EXISTS", *KEYS)]) == [len(KEYS), True, 0]
+
+
+def one_time() -> None:
+    """The servers give up the common time if they stall repeatedly, so most rounds must have it."""
+    commands = [("SET", key, 1, "EX", 3600) for key in KEYS] + [("PEXPIRETIME", key) for key in KEYS]
+    rounds = [set(transaction(plain, commands)[len(KEYS):]) for _ in range(5)]
+    assert sum(len(times) == 1 for times in rounds) >= 3, rounds
+    plain.delete(*KEYS)
+
+
 def blocked_clients() -> None:
     with ThreadPoolExecutor(len(KEYS)) as pool:
         popped = pool.map(plain.blpop, ([key] for key in KEYS))
@@ -137,9 +163,14 @@ def refusal() -> None:
         assert refuse.mget(free, "{full}more") == [b"old", None]
     assert transaction(refuse, (("DEL", key) for key in (free, "{full}0", "{full}1"))) == [1, 1, 1]
     assert transaction(refuse, commands) == [True, True]
+    for reload in [], commands:
+        assert any(error_of(refuse, [("SET", f"{{full}}{number}", VALUE)]) for number in range(200))
+        assert all(transaction(refuse, [("FLUSHDB",), *reload])) and refuse.dbsize() == len(reload)
 
 
 namespace_commands()
+flushes()
+one_time()
 blocked_clients()
 key_events()
 command_limit()

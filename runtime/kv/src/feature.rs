@@ -74,8 +74,9 @@ capabilities! {
     Swaps { wire: 16, state: 10, catalog: Some("swaps"), marker: None },
     /// Transactions across slots, and the rules of Redis 7.4 for stream consumers.
     Transactions { wire: 19, state: 11, catalog: Some("transactions"), marker: Some(b'x') },
-    /// Fields and members as large as values, and large replies that sessions keep for retries. No action
-    /// needs this capability. The leader starts it with an entry of its own.
+    /// Fields and members as large as values, large replies that sessions keep for retries, and the
+    /// [terms](crate::operation::terms) of transactions. No action needs this capability.
+    /// The leader starts it with an entry of its own.
     LargeElements { wire: 20, state: 12, catalog: Some("large-elements"), marker: Some(b'l') },
 }
 

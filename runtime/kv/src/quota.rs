@@ -116,7 +116,7 @@ pub fn is_use(act: &Act) -> bool {
 /// version uses none. Clients have no such command, so it comes from a listing, an export or another tool.
 pub fn used_keys(operations: &Operations) -> impl Iterator<Item = &Bytes> {
     let is_inspection = operations.has(|act| matches!(act, Act::Key(KeyAct::Version)));
-    let uses = operations.all.iter().filter(move |operation| !is_inspection && is_use(&operation.act));
+    let uses = operations.commands().iter().filter(move |operation| !is_inspection && is_use(&operation.act));
     uses.flat_map(Operation::keys)
 }
 

@@ -12,7 +12,9 @@ use std::time::Instant;
 use bytes::BytesMut;
 use dkc_base::ids::Namespace;
 use dkc_kv::borrowed::RecordRef;
-use dkc_kv::{Command, Reply, Write};
+use dkc_kv::operation::terms::NO_ATOMIC_FLUSH;
+use dkc_kv::operation::{Act, NamespaceAct};
+use dkc_kv::{Command, Fault, NOT_EVERYWHERE, Operation, Operations, Reply, Value, Write};
 use dkc_platform::worker::Workers;
 /// The outcome of one command.
 pub(crate) use dkc_router::Outcome;
@@ -364,15 +366,42 @@ impl<P: Protocol> Service<P> {
     }
 
     /// Empties a namespace in the upstream, if there is one, and then on every tablet. The delay applies only
-    /// to the tablets.
+    /// to the tablets. Without one, they flush in one transaction if the servers support that.
     pub async fn flush(&self, namespace: &Namespace, after_ms: u64) -> Result<(), RouteError> {
         if let Some(upstream) = &self.upstream {
             upstream.flush(namespace).await?;
         }
         let flush = Command::Write(Write::Flush { namespace: namespace.clone(), after_ms });
+        if after_ms == 0 && namespace.tag().is_none() {
+            let all = Operations {
+                watched: Some(Vec::new()),
+                ..Operations::one(namespace.clone(), flush_operation())
+            };
+            let outcome = self.router.execute(all.on_all_tablets().into_command()).await;
+            self.note_write(&flush);
+            let has_begun = self.upstream.is_some();
+            match outcome {
+                Ok(Reply::Value(Value::Array(_))) => return Ok(()),
+                _ if lacks_atomic_flush(&outcome) => {}
+                Ok(other) => return Err(RouteError::Refused(format!("unexpected reply: {other:?}"))),
+                Err(error) => return Err(if has_begun { partly_done(error) } else { error }),
+            }
+        }
         let outcomes = self.router.execute_everywhere(flush.clone()).await.map_err(partly_done);
         self.note_write(&flush);
         outcomes?.into_iter().try_for_each(|outcome| outcome.map(drop)).map_err(partly_done)
+    }
+}
+
+pub(crate) fn flush_operation() -> Operation {
+    Operation { key: Default::default(), act: Act::Namespace(NamespaceAct::Flush) }
+}
+
+/// Returns whether a transaction with a flush has had no effect, because of old servers or held formats.
+pub(crate) fn lacks_atomic_flush(outcome: &Outcome) -> bool {
+    match outcome {
+        Err(RouteError::Refused(reason)) => reason == NO_ATOMIC_FLUSH || reason == NOT_EVERYWHERE,
+        outcome => matches!(outcome, Ok(Reply::Value(Value::Fault(Fault::CrossSlot)))),
     }
 }
 

@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use dkc_kv::operation::stream::GroupAct;
+use dkc_kv::operation::terms::NO_ATOMIC_FLUSH;
 use dkc_kv::operation::transaction::{Decision, TransactionStep};
 use dkc_kv::operation::{
     Act, CompoundAct, Content, KeyAct, ListAct, OPERATIONS_MAX, SetAct, SortedSetAct, StreamAct, StringAct,
@@ -36,6 +37,9 @@ pub fn refusal_of_act(act: &Act, before: usize) -> Option<String> {
 /// Returns the error for a write while the leader cannot meet [`Need::REQUIRED`], if the write has that need.
 pub fn refusal_before_large_elements(write: &Write) -> Option<String> {
     let Write::Operations(all) = write else { return None };
+    if all.flushes_across_tablets() {
+        return Some(NO_ATOMIC_FLUSH.into());
+    }
     all.commands().iter().enumerate().find_map(|(before, operation)| refusal_of_act(&operation.act, before))
 }
 
@@ -49,9 +53,11 @@ pub struct Need {
 }
 
 impl Need {
-    /// A field or member is longer than a key, or a write has more than `OPERATIONS_MAX` operations.
+    /// A field or member is longer than a key, a write has more than `OPERATIONS_MAX` operations, or a flush
+    /// spans tablets.
     pub const REQUIRED: Need = Need { capability: Capability::LargeElements, is_required: true };
-    /// A reply may be large, a command of a transaction may exceed a limit, or a restore sends a table.
+    /// A reply may be large, a command of a transaction may exceed a limit, a restore sends a table, or a
+    /// part stores the time of its transaction.
     pub const LARGE_DATA: Need = Need { capability: Capability::LargeElements, is_required: false };
     /// A stream has consumers, whose times should follow Redis 7.4.
     pub const CONSUMERS: Need = Need { capability: Capability::Transactions, is_required: false };
@@ -145,6 +151,7 @@ impl Tablet {
             add(Need::LARGE_DATA, &|| all.all.iter().any(adds_large_elements));
             add(Need::LARGE_DATA, &|| all.has(pops_several) || has_large_reply(all));
             add(Need::LARGE_DATA, &|| table_of_write(&item.write).is_some());
+            add(Need::LARGE_DATA, &|| all.terms().is_some() && all.has(Act::stores_time));
             add(Need::REQUIRED, &|| refusal_before_large_elements(&item.write).is_some());
         }
         needs.sort_unstable();

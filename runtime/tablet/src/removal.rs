@@ -98,7 +98,7 @@ pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
             .cloned()
         {
             // A prepared part needs the value that it has seen (N3).
-            Some(namespace) if context.tablet.transactions.is_locked(&namespace, key) => {
+            Some(namespace) if context.tablet.transactions.is_named_by_part(&namespace, key) => {
                 next_ms = next_ms.into_iter().chain([split_expiry_row(&expiry_row)?.0]).min();
             }
             Some(namespace) => {

@@ -15,6 +15,7 @@
 //!          1 'l'            → nothing (absent: the tablet has no large elements and keeps no large replies)
 //!          1 'g'            → the packed generation of transactions (absent: 0)
 //!          1 't' u32 number → a packed attempt id and `transactions::PreparedPart`
+//!          1 'k' u32 number → a packed attempt id and the hash of the namespace that its part has locked
 //!          1 'u' u32 number → a packed attempt id and `transactions::CommitRecord`
 //!          1 'w'            → format, data row at which the sweep continues (absent: no sweep)
 //!          1 'y'            → a packed `dkc_kv::standby::StandbyState` (absent: never paired)

@@ -25,6 +25,7 @@ mod sort;
 mod sorted_set;
 pub mod stream;
 mod string;
+pub mod terms;
 pub mod transaction;
 mod usage;
 

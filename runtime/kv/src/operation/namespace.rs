@@ -1,4 +1,4 @@
-//! Defines the actions on all keys of a one-slot namespace.
+//! Defines the actions on all keys of a one-slot namespace. A flush can also span tablets.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

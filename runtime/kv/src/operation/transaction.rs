@@ -38,7 +38,7 @@ pub struct AttemptId {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransactionStep {
     /// Marks a transaction whose last command runs in another namespace, as for `MOVE`. All other keys must
-    /// be in one slot.
+    /// be in one slot. With the transaction's own namespace, it marks a flush of all tablets instead.
     InNamespace {
         /// The namespace of the last command.
         namespace: Namespace,

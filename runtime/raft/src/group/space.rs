@@ -23,8 +23,10 @@ impl Group {
         // The client of a transaction that deletes keys gets its reply before the space is free. Read the
         // parts before the usage, because a part can be resolved between the two reads.
         let may_free = quotas.of(write.namespace()).is_some() && self.may_soon_free_space(write.namespace());
+        let flushes = || matches!(write, Write::Operations(all) if all.flushes_across_tablets());
         match self.space.judge_write(&*self.services, write) {
             Verdict::Room => None,
+            Verdict::Short(Shortage::Quota(_)) if flushes() => None,
             Verdict::Wait => Some(Answer::Busy),
             Verdict::Short(Shortage::Quota(_)) if may_free => Some(Answer::Busy),
             Verdict::Short(Shortage::Quota(reason) | Shortage::Disk(reason)) => Some(Answer::Refused(reason)),

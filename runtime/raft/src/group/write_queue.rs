@@ -138,7 +138,7 @@ impl Group {
         }
         let bytes = size_bytes(write);
         // Refusing the whole write here keeps a transaction from applying its other commands.
-        if bytes > KEY_MAX_BYTES
+        if (bytes > KEY_MAX_BYTES || write.step().is_some())
             && let Some(refusal) = refusal_before_large_elements(write)
             && !can_start(&self.machine, &self.transport, Need::REQUIRED)
             && !self.machine.has_large_elements()

@@ -28,7 +28,7 @@ const PROBED_BYTES_MAX: usize = 128 << 10;
 const LOCKED_PAUSE: Duration = Duration::from_millis(1);
 
 fn data_rows_of(operations: &Operations) -> impl Iterator<Item = Vec<u8>> {
-    let names = operations.all.iter().flat_map(Operation::keys);
+    let names = operations.commands().iter().flat_map(Operation::keys);
     names.map(|name| data_row(&Key { namespace: operations.key.namespace.clone(), bytes: name.clone() }))
 }
 

@@ -379,7 +379,9 @@ impl Requests {
     fn coordinate(&self, group: Arc<Group>, request: Request, until: Instant, respond: ReplySender) {
         if let Command::Write(write) = &request.command {
             // Each other tablet checks the space for its own part. `MOVE` adds nothing to its source.
-            if let Some(answer) = self.lacks_space(&group, write).filter(|_| write.step().is_none()) {
+            let may_add = write.step().is_none()
+                || request.command.operations().is_some_and(Operations::flushes_across_tablets);
+            if let Some(answer) = self.lacks_space(&group, write).filter(|_| may_add) {
                 return respond.send(answer);
             }
             self.writes.fetch_add(1, Ordering::Relaxed);

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use dkc_cluster::wire::Answer;
+use dkc_kv::operation::Act;
+use dkc_kv::operation::terms::{OUTDATED, Timing};
 use dkc_kv::operation::transaction::{AttemptId, Decision, RESTART, TransactionStep};
 use dkc_kv::standby::{FENCED, Mode, READ_ONLY};
 use dkc_kv::{Fault, Key, Operations, Reply, Value, Write};
@@ -34,6 +36,11 @@ use super::steps::{inquire, resolve};
 pub const LOCK_HOLD_TIMEOUT: Duration = Duration::from_millis(500);
 /// The first restart is immediate. The pause before later ones doubles from the first to the second value.
 pub const RESTART_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
+/// How far the time of an attempt may be from a tablet's clock. A large transaction adds its overtime.
+const TIME_TOLERANCE: Duration = Duration::from_secs(1);
+/// After this many restarts for a later time, the parts may disagree about it. Keys that expire constantly, or
+/// a wrong clock, would otherwise starve the transaction.
+const OUTDATED_ATTEMPTS_MAX: u32 = 2;
 /// The deadline for deleting a commit record. After a failure, the recovery deletes it.
 const FORGET_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -69,6 +76,7 @@ struct RetryState {
     /// The part that the next attempt prepares first. It may wait for any lock, because it holds none.
     contended: Option<Key>,
     patience: Duration,
+    outdated_attempts: u32,
 }
 
 fn encode(value: &Value) -> Bytes {
@@ -98,8 +106,14 @@ impl Transaction {
         if self.router.placement().is_none() {
             self.router.tablets().await.ok()?;
         }
+        if self.operations.has(Act::is_flush) {
+            let ring = self.router.ring().borrow().clone()?;
+            let all =
+                ring.tablets.iter().map(|place| (place.tablet, (place.first_slot.0, place.last_slot.0)));
+            return Some(divide(&self.operations, |key| ring.route(key).tablet, all.collect()));
+        }
         let placement = self.router.placement()?;
-        Some(divide(&self.operations, |key| placement.tablet_of(key)))
+        Some(divide(&self.operations, |key| placement.tablet_of(key), BTreeMap::new()))
     }
 
     /// Runs a transaction with locks.
@@ -117,8 +131,10 @@ impl Transaction {
             }
         }
         let (began_ms, nonce) = (self.group.clock.now_ms(), random::unique_u64());
-        let (mut history, mut number) =
-            (RetryState { contended: None, patience: LOCK_HOLD_TIMEOUT + self.overtime }, 0);
+        let (mut history, mut number) = (
+            RetryState { contended: None, patience: LOCK_HOLD_TIMEOUT + self.overtime, outdated_attempts: 0 },
+            0,
+        );
         let mut retry =
             Retry::before(self.until, RESTART_PAUSES.0).with_backoff(|last| RESTART_PAUSES.1.min(last * 2));
         while !retry.is_late() {
@@ -130,8 +146,10 @@ impl Transaction {
             self.running.lock().insert(id, self.until);
             let answer = self.attempt(id, &mut history).await;
             self.running.lock().remove(&id);
-            if answer != Answer::Reply(RESTART) {
-                return answer;
+            match answer {
+                Answer::Reply(RESTART) => {}
+                Answer::Reply(OUTDATED) => history.outdated_attempts += 1,
+                answer => return answer,
             }
             if number > 0 {
                 retry.sleep().await;
@@ -156,7 +174,10 @@ impl Transaction {
         }
         let writers = others.iter().filter(|part| part.operations.is_write());
         let writers = writers.map(|part| part.operations.key.clone()).collect();
-        let (mut preparation, count) = (Preparation::new(self.router.clone(), id), others.len());
+        let tolerance_ms = (TIME_TOLERANCE + self.overtime).as_millis() as u64;
+        let is_strict = history.outdated_attempts < OUTDATED_ATTEMPTS_MAX;
+        let timing = Timing::new(self.group.clock.now_ms(), tolerance_ms, is_strict);
+        let (mut preparation, count) = (Preparation::new(self.router.clone(), id, timing), others.len());
         let Err(obstacle) = self.prepare(&mut preparation, others, history).await else {
             return self.decide(id, own, writers, preparation, history).await;
         };
@@ -166,6 +187,7 @@ impl Transaction {
                 history.contended = Some(key);
                 Answer::Reply(RESTART)
             }
+            Obstacle::Outdated => Answer::Reply(OUTDATED),
             Obstacle::NoRoom(bytes) => {
                 self.room.reserve(bytes * count, self.until).await;
                 Answer::Reply(RESTART)
@@ -211,7 +233,7 @@ impl Transaction {
         preparation: Preparation,
         history: &mut RetryState,
     ) -> Answer {
-        let Preparation { locked, answers, .. } = preparation;
+        let Preparation { locked, answers, timing, .. } = preparation;
         let (other_bytes, others) = (answers.bytes, answers.in_order());
         // The session can keep the reply only if the entry has the answers of the other tablets.
         let logs_others = other_bytes <= KEPT_VALUE_MAX_BYTES
@@ -225,15 +247,21 @@ impl Transaction {
             other_answers: logs_others.then(|| encode(&Value::Array(others.clone()))),
             other_bytes: other_bytes as u64,
         };
-        let step = own.operations.with_step(TransactionStep::Decide(decision));
+        let step = TransactionStep::Decide(decision);
+        // The only part of a transaction needs terms only for a flush.
+        let (step, positions) = if locked.is_empty() && own.slots.is_none() {
+            (own.operations.with_step(step), own.positions)
+        } else {
+            own.into_step(step, timing)
+        };
         let answer = if locked.is_empty() {
             propose(&self.group, step, self.ticket, self.epoch, self.until).await
         } else {
             self.decide_with_locks(id, step, locked, history).await
         };
         match answer {
-            Answer::Reply(Reply::Value(Value::Array(answers))) if answers.len() == own.positions.len() => {
-                Answer::Reply(Reply::Value(Value::Array(merge_answers(answers, &own.positions, others))))
+            Answer::Reply(Reply::Value(Value::Array(answers))) if answers.len() == positions.len() => {
+                Answer::Reply(Reply::Value(Value::Array(merge_answers(answers, &positions, others))))
             }
             answer => answer,
         }

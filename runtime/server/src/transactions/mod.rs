@@ -27,9 +27,10 @@ use commit::{RunningAttempts, Ticket, Transaction};
 use dkc_cluster::control::LockedKeys;
 use dkc_cluster::wire::{Answer, Request};
 use dkc_kv::operation::Act;
+use dkc_kv::operation::terms::NO_ATOMIC_FLUSH;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::Mode;
-use dkc_kv::{Command, Fault, Feature, NOT_EVERYWHERE, Read, Reply, Value, Write};
+use dkc_kv::{Capability, Command, Fault, Feature, NOT_EVERYWHERE, Read, Reply, Value, Write};
 use dkc_platform::blocking::run_off_runtime_if_large;
 use dkc_raft::respond::limit_answer_size;
 use dkc_raft::{Group, ReplySender, Transport};
@@ -102,16 +103,25 @@ impl Coordinator {
         self.running.lock().get(id).is_some_and(|until| Instant::now() < *until)
     }
 
+    fn supports_flush(&self) -> bool {
+        self.transport.all_speak(Capability::LargeElements.wire_version())
+            && self.transport.may_start_format(Capability::LargeElements.state_format())
+    }
+
     /// Runs a transaction across slots in a task of its own.
     pub fn begin(&self, group: Arc<Group>, request: Request, until: Instant, respond: ReplySender) {
         let Request { session, sequence, answered_below, is_retry, epoch, reply_is_bounded, command, .. } =
             request;
         let is_write = matches!(command, Command::Write(_));
-        let (Command::Read(Read::Operations(operations)) | Command::Write(Write::Operations(operations))) =
-            command
+        let (Command::Read(Read::Operations(mut operations))
+        | Command::Write(Write::Operations(mut operations))) = command
         else {
             unreachable!("only operations span slots")
         };
+        parts::remove_flush_mark(&mut operations);
+        if operations.has(Act::is_flush) && !(is_write && self.supports_flush()) {
+            return respond.send(Answer::Refused(NO_ATOMIC_FLUSH.into()));
+        }
         let is_supported = self.transport.oldest_wire() >= Feature::Transactions.wire_version();
         // Another leader may have committed the first attempt of a retry.
         if !is_supported && (is_retry || operations.step().is_some()) {

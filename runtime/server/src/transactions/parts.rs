@@ -5,14 +5,20 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dkc_base::ids::TabletId;
 use dkc_cluster::ring::slot_of;
+use dkc_kv::operation::terms::{Terms, Timing};
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::{Key, Operation, Operations, Value};
+
+/// The position of a flush outside the deciding tablet. The client gets only that tablet's answer to it.
+const UNANSWERED: u32 = u32::MAX;
 
 /// The commands and watched keys of a transaction that belong to one tablet.
 pub struct Part {
     pub operations: Operations,
     /// The positions of the commands in the whole transaction.
     pub positions: Vec<u32>,
+    /// The tablet's first and last slot, if the transaction has a flush.
+    pub slots: Option<(u16, u16)>,
 }
 
 impl Part {
@@ -20,6 +26,7 @@ impl Part {
         Part {
             operations: Operations { key, watched: Some(Vec::new()), all: Vec::new() },
             positions: Vec::new(),
+            slots: None,
         }
     }
 
@@ -28,8 +35,33 @@ impl Part {
         self.positions.push(position as u32);
     }
 
+    /// Adds a flush, with a key of this part's tablet.
+    fn push_flush(&mut self, position: u32, flush: &Operation) {
+        let Operations { key, all, .. } = &mut self.operations;
+        if position != UNANSWERED || self.positions.last() != Some(&UNANSWERED) {
+            all.push(Operation { key: key.bytes.clone(), act: flush.act.clone() });
+            self.positions.push(position);
+        }
+    }
+
+    /// Returns the part with this step, and the positions of its commands.
+    pub fn into_step(self, step: TransactionStep, timing: Timing) -> (Operations, Vec<u32>) {
+        (self.operations.with_terms(step, Terms { timing, slots: self.slots }), self.positions)
+    }
+
     fn watch(&mut self, key: &Bytes, version: u64) {
         self.operations.watched.get_or_insert_default().push((key.clone(), version));
+    }
+}
+
+/// Removes the mark of `Operations::on_all_tablets` from a transaction in a spread namespace.
+pub fn remove_flush_mark(transaction: &mut Operations) {
+    if let Some(TransactionStep::InNamespace { namespace, .. }) = transaction.step()
+        && *namespace == transaction.key.namespace
+        && namespace.tag().is_none()
+        && transaction.flushes_across_tablets()
+    {
+        transaction.all.pop();
     }
 }
 
@@ -42,7 +74,7 @@ pub fn is_divisible(transaction: &Operations) -> bool {
         command.act.may_span_slots() && command.keys().all(|key| is_with(key, &command.key))
     };
     let Some(TransactionStep::InNamespace { namespace: other, .. }) = transaction.step() else {
-        return commands.iter().all(fits);
+        return commands.iter().all(|command| fits(command) || command.act.is_flush());
     };
     let Some((last, own)) = commands.split_last() else { return false };
     let watched = transaction.watched.iter().flatten().map(|(key, _)| key);
@@ -52,8 +84,13 @@ pub fn is_divisible(transaction: &Operations) -> bool {
         && own.iter().map(|command| &command.key).chain(watched).all(|key| is_with(key, bytes))
 }
 
-/// Returns the deciding tablet's part and the other parts. The transaction must be divisible.
-pub fn divide(transaction: &Operations, tablet_of: impl Fn(&Key) -> TabletId) -> (Part, Vec<Part>) {
+/// Returns the deciding tablet's part and the other parts. The transaction must be divisible. If it has a
+/// flush, `flushed` must list all tablets.
+pub fn divide(
+    transaction: &Operations,
+    tablet_of: impl Fn(&Key) -> TabletId,
+    mut flushed: BTreeMap<TabletId, (u16, u16)>,
+) -> (Part, Vec<Part>) {
     let (mut commands, mut others) = (transaction.commands(), Vec::new());
     if let Some(TransactionStep::InNamespace { namespace, must_be_absent }) = transaction.step()
         && let Some(last) = commands.split_off_last()
@@ -65,21 +102,35 @@ pub fn divide(transaction: &Operations, tablet_of: impl Fn(&Key) -> TabletId) ->
         }
         others.push(part);
     }
-    let (deciding, mut own) = (tablet_of(&transaction.key), Part::new(transaction.key.clone()));
-    let mut by_tablet = BTreeMap::new();
-    let mut with_part = |bytes: &Bytes, change: &dyn Fn(&mut Part)| {
-        let key = Key { namespace: transaction.key.namespace.clone(), bytes: bytes.clone() };
-        match tablet_of(&key) {
-            tablet if tablet == deciding => change(&mut own),
-            tablet => change(by_tablet.entry(tablet).or_insert_with(|| Part::new(key))),
+    let key_of = |bytes: Bytes| Key { namespace: transaction.key.namespace.clone(), bytes };
+    let deciding = tablet_of(&transaction.key);
+    let own = Part { slots: flushed.remove(&deciding), ..Part::new(transaction.key.clone()) };
+    let mut by_tablet = BTreeMap::from([(deciding, own)]);
+    // Steps are routed by key, so try names until each tablet has one.
+    for number in 0_u64.. {
+        if flushed.is_empty() {
+            break;
         }
-    };
+        let key = key_of(format!("(flush {number})").into());
+        if let Some((tablet, slots)) = flushed.remove_entry(&tablet_of(&key)) {
+            by_tablet.insert(tablet, Part { slots: Some(slots), ..Part::new(key) });
+        }
+    }
     for (position, command) in commands.iter().enumerate() {
-        with_part(&command.key, &|part| part.push(position, command));
+        if command.act.is_flush() {
+            for (tablet, part) in &mut by_tablet {
+                part.push_flush(if *tablet == deciding { position as u32 } else { UNANSWERED }, command);
+            }
+        } else {
+            let key = key_of(command.key.clone());
+            by_tablet.entry(tablet_of(&key)).or_insert_with(|| Part::new(key)).push(position, command);
+        }
     }
-    for (key, version) in transaction.watched.iter().flatten() {
-        with_part(key, &|part| part.watch(key, *version));
+    for (bytes, version) in transaction.watched.iter().flatten() {
+        let key = key_of(bytes.clone());
+        by_tablet.entry(tablet_of(&key)).or_insert_with(|| Part::new(key)).watch(bytes, *version);
     }
+    let own = by_tablet.remove(&deciding).expect("it was the first part");
     others.extend(by_tablet.into_values());
     (own, others)
 }
@@ -94,7 +145,8 @@ pub struct Answers {
 impl Answers {
     pub fn add(&mut self, positions: &[u32], answers: Vec<Value>) {
         self.bytes += answers.iter().map(Value::size_bytes).sum::<usize>();
-        self.all.extend(positions.iter().copied().zip(answers));
+        self.all
+            .extend(positions.iter().copied().zip(answers).filter(|(position, _)| *position != UNANSWERED));
     }
 
     pub fn first_error(&self) -> Option<&Value> {

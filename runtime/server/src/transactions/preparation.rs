@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use dkc_kv::codec::unpack;
+use dkc_kv::operation::terms::{NO_ATOMIC_FLUSH, OUTDATED, Timing};
 use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
 use dkc_kv::{Key, Reply, Value};
 use dkc_router::{Outcome, RouteError, Router};
@@ -18,6 +20,8 @@ use super::steps::resolve;
 pub enum Obstacle {
     /// The part with this key met an older transaction, or its tablet did not answer in time.
     Contended(Key),
+    /// A tablet cannot run its part at the attempt's time.
+    Outdated,
     /// The transaction ends with this reply, for example because a watched key has changed.
     Final(Value),
     /// A tablet's leader has refused its part, for example because of a quota.
@@ -36,6 +40,8 @@ pub struct Preparation {
     /// The parts that hold locks, or may do so.
     pub locked: Vec<Key>,
     pub answers: Answers,
+    pub timing: Timing,
+    has_flush: bool,
 }
 
 fn may_have_locked(outcome: Option<&Outcome>) -> bool {
@@ -46,9 +52,9 @@ fn may_have_locked(outcome: Option<&Outcome>) -> bool {
 }
 
 impl Preparation {
-    pub fn new(router: Router, id: AttemptId) -> Preparation {
+    pub fn new(router: Router, id: AttemptId, timing: Timing) -> Preparation {
         let (replies, unanswered, locked, answers) = Default::default();
-        Preparation { router, id, replies, unanswered, locked, answers }
+        Preparation { router, id, replies, unanswered, locked, answers, timing, has_flush: false }
     }
 
     /// Prepares these parts at the same time, and stops at the first obstacle.
@@ -60,10 +66,12 @@ impl Preparation {
         until: Instant,
     ) -> Result<(), Obstacle> {
         let holds_locks = self.locked.len() + parts.len() > 1;
-        for Part { operations, positions } in parts {
-            let key = operations.key.clone();
+        for part in parts {
+            let key = part.operations.key.clone();
+            self.has_flush |= part.slots.is_some();
             let step = TransactionStep::Prepare { id: self.id, decider: decider.clone(), holds_locks };
-            let reply = self.router.execute_all(vec![room.call(operations.with_step(step))]);
+            let (step, positions) = part.into_step(step, self.timing);
+            let reply = self.router.execute_all(vec![room.call(step)]);
             self.unanswered.insert(key.clone(), positions);
             self.replies.push(reply.map(|mut outcomes| (key, outcomes.pop())).boxed());
         }
@@ -80,13 +88,28 @@ impl Preparation {
                 self.locked.push(key.clone());
             }
             match outcome {
-                Some(Ok(Reply::Value(Value::Array(answers)))) => self.answers.add(&positions, answers),
+                Some(Ok(Reply::Value(Value::Array(answers)))) => self.accept(&positions, answers)?,
+                Some(Ok(OUTDATED)) => return Err(Obstacle::Outdated),
                 Some(Ok(Reply::Value(reply))) => return Err(Obstacle::Final(reply)),
                 Some(Err(RouteError::Refused(reason))) => return Err(Obstacle::Refused(reason)),
                 Some(Err(RouteError::NoRoom { bytes })) => return Err(Obstacle::NoRoom(bytes)),
                 _ => return Err(Obstacle::Contended(key)),
             }
         }
+        Ok(())
+    }
+
+    fn accept(&mut self, positions: &[u32], mut answers: Vec<Value>) -> Result<(), Obstacle> {
+        if let Some(Value::Text(packed)) = answers.get(positions.len()) {
+            let found: Timing =
+                unpack(packed, "timing of a part").map_err(|bad| Obstacle::Refused(bad.to_string()))?;
+            self.timing.include(found.latest_ms, found.first_expiry_ms);
+        } else if self.has_flush {
+            // The tablet has ignored the terms, and so has not locked the namespace.
+            return Err(Obstacle::Refused(NO_ATOMIC_FLUSH.into()));
+        }
+        answers.truncate(positions.len());
+        self.answers.add(positions, answers);
         Ok(())
     }
 

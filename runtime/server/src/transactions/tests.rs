@@ -1,5 +1,7 @@
 //! Tests how a transaction is divided into parts, and how their answers are joined.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_kv::operation::transaction::TransactionStep;
@@ -7,7 +9,7 @@ use dkc_kv::{Key, Operation, Operations, Value};
 use dkc_resp::{Request, request};
 use dkc_tablet::transactions::merge_answers;
 
-use super::parts::{Answers, Part, divide, is_divisible};
+use super::parts::{Answers, Part, divide, is_divisible, remove_flush_mark};
 
 fn operation(line: &str) -> Operation {
     let words: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
@@ -42,7 +44,7 @@ fn answers_return_in_command_order_for_every_placement() {
         let mut whole = transaction(&lines.join("; "));
         // The deciding tablet may have any of the commands, or none.
         whole.key.bytes = "0".into();
-        let (own, others) = divide(&whole, by_first_byte);
+        let (own, others) = divide(&whole, by_first_byte, BTreeMap::new());
         for Part { operations, .. } in others.iter().chain([&own]) {
             assert!(operations.named_keys().all(|key| key[0] == operations.key.bytes[0]), "{lines:?}");
         }
@@ -56,7 +58,7 @@ fn answers_return_in_command_order_for_every_placement() {
 fn a_watched_key_goes_to_its_tablet_even_without_a_command() {
     let watched = vec![(Bytes::from("a2"), 1), (Bytes::from("b2"), 2), (Bytes::from("c"), 3)];
     let whole = Operations { watched: Some(watched.clone()), ..transaction("incr a; incr b; incr b3") };
-    let (own, others) = divide(&whole, by_first_byte);
+    let (own, others) = divide(&whole, by_first_byte, BTreeMap::new());
     let parts = || std::iter::once(&own).chain(&others);
     let positions: Vec<_> = parts().map(|part| part.positions.clone()).collect();
     assert_eq!(positions, [vec![0], vec![1, 2], vec![]]);
@@ -68,7 +70,8 @@ fn a_watched_key_goes_to_its_tablet_even_without_a_command() {
 #[test]
 fn a_command_in_another_namespace_is_a_separate_part_even_in_the_same_tablet() {
     for (must_be_absent, watched) in [(false, vec![]), (true, vec![(Bytes::from("a"), 0)])] {
-        let (own, others) = divide(&ending_in("other", must_be_absent, "del a; set a v"), by_first_byte);
+        let (own, others) =
+            divide(&ending_in("other", must_be_absent, "del a; set a v"), by_first_byte, BTreeMap::new());
         assert_eq!(own.operations, transaction("del a"));
         let [part] = &others[..] else { panic!("{} parts", others.len()) };
         let key = Key { namespace: "other".parse().unwrap(), bytes: "a".into() };
@@ -91,4 +94,26 @@ fn a_transaction_is_divisible_only_if_each_command_names_keys_of_one_slot() {
     ] {
         assert_eq!(is_divisible(&whole), want, "{whole:?}");
     }
+}
+
+#[test]
+fn a_flush_reaches_every_tablet_in_its_place_and_has_one_answer() {
+    let tablet_of = |key: &Key| TabletId(key.bytes.iter().map(|byte| u16::from(*byte)).sum::<u16>() % 3);
+    let mut whole = transaction("incr 0; incr 1; incr 4");
+    whole.all.insert(2, Request::Flush.on_namespace().unwrap());
+    whole = whole.on_all_tablets();
+    assert!(!is_divisible(&whole), "a server that does not know the mark must refuse it");
+    remove_flush_mark(&mut whole);
+    assert!(is_divisible(&whole));
+    let slots = |number: u16| (number, number);
+    let (own, others) = divide(&whole, tablet_of, (0..3).map(|at| (TabletId(at), slots(at))).collect());
+    let mut flushes = Vec::new();
+    for (part, number) in std::iter::once(&own).chain(&others).zip(0..) {
+        assert_eq!((tablet_of(&part.operations.key), part.slots), (TabletId(number), Some(slots(number))));
+        flushes.push(Vec::from_iter(part.operations.all.iter().map(|command| command.act.is_flush())));
+    }
+    assert_eq!(flushes, [vec![false, true], vec![false, true, false], vec![true]]);
+    let mut answers = Answers::default();
+    others.iter().for_each(|part| answers.add(&part.positions, echo(&part.operations)));
+    assert_eq!((own.positions, answers.in_order()), (vec![0, 2], echo(&transaction("incr 1; incr 4"))));
 }

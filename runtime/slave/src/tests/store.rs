@@ -133,6 +133,10 @@ impl Store {
             return Act::Answer(Answer::Refused(over.to_string()));
         }
         let outcome = match request.command.operations().filter(|_| spans_slots(&request.command)) {
+            // Without `with_tablets`, the store cannot find all tablets. It then answers as release 0.3.0 does.
+            Some(transaction) if transaction.flushes_across_tablets() && self.tablet_count == 1 => {
+                Outcome::Reply(Reply::Value(Value::Fault(dkc_kv::Fault::CrossSlot)))
+            }
             Some(transaction) => {
                 assert_eq!(self.tablet_of(&transaction.key), tablet, "this test needs `with_tablets`");
                 Outcome::Reply(Reply::Value(self.run_across_slots(transaction)))
@@ -173,16 +177,26 @@ impl Store {
         let has_changed = |namespace, watch: &(Bytes, u64)| {
             run(namespace, &watch.0, Some(vec![watch.clone()]), Vec::new()) == Value::NilArray
         };
-        let execute =
-            |namespace, command: &Operation| run(namespace, &command.key, None, vec![command.clone()]);
+        let execute = |namespace: &Namespace, command: &Operation| {
+            for tablet in (0..self.tablet_count).filter(|_| command.act.is_flush()) {
+                let flush = Write::Flush { namespace: namespace.clone(), after_ms: 0 };
+                self.run_in_tablet(&Request::new(Command::Write(flush)), TabletId(tablet));
+            }
+            run(namespace, &command.key, None, vec![command.clone()])
+        };
         let (own, mut commands) = (&transaction.key.namespace, transaction.commands());
-        assert!(commands.iter().all(|command| command.act.may_span_slots()), "{transaction:?}");
+        assert!(
+            commands.iter().all(|command| command.act.may_span_slots() || command.act.is_flush()),
+            "{transaction:?}"
+        );
         if transaction.watched.iter().flatten().any(|watch| has_changed(own, watch)) {
             return Value::NilArray;
         }
         // The command for another namespace runs first, so that a `MOVE` that fails keeps its source.
         let mut last_answer = None;
-        if let Some(TransactionStep::InNamespace { namespace, must_be_absent }) = transaction.step() {
+        if let Some(TransactionStep::InNamespace { namespace, must_be_absent }) = transaction.step()
+            && namespace != own
+        {
             let last = commands.split_off_last().expect("a command for the other namespace");
             if *must_be_absent && has_changed(namespace, &(last.key.clone(), 0)) {
                 return Value::NilArray;

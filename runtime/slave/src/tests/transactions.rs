@@ -237,3 +237,20 @@ async fn a_watched_key_stays_in_its_database_after_select() {
     }
     assert_eq!(client.ask("exists x y").await, ":0");
 }
+
+#[tokio::test]
+async fn a_flush_is_sent_with_its_transaction() {
+    let (slave, sent) = start(|_| {}).await;
+    let mut client = Client::of(&slave).await;
+    for (line, want, count) in [
+        ("mset a 1 b 1; flushdb; exists a b", ":0", 1),
+        ("multi; mset a 1 b 1; flushdb; incr a; exists a b; exec", "[+OK +OK :1 :1]", 1),
+        ("watch a; multi; flushdb; incr a; exec", "[+OK :1]", 1),
+        ("watch a; incr a; multi; flushdb; exec; exists a", ":1", 1),
+        ("multi; select 1; flushdb; select 0; incr a; flushdb; dbsize; exec", "[+OK +OK +OK :3 +OK :0]", 2),
+        ("set a 1; multi; flushdb; eval return 1 a; incr a; exec", "[+OK $-1 :1]", 1),
+    ] {
+        assert_eq!(client.ask(line).await, want, "{line}");
+        assert_eq!(sent.swap(0, Ordering::SeqCst), count, "{line}");
+    }
+}

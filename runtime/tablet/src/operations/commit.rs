@@ -12,17 +12,26 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_base::mutant::AnyMutant;
-use dkc_kv::codec::Reader;
+use dkc_kv::codec::{Reader, pack};
 use dkc_kv::operation::Act;
+use dkc_kv::operation::terms::{OUTDATED, Terms};
 use dkc_kv::operation::transaction::{ABORTED, AttemptId, COMMITTED, Decision, RESTART, TransactionStep};
 use dkc_kv::{Fault, Key, Operations, Reply, Value};
 
+use super::key_of;
 use super::transaction::CommitMode;
 use crate::apply::ApplyContext;
 use crate::budget::Meter;
 use crate::sessions::is_large;
-use crate::transactions::{PreparedPart, locks_of, merge_answers};
+use crate::transactions::{PreparedPart, claims_of_operations, locks_of, merge_answers};
 use crate::{Item, Outcome, Rows};
+
+/// The conditions under which a part runs.
+struct Admission {
+    clock_ms: u64,
+    /// The coordinator's terms with this tablet's findings, unless the tablet ignores them.
+    terms: Option<Terms>,
+}
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// Applies an admitted step, and stores its reply in the session unless the transaction must restart.
@@ -53,7 +62,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         };
         let is_partial = matches!(step, TransactionStep::Decide(Decision { other_answers: None, .. }))
             && matches!(reply, Reply::Value(Value::Array(_)));
-        let (is_final, outcome) = (reply != RESTART, Outcome::Reply(reply));
+        let (is_final, outcome) = (reply != RESTART && reply != OUTDATED, Outcome::Reply(reply));
         if is_final {
             self.keep_outcome(item, if is_partial { &Outcome::Unknown } else { &outcome });
             self.tablet.has_missed_large_data |=
@@ -62,26 +71,72 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(outcome)
     }
 
-    /// Returns the reply if the part cannot run now, or if a watched key has changed.
-    fn refusal_of_part(&mut self, part: &Operations) -> Result<Option<Reply>, R::Error> {
-        let Self { tablet, .. } = self;
+    /// Fails with the reply if the part cannot run now, or if a watched key has changed.
+    fn admit_part(&mut self, part: &Operations) -> Result<Result<Admission, Reply>, R::Error> {
+        let tablet = &*self.tablet;
+        let (terms, own_ms) = (part.terms().filter(|_| tablet.has_large_elements()), tablet.clock_ms());
         let is_free = locks_of(&part.key.namespace, part.named_keys())
             .all(|lock| tablet.slots.contains(&lock.slot) && !tablet.transactions.is_held(lock));
-        if is_free { self.refusal(part) } else { Ok(Some(RESTART)) }
+        let may_flush = terms.and_then(|terms| terms.slots).is_none_or(|slots| {
+            slots == (tablet.slots.start().0, tablet.slots.end().0)
+                && tablet.transactions.holders(&claims_of_operations(part)).next().is_none()
+        });
+        if !is_free || !may_flush {
+            return Ok(Err(RESTART));
+        }
+        if let Some(refusal) = self.refusal(part)? {
+            return Ok(Err(refusal));
+        }
+        let Some(Terms { mut timing, slots }) = terms else {
+            return Ok(Ok(Admission { clock_ms: own_ms, terms: None }));
+        };
+        let first_expiry_ms = self.settle_part(part)?;
+        timing.include(own_ms, first_expiry_ms);
+        let stores_time = part.has(Act::stores_time);
+        let is_usable =
+            timing.now_ms.abs_diff(own_ms) <= timing.tolerance_ms && timing.now_ms < first_expiry_ms;
+        if timing.is_strict && (!timing.is_consistent() || (stores_time && !is_usable)) {
+            return Ok(Err(OUTDATED));
+        }
+        let clock_ms = if stores_time && is_usable { timing.now_ms } else { own_ms };
+        Ok(Ok(Admission { clock_ms, terms: Some(Terms { timing, slots }) }))
+    }
+
+    /// Removes the expired data of the part's keys, so that an earlier time cannot bring it back (T1). Returns
+    /// the earliest expiry time of the rest.
+    fn settle_part(&mut self, part: &Operations) -> Result<u64, R::Error> {
+        let (namespace, mut first_ms) = (&part.key.namespace, u64::MAX);
+        if self.tablet.expiry_not_before_ms.is_some() {
+            for key in part.named_keys() {
+                self.settle(namespace, key)?;
+                let found = self.view().find_without_value(&key_of(namespace, key))?;
+                first_ms =
+                    first_ms.min(found.present().and_then(|present| present.due_ms()).unwrap_or(u64::MAX));
+            }
+        }
+        Ok(first_ms)
+    }
+
+    fn at_time<T>(&mut self, clock_ms: u64, run: impl FnOnce(&mut Self) -> T) -> T {
+        let own_ms = replace(&mut self.tablet.state.clock_ms, clock_ms);
+        let result = run(self);
+        self.tablet.state.clock_ms = own_ms;
+        result
     }
 
     fn prepare_part(&mut self, part: &Operations, id: AttemptId, decider: &Key) -> Result<Reply, R::Error> {
         if self.tablet.transactions.has_prepared(id) {
             return Ok(RESTART);
         }
-        if let Some(refusal) = self.refusal_of_part(part)? {
-            return Ok(refusal);
-        }
+        let Admission { clock_ms, terms } = match self.admit_part(part)? {
+            Ok(admission) => admission,
+            Err(refusal) => return Ok(refusal),
+        };
         // Changes that are rolled back must not abort the transactions that watch these keys.
         let watches = take(&mut self.tablet.absent_watches);
-        let answers = self.run_commands(part, 0, CommitMode::RollBack);
+        let answers = self.at_time(clock_ms, |context| context.run_commands(part, 0, CommitMode::RollBack));
         self.tablet.absent_watches = watches;
-        let answers = match answers? {
+        let mut answers = match answers? {
             Ok(answers) => answers,
             Err(error) => return Ok(Reply::Value(error)),
         };
@@ -97,10 +152,15 @@ impl<R: Rows> ApplyContext<'_, R> {
                 .cloned()
                 .collect(),
             position: self.tablet.next_version(),
-            clock_ms: self.tablet.clock_ms(),
+            clock_ms,
             value_max_bytes: self.tablet.value_max_bytes as u64,
         };
-        Arc::make_mut(&mut self.tablet.transactions).add_part(id, prepared, &mut self.changes);
+        let transactions = Arc::make_mut(&mut self.tablet.transactions);
+        transactions.add_part(id, prepared, &mut self.changes);
+        if terms.is_some_and(|terms| terms.slots.is_some()) {
+            transactions.lock_namespace(id, &part.key.namespace, &mut self.changes);
+        }
+        answers.extend(terms.map(|terms| Value::Text(pack(&terms.timing))));
         Ok(Reply::Value(Value::Array(answers)))
     }
 
@@ -110,10 +170,14 @@ impl<R: Rows> ApplyContext<'_, R> {
         if may_be_aborted && !AnyMutant::DecisionIgnoresAbort.is_active() {
             return Ok(RESTART);
         }
-        if let Some(refusal) = self.refusal_of_part(part)? {
-            return Ok(refusal);
-        }
-        let own = match self.run_commands(part, decision.other_bytes as usize, CommitMode::Commit)? {
+        let Admission { clock_ms, .. } = match self.admit_part(part)? {
+            Ok(admission) => admission,
+            Err(refusal) => return Ok(refusal),
+        };
+        let other_bytes = decision.other_bytes as usize;
+        let own =
+            self.at_time(clock_ms, |context| context.run_commands(part, other_bytes, CommitMode::Commit));
+        let own = match own? {
             Ok(own) => own,
             Err(error) => return Ok(Reply::Value(error)),
         };
@@ -137,16 +201,19 @@ impl<R: Rows> ApplyContext<'_, R> {
         if self.tablet.namespaces.get(namespace).is_some_and(|state| part.position <= state.flushed_version) {
             return Ok(Reply::Done);
         }
-        let now_ms = self.tablet.clock_ms();
-        if !AnyMutant::ResolveUsesCurrentClock.is_active() {
-            self.tablet.state.clock_ms = part.clock_ms;
-        }
+        let clock_ms = if AnyMutant::ResolveUsesCurrentClock.is_active() {
+            self.tablet.clock_ms()
+        } else {
+            part.clock_ms
+        };
         let limit = replace(&mut self.tablet.value_max_bytes, part.value_max_bytes as usize);
         // The part has passed the budget when it was prepared, and must not fail now.
         self.meter = Meter::enforced(self.tablet.value_max_bytes);
         self.meter.is_enforced = false;
-        let applied = part.writes.iter().try_for_each(|write| self.command(namespace, write).map(drop));
-        (self.tablet.state.clock_ms, self.tablet.value_max_bytes) = (now_ms, limit);
+        let applied = self.at_time(clock_ms, |context| {
+            part.writes.iter().try_for_each(|write| context.command(namespace, write).map(drop))
+        });
+        self.tablet.value_max_bytes = limit;
         applied.map(|()| Reply::Done)
     }
 }

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 /// locks sort by namespace and then by slot, so one range covers a whole slot or namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lock {
-    namespace: u64,
+    pub(super) namespace: u64,
     pub(crate) slot: SlotId,
     key: u64,
 }
@@ -20,12 +20,16 @@ pub struct Lock {
 /// The locks of a key, a slot or a namespace, all of which must be free for a request to run.
 pub type Claim = RangeInclusive<Lock>;
 
+pub(super) fn hash_of(namespace: &Namespace) -> u64 {
+    xxh3_64(namespace.as_str().as_bytes())
+}
+
 /// Returns the lock of each key.
 pub fn locks_of(
     namespace: &Namespace,
     keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
 ) -> impl Iterator<Item = Lock> {
-    let hash = xxh3_64(namespace.as_str().as_bytes());
+    let hash = hash_of(namespace);
     keys.into_iter().map(move |key| {
         let key = key.as_ref();
         Lock { namespace: hash, slot: slot_of(namespace, key), key: xxh3_64_with_seed(key, hash) }
@@ -33,7 +37,7 @@ pub fn locks_of(
 }
 
 fn of_slots(namespace: &Namespace, first: SlotId, last: SlotId) -> Vec<Claim> {
-    let namespace = xxh3_64(namespace.as_str().as_bytes());
+    let namespace = hash_of(namespace);
     vec![Lock { namespace, slot: first, key: 0 }..=Lock { namespace, slot: last, key: u64::MAX }]
 }
 
@@ -65,6 +69,8 @@ pub fn claims_of_write(write: &Write) -> Vec<Claim> {
     match write {
         Write::Operations(operations) => claims_of_operations(operations),
         Write::Flush { namespace, after_ms: 0 } => of_namespace(namespace),
+        // No key has this slot, so a delayed flush waits only for a prepared flush, which would cancel it.
+        Write::Flush { namespace, .. } => of_slots(namespace, SlotId(u16::MAX), SlotId(u16::MAX)),
         // The evaluation of effects has checked their locks, and a standby has none.
         Write::Effects(_) | Write::Standby(_) => Vec::new(),
         write => write.key().map(of_key).unwrap_or_default(),

@@ -49,9 +49,10 @@ impl PreparedPart {
         self.writes.iter().flat_map(Operation::keys).chain(&self.read_keys)
     }
 
-    /// Returns whether the part writes, but adds no data.
+    /// Returns whether the part flushes, or writes but adds no data.
     pub fn only_frees(&self) -> bool {
-        !self.writes.is_empty() && !self.writes.iter().any(|write| may_grow(&write.act))
+        self.writes.iter().any(|write| write.act.is_flush())
+            || (!self.writes.is_empty() && !self.writes.iter().any(|write| may_grow(&write.act)))
     }
 
     fn locks(&self) -> impl Iterator<Item = Lock> {
@@ -73,6 +74,8 @@ pub struct CommitRecord {
 pub struct Transactions {
     parts: Table<PreparedPart, b't'>,
     commits: Table<CommitRecord, b'u'>,
+    /// For each part that has locked a whole namespace, the hash of that namespace.
+    namespace_locks: Table<u64, b'k'>,
     /// All undecided attempts of earlier generations are aborted. This one number replaces a record for each
     /// abort, which no tablet could ever safely delete.
     generation: u64,
@@ -88,7 +91,9 @@ impl Transactions {
             self.holders
                 .extend(self.parts.get(id).into_iter().flat_map(PreparedPart::locks).map(|lock| (lock, id)));
         } else {
-            return Ok(self.commits.load(row, value)?.is_some());
+            return Ok(
+                self.commits.load(row, value)?.is_some() || self.namespace_locks.load(row, value)?.is_some()
+            );
         }
         Ok(true)
     }
@@ -98,8 +103,14 @@ impl Transactions {
         self.parts.insert(id, part, changes);
     }
 
+    /// Extends the locks of a prepared part to all keys of its namespace.
+    pub(crate) fn lock_namespace(&mut self, id: AttemptId, namespace: &Namespace, changes: &mut Overlay) {
+        self.namespace_locks.insert(id, locks::hash_of(namespace), changes);
+    }
+
     pub(crate) fn remove_part(&mut self, id: AttemptId, changes: &mut Overlay) -> Option<PreparedPart> {
         let part = self.parts.remove(id, changes)?;
+        self.namespace_locks.remove(id, changes);
         for lock in part.locks() {
             self.holders.remove(&lock);
         }
@@ -130,6 +141,7 @@ impl Transactions {
     pub(crate) fn clear(&mut self, changes: &mut Overlay) {
         self.parts.clear(changes);
         self.commits.clear(changes);
+        self.namespace_locks.clear(changes);
         self.holders.clear();
     }
 
@@ -143,7 +155,7 @@ impl Transactions {
         self.parts.is_empty() && self.commits.is_empty()
     }
 
-    /// Returns whether any key is locked.
+    /// Returns whether any key is locked. A part that locks a namespace also names a key.
     #[inline]
     pub fn has_locks(&self) -> bool {
         !self.holders.is_empty()
@@ -171,7 +183,12 @@ impl Transactions {
 
     /// Returns the attempt that holds each of the claimed locks.
     pub fn holders(&self, claims: &[Claim]) -> impl Iterator<Item = AttemptId> {
-        claims.iter().flat_map(|claim| self.holders.range(claim.clone())).map(|(_, id)| *id)
+        let of_keys = claims.iter().flat_map(|claim| self.holders.range(claim.clone())).map(|(_, id)| *id);
+        of_keys.chain(claims.iter().filter_map(|claim| self.namespace_holder(*claim.start())))
+    }
+
+    fn namespace_holder(&self, lock: Lock) -> Option<AttemptId> {
+        self.namespace_locks.iter().find(|(_, hash)| **hash == lock.namespace).map(|(id, _)| id)
     }
 
     pub(crate) fn lock_count(&self) -> usize {
@@ -179,7 +196,12 @@ impl Transactions {
     }
 
     pub(crate) fn is_held(&self, lock: Lock) -> bool {
-        self.holders.contains_key(&lock)
+        self.holders.contains_key(&lock) || self.namespace_holder(lock).is_some()
+    }
+
+    /// Like `is_locked`, but ignores the lock of a flush, which needs no values.
+    pub(crate) fn is_named_by_part(&self, namespace: &Namespace, key: &[u8]) -> bool {
+        self.has_locks() && locks_of(namespace, [key]).any(|lock| self.holders.contains_key(&lock))
     }
 
     pub(crate) fn is_locked(&self, namespace: &Namespace, key: &[u8]) -> bool {

@@ -92,7 +92,7 @@ impl<'t> LockPlan<'t> {
         }
         let holders = self.applied.holders(claims).filter(|holder| !self.resolved.contains(holder));
         let wanted = claims.iter().filter(|_| kind == Kind::Locks);
-        let rivals = wanted.flat_map(|claim| self.reservations(*claim.start())).filter(|rival| *rival < id);
+        let rivals = wanted.flat_map(|claim| self.reservations(claim)).filter(|rival| *rival < id);
         let turn = match holders.chain(rivals).min() {
             None => Turn::Now,
             Some(oldest) if holds_locks && oldest < id => Turn::Restart,
@@ -109,10 +109,11 @@ impl<'t> LockPlan<'t> {
         request.kind == Kind::Locks && self.applied.has_prepared(request.id)
     }
 
-    fn reservations(&self, lock: Lock) -> impl Iterator<Item = AttemptId> {
+    fn reservations(&self, claim: &Claim) -> impl Iterator<Item = AttemptId> {
+        let (start, end) = claim.clone().into_inner();
         let ranges =
-            self.reserved_ranges.iter().filter(move |((first, last), _)| (*first..=*last).contains(&lock));
-        ranges.map(|(_, id)| id).chain(self.reserved.get(&lock)).copied()
+            self.reserved_ranges.iter().filter(move |((first, last), _)| *first <= end && start <= *last);
+        ranges.map(|(_, id)| *id).chain(self.reserved.range(start..=end).map(|(_, id)| *id))
     }
 
     fn reserve(&mut self, claim: &Claim, id: AttemptId) {

@@ -5,11 +5,13 @@
 //! The slave executes some commands itself, such as `SELECT`. They run before that entry if no key is watched
 //! and no command on keys precedes them, and otherwise after it. If a namespace keeps all keys in one slot
 //! and the pair has no upstream, commands on all keys, such as `FLUSHDB`, are part of the entry. A
-//! `FLUSHALL` then empties the selected database in the entry, and the other databases after it.
+//! `FLUSHALL` then empties the selected database in the entry, and the other databases after it. For a flush in
+//! a spread namespace, see `flush.rs`.
 //!
 //! *Invariant:* no queued command changes a key before `EXEC`. The entry is then applied completely or not at
 //! all.
 
+mod flush;
 mod other_databases;
 pub(super) mod saved;
 mod slots;
@@ -29,17 +31,19 @@ use dkc_kv::{
 use dkc_resp::Replies;
 use dkc_resp::refusal::Reason;
 use dkc_resp::slave::ScriptVerb;
+use dkc_router::RouteError;
 use dkc_tablet::ANSWER_MAX_BYTES;
+use flush::{MISPLACED_FLUSH, is_ordered};
 use slots::{NEEDS_ONE_SLOT, UsedSlots};
 use tokio::time::Instant;
 
-use super::answer::error_message;
+use super::answer::{error_message, value_of};
 use super::barriers::{Form, explain_refusal};
 use super::flush::FLUSH_ALL;
 use super::{Alone, NO_ROOM, Resp, fixed_reply};
 use crate::memory::{Memory, MemoryShare};
 use crate::output::Output;
-use crate::protocol::{ParseOutcome, partly_done};
+use crate::protocol::{ParseOutcome, lacks_atomic_flush, partly_done};
 
 pub(super) const QUEUED: Value = Value::Word(Bytes::from_static(b"QUEUED"));
 /// A transaction may queue this many bytes without reserving memory.
@@ -162,6 +166,27 @@ impl Transaction {
         {
             self.queue[0] = QueuedCommand::Server(*scan);
         }
+    }
+
+    /// Removes the commands that the slave runs before the log entry.
+    fn take_leading(&mut self) -> Vec<QueuedCommand> {
+        let before =
+            self.queue.iter().take_while(|queued| !self.is_watching() && queued.operations().is_empty());
+        let count: usize =
+            before.zip(1..).filter(|(queued, _)| queued.is_for_slave()).last().map_or(0, |(_, count)| count);
+        self.queue.drain(..count).collect()
+    }
+
+    /// Returns the operations and the watched keys of the selected database, if there are any.
+    fn selected(&self, namespace: &Namespace) -> Option<Operations> {
+        let all: Vec<Operation> = self.operations().cloned().collect();
+        let first = all.first().map(|operation| &operation.key);
+        let bytes = first.or_else(|| self.watched.first().map(|(key, _)| key))?.clone();
+        Some(Operations {
+            key: Key { namespace: namespace.clone(), bytes },
+            watched: Some(self.watched.clone()),
+            all,
+        })
     }
 
     pub fn defer_watches(&mut self, keys: Vec<Bytes>) {
@@ -323,9 +348,9 @@ impl Resp {
                 ..
             }) => return self.refuse("ERR this command is not supported inside a transaction"),
             other => {
+                let may_join = matches!(other, dkc_resp::Request::Flush) && self.may_join_flushes();
+                let is_on_keys = is_ordered(&other) && !may_join;
                 let transaction = &mut self.transaction;
-                let is_on_keys =
-                    !matches!(&other, dkc_resp::Request::Connection(command) if command.name != "select");
                 transaction.has_select |= self.command == "select";
                 transaction.is_sealed |=
                     is_on_keys && (transaction.is_watching() || transaction.operation_count > 0);
@@ -337,6 +362,10 @@ impl Resp {
             }
         };
         self.queue(queued, bytes)
+    }
+
+    fn may_join_flushes(&self) -> bool {
+        self.namespace.tag().is_none() && self.service.upstream.is_none()
     }
 
     fn refuse_without_abort(&mut self, reason: &'static str) -> ParseOutcome<Resp> {
@@ -426,38 +455,53 @@ impl Resp {
         if transaction.is_watch_lost {
             return self.write(&Value::NilArray, output);
         }
-        let operations: Vec<Operation> = transaction.operations().cloned().collect();
         let modes: Vec<_> = transaction.queue.iter().map(QueuedCommand::reply_mode).collect();
-        let before = transaction
-            .queue
-            .iter()
-            .take_while(|queued| !transaction.is_watching() && queued.operations().is_empty());
-        let leading =
-            before.zip(1..).filter(|(queued, _)| queued.is_for_slave()).last().map_or(0, |(_, count)| count);
-        let rest = transaction.queue.split_off(leading);
-        let has_flushed = transaction.queue.iter().any(|queued| {
-            matches!(queued, QueuedCommand::Server(dkc_resp::Request::Flush) | QueuedCommand::FlushAll(None))
-        });
-        let mut answers = self.answers(transaction.queue, Vec::new(), share).await;
-        // A transaction without commands still checks the watched keys.
-        let key = operations.first().map(|operation| &operation.key);
-        let key = key.or_else(|| transaction.watched.first().map(|(key, _)| key)).cloned();
-        let watched = Some(transaction.watched);
-        let selected = key.map(|bytes| Operations {
-            key: Key { namespace: self.namespace.clone(), bytes },
-            watched,
-            all: operations,
-        });
-        let values =
-            match Box::pin(self.run_with_checks(selected, transaction.watched_elsewhere, share)).await {
-                Ok(Value::Array(values)) => values,
-                Ok(other) => return self.write(&explain_refusal(other), output),
-                Err(error) if has_flushed => return self.fail(&partly_done(error), output),
-                Err(error) => return self.fail(&error, output),
-            };
-        answers.extend(self.answers(rest, values, share).await);
+        let mut answers = Vec::new();
+        let values = match Box::pin(self.run_queue(&mut transaction, &mut answers, share)).await {
+            Ok(Value::Array(values)) => values,
+            Ok(other) => return self.write(&other, output),
+            Err(error) => return self.fail(&error, output),
+        };
+        answers.extend(self.answers(transaction.queue, values, share).await);
         self.unanswered.choose_queued(modes.iter().copied().flatten());
         self.write_exec_reply(&Value::Array(answers), modes.into_iter(), !self.is_reply_suppressed, replies);
+    }
+
+    /// Runs the leading commands, and appends their replies to `answers`. Then sends the operations, and returns
+    /// the array of their answers, or the reply to a transaction that has had no effect.
+    async fn run_queue(
+        &mut self,
+        transaction: &mut Transaction,
+        answers: &mut Vec<Value>,
+        share: &Arc<MemoryShare>,
+    ) -> Result<Value, RouteError> {
+        let mut is_joined = self.may_join_flushes() && transaction.join_flushes();
+        let mut has_flushed = false;
+        let result = loop {
+            if transaction.has_misplaced_flush() {
+                break Ok(Value::error(MISPLACED_FLUSH));
+            }
+            let leading = transaction.take_leading();
+            has_flushed |= leading.iter().any(QueuedCommand::is_separate_flush);
+            answers.extend(self.answers(leading, Vec::new(), share).await);
+            let mut selected = transaction.selected(&self.namespace);
+            let Some(joined) = selected.take_if(|_| is_joined) else {
+                let checks = std::mem::take(&mut transaction.watched_elsewhere);
+                break self.run_with_checks(selected, checks, share).await.map(explain_refusal);
+            };
+            let outcome = self.execute_with_reply_memory(joined.on_all_tablets().into_command(), share).await;
+            if !lacks_atomic_flush(&outcome) {
+                break value_of(outcome);
+            }
+            transaction.separate_flushes();
+            is_joined = false;
+        };
+        if !has_flushed {
+            return result;
+        }
+        let answer = result.map_err(partly_done)?;
+        let Some(error) = answer.error_text() else { return Ok(answer) };
+        Ok(Value::error(format!("UNKNOWN the flush has run, but the commands on keys have not: {error}")))
     }
 
     /// Builds the replies to the queued commands in order. `values` holds the tablet's answers. This also

@@ -6,6 +6,7 @@ mod formats;
 mod locks;
 mod plan;
 mod stamps;
+mod terms;
 
 use bytes::{Bytes, BytesMut};
 use dkc_base::ids::Namespace;

@@ -1,0 +1,120 @@
+//! Defines the terms that a coordinator attaches to a `Prepare` or a `Decide` (see [`super::transaction`]).
+//!
+//! The steps are released types and cannot grow. The terms therefore travel as the key of the step's
+//! operation, which otherwise repeats the part's key. Release 0.3.0 never reads that key.
+//!
+//! *Invariant (R1):* a tablet ignores the terms until it has started state format 12. From then on, it
+//! confirms the terms of a `Prepare` with one more answer, which is its packed [`Timing`].
+
+use serde::{Deserialize, Serialize};
+
+use super::transaction::TransactionStep;
+use super::{Act, CompoundAct, FieldAct, KeyAct, NamespaceAct, Operations, StringAct};
+use crate::reader::{pack, unpack};
+use crate::{Expiry, Reply};
+
+/// The reply to a step that has had no effect, because the transaction needs an attempt with a later time.
+pub const OUTDATED: Reply = Reply::Touched;
+/// The refusal of a flush across tablets while state format 12 cannot start. Nothing has changed.
+pub const NO_ATOMIC_FLUSH: &str =
+    "a flush is atomic only when all servers run dkc 0.4.0 or later, and hold_formats is off";
+
+/// The conditions under which a tablet runs its part. They are stored in logs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Terms {
+    /// The time of the attempt.
+    pub timing: Timing,
+    /// For a part with a flush, the first and last slot that the tablet must have, so that no slot is missed.
+    pub slots: Option<(u16, u16)>,
+}
+
+/// The time of an attempt, and the findings of the parts that have run so far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timing {
+    /// The time from which all parts compute expiry times and stream ids.
+    pub now_ms: u64,
+    /// A tablet does not use `now_ms` if its own clock differs by more than this.
+    pub tolerance_ms: u64,
+    /// Whether a tablet answers [`OUTDATED`] rather than disagree with the other parts about the time.
+    pub is_strict: bool,
+    /// The latest of `now_ms` and the clocks of the parts' tablets.
+    pub latest_ms: u64,
+    /// The earliest expiry time of a key or field that a part has found alive.
+    pub first_expiry_ms: u64,
+}
+
+impl Timing {
+    /// Starts an attempt at `now_ms`.
+    pub fn new(now_ms: u64, tolerance_ms: u64, is_strict: bool) -> Timing {
+        Timing { now_ms, tolerance_ms, is_strict, latest_ms: now_ms, first_expiry_ms: u64::MAX }
+    }
+
+    /// Adds the findings of a part.
+    pub fn include(&mut self, clock_ms: u64, first_expiry_ms: u64) {
+        self.latest_ms = self.latest_ms.max(clock_ms);
+        self.first_expiry_ms = self.first_expiry_ms.min(first_expiry_ms);
+    }
+
+    /// Returns whether all parts have found exactly the keys that are alive at `latest_ms`.
+    pub fn is_consistent(&self) -> bool {
+        self.latest_ms < self.first_expiry_ms
+    }
+}
+
+impl Operations {
+    /// Appends a step together with its terms.
+    pub fn with_terms(self, step: TransactionStep, terms: Terms) -> Operations {
+        // The first byte only makes the result differ from the part's key.
+        let packed = pack(&(self.key.bytes.first() == Some(&0), terms));
+        let mut part = self.with_step(step);
+        part.all.last_mut().expect("it has the step").key = packed;
+        part
+    }
+
+    /// Returns the terms of the step, if it has any.
+    pub fn terms(&self) -> Option<Terms> {
+        let step = self.step().and(self.all.last()).filter(|step| step.key != self.key.bytes)?;
+        let (_, terms): (bool, Terms) = unpack(&step.key, "terms of a step").ok()?;
+        Some(terms)
+    }
+
+    /// Marks a transaction whose flushes apply to all tablets of its namespace. Release 0.3.0 answers it with
+    /// `CROSSSLOT`. Without the mark, it would flush only the tablet of the first key.
+    pub fn on_all_tablets(self) -> Operations {
+        let namespace = self.key.namespace.clone();
+        self.with_step(TransactionStep::InNamespace { namespace, must_be_absent: false })
+    }
+
+    /// Returns whether this is a transaction with a flush across tablets, or a part of one.
+    pub fn flushes_across_tablets(&self) -> bool {
+        self.step().is_some() && self.has(Act::is_flush)
+    }
+}
+
+impl Act {
+    /// Returns whether the action empties its namespace.
+    pub fn is_flush(&self) -> bool {
+        matches!(self, Act::Namespace(NamespaceAct::Flush))
+    }
+
+    /// Returns whether the action sets an expiry time or changes a stream, whose ids and consumers have times.
+    pub fn stores_time(&self) -> bool {
+        use CompoundAct::*;
+        let expiry = match self {
+            Act::Stream(_) => return self.changes_data(),
+            Act::String(StringAct::Set { expiry, .. } | StringAct::GetAndExpire { expiry, .. }) => *expiry,
+            Act::Key(KeyAct::Expire { expiry, .. } | KeyAct::Restore { expiry, .. })
+            | Act::Fields(_, FieldAct::Expire(expiry, _)) => Some(*expiry),
+            Act::Compound(act) => match **act {
+                SetIfEqual { expiry, .. }
+                | SetMany { expiry, .. }
+                | SetFields { expiry, .. }
+                | SetFieldsIfKey { expiry, .. } => expiry,
+                GetFieldsAndExpire(_, expiry) | RestoreExpiringHash { expiry, .. } => Some(expiry),
+                _ => None,
+            },
+            _ => None,
+        };
+        expiry.is_some_and(|expiry| expiry != Expiry::Never)
+    }
+}
