@@ -1,5 +1,9 @@
 //! Tests transactions across servers with real clients. `backup/transfers.rs` covers crashes and backups.
 
+use std::io::{ErrorKind, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::ring::{founding_slots, slot_of};
 
@@ -88,6 +92,7 @@ fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
     assert!(refused.contains("hold_formats=off"), "{refused}");
     assert_eq!(ask(&port, &format!("exists {one}")), "0");
     assert_reads_start_no_format(&loopback, &port);
+    assert_eq!([ask(&port, "flushdb"), ask(&port, "dbsize")], ["OK", "0"], "a flush needs no new format");
     assert!(loopback.ok("status").contains("the disk formats of 0.2.0 are held"));
     loopback.ok("status --drift --exit-code");
 
@@ -102,4 +107,28 @@ fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
     loopback.ok("modify config -n c0 hold_formats=0.2.0");
     loopback.ok("apply config -c c0 --yes");
     assert!(loopback.ok("status").contains("hold_formats is 0.2.0, but the data already has newer formats"));
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_script_in_the_deciding_tablet_leaves_other_tablets_readable() {
+    let loopback = Loopback::registered(1);
+    let [port] = slaves(&loopback, [("c0", "default")]);
+    let [one, other] = key_of_each_tablet::<2>();
+    let transaction = format!("multi\r\nincr {one}\r\nincr {other}\r\nexec\r\nquit\r\n");
+    // The first transaction of a session waits for its deciding tablet before it takes locks.
+    for _ in 0..2 {
+        crate::support::exchange(port.parse().expect("a port"), &transaction);
+    }
+    // If a pause is too short for its command to start, the test passes without a lock.
+    let [script, _writer] = [format!("eval \"while true do end\" 1 {one}\r\n"), transaction].map(|lines| {
+        let mut client = TcpStream::connect(format!("127.0.0.1:{port}")).expect("a connection");
+        client.write_all(lines.as_bytes()).expect("sent");
+        std::thread::sleep(Duration::from_millis(300));
+        client
+    });
+    assert_eq!(ask(&port, &format!("exists {other}")), "1");
+    script.set_nonblocking(true).expect("a socket");
+    let reply = script.peek(&mut [0]).map_err(|error| error.kind());
+    assert_eq!(reply, Err(ErrorKind::WouldBlock), "the read has waited for the script");
 }

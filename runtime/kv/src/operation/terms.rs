@@ -97,7 +97,7 @@ impl Act {
         matches!(self, Act::Namespace(NamespaceAct::Flush))
     }
 
-    /// Returns whether the action sets an expiry time or changes a stream, whose ids and consumers have times.
+    /// Returns whether the action sets an expiry time or changes a stream, which stores times too.
     pub fn stores_time(&self) -> bool {
         use CompoundAct::*;
         let expiry = match self {

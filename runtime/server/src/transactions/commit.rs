@@ -38,8 +38,8 @@ pub const LOCK_HOLD_TIMEOUT: Duration = Duration::from_millis(500);
 pub const RESTART_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 /// How far the time of an attempt may be from a tablet's clock. A large transaction adds its overtime.
 const TIME_TOLERANCE: Duration = Duration::from_secs(1);
-/// After this many restarts for a later time, the parts may disagree about it. Keys that expire constantly, or
-/// a wrong clock, would otherwise starve the transaction.
+/// After this many restarts for a later time, the parts may disagree about it. Keys that expire constantly,
+/// or a wrong clock, would otherwise starve the transaction.
 const OUTDATED_ATTEMPTS_MAX: u32 = 2;
 /// The deadline for deleting a commit record. After a failure, the recovery deletes it.
 const FORGET_TIMEOUT: Duration = Duration::from_secs(1);

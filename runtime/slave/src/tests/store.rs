@@ -133,7 +133,7 @@ impl Store {
             return Act::Answer(Answer::Refused(over.to_string()));
         }
         let outcome = match request.command.operations().filter(|_| spans_slots(&request.command)) {
-            // Without `with_tablets`, the store cannot find all tablets. It then answers as release 0.3.0 does.
+            // Without `with_tablets`, the store cannot find all tablets. It then answers as 0.3.0 does.
             Some(transaction) if transaction.flushes_across_tablets() && self.tablet_count == 1 => {
                 Outcome::Reply(Reply::Value(Value::Fault(dkc_kv::Fault::CrossSlot)))
             }

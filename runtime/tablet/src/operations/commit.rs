@@ -102,8 +102,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Ok(Admission { clock_ms, terms: Some(Terms { timing, slots }) }))
     }
 
-    /// Removes the expired data of the part's keys, so that an earlier time cannot bring it back (T1). Returns
-    /// the earliest expiry time of the rest.
+    /// Removes the expired data of the part's keys, so that an earlier time cannot bring it back (T1).
+    /// Returns the earliest expiry time of the rest.
     fn settle_part(&mut self, part: &Operations) -> Result<u64, R::Error> {
         let (namespace, mut first_ms) = (&part.key.namespace, u64::MAX);
         if self.tablet.expiry_not_before_ms.is_some() {

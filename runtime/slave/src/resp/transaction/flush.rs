@@ -1,7 +1,7 @@
 //! Decides how a transaction runs its flushes in a spread namespace.
 //!
-//! A flush is queued as a command of the slave. `EXEC` turns it into an operation if the servers can commit it
-//! with the rest. Otherwise the slave runs it before or after the commands on keys.
+//! A flush is queued as a command of the slave. `EXEC` turns it into an operation if the servers can commit
+//! it with the rest. Otherwise the slave runs it before or after the commands on keys.
 
 use dkc_resp::Request;
 
@@ -9,8 +9,8 @@ use super::{QueuedCommand, Transaction};
 use crate::protocol::flush_operation;
 
 pub(super) const MISPLACED_FLUSH: &str = "EXECABORT Transaction discarded because its flush cannot be atomic \
-    with a script, a SORT pattern, a WATCH in another database, servers older than dkc 0.4.0, or hold_formats. \
-    Send the flush before MULTI or after all commands on keys.";
+    with a script, a SORT pattern, a WATCH in another database, servers older than dkc 0.4.0, or \
+    hold_formats. Send the flush before MULTI or after all commands on keys.";
 
 /// Returns whether a command of the slave must keep its place relative to the commands on keys.
 pub(super) fn is_ordered(request: &Request) -> bool {

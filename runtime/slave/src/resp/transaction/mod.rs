@@ -5,8 +5,8 @@
 //! The slave executes some commands itself, such as `SELECT`. They run before that entry if no key is watched
 //! and no command on keys precedes them, and otherwise after it. If a namespace keeps all keys in one slot
 //! and the pair has no upstream, commands on all keys, such as `FLUSHDB`, are part of the entry. A
-//! `FLUSHALL` then empties the selected database in the entry, and the other databases after it. For a flush in
-//! a spread namespace, see `flush.rs`.
+//! `FLUSHALL` then empties the selected database in the entry, and the other databases after it. For a flush
+//! in a spread namespace, see `flush.rs`.
 //!
 //! *Invariant:* no queued command changes a key before `EXEC`. The entry is then applied completely or not at
 //! all.
@@ -467,8 +467,8 @@ impl Resp {
         self.write_exec_reply(&Value::Array(answers), modes.into_iter(), !self.is_reply_suppressed, replies);
     }
 
-    /// Runs the leading commands, and appends their replies to `answers`. Then sends the operations, and returns
-    /// the array of their answers, or the reply to a transaction that has had no effect.
+    /// Runs the leading commands, and appends their replies to `answers`. Then sends the operations, and
+    /// returns the array of their answers, or the reply to a transaction that has had no effect.
     async fn run_queue(
         &mut self,
         transaction: &mut Transaction,
