@@ -176,7 +176,8 @@ fn with_redis_pairs(
 ) -> Result<EditOutcome, CommandError> {
     let namespace = one_slot(Namespace::default())?;
     for host in &request.slaves {
-        let mut slaves = edited.inventory.slaves.iter();
+        let mut slaves =
+            edited.inventory.slaves.iter().filter(|(id, _)| !edited.inventory.is_backup_node(**id));
         let (id, _) = slaves
             .find(|(_, slave)| slave.cluster == request.name && slave.host.as_ref() == Some(host))
             .ok_or_else(|| CommandError::bug(format!("launch registered no slave on {host}")))?;

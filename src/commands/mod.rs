@@ -12,6 +12,7 @@ pub mod audit;
 pub mod authority;
 pub mod autoscale;
 pub mod backup;
+pub(crate) mod backup_node;
 pub mod bench;
 pub mod change_members;
 pub mod check;

@@ -3,13 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
 use dkc_cluster::feed::ClusterRole;
+use dkc_inventory::edit::EditOutcome;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::ring_facts::RingFacts;
 
 use crate::error::CommandError;
+use crate::observe::Scope;
 use crate::operation;
 use crate::session::Session;
 
@@ -51,6 +53,29 @@ pub(super) fn unobserved_hosts(
 ) -> BTreeSet<HostAddress> {
     let hosts = inventory.nodes_of(cluster).into_iter().filter_map(|node| inventory.host_of(&node));
     hosts.filter(|host| !observed.hosts.contains_key(host)).collect()
+}
+
+/// Observes `hosts` for an edit that adds or removes slaves. If any are `retired`, it also observes the
+/// cluster's partner, which must revoke them too.
+pub(super) async fn observe_for_slaves(
+    session: &mut Session,
+    verb: &str,
+    name: &ClusterName,
+    edited: EditOutcome,
+    hosts: BTreeSet<HostAddress>,
+    retired: &[SlaveId],
+) -> Result<(EditOutcome, ObservedState), CommandError> {
+    let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
+    let (mut edited, mut observed) = operation::observe_planned(session, verb, edited, scope).await?;
+    let inventory = &edited.inventory;
+    let partner = RingFacts::of(inventory, &observed, name).and_then(|facts| facts.partner(inventory));
+    if let Some(partner) = partner.filter(|_| !retired.is_empty()) {
+        let scope = Scope::of(unobserved_hosts(inventory, &observed, partner), session.timeout());
+        let (pinned, of_partner) = operation::observe_planned(session, verb, edited, scope).await?;
+        edited = pinned;
+        observed.hosts.extend(of_partner.hosts);
+    }
+    Ok((edited, observed))
 }
 
 /// Warns before `recover` replaces a cluster that has a standby or a primary. The damaged cluster has no

@@ -509,6 +509,9 @@ codes! {
     BACKUP_TEST = 739, Failed,
         "`backup test` could not run its scratch store, could not restore the backup into it, or found other data there than in the backup. The error shows the cause. Your cluster was not involved. The store is in TMPDIR, or else in /var/tmp, which must allow programs to run.",
         "`backup test` が一時ストアを実行できなかったか、バックアップをリストアできなかったか、リストアしたデータがバックアップと一致しませんでした。原因が表示されます。稼働中のクラスタには影響しません。一時ストアは TMPDIR（未設定の場合は /var/tmp）に作成されるため、そこでプログラムを実行できる必要があります。";
+    BACKUP_NODE = 743, Failed,
+        "The backup node is installed, but one of its jobs has failed or has no result. The error shows the node's own cause. The node keeps trying. Fix the cause and run `backup enable` again, or remove the node with `backup disable`.",
+        "バックアップノードはインストールされましたが、いずれかのジョブが失敗したか、結果がありません。ノードが報告した原因が表示されます。ノードは再試行を続けます。原因を解消して `backup enable` を再実行するか、`backup disable` でノードを削除してください。";
     SCHEDULE = 737, Failed,
         "The systemd units of a schedule for backups cannot be read, written or enabled; the error shows the cause. Backups that are there stay as they are.",
         "バックアップのスケジュール用の systemd ユニットを読み書きできないか、有効にできません。原因が表示されます。既存のバックアップはそのままです。";

@@ -345,6 +345,17 @@ fn a_host_may_still_be_named_app() {
 }
 
 #[test]
+fn backup_enable_and_disable_yield_to_clusters_of_those_names() {
+    for name in ["enable", "disable"] {
+        let mut script = Context { is_script: true, ..context(true) };
+        assert!(parse_result(&format!("backup {name} c0"), &script).starts_with(&format!("backup {name} ")));
+        let (_, cluster) = script.inventory.clusters.pop_last().unwrap();
+        script.inventory.clusters.insert(name.parse().unwrap(), cluster);
+        assert!(parse_result(&format!("backup {name} --to /b"), &script).starts_with("backup create "));
+    }
+}
+
+#[test]
 fn a_cluster_named_test_is_still_backed_up() {
     let mut script = Context { is_script: true, ..context(true) };
     assert_eq!(parse_result("backup test", &script), "backup test");

@@ -50,10 +50,35 @@ pub(crate) type LossCheck<'a> = &'a (dyn Fn(&Inventory, &ObservedState) -> Resul
 /// Like [`carry_out`]. If the operator was asked, the cluster must then pass `loss_check`.
 pub(crate) async fn carry_out_with(
     session: &mut Session,
-    mut plan: Plan,
+    plan: Plan,
     record: InventoryChanges,
     loss_check: Option<(&ClusterName, LossCheck<'_>)>,
 ) -> Result<(), CommandError> {
+    let Some(approved) = approve(session, plan, record).await? else { return Ok(()) };
+    let plan = &approved.plan;
+    let has_flag =
+        if plan.confirm.is_some() { session.settings.confirm.is_some() } else { session.settings.yes };
+    if let Some((cluster, check)) = loss_check.filter(|_| !has_flag) {
+        let (inventory, observed) = super::observe_cluster(session, &plan.command, cluster).await?;
+        check(&inventory, &observed)?;
+    }
+    carry_out_approved(session, approved).await
+}
+
+/// A plan that the operator has confirmed, with the state before the question.
+pub(crate) struct ApprovedPlan {
+    plan: Plan,
+    record: InventoryChanges,
+    before: Inventory,
+    generation: u64,
+}
+
+/// Shows the plan and asks for confirmation. Returns `None` in a dry run.
+pub(crate) async fn approve(
+    session: &mut Session,
+    mut plan: Plan,
+    record: InventoryChanges,
+) -> Result<Option<ApprovedPlan>, CommandError> {
     let edited = record.first.as_ref().map(|edited| &edited.inventory);
     check_server_names(session, &plan, edited).await?;
     Box::pin(preflight::check_plan(session, &mut plan, edited)).await?;
@@ -64,9 +89,8 @@ pub(crate) async fn carry_out_with(
     if session.settings.dry_run {
         show_dry_run(session, planned, &plan);
         let is_pending = session.settings.exit_code && is_change;
-        return if is_pending { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) };
+        return if is_pending { Err(CommandError::silent(Exit::Pending)) } else { Ok(None) };
     }
-    let none = BTreeSet::new();
     let generation = pair_generation(session, &before, &plan).await;
     if session.shows_plans {
         session.ui.say(session.plan_text_for(planned, &plan).trim_end());
@@ -74,12 +98,17 @@ pub(crate) async fn carry_out_with(
     if !plan.is_empty() {
         confirm(session, &plan)?;
     }
-    let has_flag =
-        if plan.confirm.is_some() { session.settings.confirm.is_some() } else { session.settings.yes };
-    if let Some((cluster, check)) = loss_check.filter(|_| !has_flag) {
-        let (inventory, observed) = super::observe_cluster(session, &plan.command, cluster).await?;
-        check(&inventory, &observed)?;
-    }
+    Ok(Some(ApprovedPlan { plan, record, before, generation }))
+}
+
+/// Runs the steps and records the result, unless the plan has become stale.
+pub(crate) async fn carry_out_approved(
+    session: &mut Session,
+    approved: ApprovedPlan,
+) -> Result<(), CommandError> {
+    let ApprovedPlan { plan, record, before, generation } = approved;
+    let planned = record.first.as_ref().map_or(&before, |edited| &edited.inventory);
+    let none = BTreeSet::new();
     let claims = claims_of(&plan, &before, &none);
     let needs_lock = record.first.is_some() || claims_a_cluster(&claims);
     let mut held = session.store.claim(claims, &session.line)?;

@@ -39,7 +39,7 @@ use dkc_inventory::plan::{Operation, PlanRefusals, Target};
 
 pub use activity::activity;
 pub(crate) use activity::ask_running;
-pub(crate) use carry_out::carry_out_with;
+pub(crate) use carry_out::{approve, carry_out_approved, carry_out_with};
 pub use carry_out::{carry_out, resume};
 pub use each_host::{HostResults, on_each_host};
 pub(crate) use host_facts::complete_inventory;

@@ -291,6 +291,7 @@ mod tests {
         group host host_key hosts label listen new_listen operation parameter parameters parent prefix \
         queue reset selectors sentinel slaves spares topic upstream_ca_file upstream_password_file \
         upstream_sentinel upstream_sentinel_password_file upstream_sentinel_user upstream_user user zone \
+        backup:node_host \
         data:element data:key data:keys data:new data:old explain:code launch:from launch:redis \
         maintenance:program pull:words push:words restore:keys set:value upgrade:to";
 

@@ -9,6 +9,7 @@
 pub mod audit;
 mod authority_exports;
 mod backup_record;
+mod backup_secrets;
 mod backup_tests;
 mod chosen_tablets;
 mod claims;

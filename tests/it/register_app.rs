@@ -26,7 +26,7 @@ fn accepts(connection: &Value, password: &str) -> bool {
 }
 
 /// Returns whether a text file below the directory contains the text.
-fn is_stored_in(dir: &Path, text: &str) -> bool {
+pub fn is_stored_in(dir: &Path, text: &str) -> bool {
     Command::new("grep").args(["-rqIF", "--", text]).arg(dir).status().expect("grep runs").success()
 }
 

@@ -379,7 +379,10 @@ pub(super) fn service_step(
         _ => manager == ServiceManager::SystemdSystem,
     };
     let host = render::UnitHost { manager, is_in_sandbox, has_selinux: place.facts.has_selinux };
-    let text = render::unit_text(&place.node, &dir, &user, host, config)?;
+    let mut text = render::unit_text(&place.node, &dir, &user, host, config)?;
+    if let Some(record) = inventory.as_backup_node(&place.node) {
+        text = render::unit_with_backups(&text, &record.settings.to);
+    }
     (view.files.get(UNIT_FILE) != Some(&render::digest(&text))).then(|| HostAction::InstallService {
         dir,
         manager,

@@ -127,8 +127,14 @@ pub fn match_spec(
         edited.lines.extend(backup.lines);
     }
     retired.extend(after.recorded_backup_node(name).iter().flat_map(|record| record.retired(&after)));
-    if spec.backup == BackupSpec::Off {
-        retired.extend(after.backup_node_of(name).map(|record| record.id));
+    if spec.backup == BackupSpec::Off && after.recorded_backup_node(name).is_some() {
+        let record = after.backup_node_of(name).ok_or_else(|| EditError::BadValue {
+            what: "backup section".into(),
+            rule: format!(
+                "the backup node was not found; to revoke it: fetch, then backup disable -n {name}"
+            ),
+        })?;
+        retired.push(record.id);
         after.remove_backup_record(name);
     }
     if !is_bootstrapped {

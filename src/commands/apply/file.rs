@@ -14,22 +14,23 @@ use dkc_inventory::edit::{self, EditError, EditOutcome};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, ConvergeRequest, Evidence};
 use dkc_inventory::ring_facts::RingFacts;
-use dkc_inventory::spec::{self, ClusterSpec, SPEC_MAX_BYTES};
+use dkc_inventory::spec::{self, BackupSpec, ClusterSpec, SPEC_MAX_BYTES};
 use uuid::Uuid;
 
 use super::hosts::{NamedLogins, resolve};
+use crate::commands::backup_node::{NodeChange, complete_spec};
 use crate::commands::discovery::{Discovery, Search, default_login, discover};
-use crate::commands::partner::unobserved_hosts;
+use crate::commands::partner::observe_for_slaves;
 use crate::commands::register::NewPassword;
 use crate::commands::{change_members, deploy, launch, status};
 use crate::error::{CommandError, codes};
 use crate::new_hosts::NewHosts;
-use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
 /// The safety rules that the operator has waived.
+#[derive(Clone, Copy)]
 pub struct Options {
     pub allow_silent: bool,
     pub allow_no_tolerance: bool,
@@ -55,6 +56,10 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
     spec::spec_hosts(&inventory, &spec).map_err(|error| located(&spec, &inventory, error))?;
     let new = resolve(session, &mut spec, logins).await?;
     let Baseline { saved, inventory: adopted, lines } = adopt(session, &spec, &new).await?;
+    complete_spec(session, &adopted, &mut spec)?;
+    // A backup node can prove itself only on a running cluster, so it gets a second plan after the launch.
+    let is_deferred = !adopted.is_bootstrapped(&spec.cluster) && matches!(spec.backup, BackupSpec::On { .. });
+    let deferred = is_deferred.then(|| std::mem::take(&mut spec.backup));
     let (mut passwords, mut failure) = (Vec::new(), None);
     let mut new_password = |id, listen: &str| {
         let generated = NewPassword::generate_if(true).map_err(|error| failure = Some(error));
@@ -71,8 +76,9 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
     edited.is_changed = edited.inventory != saved;
     edited.before = saved;
     edited.lines.splice(0..0, lines);
+    edited.lines.extend(is_deferred.then(|| "a second plan then adds the backup node".to_owned()));
     let result = if edited.inventory.is_bootstrapped(&spec.cluster) {
-        converge(session, &spec, edited, matched.retired, options).await
+        converge(session, &spec, &adopted, edited, matched.retired, options).await
     } else {
         launch::carry_out(session, "apply", &spec.cluster, edited, None, spec.tablets.is_some()).await
     };
@@ -86,7 +92,15 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
             session.ui.say(&line);
         }
     }
-    result
+    result?;
+    if let Some(BackupSpec::On { host, settings, .. }) = deferred.filter(|_| !session.settings.dry_run) {
+        let launched = session.inventory()?;
+        let edited = edit::set_backup_node(&launched, &spec.cluster, &host, settings, &mut Uuid::new_v4)?;
+        let record = edited.inventory.backup_node_of(&spec.cluster);
+        let retired = record.map(|record| record.retired(&launched)).unwrap_or_default();
+        Box::pin(converge(session, &spec, &launched, edited, retired, options)).await?;
+    }
+    Ok(())
 }
 
 /// Returns the description and its text.
@@ -162,22 +176,15 @@ async fn adopt(session: &mut Session, spec: &ClusterSpec, new: &NewHosts) -> Res
 async fn converge(
     session: &mut Session,
     spec: &ClusterSpec,
+    adopted: &Inventory,
     edited: EditOutcome,
     retired: Vec<SlaveId>,
     Options { allow_silent, allow_no_tolerance }: Options,
 ) -> Result<(), CommandError> {
     let name: &ClusterName = &spec.cluster;
     let hosts = super::hosts(&edited.inventory, std::slice::from_ref(name));
-    let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
-    let (mut edited, mut observed) = operation::observe_planned(session, "apply", edited, scope).await?;
-    let inventory = &edited.inventory;
-    let partner = RingFacts::of(inventory, &observed, name).and_then(|facts| facts.partner(inventory));
-    if let Some(partner) = partner.filter(|_| !retired.is_empty()) {
-        let scope = Scope::of(unobserved_hosts(inventory, &observed, partner), session.timeout());
-        let (pinned, of_partner) = operation::observe_planned(session, "apply", edited, scope).await?;
-        edited = pinned;
-        observed.hosts.extend(of_partner.hosts);
-    }
+    let (mut edited, observed) = observe_for_slaves(session, "apply", name, edited, hosts, &retired).await?;
+    let backup = Box::pin(NodeChange::of_description(session, name, adopted, &mut edited, &observed)).await?;
     let request = ConvergeRequest {
         operation: operation::begin(session),
         lock: change_members::new_lock(),
@@ -203,8 +210,12 @@ async fn converge(
     .map_err(operation::refused("apply"))?;
     let notes = plan.notes_if_empty();
     let is_carried_out = !plan.is_empty() && !session.settings.dry_run;
-    let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
-    operation::carry_out(session, plan, record).await?;
+    if let Some(backup) = backup {
+        Box::pin(backup.carry_out(session, plan, edited, &observed)).await?;
+    } else {
+        let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
+        operation::carry_out(session, plan, record).await?;
+    }
     notes.iter().for_each(|note| session.ui.say(note));
     if is_carried_out {
         let summary = status::summary_line(session, name).await?;

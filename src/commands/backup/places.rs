@@ -4,9 +4,11 @@
 //! may also have the backups of a namesake.
 
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_platform::clock::now_ms;
 
 use super::{format_from_option, location};
 use crate::archive::{self, ArchiveError, BackupEntry, BackupLocation, Manifest, continuous};
+use crate::backup_node::place::for_admin;
 use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
 
@@ -63,6 +65,15 @@ pub(crate) fn remembered(
     };
     let default = real(&location(session, None)?);
     let mut records = session.store.backup_records()?;
+    // A backup node writes without telling this machine, so its place may have a backup of any moment.
+    let inventory = session.inventory().unwrap_or_default();
+    for (name, cluster) in &inventory.clusters {
+        if let Some(node) = inventory.backup_node_of(name)
+            && let Ok(place) = for_admin(&inventory, &node.node(), &node.settings.to)
+        {
+            records.entry(name.clone()).or_default().set_newest(&place, cluster.id, now_ms(), now_ms());
+        }
+    }
     records.retain(|name, _| only.is_none_or(|only| only == name));
     let mut places: Vec<RememberedPlace> = Vec::new();
     for (name, record) in &records {

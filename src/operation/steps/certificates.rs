@@ -92,7 +92,10 @@ impl HostStep<'_> {
         let authority = Authority::open(self.authority_dir, name, cluster_id)?;
         let (namespaces, addresses) = (namespaces.to_vec(), addresses.to_vec());
         let subject = Subject { cluster_id, is_server, node, namespaces, addresses };
-        let files = authority.issue(&subject)?;
+        let files = match self.backup_node() {
+            Some(_) => authority.issue_for_backup_node(&subject)?,
+            None => authority.issue(&subject)?,
+        };
         self.write_anchors(dir, &files.anchors_pem).await?;
         if let Some(issuer_pem) = &files.issuer_pem {
             self.write_in(dir, layout::TLS_ISSUER, issuer_pem, PRIVATE_MODE).await?;
@@ -124,7 +127,13 @@ impl HostStep<'_> {
         Ok(self.inventory.clusters.get(name).ok_or(StepError::UnknownNode)?.id)
     }
 
-    async fn write_in(&self, dir: &str, name: &str, text: &str, mode: u32) -> Result<(), StepError> {
+    pub(super) async fn write_in(
+        &self,
+        dir: &str,
+        name: &str,
+        text: &str,
+        mode: u32,
+    ) -> Result<(), StepError> {
         Ok(self.write(&format!("{dir}/{name}"), text, mode, ExpectedContent::Anything).await?)
     }
 }

@@ -160,6 +160,7 @@ impl HostStep<'_> {
                     let arguments = [self.action.root(), &node.to_string(), path.as_str(), digest.as_str()];
                     self.must("keep the replaced file", KEEP_REPLACED, &arguments).await?;
                 }
+                self.write_backup_files().await?;
                 let replaces = replaces.as_deref().map_or(ExpectedContent::Nothing, ExpectedContent::Digest);
                 Ok(self.write(path, text, *mode, replaces).await?)
             }
@@ -191,6 +192,9 @@ impl HostStep<'_> {
                 Ok(service::install(self.host, *manager, unit, text, operation).await?)
             }
             HostAction::StartNode { dir, manager } => self.start(dir, *manager).await,
+            HostAction::WaitReady { dir } if self.backup_node().is_some() => {
+                self.wait_until(dir, &|_| None).await
+            }
             HostAction::WaitReady { dir } => self.wait_until(dir, &not_ready_reason).await,
             HostAction::FoundCluster { dir } => {
                 check_reply(self.host.ask(dir, &ControlRequest::Found, BOOTSTRAP_TIMEOUT).await?)
@@ -348,7 +352,8 @@ impl HostStep<'_> {
 
     /// Stops a node. A slave that the plan starts again at once restarts in place instead, if it can.
     async fn stop(&self, dir: &str, manager: ServiceManager) -> Result<(), StepError> {
-        if handover::is_restart_of_slave(&self.plan.steps, self.step) {
+        // A backup node has no clients, and may need a new sandbox.
+        if handover::is_restart_of_slave(&self.plan.steps, self.step) && self.backup_node().is_none() {
             match handover::restart_in_place(self.host, manager, dir).await? {
                 Some(RestartProgress::Serving) => return Ok(()),
                 Some(RestartProgress::Failed(cause)) => {

@@ -11,6 +11,7 @@
 //! - A step stops or deletes a server only if the [`Guard`] admits it.
 
 mod backup;
+mod backup_node;
 mod backup_writer;
 mod canary;
 mod catch_up_wait;

@@ -225,9 +225,8 @@ pub fn no_pair(
 ) -> CommandError {
     let (name, is_changing) = (args.name(), args.is_changing());
     let inventory = session.inventory().unwrap_or_default();
-    let slaves = || inventory.slaves.iter().filter(|(_, slave)| slave.cluster == *cluster);
     let redis = || inventory.pairs_of(cluster).filter(|pair| pair.protocol == Protocol::Redis);
-    let advice = match (redis().next(), slaves().next()) {
+    let advice = match (redis().next(), inventory.proxies_of(cluster).first()) {
         _ if has_pair(&inventory, cluster, namespace) => {
             format!("status slave\nupgrade -n {cluster} --dry-run")
         }
@@ -237,7 +236,7 @@ pub fn no_pair(
             remedy::set("--namespace", &pair.namespace, text)
         }
         (Some(pair), _) if !is_changing => format!("use namespace {}", server::word(pair.namespace.as_str())),
-        (_, Some((id, _))) => format!(
+        (_, Some(id)) => format!(
             "register pair --id {id} --protocol redis --namespace {}{}     (then deploy)",
             server::word(namespace.as_str()),
             if namespace.tag().is_none() { " --spread" } else { "" }

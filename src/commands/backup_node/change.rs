@@ -1,0 +1,266 @@
+//! Does the work around a plan that adds, changes or removes a backup node. That concerns its secrets, its
+//! access to the place, and the cluster's memory of that place.
+//!
+//! *Invariant:* nothing is saved or granted before the operator has confirmed the plan.
+//!
+//! *Invariant:* new secrets get a new revision, which makes the plan write the node's files.
+
+use dkc_base::ids::ClusterName;
+use dkc_cluster::backup_node::{Report, SECRETS_FILE, Secrets};
+use dkc_cluster::feed::FeedRequest;
+use dkc_inventory::backup_node::BackupNode;
+use dkc_inventory::edit::{Change, EditOutcome};
+use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::plan::Plan;
+use dkc_platform::clock::now_ms;
+use uuid::Uuid;
+
+use super::proof;
+use crate::archive::BackupLocation;
+use crate::backup_node::{self, place};
+use crate::error::CommandError;
+use crate::observe::home_of;
+use crate::operation::host_record::backups::RecordHosts;
+use crate::operation::{self, InventoryChanges};
+use crate::session::Session;
+use crate::world::{STEP_LIMIT, Script, WorldError};
+
+const READ_IF_PRESENT: &str = r#"[ ! -e "$1" ] || cat "$1""#;
+/// A server passes the end of a continuous backup on to all others, so a few are enough.
+const TOLD_SERVERS_MAX: usize = 3;
+
+/// The changes that a command makes to a node's secrets.
+#[derive(Default)]
+pub(super) struct SecretOptions {
+    pub webhook: Change<String>,
+    pub heartbeat: Change<String>,
+    /// Whether to take this shell's credentials, even if the place is the same.
+    pub renews_access: bool,
+}
+
+/// The backup node before the plan.
+struct FormerNode {
+    record: BackupNode,
+    /// Its place, as this machine names it.
+    place: Option<BackupLocation>,
+    report: Option<Report>,
+}
+
+/// A change of a cluster's backup node.
+pub(crate) struct NodeChange {
+    cluster: ClusterName,
+    former: Option<FormerNode>,
+    wanted: Option<(BackupNode, Secrets)>,
+    /// Whether the node's access to the place must be set up.
+    needs_grant: bool,
+}
+
+impl NodeChange {
+    pub(super) async fn removal(
+        session: &Session,
+        cluster: &ClusterName,
+        before: &Inventory,
+        observed: &ObservedState,
+    ) -> NodeChange {
+        let mut former = before.recorded_backup_node(cluster).map(|record| FormerNode {
+            record,
+            place: None,
+            report: None,
+        });
+        if let Some(former) = former.as_mut().filter(|_| before.backup_node_of(cluster).is_some()) {
+            let node = former.record.node();
+            former.place = place::for_admin(before, &node, &former.record.settings.to).ok();
+            if observed.node(&node).is_some_and(|view| view.is_running()) {
+                former.report = proof::read_report(session, before, &node).await.ok().flatten();
+            }
+        }
+        NodeChange { cluster: cluster.clone(), former, wanted: None, needs_grant: false }
+    }
+
+    /// Prepares the change that a description makes. Returns `None` if it leaves the node as it is.
+    pub(crate) async fn of_description(
+        session: &Session,
+        cluster: &ClusterName,
+        before: &Inventory,
+        edited: &mut EditOutcome,
+        observed: &ObservedState,
+    ) -> Result<Option<NodeChange>, CommandError> {
+        let after = &edited.inventory;
+        let is_installed =
+            after.backup_node_of(cluster).is_none_or(|record| after.deployed_of(&record.node()).is_some());
+        if is_installed && before.recorded_backup_node(cluster) == after.recorded_backup_node(cluster) {
+            return Ok(None);
+        }
+        NodeChange::prepare(session, cluster, before, edited, observed, SecretOptions::default())
+            .await
+            .map(Some)
+    }
+
+    /// Collects the secrets of the node in `edited`, and adds their revision and lines for the plan to that edit.
+    pub(super) async fn prepare(
+        session: &Session,
+        cluster: &ClusterName,
+        before: &Inventory,
+        edited: &mut EditOutcome,
+        observed: &ObservedState,
+        options: SecretOptions,
+    ) -> Result<NodeChange, CommandError> {
+        let change = NodeChange::removal(session, cluster, before, observed).await;
+        let Some(mut record) = edited.inventory.backup_node_of(cluster) else { return Ok(change) };
+        let installed = before.backup_node_of(cluster).map(|former| former.node());
+        let on_host = match installed.filter(|node| observed.node(node).is_some()) {
+            Some(node) => read_secrets(session, before, &node).await.map_err(operation::world_error)?,
+            None => None,
+        };
+        let (former, known) =
+            (change.former.as_ref(), session.store.backup_secrets(&record)?.or(on_host.clone()));
+        if known.is_none() && former.is_some() {
+            session.ui.warn(
+                "the secrets of the backup node are lost with its files; if it had a webhook or a heartbeat, set \
+                 them again with backup enable",
+            );
+        }
+        let mut secrets = known.unwrap_or_default();
+        for (url, option, name) in [
+            (&mut secrets.webhook, options.webhook, "webhook"),
+            (&mut secrets.heartbeat, options.heartbeat, "heartbeat"),
+        ] {
+            let wanted = if option == Change::Keep { url.clone() } else { option.given() };
+            if wanted != *url {
+                edited
+                    .lines
+                    .push(format!("{} the {name}", if wanted.is_some() { "sets" } else { "removes" }));
+                *url = wanted;
+            }
+        }
+        let (node, to) = (record.node(), record.settings.to.clone());
+        let is_same =
+            |former: &FormerNode| former.record.uuid == record.uuid && former.record.settings.to == to;
+        let is_new_access = options.renews_access || on_host.is_none() || !former.is_some_and(is_same);
+        if is_new_access {
+            let lines = place::prepare(session, &edited.inventory, &node, &to, &mut secrets).await?;
+            edited.lines.extend(lines);
+        }
+        let new_place = place::for_admin(&edited.inventory, &node, &to)?;
+        if let Some(old) = former.and_then(|former| former.place.as_ref()).filter(|old| **old != new_place) {
+            edited.lines.push(format!("the backups in {old} stay there, and are no longer pruned"));
+        }
+        // A node that cannot back up is set up and started again, because it may lack a file or a directory.
+        let works = former
+            .and_then(|former| former.report.as_ref())
+            .is_some_and(|report| report.backup.error.is_none());
+        if !works || on_host.as_ref() != Some(&secrets) {
+            record.revision = Uuid::new_v4().as_fields().0;
+            record.record_in(&mut edited.inventory);
+            (edited.is_changed, edited.inventory.generation) = (true, edited.before.generation.next());
+        }
+        Ok(NodeChange { wanted: Some((record, secrets)), needs_grant: is_new_access || !works, ..change })
+    }
+
+    /// Carries out the plan, and waits until the node has shown that it works.
+    pub(crate) async fn carry_out(
+        self,
+        session: &mut Session,
+        plan: Plan,
+        edited: EditOutcome,
+        observed: &ObservedState,
+    ) -> Result<(), CommandError> {
+        let (inventory, cluster) = (edited.inventory.clone(), &self.cluster);
+        let mut changes = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
+        // An interrupted run may have installed the node without recording it.
+        changes.deployed.extend(self.wanted.iter().map(|(record, _)| record.node()));
+        let Some(approved) = operation::approve(session, plan, changes).await? else { return Ok(()) };
+        if let Some((record, secrets)) = &self.wanted {
+            if self.needs_grant {
+                place::grant(&session.world, &inventory, &record.node(), &record.settings.to, secrets)
+                    .await?;
+            }
+            session.store.save_backup_secrets(record, secrets)?;
+        }
+        if let Some(FormerNode { place: Some(place), report: Some(report), .. }) = &self.former {
+            self.remember(session, &inventory, place, report).await;
+        }
+        Box::pin(operation::carry_out_approved(session, approved)).await?;
+        self.release_former(session, &inventory, observed).await;
+        session.store.prune_backup_secrets(cluster, self.wanted.as_ref().map(|(record, _)| record))?;
+        let Some((record, _)) = &self.wanted else {
+            session.ui.say(&format!("the backup node of {cluster} is removed, and its backups stay"));
+            return Ok(());
+        };
+        let (inventory, node) = (session.inventory()?, record.node());
+        // The node's files may be unchanged, and it would then keep reporting the earlier failure.
+        if self.former.iter().flat_map(|former| &former.report).any(|report| proof::failure(report).is_some())
+        {
+            let mut client =
+                proof::connect(session, &inventory, &node).await.map_err(operation::world_error)?;
+            backup_node::start_over(&mut client).await.map_err(operation::world_error)?;
+        }
+        let mut report = Report::default();
+        let result = proof::wait(session, &inventory, record, &mut report).await;
+        let place = place::for_admin(&inventory, &node, &record.settings.to)?;
+        self.remember(session, &inventory, &place, &report).await;
+        result?;
+        let name = report.backup.backup.unwrap_or_default();
+        session.ui.say(&format!(
+            "backups of {cluster} are enabled: {} has written {name} to {place}",
+            node.spoken()
+        ));
+        Ok(())
+    }
+
+    /// Records a place that has a backup, so that commands still find it when the node is gone.
+    async fn remember(
+        &self,
+        session: &Session,
+        inventory: &Inventory,
+        place: &BackupLocation,
+        report: &Report,
+    ) {
+        if let (Some(cluster), Some(time_ms)) =
+            (inventory.clusters.get(&self.cluster), report.backup.succeeded_at_ms)
+        {
+            let hosts = RecordHosts::of(session, inventory, &self.cluster);
+            Box::pin(hosts.publish(|record| record.set_newest(place, cluster.id, time_ms, now_ms()))).await;
+        }
+    }
+
+    /// Withdraws the access that is no longer needed, and ends the reports about a follower that has stopped.
+    async fn release_former(&self, session: &Session, inventory: &Inventory, observed: &ObservedState) {
+        let (Some(former), Some(cluster)) = (&self.former, inventory.clusters.get(&self.cluster)) else {
+            return;
+        };
+        let (old, wanted) = (&former.record.settings.to, self.wanted.as_ref());
+        if !wanted.is_some_and(|(record, _)| record.settings.is_continuous && record.settings.to == *old) {
+            let mut servers = inventory.servers_of(&self.cluster);
+            servers.retain(|node| observed.node(node).is_some_and(|view| view.status.is_some()));
+            servers.truncate(TOLD_SERVERS_MAX);
+            let forget = FeedRequest::Forget(format!("backup to {old}")).to_control();
+            operation::ask_running(&session.world, inventory, observed, servers, &forget).await;
+        }
+        if (self.needs_grant || wanted.is_none())
+            && let Err(error) = place::withdraw(cluster.id, old, wanted.map(|(_, secrets)| secrets)).await
+        {
+            session
+                .ui
+                .warn(&format!("the earlier key of the backup node may still open {old}: {}", error.what));
+        }
+    }
+}
+
+/// Returns `None` if the node has no valid file of secrets.
+async fn read_secrets(
+    session: &Session,
+    inventory: &Inventory,
+    node: &NodeName,
+) -> Result<Option<Secrets>, WorldError> {
+    const ACTION: &str = "read the secrets of the backup node";
+    let (host, dir) = home_of(&session.world, inventory, node).await?;
+    let path = format!("{dir}/{SECRETS_FILE}");
+    let output =
+        host.run_as_owner(&dir, Script::new(ACTION, READ_IF_PRESENT, &[path.as_str()], STEP_LIMIT)).await?;
+    if output.status != 0 {
+        return Err(host.script_error(ACTION, output.status, &output.stderr));
+    }
+    Ok(serde_yaml::from_slice(&output.stdout).ok().filter(|_| !output.stdout.is_empty()))
+}
