@@ -35,8 +35,6 @@ use crate::archive::{
     ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, Chunk, ChunkBatches, KeyCounter,
     Manifest, Pieces, Selection, UnfinishedBackup,
 };
-use crate::operation::journal;
-use crate::store;
 use crate::world::ControlClient;
 
 /// The timeout for one page or batch. It allows for slow networks and slow disks.
@@ -157,7 +155,7 @@ impl Servers<'_> {
             parameters: Manifest::parameters_of(self.inventory, cluster),
             position: self.snapshot_position(cut, &parts).await.map(|position| position.to_word()),
             is_undo: false,
-            bootstrap: journal::last_bootstrap(&store::journal_dir_for(self.authority_dir), cluster),
+            bootstrap: self.last_bootstrap(cluster).await,
             chunks: Vec::new(),
         };
         let progress = BackupProgress { cut, parts, done: Vec::new(), manifest };

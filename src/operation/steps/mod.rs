@@ -13,6 +13,7 @@
 mod backup;
 mod backup_node;
 mod backup_writer;
+mod bootstrap;
 mod canary;
 mod catch_up_wait;
 mod certificates;
