@@ -94,6 +94,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::process::ExitCode;
 
+use backup_node::access::NodeAccess;
 use cli::{AnyCommand, Command, CommandLine, Invocation};
 pub use dkc_archive as archive;
 use error::{CommandError, Exit};
@@ -147,6 +148,13 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     let mut args: Vec<String> =
         arguments[1..].iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let output = cli::asked_output(&args);
+    let access = match NodeAccess::from_environment() {
+        Ok(access) => access.inspect(|access| complete::use_directory(access.store.dir().to_owned())),
+        Err(error) => {
+            ui.error(&error, output);
+            return error.exit.number().into();
+        }
+    };
     let mut later = Vec::new();
     let mut parsed = cli::parse_program_with(&mut parser, arguments.clone());
     if parsed.is_err() {
@@ -182,7 +190,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         }
         _ => {}
     }
-    let exit = start(program, (line, later), ui.clone(), interrupt).unwrap_or_else(|error| {
+    let exit = start(program, (line, later), ui.clone(), interrupt, access).unwrap_or_else(|error| {
         ui.error(&error, output);
         error.exit
     });
@@ -235,12 +243,16 @@ fn start(
     (line, later): (String, Vec<Words>),
     ui: Ui,
     interrupt: Interrupt,
+    access: Option<NodeAccess>,
 ) -> Result<Exit, CommandError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .map_err(|e| CommandError::bug(format!("cannot start the runtime: {e}")))?;
-    let store = Store::choose(program.inventory.clone())?;
+    let store = match &access {
+        Some(access) => access.store.clone(),
+        None => Store::choose(program.inventory.clone())?,
+    };
     complete::use_directory(store.dir().to_owned());
     let mode = Mode::from_command_line(&program, command.as_ref())?;
     if matches!((&mode, &command), (Mode::Single, Some(AnyCommand::Released(Command::Set(_))))) {
@@ -250,6 +262,9 @@ fn start(
     ui.set_dry_run_only(program.settings.dry_run);
     let mut session = Session::new(store, ui, program.settings, interrupt, is_interactive, command_loop);
     let exit = runtime.block_on(preflight::with_options(&added.clone(), async {
+        if let Some(access) = access {
+            access.attach(&session).await;
+        }
         runner::listen_to_signals(session.interrupt.clone());
         let mut exit = match mode {
             Mode::Single => match command {

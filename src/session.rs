@@ -129,6 +129,9 @@ impl Session {
         let inventory = self.store.load()?;
         self.world.know_jump_hosts(inventory.jump_pins());
         self.world.know_hosts(self.store.host_details()?);
+        if let Some(ports) = self.world.node_ports() {
+            ports.know(&inventory);
+        }
         self.world.set_inventory_id(self.store.id());
         if self.is_interactive {
             *self.ui.host_names() = HostNames::of(&inventory);

@@ -11,7 +11,7 @@ use dkc_inventory::observed::{HostFacts, NodeView};
 use dkc_inventory::plan::forecast::names_leave;
 use tokio::sync::Mutex;
 
-use crate::world::Host;
+use crate::world::{ControlClient, Host};
 
 pub struct Daemons {
     limit: Duration,
@@ -37,7 +37,12 @@ impl Daemons {
     }
 
     async fn query_one(&self, host: &Host, dir: &str, view: &mut NodeView) {
-        let Ok(mut control) = host.control(dir).await else { return };
+        if let Ok(control) = host.control(dir).await {
+            self.query_with(control, view).await;
+        }
+    }
+
+    pub async fn query_with(&self, mut control: ControlClient, view: &mut NodeView) {
         let Some(status) = control.status(self.may_be_brief, self.limit).await else { return };
         let status = view.status.insert(status);
         if !matches!(status.role, RoleStatus::Server(_)) {
@@ -59,7 +64,7 @@ impl Daemons {
             }
         }
         // The voters of the meta group always give the full reply. A server of the first release does not
-        // know this request.
+        // know this request, and every server refuses it to a backup node.
         let request = ControlRequest::Tokens { is_brief: status.is_brief() };
         if let Ok(ControlReply::Tokens(tokens)) = control.ask(&request, self.limit).await {
             view.tokens = Some(tokens);

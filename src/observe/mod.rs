@@ -9,6 +9,7 @@ mod daemons;
 mod down_hosts;
 mod facts;
 mod node_location;
+mod node_ports;
 pub(crate) mod playground;
 mod roll_call;
 
@@ -112,8 +113,9 @@ pub(crate) async fn observe_awaiting(
     let lost = &scope.down_limit.map(DownHostDetector::new);
     let daemons = &Daemons::new(scope.limit, !scope.wants_all_members);
     let roll = RollCaller { world, inventory, limit: scope.limit };
+    let may_call_roll = scope.may_call_roll && !inventory.is_ring_view();
     let mut roll_views =
-        roll.call(|server| scope.may_call_roll && scope.hosts.contains(&server.address.host)).await;
+        roll.call(|server| may_call_roll && scope.hosts.contains(&server.address.host)).await;
     let questions = scope.hosts.iter().map(|address| {
         let on_host = inventory.nodes_on(address);
         let roll_views: RollCallViews =
@@ -157,6 +159,8 @@ async fn ask_host(
     nodes.retain(|node| !roll_views.contains_key(node));
     let facts = if nodes.is_empty() && !roll_views.is_empty() {
         Ok(facts::empty_facts())
+    } else if inventory.is_ring_view() {
+        Box::pin(node_ports::facts_of(world, inventory, address, daemons)).await
     } else {
         facts_of(world, inventory, scope, address, daemons, nodes).await
     };

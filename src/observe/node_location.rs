@@ -29,6 +29,9 @@ pub async fn root_of(
     address: &HostAddress,
 ) -> Result<(Host, String), WorldError> {
     let host = open(world, inventory, address).await?;
+    if inventory.is_ring_view() {
+        return Ok((host, String::new()));
+    }
     if let Some(root) = super::playground::data_dir(inventory, address) {
         return Ok((host, root));
     }

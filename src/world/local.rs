@@ -1,5 +1,6 @@
 //! Treats this machine as a host, with the same scripts and sockets but without SSH. It serves `--local`
-//! hosts, the playground and slaves without a host.
+//! hosts, the playground and slaves without a host. On a backup node, it stands for any host, and offers only
+//! the control streams.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -21,8 +22,17 @@ impl LocalHost {
         LocalHost { address, root_access: RootAccess::default() }
     }
 
+    fn check_login(&self, what: &'static str) -> Result<(), WorldError> {
+        if self.root_access.node_ports.is_none() {
+            return Ok(());
+        }
+        let source = std::io::Error::other("a backup node cannot log in to hosts");
+        Err(WorldError::Broken { host: self.address.clone(), what, source })
+    }
+
     pub async fn run(&self, script: Script<'_>) -> Result<Output, WorldError> {
         let (what, limit) = (script.what, script.limit);
+        self.check_login(what)?;
         match tokio::time::timeout(limit, run_in_process_group(script)).await {
             Ok(result) => {
                 result.map_err(|source| WorldError::Broken { host: self.address.clone(), what, source })
@@ -33,6 +43,7 @@ impl LocalHost {
 
     pub async fn follow(&self, script: Script<'_>, on_line: OnLine<'_>) -> Result<i32, WorldError> {
         let what = script.what;
+        self.check_login(what)?;
         let following = async {
             let mut command = tokio::process::Command::new("sh");
             command.args(["-c", script.text, "dkc"]).args(script.arguments).process_group(0);
@@ -48,6 +59,9 @@ impl LocalHost {
 
     /// Connects to the control socket of the daemon in `dir`.
     pub async fn control_stream(&self, dir: &str) -> std::io::Result<UnixStream> {
+        if let Some(ports) = &self.root_access.node_ports {
+            return Box::pin(ports.control_stream(dir)).await;
+        }
         UnixStream::connect(PathBuf::from(dir).join(dkc_cluster::config::layout::CONTROL_SOCKET)).await
     }
 }

@@ -24,6 +24,7 @@ pub mod login;
 pub mod master;
 mod mux;
 pub(crate) mod names;
+mod node_ports;
 mod owner;
 pub mod program;
 mod root_access;
@@ -50,6 +51,7 @@ use dkc_inventory::observed::Silence;
 #[cfg(test)]
 pub use login::NoAsker;
 pub use login::{Asker, Secret};
+pub(crate) use node_ports::NodePorts;
 use parking_lot::Mutex;
 pub use root_access::RootAccess;
 pub(crate) use ssh_options::options_of_every_connection;
@@ -278,6 +280,7 @@ pub struct World {
     private_dir: Mutex<Option<PathBuf>>,
     next_serial: AtomicU64,
     inventory_id: Mutex<String>,
+    node_ports: Mutex<Option<Arc<NodePorts>>>,
 }
 
 impl World {
@@ -288,7 +291,17 @@ impl World {
             private_dir: Mutex::default(),
             next_serial: AtomicU64::new(0),
             inventory_id: Mutex::default(),
+            node_ports: Mutex::default(),
         }
+    }
+
+    /// Makes this the world of a backup node. It then logs in nowhere and runs no script.
+    pub(crate) fn use_node_ports(&self, ports: Arc<NodePorts>) {
+        *self.node_ports.lock() = Some(ports);
+    }
+
+    pub(crate) fn node_ports(&self) -> Option<Arc<NodePorts>> {
+        self.node_ports.lock().clone()
     }
 
     /// Announces the hosts that a command needs, so a password can be offered to all of them.
@@ -340,8 +353,10 @@ impl World {
         host: &model::Host,
         may_ask_password: bool,
     ) -> Result<Host, WorldError> {
-        if host.local {
-            return Ok(Host::Local(Arc::new(local::LocalHost::new(address.clone()))));
+        if host.local || self.node_ports().is_some() {
+            let mut local = local::LocalHost::new(address.clone());
+            local.root_access.node_ports = self.node_ports();
+            return Ok(Host::Local(Arc::new(local)));
         }
         let place = self.new_connection_files()?;
         let login =

@@ -2,6 +2,7 @@
 //! despite any interruption. A damaged or foreign backup, or a target that is already in use, is refused
 //! before anything changes.
 
+mod access;
 mod churn;
 mod client;
 mod node_places;

@@ -4,6 +4,8 @@
 //! *Invariant:* registered entries are replaced only by changes that dkc made from another inventory
 //! (`catch_up.rs`). A cluster with a known name but a different id is refused.
 
+mod ring_view;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress, NodeId, NodeUuid};

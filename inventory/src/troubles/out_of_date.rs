@@ -8,6 +8,10 @@ use crate::divergence::{self, divergences, fetch_command, unlisted_members};
 use crate::zones::{self, zone_differences};
 
 pub(super) fn out_of_date(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
+    // A backup node adopts every change of the ring by itself.
+    if context.inventory.is_ring_view() {
+        return Vec::new();
+    }
     let fetch = || fetch_command(context.cluster);
     let mut found = Vec::new();
     if let Some(ring) = &context.ring {

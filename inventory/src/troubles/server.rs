@@ -25,8 +25,12 @@ pub(super) fn server(context: &DiagnosisContext<'_>, node: &NodeName) -> Vec<Hea
     if let Some(notice) = super::maintenance::notice(context, node, subject()) {
         return vec![notice];
     }
+    let has_status = context.observed.node(node).is_some_and(|view| view.status.is_some());
     let facts = match context.observed.hosts.get(&server.address.host) {
         None => return Vec::new(),
+        Some(_) if context.inventory.is_ring_view() && !has_status => {
+            return vec![unreachable::silent_port(context, node, server, subject())];
+        }
         Some(HostView::Silent { kind, message }) => {
             let ring = context.ring.as_ref();
             let is_seen_up = ring.is_some_and(|ring| ring.is_up(server.node_id));
@@ -113,7 +117,8 @@ fn write_problem(
         return Some(if reason.contains("space") {
             let free = status.disk_free_bytes >> 20;
             let message = format!("refuses writes: its disk is full ({free} MiB free)");
-            NodeProblem::new(message, format!("free space below {} on {host}", facts.root))
+            let root = if facts.root.is_empty() { "the data directory" } else { facts.root.as_str() };
+            NodeProblem::new(message, format!("free space below {root} on {host}"))
         } else {
             NodeProblem { message: format!("refuses writes: {reason}"), since_s: None, advice: None }
         });

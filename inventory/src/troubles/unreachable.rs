@@ -4,7 +4,7 @@
 use dkc_base::ids::HostAddress;
 
 use super::{DiagnosisContext, HealthProblem, Severity};
-use crate::model::NodeName;
+use crate::model::{NodeName, Server};
 use crate::observed::Silence;
 use crate::plan::Refusal;
 
@@ -53,7 +53,33 @@ pub(super) fn silent(
         return HealthProblem::new(Severity::Notice, subject, text).advise(advice);
     }
     let severity = if node.is_server() { Severity::Weak } else { Severity::Outage };
-    let lost = match node {
+    let lost = advice_if_lost(context, node);
+    let advice = [Some(advice), lost.filter(|_| is_unreachable || kind == Silence::Hangs)];
+    let advice: Vec<String> = advice.into_iter().flatten().collect();
+    HealthProblem::new(severity, subject, text).advise(advice.join("; "))
+}
+
+/// Returns the problem of a server that does not answer a backup node, which cannot look at its host. The
+/// text omits the network's error, so that an alert stays the same while that error varies.
+pub(super) fn silent_port(
+    context: &DiagnosisContext<'_>,
+    node: &NodeName,
+    server: &Server,
+    subject: String,
+) -> HealthProblem {
+    let (ring, address) = (context.ring.as_ref(), &server.address);
+    if ring.is_some_and(|ring| ring.is_up(server.node_id)) {
+        return HealthProblem::new(Severity::Notice, subject, "works, but does not answer the backup node")
+            .advise(format!("allow connections from the backup node to {address}"));
+    }
+    let lost = advice_if_lost(context, node).map(|advice| format!("; {advice}")).unwrap_or_default();
+    HealthProblem::new(Severity::Weak, subject, format!("does not answer at {address}"))
+        .since(ring.and_then(|ring| ring.silent_ms(server.node_id)).map(|ms| ms / 1_000))
+        .advise(format!("find the cause: status -n {}{lost}", context.cluster))
+}
+
+fn advice_if_lost(context: &DiagnosisContext<'_>, node: &NodeName) -> Option<String> {
+    match node {
         NodeName::Server(cluster, number) if context.has_quorum() => {
             Some(format!("if it is lost: replace -n {cluster} --no {number} --address HOST:PORT"))
         }
@@ -61,8 +87,5 @@ pub(super) fn silent(
             Some(format!("if a majority is lost for good: recover -n {cluster} --dry-run"))
         }
         _ => None,
-    };
-    let advice = [Some(advice), lost.filter(|_| is_unreachable || kind == Silence::Hangs)];
-    let advice: Vec<String> = advice.into_iter().flatten().collect();
-    HealthProblem::new(severity, subject, text).advise(advice.join("; "))
+    }
 }

@@ -115,6 +115,10 @@ impl<'a> RecordHosts<'a> {
         });
         let saved = saved.inspect_err(|error| self.session.ui.warn(&error.what));
         let mut record = saved.ok().filter(|record| *record != BackupRecord::default())?;
+        // A backup node cannot log in to the hosts.
+        if self.inventory.is_ring_view() {
+            return None;
+        }
         let own = record.recipients.clone();
         record.merge(self.read().await?);
         // The record says "not encrypted" only until an operator who has a recipients file publishes it.

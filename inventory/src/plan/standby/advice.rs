@@ -66,6 +66,9 @@ fn observed_side<'a>(
 
 fn find_partner<'a>(inventory: &'a Inventory, observed: &'a ObservedState, own: Side<'_>) -> Partner<'a> {
     let Some(name) = inventory.name_of_cluster(own.status.partner_id) else {
+        if inventory.is_ring_view() {
+            return Partner::Unknown;
+        }
         // `recover` gives a cluster a new id. A standby that still follows has a partner elsewhere.
         let follows = own.status.role == ClusterRole::Standby && own.status.trouble.is_none();
         let is_replaced = inventory.clusters.contains_key(&own.status.partner) && !follows;
