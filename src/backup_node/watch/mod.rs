@@ -1,0 +1,11 @@
+//! Turns the problems that a backup node sees into messages for a webhook.
+
+mod alerts;
+mod http;
+mod problem;
+mod receiver;
+
+pub(super) use self::alerts::Alerts;
+pub(super) use self::http::request;
+pub(super) use self::problem::{Level, Problem};
+pub(super) use self::receiver::Receiver;
