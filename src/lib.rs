@@ -120,6 +120,7 @@ pub fn main() -> ExitCode {
         return match dkc_load::subprocess::asked(&rest) {
             Some(load) => dkc_load::subprocess::main(load),
             None if rest == [world::connection_test::WORD] => world::connection_test::main(),
+            None if rest == [dkc_cluster::backup_node::SERVICE_ARGUMENT] => backup_node::service::main(),
             None => dkcd::main_from(rest),
         };
     }

@@ -4,5 +4,7 @@
 pub(crate) mod access;
 mod control;
 pub(crate) mod place;
+pub(crate) mod service;
+mod watch;
 
 pub(crate) use self::control::{report, start_over};

@@ -21,10 +21,10 @@ use super::{Store, files, state};
 use crate::error::{CommandError, codes};
 use dkc_inventory::generation::Generation;
 
-const AUDIT_FILE: &str = "audit.jsonl";
+pub(super) const AUDIT_FILE: &str = "audit.jsonl";
 /// The file with the digest of the last line, which protects that line too. It is created before the first
 /// line is written.
-const HEAD_FILE: &str = "audit.head";
+pub(super) const HEAD_FILE: &str = "audit.head";
 /// The value of `before` in the first line.
 const CHAIN_BEGIN: &str = "begin";
 /// Number of bytes to read from the end of the log to find its last line. More is read if the line is longer.

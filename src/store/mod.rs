@@ -21,6 +21,7 @@ mod owner;
 mod sightings;
 mod staged;
 mod state;
+mod trim;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -153,6 +153,8 @@ impl BaseBackup {
         let with_id = archive::check_name(&format!("{name}-{}-base", short_id(cluster_id)));
         self.name = with_id.unwrap_or_else(|_| format!("{name}-base"));
         let mut command = Command::new(&self.command[0]);
+        // On a backup node, the file's own name would select the daemon.
+        command.arg0("dkc");
         command.args(&self.command[1..]).args((!self.must_be_full).then_some("--incremental"));
         command.args(["--name", &self.name, "--description", "base of the continuous backup"]);
         command.env("DKC_INVENTORY", &self.inventory).stdin(Stdio::null()).kill_on_drop(true).spawn()

@@ -1,0 +1,168 @@
+//! Checks the cluster with `status`, posts the changes of its problems, and sends the heartbeat. These are
+//! separate loops, so that a slow receiver delays no check.
+
+use std::time::Duration;
+
+use dkc_cluster::backup_node::{CONSUMER_PREFIX, Job, Report};
+use dkc_cluster::feed::ConsumerStatus;
+use dkc_inventory::troubles::troubles_of_backup_node;
+use dkc_platform::clock::now_ms;
+use dkc_platform::retry::backoff;
+use serde::Deserialize;
+use tokio::time::{Instant, sleep};
+
+use super::command::{self, Failure};
+use super::node::Node;
+use crate::archive::BackupLocation;
+use crate::backup_node::watch::{Level, Problem, Receiver, request};
+
+const CHECK_PAUSE: Duration = Duration::from_secs(5);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
+/// Slack accepts one message a second.
+const POST_PAUSE: Duration = Duration::from_secs(1);
+/// The time between heartbeats and between repetitions for Alertmanager. It also limits a retry's pause.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// The servers shorten a consumer's name to this length.
+const CONSUMER_NAME_MAX_CHARS: usize = 120;
+
+/// The needed fields of `status cluster -o json`.
+#[derive(Deserialize)]
+struct Status {
+    troubles: Vec<Problem>,
+    #[serde(default)]
+    ring: Ring,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Ring {
+    consumers: Vec<ConsumerStatus>,
+}
+
+pub async fn run(node: &Node) {
+    tokio::join!(check(node), post(node), beat(node));
+}
+
+async fn status(node: &Node) -> Result<Status, Failure> {
+    let command = command::shell(&["status", "cluster", "-n", node.cluster.as_str()])?;
+    let output = command::run(node, command, None, CHECK_TIMEOUT).await?;
+    let [status]: [Status; 1] = serde_json::from_slice(&output).map_err(Failure::new)?;
+    Ok(status)
+}
+
+async fn check(node: &Node) {
+    loop {
+        let (began_ms, status) = (now_ms(), status(node).await);
+        let is_complete = status.is_ok();
+        let events = node.update(|state| {
+            let mut problems = match status {
+                Ok(status) => {
+                    note_follower(&mut state.report.continuous, &node.settings.to, &status.ring, began_ms);
+                    status.troubles
+                }
+                Err(failure) => vec![Problem {
+                    severity: Level::Notice,
+                    subject: format!("slave {}", node.id),
+                    what: format!("cannot check the cluster: {}", failure.line()),
+                    advice: Some(format!("status -n {}", node.cluster)),
+                }],
+            };
+            // The webhook could hear of its own failure only when that is over.
+            let report = Report { webhook: None, ..state.report.clone() };
+            let own = troubles_of_backup_node(&node.cluster, node.id, &report, now_ms());
+            problems.extend(own.into_iter().map(Problem::from));
+            let events = state.alerts.observe(problems, is_complete, now_ms());
+            if node.secrets.webhook.is_none() {
+                state.alerts.unsent.clear();
+            }
+            events
+        });
+        for event in events {
+            node.ui.say(&event.line(node.cluster.as_str()));
+        }
+        sleep(CHECK_PAUSE).await;
+    }
+}
+
+/// Records a success if the running follower has told the servers that its changes can be restored.
+fn note_follower(job: &mut Job, to: &str, ring: &Ring, now_ms: u64) {
+    let (Some(since_ms), Ok(place)) = (job.running_since_ms, BackupLocation::parse(to)) else { return };
+    // Servers replace some of the punctuation in a name.
+    let letters = |name: &str| -> String {
+        name.chars().take(CONSUMER_NAME_MAX_CHARS).filter(|letter| letter.is_alphanumeric()).collect()
+    };
+    let name = letters(&format!("{CONSUMER_PREFIX}{place}"));
+    let Some(own) = ring.consumers.iter().find(|consumer| letters(&consumer.name) == name) else { return };
+    let stored_ms = now_ms.saturating_sub(own.lag_ms);
+    if !own.is_copying
+        && stored_ms > since_ms
+        && own.check.as_ref().is_none_or(|check| check.problem.is_none())
+    {
+        (job.succeeded_at_ms, job.error) = (Some(stored_ms), None);
+    }
+}
+
+async fn post(node: &Node) {
+    let Some(url) = &node.secrets.webhook else { return };
+    let (receiver, cluster) = (Receiver::of(url), node.cluster.as_str());
+    let mut sender = Sender { node, url, name: "webhook", job: |report| &mut report.webhook, failures: 0 };
+    let mut repeat_at = Instant::now();
+    loop {
+        let state = node.state();
+        let message = if state.report.webhook.is_none_or(|job| job.succeeded_at_ms.is_none()) {
+            Some((receiver.greeting(cluster, now_ms()), Vec::new()))
+        } else {
+            receiver.message(cluster, &state.alerts, repeat_at <= Instant::now())
+        };
+        if let Some((body, sent)) = message
+            && sender.send(Some(body.to_string())).await
+        {
+            node.update(|state| state.alerts.unsent.retain(|alert| !sent.contains(alert)));
+            repeat_at = Instant::now() + REPEAT_INTERVAL;
+        }
+        sleep(POST_PAUSE).await;
+    }
+}
+
+async fn beat(node: &Node) {
+    let Some(url) = &node.secrets.heartbeat else { return };
+    let mut sender =
+        Sender { node, url, name: "heartbeat", job: |report| &mut report.heartbeat, failures: 0 };
+    loop {
+        if sender.send(None).await {
+            sleep(REPEAT_INTERVAL).await;
+        }
+    }
+}
+
+struct Sender<'a> {
+    node: &'a Node,
+    url: &'a str,
+    name: &'static str,
+    job: fn(&mut Report) -> &mut Option<Job>,
+    failures: u32,
+}
+
+impl Sender<'_> {
+    /// Makes one request, and records its result. After a failure, it pauses and returns false.
+    async fn send(&mut self, body: Option<String>) -> bool {
+        let error = request(self.url, body).await.err();
+        self.node.update(|state| {
+            let job = (self.job)(&mut state.report).get_or_insert_default();
+            match &error {
+                None => job.succeeded_at_ms = Some(now_ms()),
+                Some(_) if job.error == error => {}
+                Some(reason) => self.node.ui.warn(&format!("the {} has failed: {reason}", self.name)),
+            }
+            job.error.clone_from(&error);
+        });
+        if error.is_none() {
+            self.failures = 0;
+            return true;
+        }
+        sleep(backoff(RETRY_PAUSE, self.failures, REPEAT_INTERVAL)).await;
+        self.failures = self.failures.saturating_add(1);
+        false
+    }
+}
