@@ -8,6 +8,7 @@ mod client;
 mod node_places;
 pub mod point_in_time;
 mod round_trip;
+mod service;
 mod standby;
 mod tables;
 mod transfers;
