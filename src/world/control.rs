@@ -19,6 +19,8 @@ use crate::error::changes::{self, Change};
 
 /// Part of the error with which a server up to release 0.2.0 refuses a guarded import without running it.
 const GUARDED_IMPORT_UNKNOWN_ERROR: &str = "unknown variant `import_guarded`";
+/// A page of a backup has megabytes, and each read of the socket runs unoptimised code.
+const READ_BUFFER_BYTES: usize = 64 * 1024;
 
 pub struct ControlClient {
     host: HostAddress,
@@ -38,7 +40,7 @@ impl ControlClient {
     /// Connects to the daemon in `dir` on a remote host, through a forwarded socket if sshd allows that.
     pub async fn over_ssh(host: &Arc<SshHost>, dir: &str) -> Result<Self, WorldError> {
         let transport = match host.control_stream(dir).await? {
-            Some(stream) => Transport::Stream(BufReader::new(stream)),
+            Some(stream) => Transport::Stream(BufReader::with_capacity(READ_BUFFER_BYTES, stream)),
             None => Transport::Program(host.clone()),
         };
         Ok(ControlClient { host: host.address.clone(), dir: dir.into(), transport, lacks_guards: false })
@@ -53,7 +55,7 @@ impl ControlClient {
     }
 
     fn on_stream(host: HostAddress, dir: &str, stream: UnixStream) -> Self {
-        let transport = Transport::Stream(BufReader::new(stream));
+        let transport = Transport::Stream(BufReader::with_capacity(READ_BUFFER_BYTES, stream));
         ControlClient { host, dir: dir.into(), transport, lacks_guards: false }
     }
 

@@ -81,7 +81,12 @@ impl Two {
 
     /// Runs a command, and kills it as soon as this file exists.
     fn killed_when(&self, line: &str, file: &Path) {
-        killed_when(&self.loopback, line, || file.exists());
+        // A small backup is quick, so look far more often than `wait_for` does.
+        let appears = |_| {
+            std::thread::sleep(Duration::from_millis(1));
+            file.exists()
+        };
+        killed_when(&self.loopback, line, || (0..90_000).any(appears));
     }
 }
 
