@@ -5,6 +5,7 @@
 mod access;
 mod churn;
 mod client;
+mod enable;
 mod node_places;
 pub mod point_in_time;
 mod round_trip;

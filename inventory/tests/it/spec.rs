@@ -1,7 +1,7 @@
 //! Descriptions of clusters: how they are read and printed, and the plans that `apply FILE` makes of them.
 
 use dkc_base::ids::SlaveId;
-use dkc_cluster::config::PasswordHash;
+use dkc_cluster::config::{PasswordHash, Vocabulary};
 use dkc_cluster::meta::OperationId;
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
@@ -313,4 +313,50 @@ fn a_slave_on_localhost_is_refused_for_a_cluster_elsewhere() {
     let edit =
         spec::match_spec(&Inventory::empty(), &spec, &mut lab::counter(), &mut |_, _| PasswordHash::of(b""));
     assert!(edit.unwrap_err().to_string().contains("another machine for each operator"));
+}
+
+const BACKUP: &str = "backup: {host: 10.77.0.16, to: /b, every: 6h, continuous: no}";
+
+#[test]
+fn a_backup_node_is_described_and_only_off_removes_it() {
+    let before = Stage::three().inventory;
+    let (text, name) = (described(&before), "c0".parse().unwrap());
+    let with = matched(&before, &format!("{text}{BACKUP}")).outcome.inventory;
+    let record = with.backup_node_of(&name).unwrap();
+    assert_eq!((record.settings.every_s, record.settings.is_continuous), (21_600, false));
+    let proxy = with.slave_node(SlaveId(0)).unwrap();
+    assert_eq!(render::node_file(&with, &proxy), render::node_file(&before, &proxy));
+    assert_eq!(edit::backup_hosts(&before, &name).first(), before.host_of(&proxy).as_ref());
+    for same in [&text, &described(&with)] {
+        let edit = matched(&with, same);
+        assert!(!edit.outcome.is_changed && edit.retired.is_empty(), "{same}");
+    }
+    let changed = matched(&with, &format!("{text}parameters: {{log_level: warn}}"));
+    assert_eq!(changed.outcome.inventory.backup_node_of(&name).as_ref(), Some(&record));
+    let off = matched(&with, &format!("{text}backup: off"));
+    assert_eq!((off.retired, off.outcome.inventory.recorded_backup_node(&name)), (vec![record.id], None));
+}
+
+#[test]
+fn a_backup_node_leaves_a_lost_host_and_needs_new_servers() {
+    let mut stage = Stage::three();
+    let text = described(&stage.inventory) + BACKUP;
+    stage.inventory = matched(&stage.inventory, &text).outcome.inventory;
+    lab::silence(&mut stage.observed, "10.77.0.16");
+    let moved = text.replace("10.77.0.16", "10.77.0.17");
+    // The second round is the repetition of an interrupted move.
+    for _ in 0..2 {
+        let plan = converge(&mut stage, &moved).unwrap();
+        let revoked = plan.steps.iter().position(|step| {
+            matches!(step.action.on_cluster(), Some(plan::ClusterAction::RevokeSlave { id: SlaveId(1), .. }))
+        });
+        let installed = plan.steps.iter().position(|step| step.host == lab::host("10.77.0.17"));
+        assert!(revoked.unwrap() < installed.unwrap(), "{}", plan.text());
+        stage.inventory = matched(&stage.inventory, &moved).outcome.inventory;
+    }
+    for view in lab::facts_mut(&mut stage.observed, "10.77.0.12").nodes.values_mut() {
+        view.reads = Some(Vocabulary::EIGHTH);
+        view.status.as_mut().unwrap().program = None;
+    }
+    assert!(lab::refused(converge(&mut stage, &moved)).contains("does not support a backup node"));
 }

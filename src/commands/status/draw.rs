@@ -110,10 +110,17 @@ pub fn answer(cluster: &ClusterReport, slaves: &[SlaveReport]) -> String {
 /// Returns the summary of a slave that is shown without its cluster.
 pub fn slave_summary(slave: &SlaveReport) -> String {
     let summary = match slave.status {
+        State::Running if is_backup_node(slave) => format!("slave {} runs as the backup node", slave.id),
         State::Running => format!("slave {} serves its applications", slave.id),
         status => format!("slave {}: {status}", slave.id),
     };
     screen(&slave.cluster, &summary, &slave.troubles)
+}
+
+/// Recognises a healthy backup node. Any other slave without listeners is degraded.
+fn is_backup_node(slave: &SlaveReport) -> bool {
+    let status = slave.long.as_deref().and_then(NodeStatus::slave);
+    slave.status == State::Running && status.is_some_and(|status| status.listeners.is_empty())
 }
 
 /// Maps a state to the exit status for scripts.
@@ -165,7 +172,8 @@ pub fn slave_row(slave: &SlaveReport) -> Vec<String> {
     row.resize(COLUMNS.len() - 3, String::new());
     row.push(memory_cell(slave.long.as_deref()));
     row.push(uptime_cell(slave.long.as_deref()));
-    row.push(details_cell(&slave.why, &slave.notice, recent_restarts(slave.restarts, slave.long.as_deref())));
+    let why = slave.why.clone().or_else(|| is_backup_node(slave).then(|| "backup node".to_owned()));
+    row.push(details_cell(&why, &slave.notice, recent_restarts(slave.restarts, slave.long.as_deref())));
     row
 }
 
