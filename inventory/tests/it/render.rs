@@ -241,7 +241,7 @@ fn a_unit_quotes_the_home_directory_of_a_domain_user() {
 
 #[test]
 fn a_backup_node_may_write_to_its_directory_and_starts_after_its_disk() {
-    let (inventory, host) = (three_servers(), crate::lab::unit_host(ServiceManager::SystemdSystem));
+    let (inventory, host) = (three_servers(), crate::lab::unit_host((ServiceManager::SystemdSystem, true)));
     let node = inventory.slave_node(SlaveId(0)).unwrap();
     let config = render::node_config(&inventory, &node).unwrap();
     let plain = render::unit_text(&node, "/node", "dkc", host, &config).unwrap();
