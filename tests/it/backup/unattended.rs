@@ -120,7 +120,7 @@ fn backups_and_alerts_continue_without_the_admin_host() {
     lab.run(&["boot", "admin"]).ok();
     let posted = std::fs::read_to_string(posts.path()).unwrap().lines().count();
     lab.run(&["boot", "h3"]).ok();
-    wait_for_post(posts.path(), posted, &["Resolved", "server 2"]);
+    wait_for_post(posts.path(), posted, &["[resolved]", "server 2"]);
     dkc(&lab, "fetch h1 h2 h3 h4 h5 --accept-new --yes").ok();
     let moment_ms = window_until(&lab, chosen_ms)["to_ms"].as_i64().unwrap();
     let window = window_until(&lab, set(&lab, "order", "mistake"));
