@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
+use dkc_base::ids::{ClusterName, HostAddress, NodeUuid, SlaveId};
 use dkc_base::units::{self, Unit};
 use dkc_cluster::backup_node::Settings;
 use dkc_cluster::config::{AddedParameters, Setting};
@@ -145,6 +145,17 @@ impl Inventory {
         let slave = self.slaves.get(&record.id)?;
         (slave.node_uuid == record.uuid && slave.cluster == *cluster && slave.pairs.is_empty())
             .then_some(record)
+    }
+
+    /// Returns the host of a place that is reached over SSH.
+    pub fn host_of_place(&self, to: &str) -> Option<HostAddress> {
+        let login = match to.split_once("://") {
+            Some((scheme, rest)) => rest.split('/').next().filter(|_| scheme == "ssh")?,
+            None => to.split_once(":/")?.0,
+        };
+        let host = login.rsplit('@').next()?;
+        let mut parts = host.strip_prefix('[').map_or(host.split(':'), |address| address.split(']'));
+        Some(self.address_of(&parts.next()?.parse::<HostAddress>().ok()?))
     }
 
     /// Returns the node's record, if it is a backup node.

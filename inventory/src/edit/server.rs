@@ -27,6 +27,7 @@ pub fn add_members(
     let new: Vec<NodeAddress> = addresses.iter().filter(|address| !is_member(address)).cloned().collect();
     super::cluster::check_size(present.servers.len() + new.len())?;
     check_addresses_free(inventory, &new, Some(name))?;
+    check_no_backup_host(inventory, &new)?;
     let mut after = inventory.clone();
     if let Some(cluster) = after.clusters.get_mut(name) {
         let joins: Vec<NodeId> =
@@ -39,6 +40,21 @@ pub fn add_members(
     }
     register_unknown_hosts(&mut after, name, &new, &mut lines);
     Ok(EditOutcome::from(inventory, after, lines))
+}
+
+/// A backup node has an SSH key to the host of its place, and must have none to a server.
+fn check_no_backup_host(inventory: &Inventory, new: &[NodeAddress]) -> Result<(), EditError> {
+    for record in inventory.clusters.keys().filter_map(|name| inventory.recorded_backup_node(name)) {
+        let host = inventory.host_of_place(&record.settings.to);
+        if let Some(address) = new.iter().find(|address| Some(&address.host) == host.as_ref()) {
+            let rule = format!(
+                "a backup node has an SSH key to that host; first run backup enable -n {} --to OTHER_PLACE",
+                record.cluster
+            );
+            return Err(EditError::BadValue { what: format!("address {address}"), rule });
+        }
+    }
+    Ok(())
 }
 
 fn new_server(cluster: &Cluster, address: &NodeAddress, joins: Vec<NodeId>, fresh: UuidSource<'_>) -> Server {

@@ -146,3 +146,19 @@ fn backup_of_unknown() -> Result<Plan, PlanRefusals> {
     };
     plan::backup(&stage.inventory, &stage.observed, &request)
 }
+
+#[test]
+fn a_ring_does_not_grow_onto_a_host_to_which_a_backup_node_has_a_key() {
+    use dkc_inventory::{backup_node, edit};
+
+    let (inventory, mut uuids) = (crate::lab::three_servers(), crate::lab::counter());
+    let (name, host) = (inventory.clusters.keys().next().unwrap(), inventory.hosts.keys().next().unwrap());
+    for (to, is_refused) in
+        [("ssh://ann@nas:2222/b", true), ("nas:/b", true), ("ssh://nas2/b", false), ("s3://nas/b", false)]
+    {
+        let settings = backup_node::default_settings(to.into());
+        let enabled = edit::set_backup_node(&inventory, name, host, settings, &mut uuids).unwrap().inventory;
+        let grown = edit::add_members(&enabled, name, &["nas".parse().unwrap()], &mut uuids);
+        assert_eq!(grown.is_err_and(|error| error.to_string().contains("SSH key")), is_refused, "{to}");
+    }
+}

@@ -265,24 +265,17 @@ fn distance(
     location: &BackupLocation,
     is_on_server: bool,
 ) -> Distance {
-    let is_of_server = |host: HostAddress| {
-        inventory.hosts_of(inventory.servers_of(name)).contains(&inventory.address_of(&host))
-    };
+    let is_of_server = |host: HostAddress| inventory.hosts_of(inventory.servers_of(name)).contains(&host);
     match location {
         BackupLocation::Directory(path) if is_on_server && !is_network_mount(path) => Distance::ServerHost,
         BackupLocation::Directory(_) => Distance::Directory,
-        BackupLocation::Host { host, .. } if host_of_login(host).is_some_and(is_of_server) => {
+        BackupLocation::Host { .. }
+            if inventory.host_of_place(&location.to_string()).is_some_and(is_of_server) =>
+        {
             Distance::ServerHost
         }
         BackupLocation::Host { .. } | BackupLocation::Bucket { .. } => Distance::Remote,
     }
-}
-
-/// Returns the host of `[USER@]HOST[:PORT]`.
-fn host_of_login(login: &str) -> Option<HostAddress> {
-    let host = login.rsplit('@').next()?;
-    let mut parts = host.strip_prefix('[').map_or(host.split(':'), |address| address.split(']'));
-    parts.next()?.parse().ok()
 }
 
 fn enable(name: &ClusterName, place: &str) -> String {
@@ -382,7 +375,10 @@ mod tests {
     #[test]
     fn a_user_and_a_port_do_not_hide_the_host_of_a_place() {
         for (login, host) in [("h1", "h1"), ("ann@h1:2222", "h1"), ("ann@[fd77::1]:22", "fd77::1")] {
-            assert_eq!(host_of_login(login), Some(host.parse().unwrap()));
+            assert_eq!(
+                Inventory::default().host_of_place(&format!("ssh://{login}/b")),
+                Some(host.parse().unwrap())
+            );
         }
     }
 }
