@@ -30,6 +30,19 @@ fn parse(to: &str) -> Result<BackupLocation, CommandError> {
     BackupLocation::parse(to).map_err(CommandError::usage)
 }
 
+/// Pins the key of a registered host that is to be the place, because only then can a location use its login.
+/// This saves the inventory, so it comes before the command's own edit. Plain ssh may work even if it fails.
+pub(crate) async fn meet_host(session: &Session, to: &str) -> Result<(), CommandError> {
+    let inventory = session.inventory()?;
+    if let Some(address) = inventory.host_of_place(to)
+        && inventory.hosts.get(&address).is_some_and(|host| host.host_key.is_empty())
+        && crate::observe::open(&session.world, &inventory, &address).await.is_ok()
+    {
+        crate::operation::pin_learned(session)?;
+    }
+    Ok(())
+}
+
 /// Checks the place, puts the node's credentials into `secrets`, and returns lines for the plan. It changes no
 /// host.
 pub(crate) async fn prepare(

@@ -16,7 +16,7 @@ use dkc_inventory::model::{Inventory, NodeName, this_machine};
 
 use crate::error::{CommandError, codes, remedy};
 use crate::observe;
-use crate::operation::{pin_learned, world_error};
+use crate::operation::world_error;
 use crate::session::Session;
 use crate::world::{STEP_LIMIT, Script};
 
@@ -66,12 +66,6 @@ pub(super) async fn prepare(
         .hosts
         .iter()
         .find(|(address, host)| is_named(address) || host.ssh_alias.as_ref().is_some_and(is_named));
-    // A location uses the login of a registered host only once its key is pinned. Plain ssh may work anyway.
-    if let Some((address, _)) = registered.filter(|(_, host)| host.host_key.is_empty())
-        && observe::open(&session.world, inventory, address).await.is_ok()
-    {
-        pin_learned(session)?;
-    }
     let registered = registered.map(|(address, _)| address);
     let inventory_dir = std::path::absolute(session.store.dir()).unwrap_or_default();
     let facts =

@@ -52,6 +52,9 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
         let place = place.map(|(line, column)| format!("see {}:{line}:{column}", path.display()));
         CommandError::from(error).causes(place)
     };
+    if let BackupSpec::On { settings, .. } = &spec.backup {
+        crate::backup_node::place::meet_host(session, &settings.to).await?;
+    }
     let inventory = session.inventory()?;
     spec::spec_hosts(&inventory, &spec).map_err(|error| located(&spec, &inventory, error))?;
     let new = resolve(session, &mut spec, logins).await?;

@@ -266,6 +266,7 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
         renews_access: args.to.is_some(),
     };
     let settings = args.settings(session, &inventory, &cluster)?;
+    crate::backup_node::place::meet_host(session, &settings.to).await?;
     let (host, hosts) = args.host(session, &cluster).await?;
     let node = edit::set_backup_node(&hosts.inventory, &cluster, &host, settings, &mut Uuid::new_v4)?;
     let recorded = |edited: &EditOutcome| {
