@@ -111,9 +111,28 @@ impl Act {
                 | SetFields { expiry, .. }
                 | SetFieldsIfKey { expiry, .. } => expiry,
                 GetFieldsAndExpire(_, expiry) | RestoreExpiringHash { expiry, .. } => Some(expiry),
-                _ => None,
+                TakeFields(_)
+                | RankWithScore { .. }
+                | ScanFields { .. }
+                | ReadStreams { .. }
+                | InspectGroup { .. }
+                | Transaction(_)
+                | TrackConsumers
+                | IsConsumerUnseen { .. } => None,
             },
-            _ => None,
+            Act::String(_)
+            | Act::Key(_)
+            | Act::List(_)
+            | Act::Hash(_)
+            | Act::Set(_)
+            | Act::SortedSet(_)
+            | Act::Publish(_)
+            | Act::Script(_)
+            | Act::Geo(_)
+            | Act::HyperLogLog(_)
+            | Act::Sort(_)
+            | Act::Fields(..)
+            | Act::Namespace(_) => None,
         };
         expiry.is_some_and(|expiry| expiry != Expiry::Never)
     }
