@@ -116,6 +116,7 @@ fn an_earlier_copy_of_a_running_server_is_a_gap_for_later_markers() {
     let server = &mut lab.servers[0];
     let (data, copy) = (server.directory.join("data"), server.directory.join("copy"));
     let before = mark_for_backup(server);
+    wait_for("the journal", || server.directory.join(JOURNAL).join("head").exists());
     server.pause();
     assert!(std::process::Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
     server.signal(nix::sys::signal::Signal::SIGCONT);
