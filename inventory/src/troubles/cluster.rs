@@ -85,7 +85,8 @@ fn quorum_problem(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
             return None;
         }
         let qualifier = if is_awaited { " that knows the ring" } else { "" };
-        let message = format!("is NOT serving: no server{qualifier} answers");
+        let doubt = if context.inventory.is_ring_view() { ", or its backup node is cut off" } else { "" };
+        let message = format!("is NOT serving{doubt}: no server{qualifier} answers");
         return (cluster.founded && !context.any_member_answered() && servers.iter().all(is_queried))
             .then(|| HealthProblem::new(Severity::Outage, "", message));
     };

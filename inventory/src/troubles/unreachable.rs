@@ -72,7 +72,9 @@ pub(super) fn silent_port(
         return HealthProblem::new(Severity::Notice, subject, "works, but does not answer the backup node")
             .advise(format!("allow connections from the backup node to {address}"));
     }
-    let lost = advice_if_lost(context, node).map(|advice| format!("; {advice}")).unwrap_or_default();
+    // Without any answer, the fault may be the backup node's own.
+    let lost =
+        ring.and(advice_if_lost(context, node)).map(|advice| format!("; {advice}")).unwrap_or_default();
     HealthProblem::new(Severity::Weak, subject, format!("does not answer at {address}"))
         .since(ring.and_then(|ring| ring.silent_ms(server.node_id)).map(|ms| ms / 1_000))
         .advise(format!("find the cause: status -n {}{lost}", context.cluster))

@@ -151,11 +151,11 @@ async fn only_a_backup_node_may_read_at_the_node_port_and_only_until_it_is_revok
         assert!(reply.contains("a backup node may not make this request"), "{request:?}: {reply}");
     }
     node.dkc("data set -n c0 k v").says("a backup node may not make this request");
-    node.dkc("logs -n c0").says("a backup node cannot log in");
+    node.dkc("logs -n c0 --follow").says("a backup node cannot log in");
 
     loopback.ok("tls revoke -n c0 --slave 0 --yes");
     wait_for_slowly("the connection to close", LIMIT, || client.closed());
-    node.dkc("status cluster -n c0").says("was revoked by");
+    node.dkc("status cluster -n c0").says("was revoked by").never_says("recover");
 }
 
 #[test]
@@ -166,7 +166,10 @@ fn the_shell_of_a_backup_node_backs_up_and_follows_the_ring_without_a_deploy() {
     node.grant();
     let place = loopback.stage.state().join("place").display().to_string();
     let down = node.troubles();
-    assert_eq!(down[0]["what"], "is NOT serving: no server answers", "{down:?}");
+    assert_eq!(
+        down[0]["what"], "is NOT serving, or its backup node is cut off: no server answers",
+        "{down:?}"
+    );
     assert_eq!(down[1]["what"], format!("does not answer at {}", node.server.address));
     let follower = Follower::of(&mut node.command(&format!("backup follow -n c0 --to {place}")));
     let catch_up = || stored_moment_in(|| node.json(&format!("backup list --from {place}")).to_string());
