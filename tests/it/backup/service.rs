@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use dkc_cluster::backup_node::{NODE_DIR_VARIABLE, REPORT_WORD, Report, SERVICE_ARGUMENT, SETTINGS_FILE};
-use dkc_cluster::control::ControlRequest;
+use dkc_cluster::control::{ControlRequest, RestartProgress};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -27,12 +27,16 @@ fn processes(node: &Path, argument: &str) -> Vec<i32> {
     all.filter(|pid| has(pid, "cmdline", argument) && has(pid, "environ", &variable)).collect()
 }
 
-fn report(node: &Path) -> Option<Report> {
-    let request = serde_json::to_string(&ControlRequest::Word { line: REPORT_WORD.into() }).ok()?;
+fn ask(node: &Path, word: &str) -> Option<String> {
+    let request = serde_json::to_string(&ControlRequest::Word { line: word.into() }).ok()?;
     let answer =
         Command::new(node.join("dkcd")).args(["ctl", "--dir"]).arg(node).arg(request).output().ok()?;
     let reply: serde_json::Value = serde_json::from_slice(&answer.stdout).ok()?;
-    serde_json::from_str(reply["text"].as_str()?).ok()
+    reply["text"].as_str().map(str::to_owned)
+}
+
+fn report(node: &Path) -> Option<Report> {
+    serde_json::from_str(&ask(node, REPORT_WORD)?).ok()
 }
 
 #[test]
@@ -57,7 +61,7 @@ fn a_backup_service_runs_once_across_crashes_and_replaces_a_bad_backup() {
     let running = successors(running);
     loopback.crash("c0-slave0");
     let running = successors(running);
-    loopback.ok("restart slave --id 0 --yes");
+    ask(&node, RestartProgress::BEGIN);
     successors(running);
     assert_eq!(report(&node).expect("a report").backup.backup.as_ref(), Some(&first));
 
