@@ -93,6 +93,8 @@ async fn output_of(node: &Node, mut command: Command, label: Option<&str>) -> Re
             let line = String::from_utf8_lossy(&line);
             match (serde_json::from_str::<Failure>(&line), label, line.strip_prefix("warning: ")) {
                 (Ok(error), ..) => failure = Some(error),
+                // Other JSON only says whether the command has changed something.
+                _ if line.starts_with('{') => {}
                 (_, Some(label), Some(warning)) => node.ui.warn(&format!("{label}: {warning}")),
                 (_, Some(label), None) if !line.is_empty() => node.ui.say(&format!("{label}: {line}")),
                 _ => {}
