@@ -133,7 +133,7 @@ impl Inventory {
         }
     }
 
-    /// Returns a cluster's record, even if the slave is not registered because `fetch` did not reach its host.
+    /// Returns a cluster's record, even if the slave is not registered because `fetch` missed its host.
     pub fn recorded_backup_node(&self, cluster: &ClusterName) -> Option<BackupNode> {
         let Setting::Text(text) = self.clusters.get(cluster)?.parameters.get(RECORD)? else { return None };
         serde_json::from_str::<BackupNode>(text).ok().filter(|record| record.cluster == *cluster)

@@ -81,7 +81,10 @@ impl<'a> ForeignSettings<'a> {
         }
         let parameters = Parameter::all().filter_map(|row| {
             let value = written.value_of(row);
-            (value != wanted.value_of(row)).then(|| format!("{}={}", row.name, row.spell(&value)))
+            (value != wanted.value_of(row)).then(|| match row.name {
+                crate::backup_node::RECORD => "the backup node".to_owned(),
+                name => format!("{name}={}", row.spell(&value)),
+            })
         });
         let is_moved = written.moved.iter().any(|(uuid, address)| wanted.moved.get(uuid) != Some(address));
         let replicas = self.other_replicas().map(|count| format!("replicas={count}"));

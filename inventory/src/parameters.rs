@@ -53,7 +53,7 @@ impl Inventory {
         AddedParameters::in_overrides(&self.overrides_of(cluster))
     }
 
-    /// Returns the added parameters in a node's file. An application's slave lacks the record of the backup node.
+    /// Returns the added parameters in a node's file. Other slaves lack the record of the backup node.
     pub(crate) fn added_parameters_of_node(&self, node: &NodeName) -> Option<AddedParameters> {
         let mut overrides = self.overrides_of(self.clusters.get(node.cluster())?);
         if !node.is_server() && self.as_backup_node(node).is_none() {

@@ -1,6 +1,6 @@
 //! Keeps the secrets of backup nodes beside the inventory, so that a node can leave a lost host.
 //!
-//! *Invariant:* a file belongs to one revision of a node's record. So an operator with older secrets has none,
+//! *Invariant:* a file belongs to one revision of a node's record. An operator with older secrets has none,
 //! and cannot overwrite the newer ones on the host.
 
 use std::path::PathBuf;

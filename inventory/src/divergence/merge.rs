@@ -28,6 +28,10 @@ fn merge_values(base: Option<&Value>, theirs: Option<&Value>, ours: Option<&Valu
             let keys = ours.keys().chain(theirs.keys().filter(|key| !ours.contains_key(*key)));
             let field = |key: &Value| {
                 let base = base.and_then(|base| base.get(key));
+                // The record holds many settings, so a change of one would undo their change of another.
+                if key.as_str() == Some(crate::backup_node::RECORD) && theirs.get(key) != base {
+                    return Some((key.clone(), theirs.get(key)?.clone()));
+                }
                 Some((key.clone(), merge_values(base, theirs.get(key), ours.get(key))?))
             };
             Some(Value::Mapping(keys.filter_map(field).collect()))

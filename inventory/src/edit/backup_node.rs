@@ -8,7 +8,7 @@ use super::{EditError, EditOutcome, UuidSource};
 use crate::backup_node::{BackupNode, summary};
 use crate::model::{Inventory, NodeName, Slave};
 
-/// Gives the cluster a backup node on `host`. A node on another host stays registered until a plan removes it.
+/// Gives the cluster a backup node on `host`. An earlier node stays registered until a plan removes it.
 pub fn set_backup_node(
     inventory: &Inventory,
     cluster: &ClusterName,

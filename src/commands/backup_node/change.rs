@@ -97,7 +97,7 @@ impl NodeChange {
             .map(Some)
     }
 
-    /// Collects the secrets of the node in `edited`, and adds their revision and lines for the plan to that edit.
+    /// Collects the secrets of the node in `edited`, and adds their revision and notes to that edit.
     pub(super) async fn prepare(
         session: &Session,
         cluster: &ClusterName,

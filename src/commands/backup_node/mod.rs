@@ -110,7 +110,7 @@ fn test_interval(word: &str) -> Result<TestInterval, String> {
     parse_optional_interval(word).map(TestInterval)
 }
 
-/// Reads an option that takes a URL or `off`. Unlike an error of the parser, its error does not quote the URL.
+/// Reads an option that takes a URL or `off`. An error of the parser would quote the URL.
 fn url_change(option: &str, given: Option<&SecretText>) -> Result<edit::Change<String>, CommandError> {
     let Some(given) = given else { return Ok(edit::Change::Keep) };
     let word: &str = given;

@@ -1,5 +1,5 @@
-//! Plans `backup enable` and `backup disable` from the stages of `apply FILE`. The servers reload their files,
-//! which have the node's record. The applications' slaves are not touched.
+//! Plans `backup enable` and `backup disable` from the stages of `apply FILE`. The servers reload their
+//! files, which have the node's record. The applications' slaves are not touched.
 
 use dkc_base::ids::{NodeUuid, SlaveId};
 use dkc_cluster::config::Vocabulary;
