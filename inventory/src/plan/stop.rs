@@ -74,7 +74,18 @@ pub fn stop(
             plan.impact
                 .extend(joined_slaves_warning(inventory, observed, cluster).filter(|_| is_whole_cluster));
         }
-        Target::Slaves { .. } => plan.impact.push("applications on these hosts lose their listener".into()),
+        Target::Slaves { .. } => {
+            let (backup, proxies): (Vec<&NodeName>, Vec<&NodeName>) = running
+                .iter()
+                .map(|place| &place.node)
+                .partition(|node| inventory.as_backup_node(node).is_some());
+            if !proxies.is_empty() {
+                plan.impact.push("applications on these hosts lose their listener".into());
+            }
+            for node in backup {
+                plan.impact.push(format!("the backups and alerts of {} pause", node.cluster()));
+            }
+        }
     }
     let stopped = running.iter().map(|place| &place.node);
     plan.undo = command_for_nodes(inventory, "start", stopped).unwrap_or_else(|| "not needed".into());

@@ -54,6 +54,7 @@ fn a_backup_node_is_proved_changed_moved_and_removed() {
     loopback.ok(&format!("{enable} --dry-run --exit-code"));
     loopback.ok("deploy --dry-run --exit-code");
     says("status slave --short", 0, "running");
+    says("stop slave --id 0 --dry-run", 0, "the backups and alerts of c0 pause");
     says("show slave", 0, "backup");
     says("backup verify latest", 0, "1 record");
     says("register pair --id 0 --listen 127.0.0.1:11211", 2, "can have no pair");
