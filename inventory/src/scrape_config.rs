@@ -43,7 +43,8 @@ pub fn scrape_config(inventory: &Inventory, cluster: &ClusterName, parameters: &
     let with_credentials = |mut client: Value| {
         if is_protected {
             client["tls_config"] = json!({ "ca_file": authority_file(cluster), "server_name": SERVER_NAME });
-            client["authorization"] = json!({ "credentials_file": token_file(cluster) });
+            // The service discovery of Prometheus 2.42 has no default type.
+            client["authorization"] = json!({ "type": "Bearer", "credentials_file": token_file(cluster) });
         }
         client
     };
