@@ -38,7 +38,7 @@ fn a_backup_node_uses_a_directory_and_another_host_without_manual_steps() {
     lab.sh("h2", "test ! -e '/srv/my backups'").ok();
     enable("--on h2 --to '/srv/my backups/c0'").ok();
     let first = tested_backup(&lab, "h2");
-    lab.sh("h2", "stat -c '%a %G %U' '/srv/my backups/c0'").prints("770 dkc dkc-c0-");
+    lab.sh("h2", "stat -c '%a %G %U' '/srv/my backups/c0'").says("770 dkc dkc-c0-");
 
     // The operator needs no sudo there, and the node can use the operator's backups too.
     let directory = "'ssh://dkc@h2/srv/my backups/c0'";
