@@ -114,19 +114,23 @@ fn backups_and_alerts_continue_without_the_admin_host() {
     }
     set(&lab, "order", "first");
     lab.run(&["kill", "h3"]).ok();
-    wait_for_post(posts.path(), 0, &["server 2"]);
+    wait_for_post(posts.path(), 0, &["No.2"]);
     let chosen_ms = set(&lab, "order", "chosen");
 
     lab.run(&["boot", "admin"]).ok();
     let posted = std::fs::read_to_string(posts.path()).unwrap().lines().count();
     lab.run(&["boot", "h3"]).ok();
-    wait_for_post(posts.path(), posted, &["[resolved]", "server 2"]);
+    wait_for_post(posts.path(), posted, &["[resolved]", "No.2"]);
     dkc(&lab, "fetch h1 h2 h3 h4 h5 --accept-new --yes").ok();
     let moment_ms = window_until(&lab, chosen_ms)["to_ms"].as_i64().unwrap();
     let window = window_until(&lab, set(&lab, "order", "mistake"));
     assert!(window["from_ms"].as_u64().unwrap() < cut_ms, "{window}");
     let backups = dkc(&lab, "backup list --from s3://backups/c0").ok().stdout;
-    assert_eq!(backups.lines().filter(|line| line.starts_with("c0-")).count(), 1, "a gap needs a new base");
+    assert_eq!(
+        backups.lines().filter(|line| line.contains("-base ")).count(),
+        1,
+        "a gap would have caused another base"
+    );
 
     // Only the bucket is left.
     for host in HOSTS {

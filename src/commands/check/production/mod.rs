@@ -167,7 +167,7 @@ async fn add_nodes(
             list.add_for(node, "alerts", alerts::judge(name, metrics.as_ref(), facts, is_shared));
         } else if !has_webhook {
             let advice = format!("backup enable -n {name} --webhook URL");
-            list.add_for(node, "alerts", Item::fail("nobody is told of a problem", advice));
+            list.add_for(node, "alerts", Item::fail("no webhook or metrics would report a problem", advice));
         }
         list.add_for(node, "boot", boot::judge(node, &host, facts, enabled.get(&host).map(String::as_str)));
         if let Some(server) = status.server() {

@@ -72,7 +72,7 @@ impl Node {
             }
         };
         let unwatched =
-            || Item::warn("nobody is told if the backup node itself stops", self.command("--heartbeat URL"));
+            || Item::warn("no alert fires if the backup node itself stops", self.command("--heartbeat URL"));
         vec![
             judge(webhook, "webhook"),
             heartbeat.as_ref().map_or_else(unwatched, |job| judge(job, "heartbeat")),
