@@ -23,6 +23,7 @@ use crate::world::{STEP_LIMIT, Script};
 const SURVEY: &str = include_str!("scripts/survey.sh");
 const AUTHORIZED_KEYS: &str = include_str!("scripts/authorized_keys.sh");
 const NEW_KEY: &str = include_str!("scripts/new_key.sh");
+const OTHER_PLACE: &str = "name another place with --to";
 
 /// The name of the public key among the files of the secrets.
 const PUBLIC_KEY: &str = "DKC_BACKUP_SSH_PUBLIC_KEY";
@@ -57,7 +58,7 @@ pub(super) async fn prepare(
             format!("the backup node cannot use ssh://{login}{}", path.display()),
         )
         .cause(cause)
-        .next(remedy::repeat(advice))
+        .next(format!("{advice}\nhelp backup enable"))
     };
     let configured = Facts(run_here(session, inventory, r#"ssh -G "ssh://$1""#, login).await?);
     let names = [configured.get("host"), configured.get("hostname")];
@@ -85,7 +86,7 @@ pub(super) async fn prepare(
     let has_server = servers.any(|server| is_same_machine(&server.address.host));
     let own_machine = run_here(session, inventory, r#"cat "$1" || true"#, "/etc/machine-id").await?;
     if let Some(reason) = objection(&facts, has_server, own_machine.trim()) {
-        return Err(refusal(reason, "name another place with --to"));
+        return Err(refusal(reason, OTHER_PLACE));
     }
     let address = inventory.host_of(node).unwrap_or_else(this_machine);
     let node_host = observe::open(&session.world, inventory, &address).await.map_err(world_error)?;
@@ -105,7 +106,7 @@ pub(super) async fn prepare(
     let (Some(user), Some(target), Some(port), Some(cluster)) =
         (facts.get("user"), target, port, inventory.clusters.get(node.cluster()))
     else {
-        return Err(refusal("its user and address are unknown".into(), "name another place with --to"));
+        return Err(refusal("its user and address are unknown".into(), OTHER_PLACE));
     };
     // A node on another host gets a new key, because the former host may still have the old one.
     let purpose = Some(format!("{user}@{target}:{port} from {address} for {}", cluster.id));
