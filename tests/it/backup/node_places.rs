@@ -68,6 +68,8 @@ fn a_backup_node_uses_a_directory_and_another_host_without_manual_steps() {
     assert_eq!(keys(), original);
 
     // The directory has outlived its node.
-    lab.dkc(&format!("backup delete {first} --from {directory} --yes")).ok();
-    lab.sh("h2", "ls '/srv/my backups/c0'").ok().never_says(&first);
+    let names = lab.sh("h2", "ls '/srv/my backups/c0'").says(&first).stdout;
+    let base = names.lines().rfind(|name| name.ends_with("-base")).expect("a continuous backup");
+    lab.dkc(&format!("backup delete {base} --from {directory} --yes")).ok();
+    lab.sh("h2", "ls '/srv/my backups/c0'").ok().never_says(base);
 }
