@@ -55,6 +55,14 @@ fn a_prepared_flush_locks_its_namespace_until_it_is_resolved() {
 }
 
 #[test]
+fn the_lock_of_a_namespace_keeps_its_encoding() {
+    let mut group = upgraded("");
+    group.write(prepare_flush(0));
+    let want = pack(&(id(5), xxhash_rust::xxh3::xxh3_64(b"default")));
+    assert_eq!(group.rows["\x01k\0\0\0\0".as_bytes()], want);
+}
+
+#[test]
 fn a_flush_restarts_for_other_slots_and_for_any_lock_of_its_namespace() {
     let mut group = upgraded("");
     assert_eq!(group.write(prepare_flush(1)), RESTART);
