@@ -187,3 +187,22 @@ fn long_members_change_nothing_until_the_last_server_is_upgraded() {
     application.check(&format!("LLEN {key}\r\nZCARD {{a}}reserved\r\n"), ":0\r\n:1\r\n");
     wait_for("the new format", || lab.servers.iter().all(|server| formats_of(server).state == FORMAT));
 }
+
+#[test]
+fn a_flush_starts_no_format_while_an_older_server_is_down() {
+    let mut lab = Lab::new(3, 2, |_| {});
+    start_with_wire(&mut lab.servers[2], Capability::LargeElements.wire_version() - 1);
+    lab.servers[..2].iter_mut().for_each(Server::start);
+    lab.servers.iter().for_each(Server::wait_until_responsive);
+    lab.found();
+    lab.wait_for_leaders();
+    let (_slave, mut application) = redis(&lab);
+    application.check("SET a 1\r\n", "+OK\r\n");
+    // After a restart, the other servers no longer know the version of the older one.
+    lab.kill_all();
+    lab.servers[..2].iter_mut().for_each(Server::start);
+    lab.wait_for_leaders();
+    wait_for("the flush", || application.line("FLUSHDB\r\n").starts_with("+OK"));
+    application.check("EXISTS a\r\n", ":0\r\n");
+    assert!(lab.servers[..2].iter().all(|server| formats_of(server).state < FORMAT));
+}

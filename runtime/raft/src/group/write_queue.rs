@@ -12,7 +12,7 @@ use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, first_version_with};
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::Mode;
-use dkc_kv::{Feature, KEY_MAX_BYTES, NOT_EVERYWHERE};
+use dkc_kv::{Feature, KEY_MAX_BYTES, NOT_EVERYWHERE, Write};
 use dkc_tablet::Item;
 use dkc_tablet::{Need, refusal_before_large_elements};
 use tokio::sync::{Notify, mpsc};
@@ -140,7 +140,7 @@ impl Group {
         // Refusing the whole write here keeps a transaction from applying its other commands.
         if (bytes > KEY_MAX_BYTES || write.step().is_some())
             && let Some(refusal) = refusal_before_large_elements(write)
-            && !can_start(&self.machine, &self.transport, Need::REQUIRED)
+            && !can_start(&self.machine, &self.transport, need_for_admission(write))
             && !self.machine.has_large_elements()
         {
             return Err(Answer::Refused(refusal));
@@ -153,5 +153,16 @@ impl Group {
         if let Err(error) = self.proposer.writes.try_send(queued) {
             error.into_inner().answer_all(&Answer::Busy);
         }
+    }
+}
+
+/// Returns the need that the leader must be able to meet before it queues a write of state format 12.
+///
+/// A slave replaces a refused flush with one for each tablet. A flush therefore starts no format while a
+/// replica that is down may run an older release.
+fn need_for_admission(write: &Write) -> Need {
+    match write {
+        Write::Operations(all) if all.flushes_across_tablets() => Need::LARGE_DATA,
+        _ => Need::REQUIRED,
     }
 }
