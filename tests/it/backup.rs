@@ -6,6 +6,7 @@ mod access;
 mod churn;
 mod client;
 mod enable;
+pub mod interrupt;
 mod node_places;
 pub mod point_in_time;
 mod round_trip;
@@ -21,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use self::interrupt::{IMPORTS, PAGES, kill_at};
 use crate::export::{content, records};
 use crate::loopback::Loopback;
 use crate::support::cluster::{PACE, bootstrapped_on_disks};
@@ -78,16 +80,6 @@ impl Two {
         let path = self.loopback.stage.state().join("recipients").display().to_string();
         fs::write(&path, recipient).unwrap();
         path
-    }
-
-    /// Runs a command, and kills it as soon as this file exists.
-    fn killed_when(&self, line: &str, file: &Path) {
-        // A small backup is quick, so look far more often than `wait_for` does.
-        let appears = |_| {
-            std::thread::sleep(Duration::from_millis(1));
-            file.exists()
-        };
-        killed_when(&self.loopback, line, || (0..90_000).any(appears));
     }
 }
 
@@ -227,28 +219,26 @@ fn a_killed_backup_resumes_or_restarts_and_a_killed_restore_gives_the_same_recor
     let two = Two::started(6000);
     let (loopback, at) = (&two.loopback, two.at());
     let before = two.export("c0", "default");
-    let progress = |name: &str| at.join(format!("{name}.part/progress.json"));
     let create = |name: &str| format!("backup create -n c0 --backup {name} --to {} --yes", at.display());
     let key = loopback.stage.state().join("key").display().to_string();
     loopback.ok(&format!("backup key {key}"));
 
     // Kill the command after it has taken its snapshot. Later writes are not part of that snapshot.
-    two.killed_when(&format!("{} --encrypt-to {}", create("one"), two.recipients(&key)), &progress("one"));
+    kill_at(PAGES, loopback, "c0", &format!("{} --encrypt-to {}", create("one"), two.recipients(&key)));
     assert!(!at.join("one").exists(), "it was not whole when the shell was killed");
     loopback.ok("data set -n c0 later v");
     loopback.ok("resume --yes");
     loopback.ok(&format!("backup verify one --from {} --identity {key}", at.display()));
 
     // Servers lose the snapshot when they restart. The backup then starts over and includes the later writes.
-    two.killed_when(&create("two"), &progress("two"));
+    kill_at(PAGES, loopback, "c0", &create("two"));
     loopback.ok("data set -n c0 latest v");
     loopback.ok("restart cluster -n c0 --yes");
     loopback.ok("resume --yes");
 
     let restore = format!("restore -n c1 --from {} --yes --backup", at.display());
-    killed_when(loopback, &format!("{restore} one --identity {key}"), || {
-        !loopback.ok("data count -n c1 -o json").contains("\"records\": 0")
-    });
+    kill_at(IMPORTS, loopback, "c1", &format!("{restore} one --identity {key}"));
+    assert!(!loopback.ok("data count -n c1 -o json").contains("\"records\": 0"));
     loopback.ok("resume --yes");
     two.equal("c1", "default", &before);
 

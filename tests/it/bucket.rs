@@ -3,14 +3,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
-use std::time::Duration;
+use std::process::{Command, Output};
 
 use crate::backup::Two;
+use crate::backup::interrupt::{PAGES, kill_command_at};
 use crate::backup::point_in_time::{Follower, stored_moment_in};
 use crate::export::{content, records};
 use crate::support::s3::{ACCOUNT, S3Server};
-use crate::support::wait_for;
 
 /// The suffix that the server gives to the file of an object.
 const OBJECT: &str = "._S3rver_object";
@@ -105,14 +104,9 @@ fn a_killed_backup_to_a_bucket_resumes_restores_elsewhere_and_stores_no_credenti
 
     // Kill the command after it has taken its snapshot. It then continues with the same snapshot.
     let before = loopback.two.export("c0", "default");
-    let mut shell = loopback.command(&create, ACCOUNT);
-    let mut shell = shell.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs");
+    kill_command_at(PAGES, &loopback.two.loopback, "c0", &mut loopback.command(&create, ACCOUNT));
     let progress = loopback.server.object("dkc/one/progress.json");
-    // The server may create the object's file before the upload has ended.
-    let read = || serde_json::from_slice::<serde_json::Value>(&fs::read(&progress).ok()?).ok();
-    wait_for("the progress", Duration::from_secs(30), read);
-    shell.kill().expect("it runs or has ended");
-    shell.wait().expect("it has ended");
+    assert!(progress.exists());
     assert!(
         !loopback.server.object("dkc/one/manifest.json").exists(),
         "it was not whole when the shell was killed"

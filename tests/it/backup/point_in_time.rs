@@ -9,7 +9,7 @@ use dkc_platform::clock::now_ms;
 use serde_json::{Value, json};
 
 use super::client::{Answer, Client, words};
-use super::killed_when;
+use super::interrupt::{IMPORTS, kill_at};
 use super::round_trip::{Seen, change_large_keys, fill};
 use crate::applications::{LIMIT, ask, slaves};
 use crate::clients::runs;
@@ -570,11 +570,8 @@ fn an_interrupted_live_restore_resumes_and_its_undo_has_the_values_from_before()
     loopback.ok("backup create -n c0 --name one --yes");
     redis.run_all(&set_all("new"));
     let before = redis.ok(get_all());
-    let sample = || get_all()[..=100].to_vec();
-    let unchanged = redis.ok(sample());
-    killed_when(&loopback, "restore -n c0 --into-live --backup one --yes", || {
-        redis.ok(sample()) != unchanged
-    });
+    kill_at(IMPORTS, &loopback, "c0", "restore -n c0 --into-live --backup one --yes");
+    assert!(redis.ok(get_all()) != before);
     assert!(loopback.ok("restore -n c0 --into-live --backup one --dry-run").contains("was interrupted"));
     loopback.ok("resume --yes");
     assert!(redis.ok(get_all()) == saved);
