@@ -70,6 +70,6 @@ fn a_backup_node_uses_a_directory_and_another_host_without_manual_steps() {
     // The directory has outlived its node.
     let names = lab.sh("h2", "ls '/srv/my backups/c0'").says(&first).stdout;
     let base = names.lines().rfind(|name| name.ends_with("-base")).expect("a continuous backup");
-    lab.dkc(&format!("backup delete {base} --from {directory} --yes")).ok();
+    lab.dkc(&format!("backup delete {base} --from {directory} --confirm {base}")).ok();
     lab.sh("h2", "ls '/srv/my backups/c0'").ok().never_says(base);
 }
