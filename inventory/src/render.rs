@@ -325,8 +325,8 @@ pub fn unit_text(
 
 /// Extends the unit of a backup node whose place is `to`.
 ///
-/// The node starts after the disks of a directory, but does not require them, because it must report a missing
-/// disk. A job that the kernel kills for its memory does not stop the node.
+/// The node starts after the disks of a directory, but does not require them, because it must report a
+/// missing disk. A job that the kernel kills for its memory does not stop the node.
 #[doc(hidden)]
 pub fn unit_with_backups(text: &str, to: &str) -> String {
     let mut body = text.split_once('\n').map_or(text, |(_, body)| body).to_owned();

@@ -35,8 +35,8 @@ pub fn authority_file(cluster: &ClusterName) -> String {
 /// Renders one job for the servers and one for the slaves. Job names must be unique in a Prometheus, so they
 /// contain the cluster's name. The label `job`, which the alert rules use, is the same for all clusters.
 ///
-/// The present servers are also static targets. They then count as down if Prometheus starts during an outage,
-/// and are scraped if their release has no service discovery.
+/// The present servers are also static targets. They then count as down if Prometheus starts during an
+/// outage, and are scraped if their release has no service discovery.
 pub fn scrape_config(inventory: &Inventory, cluster: &ClusterName, parameters: &Parameters) -> ScrapeConfig {
     let is_protected = parameters.metrics_access().is_ok_and(|access| access.token.is_some());
     let scheme = if is_protected { "https" } else { "http" };

@@ -43,8 +43,8 @@ pub(crate) async fn meet_host(session: &Session, to: &str) -> Result<(), Command
     Ok(())
 }
 
-/// Checks the place, puts the node's credentials into `secrets`, and returns lines for the plan. It changes no
-/// host.
+/// Checks the place, puts the node's credentials into `secrets`, and returns lines for the plan. It changes
+/// no host.
 pub(crate) async fn prepare(
     session: &Session,
     inventory: &Inventory,

@@ -98,7 +98,8 @@ fn a_central_prometheus_scrapes_a_protected_cluster_and_alerts_on_real_outages()
     lab.dkc("start cluster -n c0 --yes").ok();
     wait_for_slowly("no alert fires", LIMIT, || firing(&lab).is_empty().then_some(()));
 
-    // With the same files, Prometheus finds the successor of a stopped server and no longer misses the old one.
+    // With the same files, Prometheus finds the successor of a stopped server and no longer misses the old
+    // one.
     lab.dkc("stop cluster -n c0 --no 0 --yes").ok();
     lab.dkc("replace -n c0 --no 0 --address 10.77.0.14:8020 --yes").ok();
     wait_for_series(&lab, r#"up{job="dkc-server", cluster="c0", instance="10.77.0.14:9620"} == 1"#, 1);

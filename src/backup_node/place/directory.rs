@@ -1,6 +1,7 @@
 //! Checks and creates a directory for backups on the host of a backup node.
 //!
-//! *Invariant:* a directory gets a new owner only if it is empty, or if dkc has made it for this cluster's name.
+//! *Invariant:* a directory gets a new owner only if it is empty, or if dkc has made it for this cluster's
+//! name.
 
 use std::io;
 use std::path::{Component, Path};

@@ -7,7 +7,8 @@ use rusty_s3::UrlStyle;
 use super::access::{Access, Keys};
 use super::credential_process;
 
-/// The settings in a form that needs no file or program of this machine. It has secrets, so it is not `Debug`.
+/// The settings in a form that needs no file or program of this machine. It has secrets, so it is not
+/// `Debug`.
 #[non_exhaustive]
 pub struct BucketSettings {
     /// The bucket's URL.
