@@ -269,9 +269,10 @@ fn a_backup_under_writes_is_consistent_across_three_servers_and_restores_on_two(
     lab.dkc(&format!("register cluster -n c1 {PACE} --tablets 5 10.77.0.11:8120 10.77.0.12:8120")).ok();
     lab.dkc("--yes -c 'deploy; start cluster -n c1'").ok();
     // The backup location is a host that is reached with the operator's own ssh, which must know that host's
-    // key.
+    // key. Only a registered login can do without that, and the name h4 is not registered.
     let create = format!("backup create -n c0 --backup one --to {REMOTE_LOCATION} --yes");
-    lab.dkc(&create).exits(1).says("Host key verification failed");
+    lab.dkc(&create.replace("10.77.0.14", "h4")).exits(1).says("Host key verification failed");
+    lab.dkc(&format!("backup list --from {REMOTE_LOCATION}")).ok();
     lab.sh("admin", "ssh-keyscan 10.77.0.14 >> /root/.ssh/known_hosts").ok();
     // ssh runs its local command after each login, but not for a session of a shared connection.
     let config = "PermitLocalCommand yes\nLocalCommand echo >> /tmp/logins$ROLE\n";
