@@ -8,3 +8,8 @@ pub(crate) mod service;
 mod watch;
 
 pub(crate) use self::control::{report, start_over};
+
+/// The description of a backup node's regular backups. The node prunes only these and the bases.
+pub(crate) const NODE_DESCRIPTION: &str = "made by the backup node";
+/// The description of the backups that `backup follow` makes.
+pub(crate) const BASE_DESCRIPTION: &str = "base of the continuous backup";

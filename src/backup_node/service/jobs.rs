@@ -16,7 +16,7 @@ use super::command::{self, Failure};
 use super::node::Node;
 use super::schedule::{Outcome, Task};
 use crate::archive::seal;
-use crate::backup_node::place;
+use crate::backup_node::{NODE_DESCRIPTION, place};
 use crate::error::codes;
 use crate::store::Store;
 
@@ -101,7 +101,7 @@ async fn back_up(node: &Node, is_full: bool) -> Result<Outcome, Failure> {
     let mut command = writer(node, "create").await?;
     let new_name = format!("{}-{}", node.cluster, calendar::to_the_second(now_ms()).replace(['-', ':'], ""));
     let name = node.update(|state| state.unfinished.get_or_insert(new_name).clone());
-    command.args(["--name", &name, "--description", "made by the backup node"]);
+    command.args(["--name", &name, "--description", NODE_DESCRIPTION]);
     command.args((!is_full).then_some("--incremental"));
     let outcome = match command::run(node, command, Some("backup create"), JOB_TIMEOUT).await {
         Ok(_) => Outcome::Done(Some(name)),

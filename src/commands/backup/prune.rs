@@ -21,6 +21,7 @@ use crate::archive::owners::{Owners, short_id};
 use crate::archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
 use crate::archive::{self, ArchiveError, BackupEntry, Manifest};
 use crate::arguments::ClusterNameFilter;
+use crate::backup_node::{BASE_DESCRIPTION, NODE_DESCRIPTION};
 use crate::error::changes::{self, Change};
 use crate::error::{CommandError, remedy};
 use crate::operation::loss::ShownBackups;
@@ -154,7 +155,7 @@ pub(super) fn run(
         }
         None => Scope::latest(&owners, &inventory, args.of.name.as_ref()),
     };
-    let pruner = Pruner { args, owners: &owners, scope: &scope };
+    let pruner = Pruner { args, owners: &owners, scope: &scope, is_on_backup_node: inventory.is_ring_view() };
     let held = unfinished.iter().filter(|(_, manifest)| !pruner.is_removed_by_keep_none(manifest)).flat_map(
         |(_, manifest)| manifest.needs().into_iter().chain(manifest.parent.as_deref()).map(str::to_owned),
     );
@@ -250,11 +251,18 @@ struct Pruner<'a> {
     args: &'a PruneArgs,
     owners: &'a Owners<'a>,
     scope: &'a Scope<'a>,
+    is_on_backup_node: bool,
 }
 
 impl Pruner<'_> {
     fn may_delete(&self, manifest: &Manifest) -> bool {
         self.scope.may_delete(self.owners.of(manifest))
+    }
+
+    /// A backup node keeps the backups of operators and their timers, for which its rules were not chosen.
+    fn is_left_to_operator(&self, manifest: &Manifest) -> bool {
+        self.is_on_backup_node
+            && ![NODE_DESCRIPTION, BASE_DESCRIPTION].contains(&manifest.description.as_str())
     }
 
     /// Decides on the runs in one directory of changes, which clusters of the same name share.
@@ -284,7 +292,9 @@ impl Pruner<'_> {
             cluster: manifest.cluster_id.to_string(),
             taken_at_ms: manifest.taken_at_ms,
             // Like a recovery, a backup that is out of scope stays, and no rule counts it.
-            is_recovery: manifest.is_recovery() || !self.may_delete(manifest),
+            is_recovery: manifest.is_recovery()
+                || !self.may_delete(manifest)
+                || self.is_left_to_operator(manifest),
             needs: manifest.needs().into_iter().map(str::to_owned).collect(),
         };
         let candidates: Vec<Candidate> = shown.iter().map(candidate).collect();
@@ -308,6 +318,7 @@ impl Pruner<'_> {
                 [] => "no rule keeps it".into(),
                 _ if !self.may_delete(manifest) => self.belongs_to(manifest),
                 _ if manifest.is_undo => "it undoes a restore".into(),
+                _ if self.is_left_to_operator(manifest) => "the backup node did not make it".into(),
                 _ => reasons.join(", "),
             };
             PruneDecision::new(name, manifest, reasons.is_empty(), reason)

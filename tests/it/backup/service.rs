@@ -45,9 +45,19 @@ fn a_backup_service_runs_once_across_crashes_and_replaces_a_bad_backup() {
     let (node, place) = (loopback.dir("c0-slave0"), loopback.stage.state().join("place"));
     let key = dkc::archive::seal::make_identity(&loopback.stage.state().join("key")).expect("a key");
     loopback.ok("data set greeting hello");
+    // Even across midnight, the rules keep at most one of the two oldest backups of an earlier node.
+    let of_node = ["n1", "n2", "n3", "n4"].map(|name| (name, "made by the backup node"));
+    for (name, text) in [("own", "monthly")].into_iter().chain(of_node) {
+        loopback.ok(&format!(
+            "backup create -n c0 --name {name} --description '{text}' --to {} --yes",
+            place.display()
+        ));
+    }
     loopback.ok(&format!("backup enable c0 --to {} --encrypt-to {key} --yes", place.display()));
     let first = wait_for("the first test", LIMIT, || report(&node)?.test.backup);
     assert!(report(&node).expect("a report").prune.succeeded_at_ms.is_some());
+    let is_kept = |name: &str| place.join(name).join("manifest.json").exists();
+    assert!(is_kept("own") && !(is_kept("n1") && is_kept("n2")));
 
     let successors = |old: (i32, i32)| {
         wait_for("one new service and one new follower", LIMIT, || {

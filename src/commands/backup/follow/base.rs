@@ -14,6 +14,7 @@ use super::evidence::Verdict;
 use crate::archive::continuous::{Segment, SegmentName};
 use crate::archive::owners::short_id;
 use crate::archive::{self, Backup, BackupLocation};
+use crate::backup_node::BASE_DESCRIPTION;
 use crate::commands::backup::create::default_name;
 use crate::ui::Ui;
 
@@ -156,7 +157,7 @@ impl BaseBackup {
         // On a backup node, the file's own name would select the daemon.
         command.arg0("dkc");
         command.args(&self.command[1..]).args((!self.must_be_full).then_some("--incremental"));
-        command.args(["--name", &self.name, "--description", "base of the continuous backup"]);
+        command.args(["--name", &self.name, "--description", BASE_DESCRIPTION]);
         command.env("DKC_INVENTORY", &self.inventory).stdin(Stdio::null()).kill_on_drop(true).spawn()
     }
 }
