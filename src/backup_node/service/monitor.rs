@@ -23,6 +23,7 @@ const POST_PAUSE: Duration = Duration::from_secs(1);
 /// The time between heartbeats and between repetitions for Alertmanager. It also limits a retry's pause.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const LOSS_REPORTED_MS: u64 = 24 * 3_600_000;
 /// The servers shorten a consumer's name to this length.
 const CONSUMER_NAME_MAX_CHARS: usize = 120;
 
@@ -56,10 +57,11 @@ async fn check(node: &Node) {
         let (began_ms, status) = (now_ms(), status(node).await);
         let is_complete = status.is_ok();
         let events = node.update(|state| {
-            let mut problems = match status {
+            let mut problems: Vec<Problem> = match status {
                 Ok(status) => {
                     note_follower(&mut state.report.continuous, &node.settings.to, &status.ring, began_ms);
-                    status.troubles
+                    let losses = status.ring.consumers.iter().filter_map(|it| recent_loss(it, began_ms));
+                    status.troubles.into_iter().chain(losses).collect()
                 }
                 Err(failure) => vec![Problem {
                     severity: Level::Notice,
@@ -83,6 +85,17 @@ async fn check(node: &Node) {
         }
         sleep(CHECK_PAUSE).await;
     }
+}
+
+/// Reports lost files even after a new base has ended the problem in `status`, which can take only seconds.
+fn recent_loss(consumer: &ConsumerStatus, now_ms: u64) -> Option<Problem> {
+    let age_ms = now_ms.saturating_sub(consumer.check.as_ref()?.lost_ms?);
+    (age_ms < LOSS_REPORTED_MS).then(|| Problem {
+        severity: Level::Notice,
+        subject: String::new(),
+        what: format!("{} has had missing or damaged files within the last day", consumer.name),
+        advice: Some("see which backups and moments are left: backup list".into()),
+    })
 }
 
 /// Records a success if the running follower has told the servers that its changes can be restored.
@@ -164,5 +177,21 @@ impl Sender<'_> {
         sleep(backoff(RETRY_PAUSE, self.failures, REPEAT_INTERVAL)).await;
         self.failures = self.failures.saturating_add(1);
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_cluster::feed::{BackupCheck, ConsumerKind};
+
+    use super::*;
+
+    #[test]
+    fn lost_files_are_reported_for_a_day_although_a_new_base_exists() {
+        let check = Some(BackupCheck { lost_ms: Some(0), ..BackupCheck::default() });
+        let (name, kind) = ("backup to /b".into(), ConsumerKind::Backup);
+        let consumer = ConsumerStatus { name, kind, lag_ms: 0, is_copying: false, silent_ms: 0, check };
+        assert!(recent_loss(&consumer, LOSS_REPORTED_MS - 1).unwrap().what.contains("missing"));
+        assert!(recent_loss(&consumer, LOSS_REPORTED_MS).is_none());
     }
 }
