@@ -7,8 +7,8 @@ use crate::Chunk;
 /// Each chunk takes a thread, and for a backup on another host one of the ten sessions that sshd allows.
 const CHUNKS_AT_ONCE: usize = 4;
 
-/// Calls `read` for each chunk on another thread, and passes the results to `take` in the order of the chunks.
-/// After an error of `take`, it only waits for the reads that have begun.
+/// Calls `read` for each chunk on another thread, and passes the results to `take` in the order of the
+/// chunks. After an error of `take`, it only waits for the reads that have begun.
 pub fn read_chunks<'c, T: Send, E>(
     chunks: impl IntoIterator<Item = &'c Chunk>,
     read: impl Fn(&Chunk) -> T + Sync,

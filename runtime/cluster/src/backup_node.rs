@@ -1,7 +1,9 @@
-//! Defines the files of a *backup node*, which is a slave without pairs that backs up and watches its cluster.
+//! Defines the files of a *backup node*, which is a slave without pairs that backs up and watches its
+//! cluster.
 //!
-//! A deploy writes the [`Settings`] and the [`Secrets`]. While the settings exist, the slave runs the backup service
-//! as a child process. The service writes the [`Report`]. All paths are relative to the node's directory.
+//! A deploy writes the [`Settings`] and the [`Secrets`]. While the settings exist, the slave runs the backup
+//! service as a child process. The service writes the [`Report`]. All paths are relative to the node's
+//! directory.
 
 use std::collections::BTreeMap;
 

@@ -66,7 +66,8 @@ fn a_refused_backup_releases_its_own_parts() {
     assert!(matches!(third, ControlReply::Cut { .. }), "{third:?}");
 }
 
-/// Mostly strings, between which lie small collections, collections that fill pages, and some of several parts.
+/// Mostly strings, between which lie small collections, collections that fill pages, and some of several
+/// parts.
 fn mixed_record(number: u32) -> ExportedRecord {
     let blob = |length: u32| Blob::compact(&vec![number as u8; length as usize]);
     let content = match (number % 1000, number % 10) {

@@ -210,7 +210,8 @@ impl Servers<'_> {
         outcome
     }
 
-    /// Fetches a tablet's pages for a thread that writes them. `has_failed` means that another tablet has failed.
+    /// Fetches a tablet's pages for a thread that writes them. `has_failed` means that another tablet has
+    /// failed.
     async fn copy_tablet(
         &self,
         tablet: TabletId,

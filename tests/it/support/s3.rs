@@ -33,7 +33,8 @@ impl S3Server {
         server
     }
 
-    /// Starts a server without waiting for it. `node` runs Node.js, for example in the network of a lab's host.
+    /// Starts a server without waiting for it. `node` runs Node.js, for example in the network of a lab's
+    /// host.
     pub fn spawn(mut node: Command, address: &str, port: u16) -> S3Server {
         let directory = tempfile::tempdir().expect("a directory");
         // The tests of two packages include this file, and `target` is at the root of their workspace.

@@ -1,4 +1,5 @@
-//! Packs the strings in a page of a backup, so that neither the server nor the shell builds a record for each.
+//! Packs the strings in a page of a backup, so that neither the server nor the shell builds a record for
+//! each.
 //!
 //! A plus sign before the cursor of `CutPage` allows the server to replace consecutive strings by one *run*.
 //! Servers up to release 0.3.0 read the sign as part of the cursor's first number, and send ordinary records.

@@ -50,7 +50,8 @@ impl ServerControl {
             Ok(open) => open,
             Err(error) => return open_error_reply(error),
         };
-        // A page takes milliseconds and may wait for the disk, so it must not hold a thread that serves clients.
+        // A page takes milliseconds and may wait for the disk, so it must not hold a thread that serves
+        // clients.
         let cursor = cursor.map(str::to_owned);
         let read = async move { page_reply(page_of((&open, false), tablet, cursor.as_deref()).await) };
         dkc_platform::task::spawn_long(read)

@@ -5,8 +5,8 @@
 //! adds it to its markers, and announces it to the other servers. An id that no server remembers comes from
 //! another history.
 //!
-//! The process counts its id up for each marker with a new position, and an id vouches only for itself and its
-//! predecessors. The ids can therefore be saved at any time (`saved.rs`): a copy of a running server's
+//! The process counts its id up for each marker with a new position, and an id vouches only for itself and
+//! its predecessors. The ids can therefore be saved at any time (`saved.rs`): a copy of a running server's
 //! directory does not vouch for markers that were taken after the copy.
 
 use std::collections::VecDeque;
@@ -73,8 +73,8 @@ impl Histories {
 }
 
 impl Feed {
-    /// Returns the id for a marker that has just been taken, and announces it to all servers. Waits only for a
-    /// majority, because it takes another majority to deny the id.
+    /// Returns the id for a marker that has just been taken, and announces it to all servers. Waits only for
+    /// a majority, because it takes another majority to deny the id.
     pub async fn announce_history(&self, position: &FeedPosition) -> FeedHistoryId {
         let id = self.histories.id_for(position);
         self.histories.remember(id);

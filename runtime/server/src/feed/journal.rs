@@ -3,8 +3,8 @@
 //! The replay of the Raft log yields the changes since the last ingestion. The journal has the earlier ones
 //! that a backup has not stored yet, in numbered *parts*. Its *head* tells the next process to record them.
 //!
-//! *Invariant (C1):* each part names the ranges of the logs of which it has all changes, and has only committed
-//! entries. A part that is missing, damaged or outdated therefore causes at worst a reported gap.
+//! *Invariant (C1):* each part names the ranges of the logs of which it has all changes, and has only
+//! committed entries. A part that is missing, damaged or outdated therefore causes at worst a reported gap.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -80,8 +80,9 @@ impl Trial<'_> {
         Ok(true)
     }
 
-    /// A script for release 0.3.0 may store the S3 keys or start the cluster after it has installed a new service.
-    /// If such a missing step explains the error, this returns it, and the service is installed without a backup.
+    /// A script for release 0.3.0 may store the S3 keys or start the cluster after it has installed a new
+    /// service. If such a missing step explains the error, this returns it, and the service is installed
+    /// without a backup.
     async fn later_step(&self, session: &Session, units: &Units, error: &CommandError) -> Option<String> {
         if session.is_on_screen() || session.interrupt.is_requested() || units.path(self.service).exists() {
             return None;
