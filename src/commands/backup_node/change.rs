@@ -47,6 +47,16 @@ struct FormerNode {
     report: Option<Report>,
 }
 
+impl FormerNode {
+    /// Returns whether the node would keep reporting an earlier failure, or a backup that may be gone.
+    /// A healthy node may finish a running backup or test, so that an interrupted wait can be repeated.
+    fn must_start_over(&self, wanted: &BackupNode) -> bool {
+        let Some(report) = &self.report else { return false };
+        let is_idle = report.backup.running_since_ms.or(report.test.running_since_ms).is_none();
+        proof::failure(report).is_some() || (is_idle && self.record == *wanted)
+    }
+}
+
 /// A change of a cluster's backup node.
 pub(crate) struct NodeChange {
     cluster: ClusterName,
@@ -146,6 +156,12 @@ impl NodeChange {
         if let Some(old) = former.and_then(|former| former.place.as_ref()).filter(|old| **old != new_place) {
             edited.lines.push(format!("the backups in {old} stay there, and are no longer pruned"));
         }
+        let has_own_key = !record.settings.encrypt_to.is_empty() && record.settings.test_every_s.is_some();
+        if has_own_key && former.is_none_or(|former| former.record != record) {
+            edited
+                .lines
+                .push("the node adds its own key as a recipient, so it can test the backups".to_owned());
+        }
         // A node that cannot back up is set up and started again, because it may lack a file or a directory.
         let works = former
             .and_then(|former| former.report.as_ref())
@@ -189,9 +205,7 @@ impl NodeChange {
             return Ok(());
         };
         let (inventory, node) = (session.inventory()?, record.node());
-        // The node's files may be unchanged, and it would then keep reporting the earlier failure.
-        if self.former.iter().flat_map(|former| &former.report).any(|report| proof::failure(report).is_some())
-        {
+        if self.former.as_ref().is_some_and(|former| former.must_start_over(record)) {
             let mut client =
                 proof::connect(session, &inventory, &node).await.map_err(operation::world_error)?;
             backup_node::start_over(&mut client).await.map_err(operation::world_error)?;
