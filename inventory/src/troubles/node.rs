@@ -179,6 +179,11 @@ pub(super) fn not_serving(
         },
         RunState::Stopped => {
             let text = if view.is_wanted { "is down unexpectedly" } else { "is stopped" };
+            let text = if context.inventory.as_backup_node(node).is_some() {
+                format!("{text}, so its backups and alerts have stopped")
+            } else {
+                text.to_owned()
+            };
             unusable_files(node, &view).unwrap_or_else(|| NodeProblem::new(text, node_command("start", node)))
         }
         RunState::Failing { message } => crash_problem(context, node, &view, message),

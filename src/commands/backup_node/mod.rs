@@ -131,7 +131,9 @@ fn place_text(place: &BackupLocation) -> Result<String, CommandError> {
         BackupLocation::Directory(path) if path.is_absolute() => {
             return Ok(std::path::PathBuf::from_iter(path.components()).display().to_string());
         }
-        BackupLocation::Directory(_) => "a directory on the node's host needs an absolute path",
+        BackupLocation::Directory(_) => {
+            "a directory on the node's host needs an absolute path; a bucket is s3://BUCKET/PREFIX"
+        }
         BackupLocation::Host { host, .. }
             if host.rsplit_once('@').is_some_and(|(user, _)| user.contains(':')) =>
         {
@@ -323,9 +325,36 @@ pub(crate) async fn disable(session: &mut Session, args: DisableArgs) -> Result<
         .map_err(operation::refused(DISABLE))?;
     let to = &record.settings.to;
     plan.impact.push(format!("ends the backups and alerts of the backup node; the backups in {to} stay"));
-    plan.undo = format!("backup enable -n {cluster} --to {}", crate::ui::word(to));
+    plan.undo = format!("backup enable -n {cluster} {}", options_for(&record.settings));
+    if let Some(host) = inventory.backup_node_of(&cluster).and_then(|node| inventory.host_of(&node.node())) {
+        plan.undo.push_str(&format!(" --on {host}"));
+    }
     let change = NodeChange::removal(session, &cluster, &inventory, &observed).await;
     change.carry_out(session, plan, edited, &observed).await
+}
+
+/// Returns the options of `backup enable` that give a new node these settings.
+fn options_for(settings: &Settings) -> String {
+    let words = |of: &Settings| {
+        [
+            format!("--every {}s", of.every_s),
+            format!("--keep-daily {}", of.keep_daily),
+            format!("--keep-weekly {}", of.keep_weekly),
+            String::from(if of.is_continuous { "--continuous" } else { "--no-continuous" }),
+            format!(
+                "--test-every {}",
+                of.test_every_s.map_or(OFF.to_owned(), |seconds| format!("{seconds}s"))
+            ),
+        ]
+    };
+    let defaults = words(&default_settings(String::new()));
+    let mut options = vec![format!("--to {}", crate::ui::word(&settings.to))];
+    options.extend(words(settings).into_iter().filter(|option| !defaults.contains(option)));
+    options.extend(settings.encrypt_to.iter().map(|key| format!("--encrypt-to {}", crate::ui::word(key))));
+    if settings.encrypt_to.is_empty() {
+        options.push("--unencrypted".to_owned());
+    }
+    options.join(" ")
 }
 
 async fn observe(
@@ -352,4 +381,17 @@ async fn observe(
         allow_no_tolerance: false,
     };
     Ok((edited, observed, request))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Settings, default_settings, options_for};
+
+    #[test]
+    fn the_undo_of_disable_keeps_the_settings() {
+        let usual = default_settings("/b".into());
+        assert_eq!(options_for(&usual), "--to /b --unencrypted");
+        let changed = Settings { encrypt_to: vec!["age1x".into()], every_s: 60, test_every_s: None, ..usual };
+        assert_eq!(options_for(&changed), "--to /b --every 60s --test-every off --encrypt-to age1x");
+    }
 }
