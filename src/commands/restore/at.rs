@@ -58,7 +58,7 @@ impl TemporaryBackup {
 }
 
 pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<TemporaryBackup, CommandError> {
-    let place = source_place(session, args)?;
+    let place = source_place(session, args, moment)?;
     let (cluster, runs) = source_runs(session, args, &place, moment)?;
     let (run, at_ms) = choice::run(&runs, moment, &cluster)?;
     let identities = args.key.identity.as_deref().map(Identities::read).transpose()?;
@@ -227,8 +227,8 @@ fn write_folded_backup(
 }
 
 /// Returns the place of the continuous backup: `--from`, or else the default directory if it has the source
-/// cluster, or else the only remembered place that has it.
-fn source_place(session: &Session, args: &Args) -> Result<BackupLocation, CommandError> {
+/// cluster, or else the only remembered place that has it. Places that cover the moment are preferred.
+fn source_place(session: &Session, args: &Args, moment: Moment) -> Result<BackupLocation, CommandError> {
     let first = location(session, args.from.as_ref())?;
     if args.from.is_some() || source_cluster(&first, args, &archive::list(&first)?).is_ok() {
         return Ok(first);
@@ -237,6 +237,12 @@ fn source_place(session: &Session, args: &Args) -> Result<BackupLocation, Comman
     if known.is_empty() {
         known = places::remembered(session, None)?;
     }
+    if let (Moment::At(at_ms), 2..) = (moment, known.len()) {
+        let (covering, others): (Vec<_>, Vec<_>) = known
+            .into_iter()
+            .partition(|place| covers(session, args, &place.location, at_ms).unwrap_or(false));
+        known = if covering.is_empty() { others } else { covering };
+    }
     let found = places::only_place_with(session, &known, "the continuous backup", |place| {
         let followed = place.followed_clusters()?;
         Ok(!followed.is_empty()
@@ -244,6 +250,13 @@ fn source_place(session: &Session, args: &Args) -> Result<BackupLocation, Comman
                 .is_ok_and(|(name, _)| followed.contains(&name)))
     })?;
     Ok(found.unwrap_or(first))
+}
+
+/// Returns whether a window of the source cluster in this place contains the moment.
+fn covers(session: &Session, args: &Args, place: &BackupLocation, at_ms: u64) -> Result<bool, CommandError> {
+    let backups = archive::list(place)?;
+    let runs = windows::runs(session, place, &source_cluster(place, args, &backups)?.0, &backups)?;
+    Ok(runs.iter().filter_map(Run::window).any(|(from_ms, to_ms)| (from_ms..=to_ms).contains(&at_ms)))
 }
 
 /// Returns the name of the source cluster, and its id if `--of` names one. The source is the cluster that was
