@@ -166,7 +166,7 @@ impl ServerControl {
             request => self.server.standby().serve(request).await,
         };
         let FeedReply::Marker(marker, _) = &reply else { return reply.to_control() };
-        reply.to_control_with_history(feed.announce_history(&marker.position).await)
+        reply.to_control_with_history(feed.announce_marker(&marker.position).await)
     }
 
     async fn answer_control_word(&self, line: &str) -> ControlReply {

@@ -29,6 +29,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The ids of one process differ only in this many low bits. An overflow acts like a new process.
 const COUNTER_BITS: u32 = 24;
 
+fn first_id() -> u64 {
+    random::unique_u64() & (u64::MAX << COUNTER_BITS)
+}
+
 fn vouches_for(known: FeedHistoryId, id: FeedHistoryId) -> bool {
     known.0 >> COUNTER_BITS == id.0 >> COUNTER_BITS && known.0 >= id.0
 }
@@ -46,7 +50,7 @@ impl Histories {
         let mut own = self.own.lock();
         let id = FeedHistoryId(match &*own {
             Some((id, last)) => id.0.wrapping_add(u64::from(last != position)),
-            None => random::unique_u64() & (u64::MAX << COUNTER_BITS),
+            None => first_id(),
         });
         *own = Some((id, position.clone()));
         id
@@ -73,10 +77,19 @@ impl Histories {
 }
 
 impl Feed {
-    /// Returns the id for a marker that has just been taken, and announces it to all servers. Waits only for
-    /// a majority, because it takes another majority to deny the id.
-    pub async fn announce_history(&self, position: &FeedPosition) -> FeedHistoryId {
-        let id = self.histories.id_for(position);
+    /// Returns the id for a marker that has just been taken, and announces it to all servers.
+    pub(crate) async fn announce_marker(&self, position: &FeedPosition) -> FeedHistoryId {
+        self.announce(self.histories.id_for(position)).await
+    }
+
+    /// Announces the id of this process's last marker, or a new id if it has taken none.
+    pub async fn announce_history(&self) -> FeedHistoryId {
+        let last = self.histories.own.lock().as_ref().map(|(id, _)| *id);
+        self.announce(last.unwrap_or_else(|| FeedHistoryId(first_id()))).await
+    }
+
+    /// Waits only for a majority, because it takes another majority to deny the id.
+    async fn announce(&self, id: FeedHistoryId) -> FeedHistoryId {
         self.histories.remember(id);
         let (ring, request) = (self.ring.map(), PeerRequest::RememberHistory(id));
         let nodes = ring.iter().flat_map(|ring| &ring.nodes);

@@ -70,15 +70,21 @@ impl Feed {
         changes.into_recording()
     }
 
-    /// Gives the open replicas the changes that earlier processes have saved, and starts to keep the journal.
-    pub fn restore(self: &Arc<Self>, recording: Option<Recording>, store: &Storage) {
+    /// Gives the open replicas the changes that the previous process saved when it stopped.
+    pub fn restore(&self, recording: Recording) {
+        let groups = self.replicas.tablets();
+        self.buffer.import(&feeds_of(&groups), recording);
+    }
+
+    /// Gives the open replicas the saved changes and those of the journal, and starts to keep the journal.
+    pub(crate) fn restore_with_journal(self: &Arc<Self>, recording: Option<Recording>, store: &Storage) {
         // The journal consists of real files.
         if cfg!(feature = "simulation") {
             return;
         }
+        self.restore(recording.unwrap_or_default());
         let groups = self.replicas.tablets();
         let replicas = feeds_of(&groups);
-        self.buffer.import(&replicas, recording.unwrap_or_default());
         self.journal.read_changes(|recording| self.buffer.import(&replicas, recording));
         let feed = Arc::downgrade(self);
         store.before_ingestion(move |spare_bytes| {
