@@ -92,7 +92,7 @@ pub struct BackupNode {
     pub id: SlaveId,
     /// The slave's identity. A later slave with the same id does not inherit the role.
     pub uuid: NodeUuid,
-    /// What the node does.
+    /// The place, schedule and retention of the backups.
     pub settings: Settings,
     /// A random number that changes with the node's secrets.
     pub revision: u32,

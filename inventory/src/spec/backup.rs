@@ -10,7 +10,7 @@ use crate::backup_node::{OFF, default_settings, parse_interval, parse_optional_i
 use crate::document::Document;
 use crate::yaml::parse_bool;
 
-/// What a description says about the backup node.
+/// The `backup` section of a cluster description.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum BackupSpec {
     /// The section is missing. An older description must not end the backups, so the node stays.
@@ -22,7 +22,7 @@ pub enum BackupSpec {
     On {
         /// The node's host.
         host: HostAddress,
-        /// What the node does.
+        /// The place, schedule and retention of the backups.
         settings: Settings,
         /// Whether the section has `encrypt_to`. If not, the shell fills in the recipients.
         has_recipients: bool,

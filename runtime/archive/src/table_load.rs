@@ -15,7 +15,7 @@ use dkc_tablet::table::{LOADED, TableRecord, UNSUPPORTED, write_of_table};
 
 /// Fewer records gain too little to start a state format for them.
 const TABLE_RECORDS_MIN: usize = 64;
-/// The cost of a larger value lies in its bytes, which a table does not save.
+/// A table saves only the overhead of each record, which matters little for larger values.
 const TABLE_VALUE_MAX_BYTES: usize = 16 << 10;
 
 /// The tables of one batch.

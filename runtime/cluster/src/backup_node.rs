@@ -41,7 +41,7 @@ pub fn inputs_digest(contents: &[Vec<u8>]) -> String {
     hex::encode(Sha256::digest(contents.join(&0_u8)))
 }
 
-/// What a backup node does.
+/// The place, schedule and retention of a backup node's backups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
@@ -77,7 +77,7 @@ pub struct Secrets {
     pub heartbeat: Option<String>,
 }
 
-/// What a backup node has done.
+/// The latest results of a backup node's jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {

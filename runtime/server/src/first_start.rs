@@ -1,5 +1,5 @@
 //! Records when an initial member first started. The cluster has no data from before that time, so a backup
-//! can show that its cluster was created again, whoever writes that backup.
+//! can show that its cluster was created again, even without the admin machine's journals.
 
 use std::path::{Path, PathBuf};
 

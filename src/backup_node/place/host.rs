@@ -146,7 +146,7 @@ fn objection(facts: &Facts, has_server: bool, own_machine: &str) -> Option<Strin
     })
 }
 
-/// Returns the node's configuration for ssh, which replaces those of its user and its host.
+/// Returns the node's ssh configuration, which replaces the user's and the system's configuration files.
 fn ssh_config(user: &str, target: &str, port: &str) -> String {
     format!(
         "HostName {}\nPort {port}\nUser \"{user}\"\n\

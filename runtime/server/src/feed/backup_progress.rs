@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use dkc_base::ids::TabletId;
 use dkc_services::feed_buffer::ReplicaFeed;
 
-/// The allowance for the difference between this server's clock and the one that has dated a marker.
+/// The allowed clock skew between this server and the server that took a marker.
 const CLOCK_MARGIN_MS: u64 = 2_000;
 const SAMPLES_MAX: usize = 64;
 

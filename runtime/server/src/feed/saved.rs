@@ -76,7 +76,7 @@ impl Feed {
         self.buffer.import(&feeds_of(&groups), recording);
     }
 
-    /// Gives the open replicas the saved changes and those of the journal, and starts to keep the journal.
+    /// Loads the recording and the journal into the buffer, and makes each later ingestion write the journal.
     pub(crate) fn restore_with_journal(self: &Arc<Self>, recording: Option<Recording>, store: &Storage) {
         // The journal consists of real files.
         if cfg!(feature = "simulation") {

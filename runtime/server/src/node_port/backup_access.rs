@@ -28,7 +28,7 @@ pub struct BackupAccess {
 }
 
 impl BackupAccess {
-    /// Returns `None` unless the peer's certificate is that of a backup node.
+    /// Returns `None` unless the peer has a backup node's certificate.
     pub fn of(connection: &Connection, handler: &LateHandler) -> Option<Arc<BackupAccess>> {
         connection.is_of_backup_node().then(|| {
             Arc::new(BackupAccess {

@@ -102,7 +102,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     fn find_new_keys(&self, all: &mut [PlacedRecord<'_>]) -> Result<(), R::Error> {
         let are_all_new = self.is_range_unused(all)?;
-        // The rows of other namespaces lie between those of two slots.
+        // A range of several slots can contain other namespaces' rows, so each slot is checked again.
         for of_slot in all.chunk_by_mut(|one, next| one.slot == next.slot) {
             let are_new =
                 are_all_new || (of_slot.len() >= SCANNED_KEYS_MIN && self.is_range_unused(of_slot)?);

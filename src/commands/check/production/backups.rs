@@ -128,7 +128,7 @@ impl Evidence {
         let elsewhere = format!("choose a bucket or another host: {}", enable(name, "PLACE"));
         let Some(best) = self.best(now_ms) else {
             match &self.node {
-                // Only the node may have the keys of its place.
+                // This machine may lack the credentials for the node's place.
                 Some(node)
                     if self.unread.iter().any(|(place, reason)| {
                         *place == node.place && reason != backup::places::NOTHING_FOUND
