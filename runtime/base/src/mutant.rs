@@ -240,6 +240,22 @@ newer_mutants! {
     MarkerIgnoresCommit,
     /// A committed part is applied at the tablet's current time instead of the time of its preparation.
     ResolveUsesCurrentClock,
+    /// A prepared flush does not lock its namespace.
+    FlushLocksNoNamespace,
+    /// An evaluated command commits although a prepared part answers differently than its draft did.
+    AnswersNotCompared,
+    /// The deciding tablet commits an evaluated command without comparing the answers of its own part.
+    DecisionIgnoresAnswers,
+    /// An evaluation across slots that writes nothing is answered without confirming its reads.
+    EvaluatedReadNotConfirmed,
+    /// A change of layout commits without copying the last writes to the source.
+    LastCopyRoundSkipped,
+    /// A tablet serves reads of a namespace whose data has moved to its twin.
+    MovedTwinServesReads,
+    /// A retried write is refused as moved although its session has the reply, so it runs in both twins.
+    MovedCheckedBeforeSession,
+    /// A change of layout closes a namespace in a tablet that still has a prepared part for it.
+    FenceIgnoresPreparedParts,
 }
 
 impl AnyMutant {
