@@ -25,6 +25,8 @@ use crate::versions::{DiskFormats, ProgramVersions};
 mod activity;
 mod answer;
 mod blob;
+#[doc(hidden)]
+pub mod crossings;
 mod data;
 mod exported;
 mod feed;
