@@ -45,11 +45,11 @@ impl State {
         if let Some(old) = self.report.settings.filter(|old| is_same_cluster && old.to == settings.to) {
             fresh.unfinished = self.unfinished;
             fresh.schedule.has_backup = self.schedule.has_backup;
+            fresh.schedule.has_bad_verdict = self.schedule.has_bad_verdict && settings.test_every_s.is_some();
             if old.encrypt_to == settings.encrypt_to {
                 fresh.schedule.chain = self.schedule.chain;
                 if settings.test_every_s.is_some() {
                     fresh.report.test = self.report.test;
-                    fresh.schedule.has_bad_verdict = self.schedule.has_bad_verdict;
                 }
             }
         }
@@ -82,6 +82,10 @@ mod tests {
         assert_eq!(changed.schedule.next(&settings(), &changed.report, 4), Some(Task::Backup));
         assert_eq!((changed.report.backup, changed.report.test), (Job::default(), idle.report.test));
         assert!(!changed.schedule.needs_full(4) && changed.unfinished.is_some());
+
+        state.schedule.has_bad_verdict = true;
+        let encrypted = resumed(&state, &Settings { encrypt_to: vec!["age1".into()], ..settings() }, "d");
+        assert!(encrypted.schedule.has_bad_verdict);
 
         let moved = resumed(&state, &Settings { to: "/other".into(), ..settings() }, "c");
         assert_eq!((moved.schedule, moved.report.test), (Schedule::default(), Job::default()));
