@@ -147,7 +147,12 @@ impl NodeChange {
         let (node, to) = (record.node(), record.settings.to.clone());
         let is_same =
             |former: &FormerNode| former.record.uuid == record.uuid && former.record.settings.to == to;
-        let is_new_access = options.renews_access || on_host.is_none() || !former.is_some_and(is_same);
+        let report = former.and_then(|former| former.report.as_ref());
+        // The advice for a failed backup is this command without options, and the cause may be old keys.
+        let may_need_keys = report.is_some_and(|report| report.backup.error.is_some())
+            && matches!(BackupLocation::parse(&to), Ok(BackupLocation::Bucket { .. }));
+        let is_new_access =
+            options.renews_access || may_need_keys || on_host.is_none() || !former.is_some_and(is_same);
         if is_new_access {
             let lines = place::prepare(session, &edited.inventory, &node, &to, &mut secrets).await?;
             edited.lines.extend(lines);
@@ -163,9 +168,7 @@ impl NodeChange {
                 .push("the node adds its own key as a recipient, so it can test the backups".to_owned());
         }
         // A node that cannot back up is set up and started again, because it may lack a file or a directory.
-        let works = former
-            .and_then(|former| former.report.as_ref())
-            .is_some_and(|report| report.backup.error.is_none());
+        let works = report.is_some_and(|report| report.backup.error.is_none());
         if !works || on_host.as_ref() != Some(&secrets) {
             record.revision = Uuid::new_v4().as_fields().0;
             record.record_in(&mut edited.inventory);
