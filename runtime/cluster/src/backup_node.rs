@@ -22,6 +22,7 @@ pub const REPORT_FILE: &str = "data/backup/report.json";
 pub const NODE_DIR_VARIABLE: &str = "DKC_BACKUP_NODE";
 /// The start of the name under which servers know a continuous backup. Its place follows.
 pub const CONSUMER_PREFIX: &str = "backup to ";
+const CONSUMER_NAME_MAX_CHARS: usize = 120;
 /// The control word that asks an initial member when it first started, in milliseconds since the Unix epoch.
 /// Other servers and earlier releases refuse it.
 pub const FIRST_START_WORD: &str = "FIRSTSTART";
@@ -114,4 +115,17 @@ pub struct Job {
     pub backup: Option<String>,
     /// Why the last attempt failed, or `None` if it succeeded.
     pub error: Option<String>,
+}
+
+/// Returns the name under which servers report the continuous backup to this place.
+pub fn consumer_name(place: impl std::fmt::Display) -> String {
+    safe_consumer_name(&format!("{CONSUMER_PREFIX}{place}"))
+}
+
+/// Makes the name of a feed's consumer safe for a metric label and a terminal. It shortens a long name, and
+/// replaces control characters, double quotes and backslashes with `_`.
+pub fn safe_consumer_name(name: &str) -> String {
+    let is_unsafe = |character: char| character.is_control() || matches!(character, '"' | '\\');
+    let kept = name.chars().take(CONSUMER_NAME_MAX_CHARS);
+    kept.map(|character| if is_unsafe(character) { '_' } else { character }).collect()
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dkc_cluster::backup_node::{CONSUMER_PREFIX, Job, Report};
+use dkc_cluster::backup_node::{Job, Report, consumer_name};
 use dkc_cluster::feed::ConsumerStatus;
 use dkc_inventory::troubles::troubles_of_backup_node;
 use dkc_platform::clock::now_ms;
@@ -24,8 +24,6 @@ const POST_PAUSE: Duration = Duration::from_secs(1);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const LOSS_REPORTED_MS: u64 = 24 * 3_600_000;
-/// The servers shorten a consumer's name to this length.
-const CONSUMER_NAME_MAX_CHARS: usize = 120;
 
 /// The needed fields of `status cluster -o json`.
 #[derive(Deserialize)]
@@ -101,12 +99,8 @@ fn recent_loss(consumer: &ConsumerStatus, now_ms: u64) -> Option<Problem> {
 /// Records a success if the running follower has told the servers that its changes can be restored.
 fn note_follower(job: &mut Job, to: &str, ring: &Ring, now_ms: u64) {
     let (Some(since_ms), Ok(place)) = (job.running_since_ms, BackupLocation::parse(to)) else { return };
-    // Servers replace some of the punctuation in a name.
-    let letters = |name: &str| -> String {
-        name.chars().take(CONSUMER_NAME_MAX_CHARS).filter(|letter| letter.is_alphanumeric()).collect()
-    };
-    let name = letters(&format!("{CONSUMER_PREFIX}{place}"));
-    let Some(own) = ring.consumers.iter().find(|consumer| letters(&consumer.name) == name) else { return };
+    let name = consumer_name(place);
+    let Some(own) = ring.consumers.iter().find(|consumer| consumer.name == name) else { return };
     let stored_ms = now_ms.saturating_sub(own.lag_ms);
     if !own.is_copying
         && stored_ms > since_ms

@@ -9,7 +9,7 @@ mod upload;
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::backup_node::CONSUMER_PREFIX;
+use dkc_cluster::backup_node::consumer_name;
 use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
 use dkc_cluster::feed::{ConsumerKind, ConsumerStatus, FeedRequest};
 use dkc_platform::retry::Retry;
@@ -69,7 +69,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     let command = |verb: &str| -> Result<Vec<String>, CommandError> {
         Ok([backup_command_line(verb, &cluster)?, vec!["--yes".into()], how.words(session)?].concat())
     };
-    let consumer = format!("{CONSUMER_PREFIX}{place}");
+    let consumer = consumer_name(&place);
     if args.install {
         let units = Units::from_arg(session, &args.units)?;
         let text = units::follow_service(&cluster, &inventory, &command("follow")?, units.is_of_system);

@@ -6,7 +6,7 @@
 //! *Invariant:* new secrets get a new revision, which makes the plan write the node's files.
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::backup_node::{Report, SECRETS_FILE, Secrets};
+use dkc_cluster::backup_node::{Report, SECRETS_FILE, Secrets, consumer_name};
 use dkc_cluster::feed::FeedRequest;
 use dkc_inventory::backup_node::BackupNode;
 use dkc_inventory::edit::{Change, EditOutcome};
@@ -252,7 +252,7 @@ impl NodeChange {
             let mut servers = inventory.servers_of(&self.cluster);
             servers.retain(|node| observed.node(node).is_some_and(|view| view.status.is_some()));
             servers.truncate(TOLD_SERVERS_MAX);
-            let forget = FeedRequest::Forget(format!("backup to {old}")).to_control();
+            let forget = FeedRequest::Forget(consumer_name(old)).to_control();
             operation::ask_running(&session.world, inventory, observed, servers, &forget).await;
         }
         if (self.needs_grant || wanted.is_none())

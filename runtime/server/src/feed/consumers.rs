@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use dkc_cluster::backup_node::safe_consumer_name as safe;
 use dkc_cluster::feed::{BackupCheck, ConsumerKind, ConsumerReport, ConsumerStatus};
 use dkc_platform::durable_file::{self, PRIVATE_MODE};
 use dkc_platform::task::spawn_blocking;
@@ -21,7 +22,6 @@ use tokio::sync::Notify;
 const SILENCE_MAX_MS: u64 = 7 * 24 * 3_600_000;
 /// The limit on tracked consumers. Beyond it, the consumer that has been silent longest is forgotten.
 const CONSUMERS_MAX: usize = 32;
-const NAME_MAX_CHARS: usize = 120;
 /// The progress of the backups is saved this often. A new or removed backup is saved at once.
 const SAVE_INTERVAL: Duration = Duration::from_secs(20);
 /// A backup's check is hidden once the backup has taken markers for this long without repeating it. That
@@ -55,16 +55,6 @@ pub struct Consumers {
     all: Mutex<BTreeMap<String, Consumer>>,
     file: PathBuf,
     must_save: Notify,
-}
-
-/// Makes a consumer's name safe for a metric label and a terminal. Truncates it to `NAME_MAX_CHARS`, and
-/// replaces control characters, double quotes and backslashes with `_`.
-pub fn safe(name: &str) -> String {
-    let is_unsafe = |character: char| character.is_control() || matches!(character, '"' | '\\');
-    name.chars()
-        .take(NAME_MAX_CHARS)
-        .map(|character| if is_unsafe(character) { '_' } else { character })
-        .collect()
 }
 
 impl Consumers {
