@@ -278,7 +278,9 @@ fn distance(
     }
 }
 
+/// A directory of this machine is left out, because the command would look for it on the node's host.
 fn enable(name: &ClusterName, place: &str) -> String {
+    let place = if place.starts_with('/') { "PLACE" } else { place };
     format!("backup enable -n {name} --to {}", word(place))
 }
 
