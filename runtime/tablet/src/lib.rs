@@ -60,6 +60,8 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
 
+#[doc(hidden)]
+pub mod across;
 mod apply;
 pub mod batch;
 mod budget;

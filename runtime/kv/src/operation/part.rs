@@ -1,9 +1,10 @@
 //! Joins a part of a transaction with its step of the commit protocol (see [`super::transaction`]).
 
 use bytes::Bytes;
+use dkc_base::ids::Namespace;
 
 use super::transaction::TransactionStep;
-use super::{Act, CompoundAct, Operation, Operations};
+use super::{Act, CompoundAct, KeyAct, Operation, Operations};
 use crate::{Key, Write};
 
 impl TransactionStep {
@@ -14,6 +15,37 @@ impl TransactionStep {
 }
 
 impl Operations {
+    /// Returns the request of `MOVE`. Release 0.3.0 answers it with `CROSSSLOT`, because it has a step but is
+    /// no transaction.
+    #[doc(hidden)]
+    pub fn move_to(source: Key, target: Namespace) -> Operations {
+        let act = KeyAct::Rename { to: source.bytes.clone(), only_if_absent: true };
+        Operations::transfer(source, act, target)
+    }
+
+    /// Like [`Operations::move_to`], for `COPY` with a target in another namespace.
+    #[doc(hidden)]
+    pub fn copy_to(source: Key, target: Key, replaces: bool) -> Operations {
+        Operations::transfer(source, KeyAct::Copy { to: target.bytes, replaces }, target.namespace)
+    }
+
+    fn transfer(source: Key, act: KeyAct, namespace: Namespace) -> Operations {
+        Operations::one(source.namespace, Operation { key: source.bytes, act: act.into() })
+            .with_step(TransactionStep::InNamespace { namespace, must_be_absent: false })
+    }
+
+    /// Returns the target of a request from [`Operations::move_to`] or [`Operations::copy_to`].
+    #[doc(hidden)]
+    pub fn transfer_target(&self) -> Option<Key> {
+        let TransactionStep::InNamespace { namespace, .. } = self.step()? else { return None };
+        let [Operation { act: Act::Key(KeyAct::Rename { to, .. } | KeyAct::Copy { to, .. }), .. }] =
+            self.commands()
+        else {
+            return None;
+        };
+        self.watched.is_none().then(|| Key { namespace: namespace.clone(), bytes: to.clone() })
+    }
+
     /// Appends a step of the commit protocol.
     pub fn with_step(mut self, step: TransactionStep) -> Operations {
         self.all.push(Operation { key: self.key.bytes.clone(), act: CompoundAct::Transaction(step).into() });

@@ -72,7 +72,26 @@ impl From<CallerOnWire> for Caller {
 /// refuse a call with an additional field.
 const TRACE_BITS: u64 = 0xffff_ffff_0000_0000;
 
+/// Follows the return value in the answer of a script that needs one slot. Earlier releases skip it.
+const ONE_SLOT_MARK: Value = Value::Boolean(true);
+
 impl Script {
+    /// Marks the result of [`Script::answer`] for [`Script::needs_one_slot`].
+    #[doc(hidden)]
+    pub fn mark_needs_one_slot(answer: &mut Value) {
+        if let Value::Array(parts) = answer
+            && !parts.is_empty()
+        {
+            parts.insert(1, ONE_SLOT_MARK);
+        }
+    }
+
+    /// Returns whether a script in a one-slot namespace has made a call that a spread namespace would refuse.
+    #[doc(hidden)]
+    pub fn needs_one_slot(answer: &Value) -> bool {
+        matches!(answer, Value::Array(parts) if parts.get(1) == Some(&ONE_SLOT_MARK))
+    }
+
     /// Asks the leader to return the commands that the script calls, for `MONITOR`.
     pub fn ask_for_trace(&mut self) {
         self.seed |= TRACE_BITS;

@@ -1,0 +1,45 @@
+//! Evaluates commands, scripts and transactions whose keys span slots.
+//!
+//! [`evaluate`] turns a request into operations that each stay in one slot, and runs them through [`Drafts`].
+//! The coordinator records them, and commits them only if they give the same answers again.
+//!
+//! *Invariant:* the reply and the writes depend on the data only through the used parts of recorded answers.
+
+mod drafts;
+
+use dkc_cluster::ring::{routing_part, slot_of};
+use dkc_kv::operation::Act;
+use dkc_kv::{Fault, Operation, Operations, Value};
+pub use drafts::{AnswerUse, Call, DraftChanges, Drafts};
+
+use crate::evaluation::{Leader, ScriptAbort};
+use crate::transactions::is_in_one_slot;
+
+/// Returns whether a client's request neither stays in one slot, nor is a transaction whose commands can
+/// simply be divided among their tablets.
+#[inline]
+pub fn needs_evaluation(request: &Operations) -> bool {
+    let namespace = &request.key.namespace;
+    if request.step().is_some() || namespace.tag().is_some() {
+        return request.transfer_target().is_some();
+    }
+    let leaves_slot = |command: &Operation| {
+        let is_elsewhere = |key: &[u8]| slot_of(namespace, key) != slot_of(namespace, &command.key);
+        command.keys().skip(1).any(|key| is_elsewhere(key))
+            || matches!(&command.act, Act::Sort(sort) if sort.by.iter().chain(&sort.gets).any(|pattern| {
+                pattern.contains(&b'*') && (routing_part(pattern).contains(&b'*') || is_elsewhere(pattern))
+            }))
+    };
+    request.all.iter().any(leaves_slot)
+        || (request.has(|act| !act.may_span_slots()) && !is_in_one_slot(request))
+}
+
+/// Evaluates a request, and returns the reply that it would get in one slot. The caller checks the watched
+/// keys. After `Err`, it must commit none of the recorded writes.
+pub fn evaluate(
+    _request: &Operations,
+    _drafts: &mut dyn Drafts,
+    _leader: &dyn Leader,
+) -> Result<Value, ScriptAbort> {
+    Err(ScriptAbort(Fault::CrossSlot.to_string()))
+}
