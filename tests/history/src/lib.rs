@@ -5,7 +5,7 @@
 //! The simulation and the chaos tests run dkc under faults and record each client call with its start time,
 //! end time and outcome. [`check()`] reports the keys whose history is not linearizable (guarantees L1–L4 in
 //! `ARCHITECTURE.md`). It also classifies each violation, for example as a lost write or a stale read.
-//! The module [`transactions`] has a separate checker for transactions on several keys.
+//! The modules [`transactions`] and [`commands`] have separate checkers for requests on several keys.
 //!
 //! ```text
 //!                      ┌─ get, set, add, cas, delete ─→ sweep over time ─────┐
@@ -30,6 +30,7 @@
 //! 4. [`is_linearizable`] is a slow, exhaustive search. Property tests compare the fast checkers with it.
 
 mod check;
+pub mod commands;
 mod exact;
 mod explain;
 mod operation;
