@@ -190,7 +190,7 @@ pub fn encode_write(write: &Write, out: &mut BytesMut) {
             events.encode(out);
         }
         Write::Standby(write) => {
-            out.put_u8(tag::STANDBY);
+            out.put_u8(if write.layout().is_some() { tag::LAYOUT } else { tag::STANDBY });
             put_packed(write, out);
         }
         Write::Win { key, version } => {
@@ -411,7 +411,7 @@ impl Reader<'_> {
                 expiry: self.option_expiry()?,
             },
             tag::NOTIFY => Write::Notify { namespace: self.namespace()?, events: KeyEvents::decode(self)? },
-            tag::STANDBY => Write::Standby(unpack(&self.bytes()?, "standby write")?),
+            tag::STANDBY | tag::LAYOUT => Write::Standby(unpack(&self.bytes()?, "standby write")?),
             tag::WIN => Write::Win { key: self.key()?, version: self.u64()? },
             tag::EFFECTS => Write::Effects(Box::new(Effects {
                 index: self.u64()?,

@@ -4,6 +4,7 @@
 use std::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 
 use crate::channels::Message;
 use crate::reader::{BadBytes, Reader};
@@ -14,7 +15,7 @@ const LETTERS: &str = "g$lshzxetdnKEm";
 const ALL: u16 = (1 << 10) - 1;
 
 /// The keyspace notification setting of one namespace.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyEvents {
     bits: u16,
     /// The database number that appears in the channel names.

@@ -59,6 +59,8 @@ mod feature;
 pub mod geo;
 pub mod glob;
 pub mod hyperloglog;
+#[doc(hidden)]
+pub mod layout;
 pub mod logged_read;
 #[doc(hidden)]
 pub mod model;

@@ -129,7 +129,23 @@ pub enum StandbyAction {
     Apply(u64, Vec<(u32, Change)>),
 }
 
+/// The epoch that marks a write as the carrier of a `LayoutWrite`.
+const LAYOUT_EPOCH: u64 = u64::MAX;
+/// The first byte of a packed `LayoutWrite` that applies changes.
+const LAYOUT_APPLY: u8 = 0;
+
 impl StandbyWrite {
+    pub(crate) fn of_layout(packed: Bytes) -> StandbyWrite {
+        StandbyWrite { epoch: LAYOUT_EPOCH, slots: None, action: StandbyAction::Note(packed) }
+    }
+
+    pub(crate) fn layout(&self) -> Option<&Bytes> {
+        match &self.action {
+            StandbyAction::Note(packed) if self.epoch == LAYOUT_EPOCH => Some(packed),
+            _ => None,
+        }
+    }
+
     /// Returns the key by which the write is routed, if it has one.
     pub fn key(&self) -> Option<&Key> {
         if let StandbyAction::Stage(key, _) = &self.action { Some(key) } else { None }
@@ -146,5 +162,6 @@ impl StandbyWrite {
     /// cluster can always be fenced or promoted.
     pub fn may_grow(&self) -> bool {
         matches!(self.action, StandbyAction::Stage(_, Some(_)) | StandbyAction::Apply(..))
+            || self.layout().is_some_and(|packed| packed.starts_with(&[LAYOUT_APPLY]))
     }
 }

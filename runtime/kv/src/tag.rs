@@ -21,6 +21,7 @@ pub const WIN: u8 = 25;
 pub const EFFECTS: u8 = 26;
 pub const NOTIFY: u8 = 27;
 pub const STANDBY: u8 = 28;
+pub const LAYOUT: u8 = 29;
 
 pub const SET: u8 = 1;
 pub const ADD: u8 = 2;

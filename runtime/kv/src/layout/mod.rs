@@ -1,0 +1,32 @@
+//! Defines the state and the writes with which a namespace changes its layout.
+//!
+//! `{app}` keeps its keys in one slot, and `app` spreads them. Once the two are *linked* as [`Twins`], at most
+//! one of them serves. The other is *hidden*: it refuses requests as [`Moved`], and only a driver changes it.
+//!
+//! *Invariant:* a write that is refused as moved has not been applied, and never will be.
+
+mod twins;
+mod write;
+
+use std::sync::LazyLock;
+
+use dkc_base::ids::Namespace;
+pub use twins::{Moved, Serving, Twins};
+pub use write::{LayoutAction, LayoutReply, LayoutWrite, Link, NamespaceSettings, Report};
+
+/// The name of the namespace with the records of layout changes. Only servers write to it.
+pub const RECORDS: &str = "dkc-layouts.settings";
+
+/// The refusal of a [`LayoutWrite`] while a server cannot apply it.
+pub const NEEDS_UPGRADE: &str =
+    "a namespace can change its layout only when all servers run dkc 0.4.0 or later, and hold_formats is off";
+
+/// The value of [`Listen::after`](crate::channels::Listen::after) that asks for all messages since the
+/// namespace took over from its twin.
+pub const SINCE_SWITCH: u64 = u64::MAX;
+
+/// Returns the namespace [`RECORDS`].
+pub fn records() -> &'static Namespace {
+    static NAMESPACE: LazyLock<Namespace> = LazyLock::new(|| RECORDS.parse().expect("a valid name"));
+    &NAMESPACE
+}

@@ -1,0 +1,159 @@
+//! Defines the requests with which a driver reads and changes the links of a tablet, and fills a hidden twin.
+//!
+//! [`Write`] is released and cannot grow. In memory, a [`LayoutWrite`] is therefore a [`StandbyWrite`] with a
+//! reserved epoch. It has a tag of its own in requests and logs, which release 0.3.0 refuses to decode.
+//!
+//! *Invariant:* rows and logs store these types with postcard, so they only gain variants at the end.
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::twins::{Serving, Twins};
+use crate::change::{Change, Slots};
+use crate::codec::{pack, unpack};
+use crate::events::KeyEvents;
+use crate::standby::StandbyWrite;
+use crate::{Key, Read, Reply, Write};
+
+/// The cursor of the scan that asks for a [`Report`]. It comes after all rows.
+const REPORT_CURSOR: &[u8] = b"\xffreport";
+
+/// A write of a driver to one tablet. Only servers may send it. The reply is a [`LayoutReply`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LayoutWrite {
+    /// The change to make. It comes first, so that the first byte tells whether the write adds data.
+    pub action: LayoutAction,
+    /// The namespaces concerned.
+    pub twins: Twins,
+    /// The sender's epoch. A tablet obeys only the highest epoch that it has seen for these twins.
+    pub epoch: u64,
+    /// The number of this write, which increases from 1 within an epoch. A tablet answers its latest number
+    /// again without applying it, and refuses lower ones. With 0, only the session prevents repeats.
+    pub number: u64,
+    /// The slots that the sender expects the tablet to have.
+    pub slots: Slots,
+    /// The tablet first raises its version counter to this value, so that a `cas` token or a watched version
+    /// of the source matches no key of the target.
+    pub versions_above: u64,
+}
+
+/// The changes that a [`LayoutWrite`] can make. A standby accepts only `Set` and `Unlink`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LayoutAction {
+    /// Applies changes that have the names of a hidden twin. A flush empties its namespace in the whole
+    /// tablet, whatever its slots are.
+    Apply(Vec<Change>),
+    /// Links the twins if necessary, and chooses the serving one.
+    Set(Serving),
+    /// Makes the twins independent namespaces again.
+    Unlink,
+    /// Removes all keys and [`NamespaceSettings`] of a hidden twin.
+    Flush(Serving),
+    /// Replaces all [`NamespaceSettings`] of a hidden twin. They may have the names of either twin.
+    Configure(Serving, Vec<NamespaceSettings>),
+}
+
+/// The settings that each tablet stores for a namespace. They have no effect while it is hidden.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamespaceSettings {
+    /// The namespace that has these settings.
+    pub namespace: Namespace,
+    /// The value of `notify-keyspace-events`.
+    pub events: KeyEvents,
+    /// The time of a delayed flush in milliseconds since the Unix epoch, or 0.
+    pub flush_at_ms: u64,
+}
+
+/// The reply to a [`LayoutWrite`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LayoutReply {
+    /// The write was applied. A change of each of these keys did not fit, so they must be copied whole.
+    Done(Vec<Key>),
+    /// `Set` was applied, but a prepared part of a transaction may still change a hidden twin. Repeat it.
+    Draining,
+    /// The tablet has seen a later epoch or number.
+    Superseded,
+    /// The tablet has other slots, because it was split.
+    OtherSlots,
+    /// The write is not allowed, for this reason.
+    Refused(String),
+}
+
+/// A tablet's state for one pair of twins.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Link {
+    /// The two names.
+    pub twins: Twins,
+    /// The serving twin, or `None` after `Unlink`.
+    pub serving: Option<Serving>,
+    /// The highest epoch of a driver.
+    pub epoch: u64,
+}
+
+/// The part of a tablet's state that concerns layouts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// All twins that a driver has written to.
+    pub links: Vec<Link>,
+    /// The settings of their namespaces, unless they are the defaults.
+    pub settings: Vec<NamespaceSettings>,
+    /// The tablet's version counter.
+    pub position: u64,
+}
+
+impl LayoutWrite {
+    /// Returns the write to send to the tablet.
+    pub fn to_write(&self) -> Write {
+        Write::Standby(Box::new(StandbyWrite::of_layout(pack(self))))
+    }
+}
+
+impl Write {
+    /// Returns the packed [`LayoutWrite`], if this is one.
+    #[doc(hidden)]
+    #[inline]
+    pub fn layout(&self) -> Option<&Bytes> {
+        if let Write::Standby(write) = self { write.layout() } else { None }
+    }
+}
+
+impl LayoutReply {
+    /// Packs the reply in a form that a session keeps whatever its size.
+    pub fn to_reply(&self) -> Reply {
+        Reply::Keys { keys: vec![pack(self)], next: None }
+    }
+
+    /// Reverses [`LayoutReply::to_reply`].
+    pub fn of_reply(reply: &Reply) -> Option<LayoutReply> {
+        unpack_reply(reply)
+    }
+}
+
+impl Report {
+    /// Returns the read that asks a tablet for its report. It works in every mode of a standby.
+    pub fn read() -> Read {
+        Read::Scan { namespace: super::records().clone(), after: Bytes::from_static(REPORT_CURSOR), limit: 0 }
+    }
+
+    /// Returns whether this is [`Report::read`].
+    pub fn is_asked_by(read: &Read) -> bool {
+        matches!(read, Read::Scan { limit: 0, .. }) && *read == Report::read()
+    }
+
+    /// Packs the report.
+    pub fn to_reply(&self) -> Reply {
+        Reply::Keys { keys: vec![pack(self)], next: None }
+    }
+
+    /// Reverses [`Report::to_reply`]. Returns `None` for the reply of release 0.3.0.
+    pub fn of_reply(reply: &Reply) -> Option<Report> {
+        unpack_reply(reply)
+    }
+}
+
+fn unpack_reply<T: DeserializeOwned>(reply: &Reply) -> Option<T> {
+    let Reply::Keys { keys, next: None } = reply else { return None };
+    unpack(keys.first()?, "reply about a layout").ok()
+}
