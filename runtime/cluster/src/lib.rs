@@ -62,6 +62,7 @@ pub mod certificate;
 pub mod config;
 pub mod control;
 pub mod feed;
+pub mod layout;
 pub mod lineage;
 pub mod member;
 pub mod meta;

@@ -1,0 +1,202 @@
+//! Defines the *layout record* of a cluster, and the requests that read it and order changes.
+//!
+//! The *layout* of a namespace is either one slot or spread, and follows from its name. A change of the
+//! layout therefore moves the data between two names, the *twins*, such as `{app}` and `app`. Each name here
+//! stands for a whole family, with its databases and settings.
+
+use dkc_base::ids::Namespace;
+use dkc_kv::Key;
+use serde::{Deserialize, Serialize};
+
+use crate::control::{ControlReply, ControlRequest};
+
+/// The start of the control word for a [`LayoutRequest`], which follows in JSON.
+const WORD: &str = "LAYOUT ";
+
+/// The twins of a cluster, and the latest change. It is stored in JSON, under [`LayoutRecord::key`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LayoutRecord {
+    /// All linked twins. The twins of a running change are among them.
+    pub links: Vec<Link>,
+    /// The running change, or else the last one. A cluster runs one change at a time.
+    pub change: Option<LayoutChange>,
+}
+
+/// Two twins, of which one has the data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Link {
+    /// The twin that has the data.
+    pub serving: Namespace,
+    /// The twin that forwards to it. Its rows are an unfinished copy or a leftover.
+    pub other: Namespace,
+}
+
+/// One move of the data from a twin to the other.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LayoutChange {
+    /// The source.
+    pub from: Namespace,
+    /// The target.
+    pub to: Namespace,
+    /// The step that the change has reached.
+    pub phase: Phase,
+    /// Whether this change has linked the twins, so that an abort unlinks them.
+    pub is_first: bool,
+    /// The keys that are copied.
+    pub copied_keys: u64,
+    /// The approximate number of keys in the source.
+    pub total_keys: u64,
+    /// The reason why the change does not advance, or why it has ended without a switch.
+    pub obstacle: Option<String>,
+    /// The longest pause of requests so far. A pause that outlasted its driver is not measured.
+    pub pause_ms: Option<u64>,
+}
+
+/// The steps of a [`LayoutChange`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Phase {
+    /// The tablets learn of the twins. Nothing is copied yet.
+    Linking,
+    /// The keys are being copied.
+    Copying,
+    /// All keys are copied. The driver follows their changes until the rest fits in a pause.
+    CatchingUp,
+    /// The target has the data for good, and the source is being flushed.
+    CleaningUp,
+    /// The target serves, and the change has ended.
+    Done,
+    /// The copy is being removed.
+    Aborting,
+    /// The tablets forget the twins, unless an earlier change has linked them.
+    Unlinking,
+    /// The source still serves, and the change has ended.
+    Aborted,
+}
+
+impl Phase {
+    /// Returns whether the change has ended.
+    pub fn is_final(self) -> bool {
+        matches!(self, Phase::Done | Phase::Aborted)
+    }
+}
+
+impl std::fmt::Display for Phase {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str(match self {
+            Phase::Linking => "preparing",
+            Phase::Copying => "copying",
+            Phase::CatchingUp => "catching up",
+            Phase::CleaningUp => "cleaning up",
+            Phase::Done => "done",
+            Phase::Aborting | Phase::Unlinking => "aborting",
+            Phase::Aborted => "aborted",
+        })
+    }
+}
+
+impl LayoutRecord {
+    /// Returns the key whose string is the record. A cluster that has never changed a layout lacks it.
+    pub fn key() -> Key {
+        Key { namespace: "dkc-layouts.settings".parse().expect("a valid name"), bytes: "record".into() }
+    }
+
+    /// Parses the stored string.
+    pub fn decode(stored: &[u8]) -> Result<LayoutRecord, String> {
+        serde_json::from_slice(stored).map_err(|error| format!("the layout record is unreadable: {error}"))
+    }
+
+    /// Returns the change that has not ended yet.
+    pub fn running(&self) -> Option<&LayoutChange> {
+        self.change.as_ref().filter(|change| !change.phase.is_final())
+    }
+
+    /// Returns the link of which this name is a twin.
+    pub fn link_of(&self, twin: &Namespace) -> Option<&Link> {
+        self.links.iter().find(|link| link.serving == *twin || link.other == *twin)
+    }
+}
+
+/// A request that any server answers. An order is answered once it is stored, and is safe to repeat.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LayoutRequest {
+    /// Returns the current record.
+    Status,
+    /// Returns the record in this server's replica, and wakes no tablet. It is unavailable unless the server
+    /// leads the record's tablet.
+    LocalStatus,
+    /// Gives the refusal that `Start` would give, and changes nothing. The fields are the same.
+    Check(Namespace, Namespace),
+    /// Starts to move the data from the first twin to the second, unless the second serves already.
+    Start(Namespace, Namespace),
+    /// Ends the running change of this twin, if there is one. It is refused once the target serves.
+    Abort(Namespace),
+    /// Links two twins without a copy, for a restore. The other twin must be empty. The reply comes when all
+    /// tablets know the link. Twins that are linked already stay as they are.
+    Adopt(Link),
+}
+
+/// The reason why a [`LayoutRequest`] has failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum LayoutError {
+    /// Nothing has changed, and a retry would not help.
+    #[error("{0}")]
+    Refused(String),
+    /// The request may succeed later or at another server. An order may have been stored.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// The record after a request.
+pub type LayoutReply = Result<LayoutRecord, LayoutError>;
+
+impl LayoutRequest {
+    /// Wraps the request for a control socket.
+    pub fn to_control(&self) -> ControlRequest {
+        ControlRequest::Word { line: format!("{WORD}{}", serde_json::to_string(self).unwrap_or_default()) }
+    }
+
+    /// Parses a control word. Returns `None` for other words.
+    pub fn of_word(line: &str) -> Option<LayoutRequest> {
+        serde_json::from_str(line.strip_prefix(WORD)?).ok()
+    }
+}
+
+/// Wraps a reply for a control socket.
+pub fn reply_to_control(reply: &LayoutReply) -> ControlReply {
+    ControlReply::Text(serde_json::to_string(reply).unwrap_or_default())
+}
+
+/// Unwraps a reply from a control socket.
+pub fn reply_of_control(reply: ControlReply) -> LayoutReply {
+    let refused = |reason: &str| Err(LayoutError::Refused(reason.into()));
+    let unreadable = || refused("the server's reply is unreadable");
+    match reply {
+        ControlReply::Text(text) => serde_json::from_str(&text).unwrap_or_else(|_| unreadable()),
+        // An earlier release quotes the unknown word.
+        ControlReply::Error { message, .. } if message.contains(WORD.trim_end()) => {
+            refused(dkc_kv::NOT_EVERYWHERE)
+        }
+        ControlReply::Error { message, .. } => Err(LayoutError::Unavailable(message)),
+        _ => unreadable(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::ControlWord;
+
+    #[test]
+    fn a_server_without_layout_changes_gives_a_final_refusal() {
+        let ControlRequest::Word { line } = LayoutRequest::Status.to_control() else { panic!() };
+        assert_eq!(LayoutRequest::of_word(&line), Some(LayoutRequest::Status));
+        let unknown = ControlReply::refusal(ControlWord::parse(&line).unwrap_err().to_string());
+        assert_eq!(reply_of_control(unknown), Err(LayoutError::Refused(dkc_kv::NOT_EVERYWHERE.into())));
+    }
+}
