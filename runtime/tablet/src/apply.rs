@@ -9,8 +9,10 @@ use dkc_base::ids::Namespace;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::slot_of;
+use dkc_kv::layout::Serving;
 use dkc_kv::number::{CounterError, CounterUpdate};
 use dkc_kv::operation::Act;
+use dkc_kv::operation::transaction::{RESTART, TransactionStep};
 use dkc_kv::standby::Mode;
 use dkc_kv::{
     Adjustment, Capability, Expiry, Initial, KEY_MAX_BYTES, Key, Recache, Record, Reply, StoreMode, Winner,
@@ -82,9 +84,12 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     /// Executes the delayed flushes that are now due. Every existing record was written before this batch,
     /// and therefore before the time of such a flush.
     pub fn begin_due_flushes(&mut self) {
-        let Tablet { state, namespaces, sweep_from, recount, .. } = &mut *self.tablet;
+        let Tablet { state, namespaces, sweep_from, recount, links, .. } = &mut *self.tablet;
         for (name, namespace) in namespaces {
-            if namespace.flush_at_ms != 0 && namespace.flush_at_ms <= state.clock_ms {
+            if namespace.flush_at_ms != 0
+                && namespace.flush_at_ms <= state.clock_ms
+                && links.as_ref().is_none_or(|links| links.moved(name.as_str()).is_none())
+            {
                 mark_flushed(namespace, state.version);
                 recount.iter_mut().for_each(|recount| recount.forget(name));
                 begin_sweep(sweep_from, &mut self.changes);
@@ -124,12 +129,29 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             (Verdict::Apply, mode) if mode != Mode::Primary && item.write.needs_primary() => {
                 Verdict::Answer(Outcome::NotPrimary(mode))
             }
+            (Verdict::Apply, _) if self.tablet.links.is_some() => self.admit_beside_twins(item),
             // Other replicas may lack this reply, so it must not count towards `answer_bytes` (R1).
             (Verdict::Answer(Outcome::Unknown), _) => Verdict::Answer(
                 self.tablet.sessions.unstored_reply(item).map_or(Outcome::Unknown, Outcome::Reply),
             ),
             (verdict, _) => verdict,
         })
+    }
+
+    /// Refuses a write for a hidden namespace.
+    fn admit_beside_twins(&mut self, item: &Item) -> Verdict {
+        let moved = self.tablet.moved(item.write.namespace()).filter(|_| item.write.needs_primary());
+        let Some(moved) = moved else { return Verdict::Apply };
+        // Only the deciding tablet knows whether an earlier attempt has committed.
+        if matches!(item.write.step(), Some(TransactionStep::Prepare { .. })) {
+            return Verdict::Answer(Outcome::Reply(RESTART));
+        }
+        let outcome = Outcome::Reply(moved.to_reply());
+        // The sender repeats the write in the twin. A delayed copy must not apply if this one serves again.
+        if moved.serving != Serving::Neither {
+            self.keep_outcome(item, &outcome);
+        }
+        Verdict::Answer(outcome)
     }
 
     /// Whether the item must be left for a later entry, because of the memory budget, a locked key or the
@@ -166,7 +188,11 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         if let Write::Operations(part) = &item.write
             && let Some(step) = part.step()
         {
-            return self.commit_step(item, part, step);
+            // A part must be resolved as it was prepared (N3), so its keys expire even in a hidden twin.
+            let links = self.tablet.links.take();
+            let outcome = self.commit_step(item, part, step);
+            self.tablet.links = links;
+            return outcome;
         }
         let writes_before = self.changes.writes();
         let outcome = self.write(&item.write)?.map_or(Outcome::Unknown, Outcome::Reply);
@@ -187,7 +213,10 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
                 self.apply_effects(&effects.operations)?;
                 return Ok(effects.answer.clone().map(Reply::Value));
             }
-            Write::Standby(write) => return self.standby(write).map(Some),
+            Write::Standby(standby) => match write.layout() {
+                Some(packed) => self.change_layout(packed)?.to_reply(),
+                None => return self.standby(standby).map(Some),
+            },
             _ if write.key().is_some_and(|key| key.bytes.len() > KEY_MAX_BYTES) => Reply::TooLarge,
             Write::Operations(operations) => match table_of_write(write) {
                 Some(table) if self.tablet.has_large_elements() => {
@@ -484,7 +513,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         if key_row.present.as_ref().and_then(|present| present.head.as_ref()).is_some_and(is_other) {
             self.abandon_elements(&key_row);
         }
-        if self.has_expired(header.expires_at_ms) {
+        if self.expires_at_once(&key_row, header) {
             self.add_garbage(&key_row, head);
         }
         if head.has_entry_rows() {
@@ -526,6 +555,11 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         expires_at_ms.is_some_and(|at| at <= self.tablet.state.clock_ms)
     }
 
+    /// Whether a new record is removed instead of stored. A hidden twin keeps it.
+    fn expires_at_once(&self, key_row: &KeyRow, header: &RecordHeader) -> bool {
+        self.has_expired(header.expires_at_ms) && self.tablet.moved(&key_row.key.namespace).is_none()
+    }
+
     fn put_row(
         &mut self,
         key_row: KeyRow,
@@ -535,7 +569,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         fields_due_ms: Option<u64>,
     ) {
         self.tablet.absent_watches.note_write(&key_row.key);
-        if self.has_expired(header.expires_at_ms) {
+        if self.expires_at_once(&key_row, header) {
             return self.remove_row(key_row);
         }
         let old_expiry = key_row.present.as_ref().and_then(|present| present.due_ms());

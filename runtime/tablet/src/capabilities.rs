@@ -36,6 +36,9 @@ pub fn refusal_of_act(act: &Act, before: usize) -> Option<String> {
 
 /// Returns the error for a write while the leader cannot meet [`Need::REQUIRED`], if the write has that need.
 pub fn refusal_before_large_elements(write: &Write) -> Option<String> {
+    if write.layout().is_some() {
+        return Some(dkc_kv::layout::NEEDS_UPGRADE.into());
+    }
     let Write::Operations(all) = write else { return None };
     if all.flushes_across_tablets() {
         return Some(NO_ATOMIC_FLUSH.into());
@@ -145,6 +148,7 @@ impl Tablet {
         };
         add(Need::LARGE_DATA, &|| self.has_missed_large_data);
         for item in &batch.items {
+            add(Need::REQUIRED, &|| item.write.layout().is_some());
             let Write::Operations(all) = &item.write else { continue };
             add(Need::CONSUMERS, &|| all.has(uses_consumer));
             add(Need::LARGE_DATA, &|| all.all.len() > 1 && all.has(extends_string));

@@ -59,11 +59,13 @@ pub struct PlainReader<'t> {
 }
 
 impl Tablet {
-    /// Returns `None` unless the tablet is a primary's, and has the namespace and the slots of all rows,
+    /// Returns `None` unless the tablet is a primary's, and serves the namespace and the slots of all rows,
     /// and none of them is locked. `now_ms` is the time of the servers.
     pub fn plain_reader(&self, rows: &DataRows, now_ms: u64) -> Option<PlainReader<'_>> {
         let namespace = self.namespaces.get(&rows.namespace)?;
-        let is_served = self.mode() == Mode::Primary && rows.iter().all(|row| is_own(row, &self.slots));
+        let is_served = self.mode() == Mode::Primary
+            && self.moved(&rows.namespace).is_none()
+            && rows.iter().all(|row| is_own(row, &self.slots));
         let is_locked = self.transactions.has_locks()
             && (0..rows.count()).any(|at| self.transactions.is_locked(&rows.namespace, rows.key(at)));
         (is_served && !is_locked).then_some(PlainReader { tablet: self, namespace, now_ms })

@@ -121,10 +121,13 @@ impl EvictionHand {
 }
 
 impl Tablet {
-    /// Returns the namespace's usage. Returns `None` if the namespace is not in this tablet, and while the
-    /// counts are estimates after a split.
+    /// Returns the namespace's usage. Returns `None` if the namespace is hidden or not in this tablet, and
+    /// while the counts are estimates after a split.
     pub fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage> {
-        let state = self.namespaces.get(namespace).filter(|_| self.recount.is_none())?;
+        let state = self
+            .namespaces
+            .get(namespace)
+            .filter(|_| self.recount.is_none() && self.moved(namespace).is_none())?;
         Usage::of(namespace, state, &self.slots, quota)
     }
 

@@ -73,6 +73,7 @@ pub mod evaluation;
 pub mod eviction;
 mod expiry_census;
 mod head;
+mod links;
 mod operations;
 mod overlay;
 mod own_rows;
@@ -115,6 +116,8 @@ use dkc_kv::operation::{Act, Content, KeyAct};
 use dkc_kv::standby::{Mode, StandbyState};
 use dkc_kv::{Capability, Feature, Key, Read, Reply, Write};
 use erased_rows::{AnyRows, RowError, with_any_rows};
+#[doc(hidden)]
+pub use links::Links;
 pub use operations::abort_text;
 pub use operations::feed::{Capture, Captured, CapturedChanges, CapturedWriter, has_feed_changes};
 pub use own_rows::{OwnRows, is_own, slot_in};
@@ -270,6 +273,8 @@ pub struct Tablet {
     published: Vec<PublishedMessage>,
     /// `None` until the cluster gets a standby or becomes one.
     standby: Option<StandbyState>,
+    /// `None` until a namespace gets a twin.
+    links: Option<Arc<Links>>,
     /// See [`Tablet::read_snapshot`]. No row depends on it, so replicas may differ in it.
     read_snapshot: Option<u64>,
     evaluated: evaluation::EvaluationSlot,
@@ -316,6 +321,7 @@ impl Tablet {
             absent_watches: Default::default(),
             published: Vec::new(),
             standby: None,
+            links: None,
             read_snapshot: None,
             evaluated: Default::default(),
             transactions: Arc::default(),
@@ -421,6 +427,8 @@ impl Tablet {
         } else if row == STANDBY_ROW {
             self.capability = self.capability.max(Capability::Standby);
             self.standby = Some(unpack(value, "standby row")?);
+        } else if row == rows::LINKS_ROW {
+            self.links = Some(Arc::new(Links::decode(value)?));
         } else if row == SWEEP_ROW {
             self.sweep_from = Some(rows::decode_sweep(value)?);
         } else if let Some(namespace) = NamespaceState::namespace_of(row) {
@@ -554,7 +562,9 @@ impl Tablet {
             || self.recount.is_some()
             || self.convert_from.is_some();
         let sweep = is_more.then_some(self.state.clock_ms);
-        let flush = self.namespaces.values().map(|n| n.flush_at_ms).filter(|&at| at != 0).min();
+        let delayed =
+            self.namespaces.iter().filter(|(name, n)| n.flush_at_ms != 0 && self.moved(name).is_none());
+        let flush = delayed.map(|(_, n)| n.flush_at_ms).min();
         let next = [sweep, flush, self.expiry_not_before_ms].into_iter().flatten().min();
         next.filter(|at| self.mode() == Mode::Primary || *at <= self.state.clock_ms)
     }
@@ -648,7 +658,7 @@ impl Tablet {
     }
 
     fn events(&self, namespace: &Namespace) -> KeyEvents {
-        if self.capability < Capability::Settings {
+        if self.capability < Capability::Settings || self.moved(namespace).is_some() {
             return KeyEvents::default();
         }
         self.namespaces.get(namespace).map(|state| state.events).unwrap_or_default()

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::pack;
+use dkc_kv::layout::Report;
 use dkc_kv::{Key, Read, Reply, Value};
 
 use crate::budget::Meter;
@@ -29,6 +30,7 @@ pub fn read<R: Rows>(tablet: &Tablet, rows: &R, read: &Read) -> Result<Reply, R:
         Read::Get { key } => get(tablet, rows, key),
         Read::Operations(operations) => crate::operations::read(tablet, rows, operations),
         Read::Channels(_) => Ok(Reply::Number { value: 0, version: tablet.position() }),
+        Read::Scan { .. } if Report::is_asked_by(read) => Ok(tablet.layout_report().to_reply()),
         Read::Scan { namespace, after, limit } => scan(tablet, rows, namespace, after, *limit),
         Read::Evicted { namespace } => Ok(Reply::Count {
             records: tablet.namespaces.get(namespace).map_or(0, |state| state.evicted),
@@ -50,7 +52,7 @@ fn get<R: Rows>(tablet: &Tablet, rows: &R, key: &Key) -> Result<Reply, R::Error>
     let Some(state) = tablet.namespaces.get(&key.namespace) else { return Ok(Reply::NotFound) };
     let Some(value) = rows.get(&data_row(key))? else { return Ok(Reply::NotFound) };
     let record = decode_record(&value)?;
-    let is_live = tablet.is_live(state, record.version, record.expires_at_ms);
+    let is_live = tablet.is_live_in(&key.namespace, state, record.version, record.expires_at_ms);
     if is_live && is_head(&value) {
         return get_with_head(tablet, rows, key);
     }
@@ -150,7 +152,7 @@ fn scan_live_rows<R: Rows>(
         last.extend_from_slice(&row[1..]);
         let (name, key) = split_data_row(row)?;
         let (version, expires_at_ms, _) = peek_record(value)?;
-        if name == namespace.as_str() && tablet.is_live(state, version, expires_at_ms) {
+        if name == namespace.as_str() && tablet.is_live_in(namespace, state, version, expires_at_ms) {
             wants_more = visit(key, value);
         }
         Ok(true)

@@ -12,6 +12,7 @@ use dkc_kv::codec::BadBytes;
 
 use crate::apply::ApplyContext;
 use crate::head::{Head, due_ms, garbage_row, slot_of_row};
+use crate::links::Links;
 use crate::row_queue::RowQueue;
 use crate::rows::{
     KIND_DATA, KIND_ELEMENT, KIND_EXPIRY, KIND_GARBAGE, SWEEP_ROW, encode_sweep, expiry_row, is_head,
@@ -33,6 +34,8 @@ const COLLECTIONS_PER_BATCH_MAX: usize = 256;
 #[derive(Debug)]
 pub struct Progress {
     expiry: RowQueue,
+    /// Whether `expiry` lacks due rows of hidden namespaces.
+    has_skipped: bool,
     garbage: RowQueue,
     /// The first remaining element row of each partly removed collection, by its garbage row.
     next_elements: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -42,6 +45,7 @@ impl Default for Progress {
     fn default() -> Self {
         Progress {
             expiry: RowQueue::new(KIND_EXPIRY),
+            has_skipped: false,
             garbage: RowQueue::new(KIND_GARBAGE),
             next_elements: BTreeMap::new(),
         }
@@ -53,6 +57,39 @@ impl Progress {
     pub fn first_expiry_ms<R: Rows>(&mut self, rows: &R) -> Result<Option<u64>, R::Error> {
         let first = self.expiry.front(rows, 1, |_| true)?.pop();
         Ok(first.map(|row| split_expiry_row(&row)).transpose()?.map(|(at_ms, _)| at_ms))
+    }
+
+    /// Returns the first `count` expiry rows, up to the first one from `due_end` on. Due rows of hidden
+    /// namespaces are skipped, and leave the cache so that later batches need not read them again.
+    fn due_rows<R: Rows>(
+        &mut self,
+        rows: &R,
+        count: usize,
+        due_end: &[u8],
+        links: Option<&Links>,
+    ) -> Result<Vec<Vec<u8>>, R::Error> {
+        loop {
+            let front = self.expiry.front(rows, count, |row| row >= due_end)?;
+            let Some(links) = links else { return Ok(front) };
+            let mut is_complete = true;
+            for row in front.iter().filter(|row| row.as_slice() < due_end) {
+                let (_, data_row) = split_expiry_row(row)?;
+                if links.moved(split_data_row(&data_row)?.0).is_some() {
+                    self.expiry.remove(row);
+                    (self.has_skipped, is_complete) = (true, false);
+                }
+            }
+            if is_complete {
+                return Ok(front);
+            }
+        }
+    }
+
+    /// Brings the skipped expiry rows back. Call it when a namespace stops being hidden.
+    pub fn recall_hidden(&mut self) {
+        if std::mem::take(&mut self.has_skipped) {
+            self.expiry = RowQueue::new(KIND_EXPIRY);
+        }
     }
 
     /// Whether a deleted collection still has rows to remove.
@@ -78,8 +115,8 @@ pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
     let due_end = prefix_end(&expiry_row(clock_ms, &[KIND_DATA]));
     // Locked keys are skipped, and must not hide the keys behind them.
     let count_max = EXPIRE_PER_BATCH_MAX + context.tablet.transactions.lock_count();
-    let queue = &mut context.tablet.removal.expiry;
-    for row in queue.front(context.rows, count_max + 1, |row| *row >= *due_end)? {
+    let links = context.tablet.links.as_deref();
+    for row in context.tablet.removal.due_rows(context.rows, count_max + 1, &due_end, links)? {
         let (at_ms, data_row) = split_expiry_row(&row)?;
         if at_ms > clock_ms || expired.len() == count_max {
             next_ms = Some(at_ms);

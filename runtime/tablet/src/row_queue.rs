@@ -81,7 +81,8 @@ impl RowQueue {
         }
     }
 
-    fn remove(&mut self, row: &[u8]) {
+    /// Drops a row from the cache. If the store still has the row, `front` may or may not return it again.
+    pub fn remove(&mut self, row: &[u8]) {
         if self.known.remove(row) {
             self.known_bytes -= row.len() + ROW_OVERHEAD_BYTES;
         }

@@ -19,6 +19,7 @@
 //!          1 'u' u32 number → a packed attempt id and `transactions::CommitRecord`
 //!          1 'w'            → format, data row at which the sweep continues (absent: no sweep)
 //!          1 'y'            → a packed `dkc_kv::standby::StandbyState` (absent: never paired)
+//!          1 'm'            → the packed twins, see `links` (absent: no namespace has changed its layout)
 //! session  2 u64 session    → see `sessions`
 //! expiry   3 u64 expires_at_ms, then as the data row → nothing
 //! data     4 u16 slot, u8 length, namespace, key
@@ -65,6 +66,8 @@ pub const CONVERSION_ROW: &[u8] = &[KIND_SYSTEM, b'v'];
 pub const PAGED_STRINGS_ROW: &[u8] = &[KIND_SYSTEM, Feature::PagedStrings.marker().unwrap()];
 /// Present once the cluster has had a standby or was one. Releases without standbys refuse this row.
 pub const STANDBY_ROW: &[u8] = &[KIND_SYSTEM, b'y'];
+/// Present once a namespace has had a twin.
+pub(crate) const LINKS_ROW: &[u8] = &[KIND_SYSTEM, b'm'];
 /// The key of the row that holds the tablet's slots. It exists only after a split.
 pub const RANGE_ROW: &[u8] = &[KIND_SYSTEM, b'r'];
 /// The key of the row that holds the progress of a recount after a split.

@@ -26,8 +26,8 @@ use dkc_kv::standby::StandbyState;
 
 use crate::recount::Recount;
 use crate::rows::{
-    FORMAT, KIND_DATA, NamespaceState, RANGE_ROW, RECOUNT_ROW, STANDBY_ROW, STATE_ROW, SWEEP_ROW, State,
-    check_format, conversion_row, encode_sweep, feature_row, marker_rows,
+    FORMAT, KIND_DATA, LINKS_ROW, NamespaceState, RANGE_ROW, RECOUNT_ROW, STANDBY_ROW, STATE_ROW, SWEEP_ROW,
+    State, check_format, conversion_row, encode_sweep, feature_row, marker_rows,
 };
 use crate::{Changes, Tablet};
 
@@ -169,6 +169,9 @@ impl Tablet {
         if let Some(state) = &self.standby {
             let state = StandbyState { order: Bytes::new(), note: Bytes::new(), ..state.clone() };
             rows.insert(STANDBY_ROW.to_vec(), Some(pack(&state)));
+        }
+        if let Some(links) = &self.links {
+            rows.insert(LINKS_ROW.to_vec(), Some(links.encode()));
         }
         if self.sweep_from.is_some() {
             rows.insert(SWEEP_ROW.to_vec(), Some(encode_sweep(&[KIND_DATA])));

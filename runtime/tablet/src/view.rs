@@ -138,8 +138,9 @@ impl<R: Rows> View<'_, R> {
     ) -> ExistingRecord {
         let state = self.tablet.namespaces.get(&key.namespace);
         let is_counted = state.is_some_and(|state| record.version > state.flushed_version);
-        let is_live =
-            state.is_some_and(|state| self.tablet.is_live(state, record.version, record.expires_at_ms));
+        let is_live = state.is_some_and(|state| {
+            self.tablet.is_live_in(&key.namespace, state, record.version, record.expires_at_ms)
+        });
         ExistingRecord { record, string_bytes, head, is_counted, is_live }
     }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, first_version_with};
+use dkc_kv::layout::Serving;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::Mode;
 use dkc_kv::{Feature, KEY_MAX_BYTES, NOT_EVERYWHERE, Write};
@@ -116,6 +117,13 @@ impl Group {
         if mode != Mode::Primary && !is_retry && write.needs_primary() {
             return Err(write_refusal(mode));
         }
+        // Writes that wait for a switch of layouts must not fill the log, which the last copy needs.
+        if !is_retry
+            && self.machine.serving_instead_of(write.namespace()) == Some(Serving::Neither)
+            && write.step().is_none()
+        {
+            return Err(Answer::Busy);
+        }
         if write.has_script() && self.tuning.script_timeout().is_zero() {
             return Err(Answer::Refused("scripts are switched off: script_timeout_ms is 0".into()));
         }
@@ -138,7 +146,7 @@ impl Group {
         }
         let bytes = size_bytes(write);
         // Refusing the whole write here keeps a transaction from applying its other commands.
-        if (bytes > KEY_MAX_BYTES || write.step().is_some())
+        if (bytes > KEY_MAX_BYTES || write.step().is_some() || write.layout().is_some())
             && let Some(refusal) = refusal_before_large_elements(write)
             && !can_start(&self.machine, &self.transport, need_for_admission(write))
             && !self.machine.has_large_elements()

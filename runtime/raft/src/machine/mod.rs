@@ -14,6 +14,7 @@ mod applier;
 pub(crate) mod checksum;
 mod feed;
 pub(crate) mod gets;
+mod links;
 pub(crate) mod marker;
 mod prefetch;
 mod read_snapshot;
@@ -213,6 +214,7 @@ pub struct Machine {
     standby: watch::Sender<Option<StandbyState>>,
     read_snapshot: read_snapshot::ReadSnapshot,
     transactions: TransactionSummary,
+    links: links::LinkSummary,
     summary: SummaryCache,
 }
 
@@ -244,6 +246,10 @@ impl Machine {
         let standby = watch::Sender::new(state.tablet().and_then(Tablet::standby).cloned());
         let transactions = TransactionSummary::default();
         state.tablet().inspect(|tablet| transactions.update(tablet));
+        let links = links::LinkSummary::default();
+        if let Some(tablet) = state.tablet() {
+            links.update(tablet);
+        }
         let summary = SummaryCache::new(&state);
         let (state, meta) = (LongRwLock::new(state), watch::channel(meta).0);
         let tracking = Tracking::new(group);
@@ -265,6 +271,7 @@ impl Machine {
             standby,
             read_snapshot: Default::default(),
             transactions,
+            links,
             summary,
         })
     }
@@ -296,6 +303,10 @@ impl Machine {
     fn report(&self, state: &State, capture: Option<Capture>) {
         self.summary.publish_index(state);
         state.tablet().inspect(|tablet| self.transactions.update(tablet));
+        // Slaves must not answer from their caches once the twin takes the writes.
+        if state.tablet().is_some_and(|tablet| self.links.update(tablet)) {
+            self.tracking.changed_all();
+        }
         let (Some(tablet), Some(recorder)) = (state.tablet(), self.recorder.get()) else { return };
         recorder.finish(tablet, &self.store, state.applied, capture);
         self.update_read_snapshot(tablet, state.applied);
@@ -493,6 +504,9 @@ impl Machine {
         let replies = read_each(reads, bytes_max, |read, epoch| {
             #[cfg(debug_assertions)]
             crate::injected::panic_at("panic-read", read);
+            if let Some(refusal) = tablet.refusal_of_read(read) {
+                return Ok(Some(refusal));
+            }
             if locks != Locks::Ignore
                 && tablet.transactions().delays(read)
                 && (locks == Locks::Check || tablet.has_expired_locked_key(&rows)?)

@@ -8,6 +8,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use dkc_kv::layout::Report;
 use dkc_kv::standby::{Mode, STAGING};
 use dkc_kv::{Read, Reply};
 use dkc_storage::{StorageError, TabletSnapshot};
@@ -20,7 +21,9 @@ use crate::types::LogId;
 /// Returns whether the read comes from the task that feeds a standby. That task must read the standby's
 /// latest state and its staged changes in every mode.
 pub(crate) fn is_driver_read(read: &Read) -> bool {
-    *read == Read::Standby || read.key().is_some_and(|key| key.namespace.as_str() == STAGING)
+    *read == Read::Standby
+        || Report::is_asked_by(read)
+        || read.key().is_some_and(|key| key.namespace.as_str() == STAGING)
 }
 
 /// A replica's snapshot for reads. It has a lock of its own, so that these reads do not wait for the entry
@@ -56,6 +59,9 @@ impl Snapshot {
         };
         let reads = reads.iter().map(|(read, epoch)| (read, *epoch));
         read_each(reads, bytes_max, |read, epoch| {
+            if let Some(refusal) = tablet.refusal_of_read(read) {
+                return Ok(Some(refusal));
+            }
             tablet.read_with_size_limit(&self.rows, read, epoch, bytes_max)
         })
     }

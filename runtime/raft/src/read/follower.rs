@@ -16,6 +16,7 @@ use std::time::Duration;
 use dkc_base::ids::NodeId;
 use dkc_cluster::wire::Answer;
 use dkc_kv::Reply;
+use dkc_kv::layout::Moved;
 use dkc_kv::standby::Mode;
 use dkc_platform::retry::Retry;
 use openraft::raft::ReadPolicy as Policy;
@@ -35,7 +36,7 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(250);
 impl Group {
     /// Answers a read on the leader or on a follower. A follower answers `NotLeader` if it cannot meet
     /// `staleness_max`, finds expired data, does not have the key's slot, or is in a standby mode that allows
-    /// no follower reads. It also leaves large reads and locked keys to the leader.
+    /// no follower reads. It also leaves large reads, locked keys and hidden twins to the leader.
     pub async fn read_any(&self, read: QueuedRead, staleness_max: Duration) {
         if self.is_leader() {
             return self.read(vec![read]).await;
@@ -72,7 +73,10 @@ impl Group {
             return None;
         }
         let reply = replies.pop().flatten().filter(|reply| !matches!(*reply, Reply::TooLarge | LOCKED))?;
-        Some(limit_answer_size(Answer::Reply(reply), read.reply_is_bounded))
+        // A stale follower could send the reader back to the twin that it has just left.
+        Moved::text_in(&reply)
+            .is_none()
+            .then(|| limit_answer_size(Answer::Reply(reply), read.reply_is_bounded))
     }
 
     fn is_fresh(&self, staleness_max: Duration) -> bool {

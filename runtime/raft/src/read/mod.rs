@@ -51,7 +51,7 @@ use tokio::time::Instant;
 use crate::group::Group;
 use crate::machine::transactions::{LOCKED, Locks};
 use crate::machine::{ReadState, is_driver_read};
-use crate::respond::{ReplySender, limit_answer_size};
+use crate::respond::{ReplySender, answer_with, limit_answer_size};
 use crate::types::{LogId, Types};
 
 /// The pause before a check is repeated, for example one that a new leader cannot pass yet.
@@ -235,7 +235,7 @@ impl Group {
                         (_, Mode::Applying) if !mutant::is_active(Mutant::StandbyReadsWhileApplying) => {
                             Answer::Busy
                         }
-                        (Some(reply), _) => limit_answer_size(Answer::Reply(reply), read.reply_is_bounded),
+                        (Some(reply), _) => limit_answer_size(answer_with(reply), read.reply_is_bounded),
                     };
                 Ok(replies.into_iter().zip(reads).map(answer).collect())
             }
@@ -353,6 +353,16 @@ impl Group {
             Progress::Replicating
         } else {
             Progress::Executing
+        }
+    }
+
+    /// Returns whether this server leads, and has applied the entries of all earlier leaders. It checks no
+    /// lease.
+    #[doc(hidden)]
+    pub fn is_established_leader(&self) -> bool {
+        self.is_leader() && {
+            let metrics = self.metrics.borrow_watched();
+            metrics.last_applied.is_some_and(|applied| applied.leader_id.term == metrics.current_term)
         }
     }
 

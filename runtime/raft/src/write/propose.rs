@@ -44,7 +44,7 @@ use crate::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use crate::machine::{Machine, Raft};
 use crate::replication::log_ends::LogEnds;
 use crate::replication::transport::Transport;
-use crate::respond::{ReplySender, limit_answer_size, write_refusal};
+use crate::respond::{ReplySender, answer_with, limit_answer_size, write_refusal};
 use crate::ring_version::RingVersionSource;
 use crate::types::{ApplyOutcome, LogId, Proposal, Types};
 use crate::write_budget::WriteReservation;
@@ -368,7 +368,7 @@ impl Proposer {
 
     fn answer(&self, outcome: Outcome, large: Option<Value>) -> Answer {
         match outcome {
-            Outcome::Reply(reply) => Answer::Reply(reply),
+            Outcome::Reply(reply) => answer_with(reply),
             Outcome::Unknown => large.map(Reply::Value).map_or(Answer::Unknown, Answer::Reply),
             Outcome::NoSession => Answer::NoSession,
             Outcome::NotPrimary(mode) => write_refusal(mode),

@@ -17,6 +17,7 @@ use dkc_raft::Group;
 use dkc_raft::read::gets::{GetBatch, GetFrame};
 use dkc_tablet::data_rows::DataRows;
 
+use super::access::is_certified;
 use super::requests::request_deadline;
 use crate::state::known_ring::KnownRing;
 use crate::state::replicas::Replicas;
@@ -55,7 +56,8 @@ impl<'a> GetCollector<'a> {
             Entry::Vacant(new) => {
                 let (ring, group) = (self.ring.map()?, self.replicas.get(frame.group)?);
                 let place = ring.place_of_slot(slot_of_key(&gets.keys[0])?);
-                let is_permitted = namespace.as_str() != STAGING && self.connection.peer.may_use(&namespace);
+                let is_permitted =
+                    namespace.as_str() != STAGING && is_certified(&self.connection.peer, &group, &namespace);
                 let is_here = place.tablet.group() == frame.group && place.epoch == gets.epoch;
                 if !is_permitted || !is_here || !group.is_leader() || group.machine.is_stopped() {
                     return None;

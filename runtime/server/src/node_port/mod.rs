@@ -4,11 +4,13 @@
 //! *Invariant:* messages for a Raft group are passed to it in the order in which they arrived on the
 //! connection.
 
+mod access;
 mod admission;
 mod backup_access;
 mod connections;
 mod enrolment;
 mod gets;
+mod hidden_twin;
 mod member_sources;
 mod own_program;
 mod queued_frames;

@@ -15,7 +15,8 @@ use dkc_net::{Connection, NetError};
 use dkc_raft::{ReplySender, Transport};
 use tokio::sync::Semaphore;
 
-use super::requests::{TIMEOUT_MAX, check_permitted};
+use super::access::Access;
+use super::requests::TIMEOUT_MAX;
 use crate::state::known_ring::KnownRing;
 use crate::state::replicas::Replicas;
 
@@ -51,13 +52,17 @@ impl Relays {
         connection: &Connection,
     ) -> impl Future<Output = ()> + Send + use<> {
         let respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
-        let checked = check_permitted(&connection.peer, &self.replicas, Relay::decode(frame.body), |relay| {
-            &relay.request
-        });
+        let access = Access {
+            peer: &connection.peer,
+            tablet: frame.group,
+            replicas: &self.replicas,
+            ring: &self.ring,
+        };
+        let checked = access.admit(Relay::decode(frame.body), |relay| &relay.request);
         async move {
             respond.send(match checked {
                 Ok(relay) => self.forward_to_leader(frame.group, relay).await,
-                Err(reason) => Answer::Refused(reason),
+                Err(answer) => answer,
             })
         }
     }

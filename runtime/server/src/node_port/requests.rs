@@ -7,23 +7,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dkc_base::ids::{GroupId, Namespace};
+use dkc_base::ids::GroupId;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
-use dkc_cluster::feed::is_link;
 use dkc_cluster::meta::middle_of;
 use dkc_cluster::ring::{RingMap, TabletPlace, slot_of};
 use dkc_cluster::wire;
-use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, Progress, ReadAny, Request, Run};
-use dkc_kv::operation::transaction::{TransactionStep, UNDECIDED};
-use dkc_kv::standby::STAGING;
+use dkc_cluster::wire::{Answer, Frame, Kind, Progress, ReadAny, Request, Run};
+use dkc_kv::layout::Serving;
+use dkc_kv::operation::transaction::UNDECIDED;
 use dkc_kv::{Command, Operations, Read, Write};
-use dkc_net::{Connection, NodeRole, Peer};
+use dkc_net::Connection;
 use dkc_raft::{Group, QueuedRead, QueuedWrite, ReplySender};
 use dkc_tablet::Item;
 use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
 
+use super::access::Access;
+use super::hidden_twin;
 use crate::disk::Disk;
 use crate::state::known_ring::KnownRing;
 use crate::state::local_node::LocalNode;
@@ -44,68 +45,6 @@ pub struct Requests {
     pub coordinator: Coordinator,
     reads: AtomicU64,
     writes: AtomicU64,
-}
-
-/// Returns the decoded message if the peer may use its namespace, and otherwise the reason for the refusal.
-/// `request` extracts the request from the message.
-pub(super) fn check_permitted<T>(
-    peer: &Peer,
-    replicas: &Replicas,
-    decoded: Result<T, BadBody>,
-    request: impl Fn(&T) -> &Request,
-) -> Result<T, String> {
-    let decoded = decoded.map_err(|error| error.to_string())?;
-    check_namespace(peer, replicas, &request(&decoded).command)?;
-    Ok(decoded)
-}
-
-/// Returns whether the peer may send this command for the namespace [`STAGING`]. It is an ordinary namespace
-/// until the cluster is paired with another. From then on only servers read it, and only the driver of a
-/// standby writes to it.
-fn may_use_staging(peer: &Peer, replicas: &Replicas, command: &Command) -> bool {
-    let is_server = peer.identity.role == NodeRole::Server;
-    // A server without a replica cannot tell whether its cluster is paired.
-    let is_unpaired = || {
-        let tablets = replicas.tablets();
-        !tablets.is_empty() && tablets.iter().all(|group| group.machine.standby().borrow().is_none())
-    };
-    match command {
-        Command::Read(Read::Standby) | Command::Write(Write::Standby(_)) => is_server,
-        Command::Read(_) if is_server => true,
-        // The certificate of a partner names this namespace only to identify the partner.
-        _ if peer.access.is_some_and(is_link) => false,
-        Command::Read(_) | Command::Write(_) => is_unpaired(),
-    }
-}
-
-fn check_namespace(peer: &Peer, replicas: &Replicas, command: &Command) -> Result<(), String> {
-    match command.operations().and_then(Operations::step) {
-        Some(TransactionStep::InNamespace { namespace, .. }) => {
-            check_access(peer, replicas, command, namespace)?
-        }
-        Some(_) if peer.identity.role != NodeRole::Server => {
-            return Err("only servers may send the steps of a transaction".into());
-        }
-        _ => {}
-    }
-    check_access(peer, replicas, command, command.namespace())
-}
-
-fn check_access(
-    peer: &Peer,
-    replicas: &Replicas,
-    command: &Command,
-    namespace: &Namespace,
-) -> Result<(), String> {
-    if namespace.as_str() == STAGING && !may_use_staging(peer, replicas, command) {
-        Err(format!(
-            "the namespace {STAGING} is reserved, because this cluster is or was paired with another"
-        ))
-    } else if peer.may_use(namespace) {
-        Ok(())
-    } else {
-        Err(format!("this slave's certificate is not for namespace {namespace}; deploy the slave"))
-    }
 }
 
 /// Registers the key of each `Get` in `commands` with the tablet, which then tells the slave on this
@@ -156,6 +95,10 @@ impl Requests {
         self.writes.load(Ordering::Relaxed)
     }
 
+    fn access<'a>(&'a self, connection: &'a Connection, tablet: GroupId) -> Access<'a> {
+        Access { peer: &connection.peer, tablet, replicas: &self.replicas, ring: &self.ring }
+    }
+
     /// Checks one request, and answers it at once if a check fails. Otherwise a write goes into its group's
     /// queue, and a read is added to `reads` for the caller to execute.
     pub fn take(&self, frame: Frame, connection: &Connection, reads: &mut Reads) {
@@ -167,9 +110,9 @@ impl Requests {
             respond.send(Answer::Busy);
             return connection.sender.close(&unknown.to_string());
         }
-        match check_permitted(&connection.peer, &self.replicas, request, |request| request) {
+        match self.access(connection, frame.group).admit(request, |request| request) {
             Ok(request) => self.route(frame.group, request, connection, respond, reads),
-            Err(reason) => respond.send(Answer::Refused(reason)),
+            Err(answer) => respond.send(answer),
         }
     }
 
@@ -178,10 +121,7 @@ impl Requests {
         let (sender, id) = (connection.sender.clone(), frame.group);
         let decoded = wire::Reads::decode(frame.body).map_err(|error| Answer::Refused(error.to_string()));
         let is_permitted = |decoded: &wire::Reads| {
-            decoded
-                .commands
-                .iter()
-                .all(|command| check_namespace(&connection.peer, &self.replicas, command).is_ok())
+            decoded.commands.iter().all(|command| self.access(connection, id).check(command).is_ok())
         };
         let checked = decoded.and_then(|decoded| {
             // If the peer may not use the namespace of some read, answer the whole frame with `Busy`. The
@@ -230,8 +170,9 @@ impl Requests {
         let (mut target, mut items) = (None, Vec::with_capacity(writes.len()));
         for (sequence, write) in writes {
             let command = Command::Write(write);
-            let checked = check_namespace(&connection.peer, &self.replicas, &command)
-                .map_err(Answer::Refused)
+            let checked = self
+                .access(connection, frame.group)
+                .check(&command)
                 .and_then(|()| self.check_in_run(ring.as_deref(), frame.group, epoch, &command, &mut target));
             let Command::Write(write) = command else { unreachable!("it came from a write") };
             match checked {
@@ -288,11 +229,10 @@ impl Requests {
         connection: &Connection,
     ) -> Option<(Arc<Group>, QueuedRead, Duration)> {
         let respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
-        let decoded =
-            check_permitted(&connection.peer, &self.replicas, ReadAny::decode(frame.body), |decoded| {
-                &decoded.request
-            });
-        let checked = decoded.map_err(Answer::Refused).and_then(|decoded| {
+        let decoded = self
+            .access(connection, frame.group)
+            .admit(ReadAny::decode(frame.body), |decoded| &decoded.request);
+        let checked = decoded.and_then(|decoded| {
             let Request { epoch, command, .. } = &decoded.request;
             Ok((self.check_replica(frame.group, *epoch, std::slice::from_ref(command))?, decoded))
         });
@@ -377,6 +317,16 @@ impl Requests {
     }
 
     fn coordinate(&self, group: Arc<Group>, request: Request, until: Instant, respond: ReplySender) {
+        match group.machine.serving_instead_of(request.command.namespace()) {
+            None => {}
+            Some(Serving::Neither) => return respond.send(Answer::Busy),
+            Some(_) => {
+                dkc_platform::task::spawn(async move {
+                    respond.send(hidden_twin::refusal(group, request, until).await)
+                });
+                return;
+            }
+        }
         if let Command::Write(write) = &request.command {
             // Each other tablet checks the space for its own part. `MOVE` adds nothing to its source.
             let may_add = write.step().is_none()

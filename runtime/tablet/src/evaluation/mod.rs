@@ -209,6 +209,7 @@ impl Tablet {
             recount: self.recount.clone(),
             published: Vec::new(),
             standby: self.standby.clone(),
+            links: self.links.clone(),
             transactions: self.transactions.clone(),
             cursors: self.cursors.clone(),
             absent_watches: self.absent_watches.copy_for(watched, self.position()),

@@ -122,6 +122,7 @@ fn move_state_from_copy(tablet: &mut Tablet, copy: Tablet) {
         capability: _,
         cursors: _,
         standby: _,
+        links: _,
         transactions: _,
         read_snapshot: _,
         evaluated: _,

@@ -63,7 +63,7 @@ impl Tablet {
             let known = self.namespaces.iter().find(|(namespace, _)| namespace.as_str() == name);
             if let Some((namespace, state)) = known
                 && !self.is_hidden_from_feed(name)
-                && self.is_live(state, version, expires_at_ms)
+                && self.is_live_in(namespace, state, version, expires_at_ms)
                 && scope.has(fingerprint(name, key))
             {
                 let value = (!scope.is_for_deletion).then(|| Bytes::copy_from_slice(value));

@@ -7,6 +7,7 @@
 //! - `copy` reads whole keys as changes, for the first copy of a standby.
 //! - `hash_order` keeps the order of a small hash's fields in changes and copies.
 //! - `replay` applies changes on a standby.
+//! - `layout` applies them to the hidden twin of a namespace.
 //!
 //! *Invariant:* applying the captured changes of an entry to the keys before it gives the keys after it.
 
@@ -14,6 +15,7 @@ mod capture;
 mod captured;
 mod copy;
 mod hash_order;
+mod layout;
 mod replay;
 mod row_parts;
 mod shortcuts;

@@ -203,7 +203,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Applies one edit. Returns false if it was made to another value than the present one.
-    fn replay(&mut self, key: &Key, edit: &Edit) -> ActResult<bool, R> {
+    pub(super) fn replay(&mut self, key: &Key, edit: &Edit) -> ActResult<bool, R> {
         match edit {
             Edit::Delete => self.remove(self.find_row(key)?),
             Edit::Swap(other) => {

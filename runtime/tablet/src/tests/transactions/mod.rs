@@ -7,6 +7,7 @@ mod locks;
 mod plan;
 mod stamps;
 mod terms;
+mod twins;
 
 use bytes::{Bytes, BytesMut};
 use dkc_base::ids::Namespace;
