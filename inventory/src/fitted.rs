@@ -22,8 +22,8 @@ pub(crate) fn values(own: &Overrides) -> Overrides {
 /// Returns the parameters without the fitted values and dkc's own records.
 pub fn chosen(own: &Overrides) -> Overrides {
     let (fitted, mut chosen) = (values(own), own.clone());
-    chosen
-        .retain(|name, _| name != RECORD && name != crate::backup_node::RECORD && !fitted.contains_key(name));
+    let records = [RECORD, crate::backup_node::RECORD, crate::twins::RECORD];
+    chosen.retain(|name, _| !records.contains(&name.as_str()) && !fitted.contains_key(name));
     chosen
 }
 

@@ -104,6 +104,8 @@ pub mod status;
 pub mod system_user;
 mod tolerance;
 pub mod troubles;
+#[doc(hidden)]
+pub mod twins;
 mod undeployed;
 pub mod yaml;
 mod yaml_limits;

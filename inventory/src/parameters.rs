@@ -53,9 +53,12 @@ impl Inventory {
         AddedParameters::in_overrides(&self.overrides_of(cluster))
     }
 
-    /// Returns the added parameters in a node's file. Other slaves lack the record of the backup node.
+    /// Returns the added parameters in a node's file. Slaves lack the records that do not concern them.
     pub(crate) fn added_parameters_of_node(&self, node: &NodeName) -> Option<AddedParameters> {
         let mut overrides = self.overrides_of(self.clusters.get(node.cluster())?);
+        if !node.is_server() {
+            overrides.remove(AddedParameters::MOVED_NAMESPACES);
+        }
         if !node.is_server() && self.as_backup_node(node).is_none() {
             overrides.remove(AddedParameters::BACKUP_NODE);
         }

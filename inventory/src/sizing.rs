@@ -66,7 +66,9 @@ fn shared_host(
 fn refit(inventory: &Inventory, name: &ClusterName, sizes: &HostSizes) -> Option<(Cluster, Fit)> {
     let mut cluster = inventory.clusters.get(name)?.clone();
     let backup_node = cluster.parameters.remove_entry(crate::backup_node::RECORD);
+    let moves = cluster.parameters.remove_entry(crate::twins::RECORD);
     cluster.parameters = fitted::chosen(&cluster.parameters);
+    cluster.parameters.extend(moves);
     cluster.parameters.extend(backup_node.filter(|_| inventory.recorded_backup_node(name).is_some()));
     let hosts = inventory.hosts_of(inventory.servers_of(name));
     let hosts = hosts.iter().map(|host| Some(shared_host(inventory, name, host, *sizes.get(host)?)));

@@ -91,8 +91,12 @@ pub struct EditOutcome {
 }
 
 impl EditOutcome {
-    /// Increments the generation if something changed. Every edit returns through this function.
+    /// Increments the generation if something changed. Every edit returns through this function, so no
+    /// edit brings back the old name of a namespace.
     pub(crate) fn from(before: &Inventory, mut after: Inventory, mut lines: Vec<String>) -> EditOutcome {
+        if *before != after {
+            after.follow_moves();
+        }
         let is_changed = *before != after;
         if is_changed {
             after.generation = before.generation.next();

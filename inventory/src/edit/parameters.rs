@@ -6,7 +6,7 @@ use dkc_cluster::config::{Parameter, Parameters};
 use super::EditError;
 use super::next_command::NextCommand;
 use crate::model::{Inventory, Overrides};
-use crate::{backup_node, fitted};
+use crate::{backup_node, fitted, twins};
 
 /// Validates the parameters' names, their values and their combination.
 pub(crate) fn check_parameters(parameters: &Overrides) -> Result<(), EditError> {
@@ -65,6 +65,11 @@ pub(super) fn check_cluster(
     let is_in_use = before.recorded_backup_node(name).is_some() || record(after).is_some();
     if before.clusters.contains_key(name) && is_in_use && record(before) != record(after) {
         return Err(bad(format!("only backup enable and backup disable change {}", backup_node::RECORD)));
+    }
+    let moves = before.moved_namespaces(name);
+    if before.clusters.contains_key(name) && after.moved_namespaces(name).iter().any(|it| !moves.contains(it))
+    {
+        return Err(bad(format!("only modify namespace adds to {}", twins::RECORD)));
     }
     let wanted = after.parameters_of(cluster).map_err(bad)?;
     let was = before.clusters.get(name).and_then(|was| before.parameters_of(was).ok());

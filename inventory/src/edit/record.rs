@@ -5,7 +5,7 @@ use dkc_base::ids::ClusterName;
 
 use super::EditOutcome;
 use crate::model::{Inventory, NodeName};
-use crate::render;
+use crate::{render, twins};
 
 /// Records that the configurations of these nodes, rendered from this inventory, are deployed.
 pub fn record_deployed(inventory: &Inventory, nodes: &[NodeName]) -> EditOutcome {
@@ -59,6 +59,9 @@ pub fn keep_recorded(mut earlier: Inventory, now: &Inventory) -> Inventory {
         };
         cluster.founded = present.founded;
         if present.founded {
+            // An undo moves no data back.
+            let moves = present.parameters.get(twins::RECORD).cloned();
+            cluster.parameters.extend(moves.map(|moves| (twins::RECORD.to_owned(), moves)));
             // The ring decides membership, so an undo cannot revert it.
             let mut before = std::mem::replace(&mut cluster.servers, present.servers.clone());
             before.extend(std::mem::replace(&mut cluster.removed, present.removed.clone()));
@@ -93,6 +96,7 @@ pub fn keep_recorded(mut earlier: Inventory, now: &Inventory) -> Inventory {
             slave.deployed.clone_from(&same.deployed);
         }
     }
+    earlier.follow_moves();
     earlier
 }
 

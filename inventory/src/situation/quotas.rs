@@ -11,6 +11,7 @@ use dkc_cluster::ring::{RingMap, SLOTS, SlotId, slot_of};
 use dkc_kv::quota::{Policy, Quota};
 
 use crate::ring_facts::RingFacts;
+use crate::twins::spell_quotas;
 
 /// What a quota counts for each key besides its name and value (`ROW_OVERHEAD_BYTES` of `dkc-tablet`).
 const KEY_OVERHEAD_BYTES: u64 = 48;
@@ -257,8 +258,5 @@ pub(crate) fn raised_quotas<'a>(
         let quota = configured.entry(namespace.clone()).or_insert(excess.quota);
         quota.bytes_max = quota.bytes_max.max(excess.needed_bytes.next_multiple_of(1 << 20));
     }
-    let spell = |(namespace, quota): (&Namespace, &Quota)| {
-        format!("{namespace}:{}:{}", dkc_base::units::Unit::Bytes.spell(quota.bytes_max), quota.policy)
-    };
-    format!("quotas='{}'", configured.iter().map(spell).collect::<Vec<_>>().join(","))
+    format!("quotas='{}'", spell_quotas(&configured))
 }

@@ -173,7 +173,8 @@ fn match_settings(inventory: &Inventory, spec: &ClusterSpec) -> Result<EditOutco
     let mut lines = Vec::new();
     let (mut set, now) = (spec.parameters.clone(), inventory.parameters_of(cluster).unwrap_or_default());
     // The same quotas can be written in many ways.
-    if Parameters::with_overrides(&set).is_ok_and(|wanted| wanted.quotas() == now.quotas()) {
+    let quotas = Parameters::with_overrides(&set).and_then(|wanted| wanted.quotas());
+    if quotas.is_ok_and(|quotas| Ok(inventory.follow_quotas(&spec.cluster, &quotas)) == now.quotas()) {
         set.remove("quotas");
         if now.quotas != Parameters::default().quotas {
             set.insert("quotas".into(), Setting::Text(now.quotas.clone()));
@@ -213,7 +214,8 @@ fn match_slaves(
 ) -> Result<Vec<SlaveId>, EditError> {
     let mut wanted = Vec::new();
     for slave in &spec.slaves {
-        let pairs: Vec<Pair> = slave.pairs.iter().map(PairSpec::pair).collect::<Result<_, _>>()?;
+        let mut pairs: Vec<Pair> = slave.pairs.iter().map(PairSpec::pair).collect::<Result<_, _>>()?;
+        pairs.iter_mut().for_each(|pair| inventory.follow_pair(&spec.cluster, pair));
         wanted.extend(slave.hosts.iter().map(|host| (host, &slave.pairs, pairs.clone(), None)));
     }
     let mut left: BTreeSet<SlaveId> = inventory.proxies_of(&spec.cluster).into_iter().collect();

@@ -28,6 +28,8 @@ impl AddedParameters {
     pub const MEMCACHED_VALUE_MAX: &'static str = "memcached_value_max_bytes";
     /// The name of the parameter that records the backup node.
     pub const BACKUP_NODE: &'static str = "backup_node";
+    /// The name of the parameter that records the namespaces that have changed their layout.
+    pub const MOVED_NAMESPACES: &'static str = "moved_namespaces";
     /// The name of the parameter for a server's threads.
     pub const WORKER_THREADS: &'static str = "worker_threads";
     /// The name of the parameter for a slave's threads.

@@ -379,6 +379,9 @@ parameters! {
              their values as your own.";
         backup_node = Setting::Text(NONE.to_owned()), "", Range::Text { max_bytes: 16384 }, RestartNeeded,
             "The backup node and its settings. Use `backup enable` to change them. Only that node restarts.";
+        moved_namespaces = Setting::Text(NONE.to_owned()), "", Range::Text { max_bytes: 65536 }, Dynamic,
+            "The old and the present name of each namespace that has changed its layout. \
+             `modify namespace` maintains this list.";
     ]
 }
 

@@ -1,0 +1,165 @@
+//! Remembers the namespaces that have changed their layout, so that their old names keep working.
+//!
+//! The record is an added parameter of the cluster. So it reaches the files of the servers, where `fetch`
+//! finds it.
+//!
+//! *Invariant:* the record is written only after the servers have switched. It may lag behind them, which is
+//! harmless because they forward requests for either name.
+
+use std::collections::BTreeMap;
+
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::text::join;
+use dkc_base::units::Unit;
+use dkc_cluster::config::{AddedParameters, Pair, Protocol, Setting};
+use dkc_kv::layout::{Serving, Twins};
+use dkc_kv::quota::Quota;
+use serde::{Deserialize, Serialize};
+
+use crate::model::Inventory;
+
+pub(crate) const RECORD: &str = AddedParameters::MOVED_NAMESPACES;
+
+pub(crate) type Quotas = BTreeMap<Namespace, Quota>;
+
+/// The move of a namespace's data to its twin. Exactly one of the two names has a tag.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovedNamespace {
+    /// The name that forwards its requests after the move.
+    pub from: Namespace,
+    /// The name that has the data after the move.
+    pub to: Namespace,
+}
+
+impl MovedNamespace {
+    /// Returns the move that ends with this twin.
+    pub fn towards(twins: &Twins, twin: Serving) -> MovedNamespace {
+        let spreading = MovedNamespace { from: twins.one_slot.clone(), to: twins.spread.clone() };
+        if twin == Serving::Spread { spreading } else { spreading.reversed() }
+    }
+
+    /// Returns the move in the opposite direction.
+    pub fn reversed(&self) -> MovedNamespace {
+        MovedNamespace { from: self.to.clone(), to: self.from.clone() }
+    }
+
+    /// Returns whether the keys are spread after the move.
+    pub fn spreads(&self) -> bool {
+        self.to.tag().is_none()
+    }
+
+    /// Returns the two names by their layouts.
+    pub fn twins(&self) -> Twins {
+        let MovedNamespace { from, to } = if self.spreads() { self.clone() } else { self.reversed() };
+        Twins { one_slot: from, spread: to }
+    }
+
+    /// Returns the new name of `from`, of one of its databases or of their settings, and otherwise `None`.
+    pub fn rename(&self, namespace: &Namespace) -> Option<Namespace> {
+        self.twins().rename(namespace, Serving::of(&self.to)).filter(|renamed| renamed != namespace)
+    }
+
+    /// Returns the command that makes or completes the move.
+    pub fn command(&self, cluster: &ClusterName) -> String {
+        self.command_with(cluster, if self.spreads() { "--spread" } else { "--one-slot" })
+    }
+
+    /// Returns a `modify namespace` command for this namespace.
+    pub fn command_with(&self, cluster: &ClusterName, option: &str) -> String {
+        let quote = if self.spreads() { "'" } else { "" };
+        format!("modify namespace {quote}{}{quote} -n {cluster} {option}", self.from)
+    }
+
+    /// Renames a pair of the old name. Commands such as `MSET` were atomic in one slot, and stay so.
+    pub(crate) fn follow_pair(&self, pair: &mut Pair) {
+        let Some(renamed) = self.rename(&pair.namespace) else { return };
+        pair.namespace = renamed;
+        if pair.protocol == Protocol::Redis && pair.follower_staleness_ms().is_none() {
+            pair.set_consistency(None, self.spreads()).expect("a pair that reads at leaders may be atomic");
+        }
+    }
+}
+
+/// Returns the value of the parameter `quotas`.
+pub(crate) fn spell_quotas(quotas: &Quotas) -> String {
+    let entries = quotas.iter().map(|(namespace, quota)| {
+        format!("{namespace}:{}:{}", Unit::Bytes.spell(quota.bytes_max), quota.policy)
+    });
+    if quotas.is_empty() { "none".to_owned() } else { join(entries, ",") }
+}
+
+impl Inventory {
+    /// Returns the last move of each namespace that has changed its layout.
+    pub fn moved_namespaces(&self, cluster: &ClusterName) -> Vec<MovedNamespace> {
+        let record = self.clusters.get(cluster).and_then(|entry| entry.parameters.get(RECORD));
+        let Some(Setting::Text(text)) = record else { return Vec::new() };
+        let parse = |entry: &str| {
+            let (from, to) = entry.split_once(':')?;
+            let moved = MovedNamespace { from: from.parse().ok()?, to: to.parse().ok()? };
+            (moved.from.tag().is_some() == moved.spreads()).then_some(moved)
+        };
+        text.split(',').filter_map(parse).collect()
+    }
+
+    /// Returns the name under which a namespace's keys are stored now.
+    pub fn serving_namespace(&self, cluster: &ClusterName, namespace: &Namespace) -> Namespace {
+        let renamed = self.moved_namespaces(cluster).iter().find_map(|moved| moved.rename(namespace));
+        renamed.unwrap_or_else(|| namespace.clone())
+    }
+
+    /// Records a completed move, and gives the pairs and quotas their new names.
+    pub fn record_move(&mut self, cluster: &ClusterName, moved: &MovedNamespace) {
+        let mut all = self.moved_namespaces(cluster);
+        all.retain(|other| !other.twins().overlaps(&moved.twins()));
+        all.push(moved.clone());
+        all.sort_by_key(MovedNamespace::twins);
+        let text = join(all.iter().map(|moved| format!("{}:{}", moved.from, moved.to)), ",");
+        if let Some(entry) = self.clusters.get_mut(cluster) {
+            entry.parameters.insert(RECORD.to_owned(), Setting::Text(text));
+        }
+        self.follow_moves();
+        self.change_quotas(cluster, |quotas| quotas.retain(|name, _| moved.rename(name).is_none()));
+    }
+
+    /// Renames a pair that has the old name of a namespace.
+    pub(crate) fn follow_pair(&self, cluster: &ClusterName, pair: &mut Pair) {
+        self.moved_namespaces(cluster).iter().for_each(|moved| moved.follow_pair(pair));
+    }
+
+    /// Renames the quotas that have an old name. During a move, both names have a quota, and keep it.
+    pub(crate) fn follow_quotas(&self, cluster: &ClusterName, quotas: &Quotas) -> Quotas {
+        let follow = |(name, quota): (&Namespace, &Quota)| {
+            let serving = self.serving_namespace(cluster, name);
+            (if quotas.contains_key(&serving) { name.clone() } else { serving }, *quota)
+        };
+        quotas.iter().map(follow).collect()
+    }
+
+    /// Renames all pairs and quotas that have the old name of a namespace.
+    pub(crate) fn follow_moves(&mut self) {
+        let with_record = self.clusters.iter().filter(|(_, entry)| entry.parameters.contains_key(RECORD));
+        for cluster in Vec::from_iter(with_record.map(|(name, _)| name.clone())) {
+            for moved in self.moved_namespaces(&cluster) {
+                let slaves = self.slaves.values_mut().filter(|slave| slave.cluster == cluster);
+                slaves.flat_map(|slave| &mut slave.pairs).for_each(|pair| moved.follow_pair(pair));
+            }
+            let followed = self.follow_quotas(&cluster, &self.quotas_of(&cluster));
+            self.change_quotas(&cluster, |quotas| *quotas = followed);
+        }
+    }
+
+    pub(crate) fn quotas_of(&self, cluster: &ClusterName) -> Quotas {
+        let parameters = self.clusters.get(cluster).and_then(|entry| self.parameters_of(entry).ok());
+        parameters.and_then(|parameters| parameters.quotas().ok()).unwrap_or_default()
+    }
+
+    /// Changed quotas become the cluster's own, because other clusters may share its configuration group.
+    pub(crate) fn change_quotas(&mut self, cluster: &ClusterName, change: impl FnOnce(&mut Quotas)) {
+        let before = self.quotas_of(cluster);
+        let mut quotas = before.clone();
+        change(&mut quotas);
+        if let Some(entry) = self.clusters.get_mut(cluster).filter(|_| quotas != before) {
+            entry.parameters.insert("quotas".to_owned(), Setting::Text(spell_quotas(&quotas)));
+        }
+    }
+}
