@@ -46,6 +46,7 @@
 //! 5. `in_flight/run.rs` extends the retry logic to ordered commands.
 //! 6. `watch.rs` keeps a slave's ring map up to date.
 //! 7. `partner.rs` sends the commands to another cluster after a standby was promoted.
+//! 8. `names.rs` and `in_flight/moved.rs` follow a namespace that has changed its layout.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
@@ -56,11 +57,13 @@ mod in_flight;
 mod late_reply;
 mod latency;
 mod multi_get;
+mod names;
 mod nearest_replica;
 mod partner;
 mod placement;
 mod read_batch;
 mod relay;
+mod rename;
 mod retry;
 pub mod ring_answers;
 mod routes;
@@ -71,6 +74,8 @@ pub mod testing;
 mod tests;
 #[cfg(test)]
 mod tests_of_large_rings;
+#[cfg(test)]
+mod tests_of_moves;
 #[cfg(test)]
 mod tests_of_runs;
 #[cfg(test)]
@@ -83,7 +88,7 @@ mod watch;
 use std::collections::HashSet;
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use batch::ReplyBatch;
@@ -103,6 +108,7 @@ use dkc_platform::task;
 use dkc_platform::worker::Workers;
 use in_flight::InFlightCommand;
 pub use multi_get::MultiGetAnswers;
+use names::ServingNames;
 use parking_lot::{Mutex, RwLock};
 pub use placement::Placement;
 use relay::RelayCounts;
@@ -116,6 +122,10 @@ use tokio::time::Instant;
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a request that waits for the first ring map checks whether this node's identity was revoked.
 const REVOKED_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How often a request starts over because its namespace has changed its layout.
+#[doc(hidden)]
+pub const MOVES_MAX: usize = 8;
 
 /// The prefix of the reason in [`RouteError::Unreachable`] when the leader was alive but too slow.
 const TOO_SLOW: &str = "too slow for request_deadline_ms";
@@ -247,6 +257,11 @@ pub(crate) struct Shared {
     /// The last server that was asked for the cluster's role answered that it is a standby.
     is_standby: AtomicBool,
     connected_period: Mutex<Option<ConnectedPeriod>>,
+    own_names: Arc<ServingNames>,
+    /// Replaces `own_names` in the router for a partner cluster.
+    borrowed_names: OnceLock<Arc<ServingNames>>,
+    /// The incarnation of the cluster in which the names were learned.
+    incarnation_of_names: AtomicU32,
 }
 
 /// Routes commands to the servers of one cluster. It is cheap to clone, and its background tasks end when the
@@ -305,6 +320,9 @@ impl Router {
             fenced: tokio::sync::Notify::new(),
             is_standby: AtomicBool::new(false),
             connected_period: Mutex::default(),
+            own_names: Arc::default(),
+            borrowed_names: OnceLock::new(),
+            incarnation_of_names: AtomicU32::new(0),
         });
         if let Some(ring) = options.ring {
             shared.set_ring(ring);
@@ -330,7 +348,7 @@ impl Router {
         single_outcome(self.execute_all(vec![command.into()]).await)
     }
 
-    /// Executes one command on the given tablet.
+    /// Executes one command on the given tablet. It does not follow a namespace to its twin.
     pub async fn execute_on(&self, tablet: TabletId, command: Command) -> Result<Reply, RouteError> {
         single_outcome(self.execute_all(vec![Call::for_tablet(tablet, command)]).await)
     }
@@ -403,8 +421,26 @@ impl Router {
     }
 
     /// Executes a command on every tablet, and returns the results in the order of the tablet ids. Waits for
-    /// a ring map if there is none yet.
+    /// a ring map if there is none yet. If the namespace changes its layout, all tablets get the command
+    /// again, because a key may have moved to a tablet that has already answered.
     pub async fn execute_everywhere(
+        &self,
+        mut command: Command,
+    ) -> Result<Vec<Result<Reply, RouteError>>, RouteError> {
+        rename::rename(&mut command, &|namespace| Some(self.resolve(namespace)));
+        for _ in 0..MOVES_MAX {
+            let results = self.execute_on_each_tablet(command.clone()).await?;
+            let moved = results.iter().find_map(|result| result.as_ref().err()?.moved());
+            if !moved.is_some_and(|moved| rename::rename(&mut command, &|name| moved.rename(name))) {
+                return Ok(results);
+            }
+        }
+        self.execute_on_each_tablet(command).await
+    }
+
+    /// Like [`Router::execute_everywhere`], without following a namespace to its twin.
+    #[doc(hidden)]
+    pub async fn execute_on_each_tablet(
         &self,
         command: Command,
     ) -> Result<Vec<Result<Reply, RouteError>>, RouteError> {

@@ -42,7 +42,13 @@ impl Router {
     /// Makes `other` execute the commands that are given to this router, or ends that with `None`. The
     /// caller must keep `other`, and must not let it forward its commands too.
     pub fn forward_to(&self, other: Option<&Router>) {
-        *self.shared.successor.write() = other.map_or_else(Weak::new, |other| Arc::downgrade(&other.shared));
+        let next = other.map_or_else(Weak::new, |other| Arc::downgrade(&other.shared));
+        // The lock keeps commands from reaching the next cluster with the names of the previous one.
+        let mut successor = self.shared.successor.write();
+        if !successor.ptr_eq(&next) {
+            self.shared.return_to_configured_names();
+        }
+        *successor = next;
     }
 
     /// Completes when a server of this router's own cluster has answered that the cluster is fenced.

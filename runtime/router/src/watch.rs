@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeId, RingVersion};
@@ -39,13 +40,24 @@ const SKIPPED_SERVERS_MAX: usize = 10;
 /// The interval at which lost connections are reopened. It is short, so that a restarted server is connected
 /// before it leads again.
 const CONNECT_INTERVAL: Duration = Duration::from_millis(250);
+/// The number of those intervals between two checks that a configured namespace is still forwarded.
+const NAME_CHECK_INTERVALS: u32 = 4;
+const NAME_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of `CONNECT_INTERVAL`s between two checks for unused connections in a large ring. An unused
 /// connection closes after one or two checks, which is within a minute.
 const UNUSED_INTERVALS: u32 = if cfg!(any(test, feature = "simulation")) { 4 } else { 120 };
 
 /// Reopens lost connections periodically, and closes unused connections in a large ring.
 pub(super) async fn keep_connected(shared: Arc<Shared>) {
+    let mut operations = 0;
     for count in (1..=UNUSED_INTERVALS).cycle() {
+        // An idle slave asks nothing, so that the tablets can hibernate.
+        if count % NAME_CHECK_INTERVALS == 0 && shared.has_twins() {
+            let before = std::mem::replace(&mut operations, shared.operations.load(Ordering::Relaxed));
+            if before != operations {
+                let _ = tokio::time::timeout(NAME_CHECK_TIMEOUT, shared.check_names()).await;
+            }
+        }
         if let Some(view) = shared.view() {
             if count == UNUSED_INTERVALS {
                 view.disconnect_unused();

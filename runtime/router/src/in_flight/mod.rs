@@ -1,6 +1,7 @@
 //! Drives one command from its first attempt to its result. The command has no task of its own. Its box moves
 //! between the connections and the retry queue until it is complete.
 
+mod moved;
 mod run;
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use dkc_base::ids::{NodeId, NodeUuid, RingVersion, TabletId};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, ReadAny, Relay, Request, WIRE_VERSION_TRACKING};
+use dkc_kv::layout::Moved;
 use dkc_kv::standby::FENCED;
 use dkc_kv::{Command, NOT_EVERYWHERE, Read, Reply};
 use dkc_net::{Client, ExtensionLimits, LARGE_FRAME_BYTES, Link, NetError, Receive};
@@ -111,6 +113,8 @@ pub(super) struct InFlightCommand {
     is_ambiguous: bool,
     /// The cluster's incarnation when the command began.
     incarnation: u32,
+    /// The command, or an earlier one of its run, has followed its namespace to the twin.
+    is_renamed: bool,
     last_error: LastError,
     batch: Arc<ReplyBatch>,
     /// The position of this command in `batch`.
@@ -137,6 +141,7 @@ enum LastError {
     Busy(NodeId),
     /// The cluster has refused the command because its standby was promoted.
     Fenced,
+    Moved,
     Slow(NodeId),
     Unknown(NodeId),
     BadAnswer(NodeId, String),
@@ -190,6 +195,7 @@ impl InFlightCommand {
             late_reply: None,
             is_ambiguous: false,
             incarnation: shared.peers.incarnation(),
+            is_renamed: false,
             last_error: LastError::None,
             batch,
             index,
@@ -212,6 +218,9 @@ impl InFlightCommand {
         {
             self.move_to(&successor);
         }
+        if self.shared.has_twins() {
+            self.use_known_names();
+        }
         let Some(view) = self.shared.view() else {
             self.shared.ask_for_first_ring();
             self.last_error = LastError::NoRing;
@@ -222,7 +231,7 @@ impl InFlightCommand {
             Err(error) => return self.finish(Err(error)),
         };
         let until = self.set_attempt_deadline();
-        self.prepare(route.state, route.place.epoch, route.version);
+        self.prepare(&view, route.state, route.place.epoch, route.version);
         // A write without a session cannot be retried after a timeout, so wait until the deadline. The server
         // still rejects the write if it has not started it by `start_by`.
         let until = if self.is_sent_once() { self.deadline } else { until };
@@ -347,16 +356,22 @@ impl InFlightCommand {
     /// Sets the request fields that depend on the route. The first attempt also assigns the session and
     /// sequence numbers. They stay valid after a split, because the new tablet inherits the sessions of the
     /// old one.
-    fn prepare(&mut self, state: &Arc<TabletState>, epoch: u32, version: RingVersion) {
+    fn prepare(&mut self, view: &View, state: &Arc<TabletState>, epoch: u32, version: RingVersion) {
         self.request.epoch = epoch;
         self.request.ring_version = version;
         self.request.is_retry = self.is_ambiguous;
         match self.state.replace(state.clone()) {
             None => {
-                self.followers.all.iter_mut().for_each(|follower| follower.state = Some(state.clone()));
+                let count = self.followers_in_session(view, state.tablet);
+                self.followers
+                    .all
+                    .range_mut(..count)
+                    .for_each(|follower| follower.state = Some(state.clone()));
                 if self.is_write() && !state.is_crowded(self.started) {
-                    let ticket = state.begin_many(1 + self.followers.all.len());
-                    for (follower, sequence) in self.followers.all.iter_mut().zip(ticket.sequence + 1..) {
+                    let ticket = state.begin_many(1 + count);
+                    for (follower, sequence) in
+                        self.followers.all.range_mut(..count).zip(ticket.sequence + 1..)
+                    {
                         (follower.request.session, follower.request.sequence) = (ticket.session.id, sequence);
                         follower.session = Some(ticket.session.clone());
                     }
@@ -418,10 +433,12 @@ impl InFlightCommand {
             Ok(Answer::TooLarge { bytes }) => return NextStep::Done(Err(RouteError::NoRoom { bytes })),
             Ok(Answer::Refused(reason)) if reason == FENCED && self.shared.is_following => {
                 // A tablet refuses a retry only after it has found no earlier attempt in the session.
-                self.is_ambiguous = false;
-                self.followers.all.iter_mut().for_each(|follower| follower.is_ambiguous = false);
+                self.clear_ambiguity();
                 self.shared.fenced.notify_one();
                 self.last_error = LastError::Fenced;
+            }
+            Ok(Answer::Refused(reason)) if let Some(moved) = Moved::parse(&reason) => {
+                return self.follow(&moved);
             }
             Ok(Answer::Refused(reason)) if self.may_have_applied() => {
                 return NextStep::Done(Err(self.unknown_outcome_error(reason)));
@@ -465,6 +482,11 @@ impl InFlightCommand {
     fn leave_session(&mut self) {
         self.state.iter().for_each(|state| state.note_crowded());
         self.end_session();
+    }
+
+    fn clear_ambiguity(&mut self) {
+        self.is_ambiguous = false;
+        self.followers.all.iter_mut().for_each(|follower| follower.is_ambiguous = false);
     }
 
     fn may_have_arrived(&self) -> bool {
@@ -514,7 +536,9 @@ impl InFlightCommand {
         match answer.ok().and_then(|frame| Answer::decode(frame.body).ok()) {
             Some(Answer::Reply(reply)) => NextStep::Done(Ok(reply)),
             Some(Answer::TooLarge { bytes }) => NextStep::Done(Err(RouteError::NoRoom { bytes })),
-            Some(Answer::Refused(reason)) => NextStep::Done(Err(refusal(reason))),
+            Some(Answer::Refused(reason)) if Moved::parse(&reason).is_none() => {
+                NextStep::Done(Err(refusal(reason)))
+            }
             Some(Answer::NotLeader { ring_version, .. } | Answer::NotHere { ring_version }) => {
                 self.shared.request_ring_if_newer(ring_version);
                 NextStep::AtOnce
@@ -646,8 +670,9 @@ impl InFlightCommand {
     /// also updates the count of errors, and tells the cache if no invalidation will follow for this read.
     fn complete(&self, outcome: Result<Reply, RouteError>) {
         let outcome = if self.logged_read.is_some() { self.outcome_of_read(outcome) } else { outcome };
-        match outcome {
+        match &outcome {
             Ok(_) | Err(RouteError::NoRoom { .. }) => {}
+            Err(error) if error.moved().is_some() => {}
             Err(RouteError::Refused(_)) => refused("refused by a server"),
             Err(RouteError::Unreachable { .. }) => refused("no server in time"),
             Err(RouteError::Unknown { .. }) => refused("outcome unknown"),
@@ -660,6 +685,9 @@ impl InFlightCommand {
             && matches!(outcome, Ok(_) | Err(RouteError::NoRoom { .. }))
         {
             self.shared.cache.iter().for_each(|cache| cache.note_untracked());
+        }
+        if self.is_renamed && (self.is_cached || self.is_write()) {
+            self.shared.cache.iter().for_each(|cache| cache.note_renamed());
         }
         // Keep the reply to a write even if the caller has no memory for it, because a value that the write
         // removed exists nowhere else.
@@ -691,6 +719,7 @@ impl InFlightCommand {
             }
             LastError::Busy(node) => format!("{TOO_SLOW}: a key is locked, or {} is busy", name(node)),
             LastError::Fenced => FENCED.into(),
+            LastError::Moved => "the namespace is changing its layout".into(),
             LastError::Slow(node) => format!("{TOO_SLOW}: {} is still working on it", name(node)),
             LastError::Unknown(node) => format!("{} does not know the outcome", name(node)),
             LastError::BadAnswer(node, reason) => format!("{} sent an invalid reply: {reason}", name(node)),

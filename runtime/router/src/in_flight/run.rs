@@ -93,6 +93,7 @@ impl InFlightCommand {
             // A server that cannot decode one command refuses the whole run.
             can_decode(client.wire_version(), &follower.request.command)
                 && !spans_slots(&follower.request.command)
+                && follower.state.is_some()
                 && bytes <= ATTEMPT_MAX_BYTES
                 && key.is_some_and(|key| view.of_key(key).place.tablet == tablet)
         });
