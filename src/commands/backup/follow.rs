@@ -145,16 +145,12 @@ async fn starts_reading(
     cluster: &ClusterName,
     consumer: &str,
 ) -> Result<bool, CommandError> {
-    // Servers shorten a long name, and replace some of its punctuation.
-    let letters = |name: &str| name.replace(|letter: char| !letter.is_alphanumeric(), "");
     let (mut feed, started) = (FeedClient::new(session, cluster), Instant::now());
     let mut retry = Retry::within(START_LIMIT, START_PAUSE);
     while retry.pause().await {
         let waited = started.elapsed();
-        let is_new = |item: &ConsumerStatus| {
-            Duration::from_millis(item.silent_ms) < waited
-                && letters(consumer).starts_with(&letters(&item.name))
-        };
+        let is_new =
+            |item: &ConsumerStatus| Duration::from_millis(item.silent_ms) < waited && item.name == consumer;
         if followers(&mut feed).await?.iter().any(is_new) {
             return Ok(true);
         }
