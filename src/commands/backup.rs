@@ -478,6 +478,9 @@ fn verify(session: &Session, args: &VerifyArgs) -> Result<(), CommandError> {
         largest = counted?.largest_value_bytes.max(largest);
         Ok(())
     })?;
+    if backup.is_readable() {
+        archive::twins::BackupTwins::read(&backup)?;
+    }
     let manifest = &backup.manifest;
     if largest > VALUE_MAX_BYTES_DEFAULT {
         session.ui.say(&format!("a restore needs a cluster whose value_max_bytes is at least {largest}"));

@@ -9,12 +9,15 @@ use dkc_inventory::edit::{self, RegisterCluster};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, RestoreRequest};
+use dkc_inventory::twins::MovedNamespace;
 use uuid::Uuid;
 
 use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, find, format_from_option};
+use super::data::Server;
 use super::launch;
 use super::launch::hosts::{NewHostArgs, server_address, typed_servers};
 use super::register::parse_config;
+use crate::archive::twins::Moves;
 use crate::archive::{self, BackupLocation, Selection};
 use crate::arguments::{Added, NamedCluster, NewClusterSettings};
 use crate::error::{CommandError, codes, remedy};
@@ -127,25 +130,47 @@ async fn find_and_restore(session: &mut Session, mut args: Args, added: &Added) 
         let advice = if args.live.into_live { "list cluster" } else { &advice };
         return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, what).next(advice));
     }
+    let moves = moves_of_target(session, &args).await?;
     let Some(moment) = args.at else {
         let whose = if args.live.into_live { Whose::Own } else { Whose::ToFill };
         (args.backup, args.from) = find(session, &args.backup, args.from.as_ref(), whose(&args.of.name))?;
-        return restore(session, args, added).await;
+        return restore(session, args, added, moves).await;
     };
-    let computed = at::compute(session, &args, moment)?;
+    let computed = at::compute(session, &args, moment, &moves)?;
     (args.backup, args.from) = (computed.name.clone(), None);
-    let outcome = restore(session, args, added).await;
+    let outcome = restore(session, args, added, moves).await;
     computed.discard(session, outcome.is_ok());
     outcome
 }
 
-async fn restore(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
+/// Returns the moves of the namespaces in the cluster that gets the records.
+async fn moves_of_target(session: &Session, args: &Args) -> Result<Moves, CommandError> {
+    let cluster = &args.of.name;
+    let mut moves = Moves::default();
+    // The plan reports a cluster that does not answer.
+    if args.live.into_live
+        && let Ok(mut server) = Server::find(session, cluster.clone(), Namespace::default()).await
+    {
+        let record = server.layout_record().await.unwrap_or_default();
+        if let Some(change) = record.running() {
+            let moved = MovedNamespace { from: change.from.clone(), to: change.to.clone() };
+            let message = format!("namespace {} is changing its layout", change.from);
+            let advice = format!("wait for its end: {}", moved.command(cluster));
+            return Err(CommandError::unchanged(&codes::REFUSED, message).next(advice));
+        }
+        moves = Moves::of(&record);
+    }
+    Ok(moves.or(session.inventory()?.moved_namespaces(cluster)))
+}
+
+async fn restore(session: &mut Session, args: Args, added: &Added, moves: Moves) -> Result<(), CommandError> {
     if args.live.into_live {
-        return live::run(session, &args).await;
+        return live::run(session, &args, moves).await;
     }
     let Args { of, servers, backup, from, namespace, prefix, key, shape, .. } = args;
     let selection = Selection { namespace: namespace.as_ref(), prefixes: &prefix };
-    let source = Source { backup: &backup, from: from.as_ref(), key: &key, selection }.open(session)?;
+    let source = Source { backup: &backup, from: from.as_ref(), key: &key, selection }
+        .open_following(session, moves)?;
     let cluster = of.name;
     if !servers.is_empty() {
         let (config, parameters) = parse_config(&shape.config)?;

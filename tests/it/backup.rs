@@ -14,6 +14,7 @@ mod service;
 mod standby;
 mod tables;
 mod transfers;
+mod twins;
 mod unattended;
 
 use std::collections::BTreeSet;

@@ -70,6 +70,8 @@ pub mod survey;
 #[doc(hidden)]
 pub mod table_load;
 mod tablet;
+#[doc(hidden)]
+pub mod twins;
 mod unfinished;
 mod whole_keys;
 

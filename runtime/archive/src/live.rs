@@ -12,6 +12,7 @@ use dkc_kv::operation::{Act, KeyAct};
 use dkc_kv::{Command, Operation, Operations, Read, Reply, Value, Write};
 use dkc_tablet::rows::ROW_OVERHEAD_BYTES;
 
+use super::twins::{BackupTwins, Moves};
 use super::{ArchiveError, Backup, Chunk, ChunkBatches, Selection};
 
 /// Returns the record with which an undo backup deletes a key. It has expired long ago.
@@ -149,6 +150,9 @@ pub struct Batches<'b> {
     backup: &'b Backup,
     wanted: &'b LiveRestoration,
     is_verified: bool,
+    /// It is read before the first chunk.
+    twins: Option<BackupTwins>,
+    moves: Moves,
     remains: ExpiryFilter,
     chunks: std::slice::Iter<'b, Chunk>,
     reading: Option<(Namespace, ChunkBatches<'b>)>,
@@ -159,7 +163,22 @@ impl<'b> Batches<'b> {
     pub fn of(backup: &'b Backup, wanted: &'b LiveRestoration) -> Batches<'b> {
         let chunks = backup.manifest.chunks.iter();
         let remains = ExpiryFilter { is_undo: backup.manifest.is_undo, is_key_empty: false };
-        Batches { backup, wanted, is_verified: false, remains, chunks, reading: None }
+        Batches {
+            backup,
+            wanted,
+            is_verified: false,
+            twins: None,
+            moves: Moves::default(),
+            remains,
+            chunks,
+            reading: None,
+        }
+    }
+
+    /// Directs the records to the twins that serve now.
+    #[doc(hidden)]
+    pub fn following(self, moves: Moves) -> Batches<'b> {
+        Batches { moves, ..self }
     }
 
     /// Checks each file before it returns any of its records.
@@ -189,10 +208,13 @@ impl<'b> Batches<'b> {
     fn open_next(&mut self) -> Result<bool, ArchiveError> {
         let prefixes = self.wanted.keys_and_prefixes();
         let selection = Selection { namespace: self.wanted.from.namespace.as_ref(), prefixes: &prefixes };
-        let Some(chunk) = self.chunks.find(|chunk| selection.is_in(chunk)) else { return Ok(false) };
+        let twins = self.twins.take().map_or_else(|| BackupTwins::read(self.backup), Ok)?;
+        let twins = self.twins.insert(twins);
+        let Some(chunk) = self.chunks.find(|chunk| twins.selects(selection, chunk)) else { return Ok(false) };
         let pieces = self.is_verified.then(|| self.backup.read(chunk, selection)).transpose()?;
         let reader = self.backup.chunk(chunk, pieces.map(|(_, pieces)| pieces))?;
-        self.reading = Some((self.wanted.target_of(&chunk.namespace), ChunkBatches::new(reader)));
+        let target = self.moves.serving(&self.wanted.target_of(&chunk.namespace));
+        self.reading = Some((target, ChunkBatches::new(reader)));
         Ok(true)
     }
 

@@ -22,16 +22,17 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Reads and checks a chunk as [`Backup::read`] does.
+    /// Reads and checks a chunk as [`Backup::read`] does. `target` is the namespace that will get its records.
     pub fn of(
         backup: &Backup,
         chunk: &Chunk,
         selection: Selection<'_>,
+        target: &Namespace,
         now_ms: u64,
     ) -> Result<Survey, ArchiveError> {
         let mut survey = Survey::default();
         let (counted, _) =
-            backup.read_each(chunk, selection, &mut |record| survey.add(&chunk.namespace, record, now_ms))?;
+            backup.read_each(chunk, selection, &mut |record| survey.add(target, record, now_ms))?;
         if chunk.namespace.is_settings() {
             (survey.has_live, survey.has_expired) = (false, false);
         }
@@ -50,7 +51,7 @@ impl Survey {
         }
     }
 
-    /// Counts the records as new keys of the chunk's namespace.
+    /// Counts the records as new keys of the target namespace.
     pub fn add_to(&self, growth: &mut Growth, namespace: &Namespace) {
         for (_, key, bytes) in &self.slots {
             growth.add(namespace, key, *bytes, 0);

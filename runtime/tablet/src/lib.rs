@@ -618,9 +618,11 @@ impl Tablet {
             .filter(move |namespace| !has_staged || *namespace != dkc_kv::standby::staging())
     }
 
-    /// Returns the number of records and their size in bytes, summed over all namespaces.
+    /// Returns the number of records and their size in bytes, summed over the namespaces of applications.
     pub fn counted(&self) -> (u64, u64) {
-        self.namespaces.values().fold((0, 0), |(records, bytes), n| (records + n.records, bytes + n.bytes))
+        let of_applications =
+            self.namespaces.iter().filter(|(name, _)| name.as_str() != dkc_kv::layout::RECORDS);
+        of_applications.fold((0, 0), |(records, bytes), (_, n)| (records + n.records, bytes + n.bytes))
     }
 
     /// Returns a number that grows with every flush that kills a record. Callers compare it to detect

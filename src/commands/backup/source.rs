@@ -12,6 +12,7 @@ use super::{
 };
 use crate::archive::owners::Owners;
 use crate::archive::survey::Survey;
+use crate::archive::twins::{BackupTwins, Moves};
 use crate::archive::{self, Backup, BackupLocation, Chunk, RecordCounts, Selection};
 use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
@@ -30,6 +31,10 @@ pub struct Source<'a> {
 pub struct OpenedBackup<'a> {
     source: Source<'a>,
     backup: Backup,
+    twins: BackupTwins,
+    moves: Moves,
+    /// The name that the selected namespace has in the backup.
+    namespace: Option<Namespace>,
 }
 
 /// A backup that was read completely and fits the target cluster.
@@ -45,24 +50,38 @@ impl<'a> Source<'a> {
     /// Opens the backup and runs the checks that need no records: the namespace must exist and the key must
     /// fit.
     pub fn open(self, session: &Session) -> Result<OpenedBackup<'a>, CommandError> {
+        self.open_following(session, Moves::default())
+    }
+
+    /// Like [`Self::open`], for a cluster whose namespaces have made these moves.
+    pub(crate) fn open_following(
+        self,
+        session: &Session,
+        moves: Moves,
+    ) -> Result<OpenedBackup<'a>, CommandError> {
         let from = super::format_from_option(session, self.from)?;
         let mut backup = open(session, self.backup, self.from)
             .map_err(|error| remedy::with_backup_location(error, &from))?;
-        let namespaces = backup.manifest.namespaces();
-        if let Some(namespace) = self.selection.namespace.filter(|wanted| !namespaces.contains(wanted)) {
-            let has: Vec<String> = namespaces.iter().map(Namespace::to_string).collect();
-            let message = format!("{} has no namespace {namespace}", self.backup);
+        warn_of_name_clash(session, self.backup, &backup.manifest);
+        unlock(&mut backup, self.key)?;
+        if !backup.is_readable() {
+            return Err(backup.locked().into());
+        }
+        let twins = BackupTwins::read(&backup)?;
+        let namespace = self.selection.namespace.map(|wanted| twins.stored_name(wanted, &moves));
+        if let Some(wanted) = self.selection.namespace
+            && !twins.namespaces().any(|name| Some(name) == namespace.as_ref())
+        {
+            let has: Vec<String> = twins.namespaces().map(Namespace::to_string).collect();
+            let message = format!("{} has no namespace {wanted}", self.backup);
             let cause =
                 if has.is_empty() { "it is empty".into() } else { format!("it has {}", has.join(", ")) };
             return Err(CommandError::unchanged(&codes::NO_BACKUP, message).cause(cause));
         }
-        warn_of_name_clash(session, self.backup, &backup.manifest);
-        unlock(&mut backup, self.key)?;
-        if backup.is_readable() {
-            Ok(OpenedBackup { source: self, backup })
-        } else {
-            Err(backup.locked().into())
-        }
+        twins.check_distinct(self.selection, &moves).map_err(|reason| {
+            CommandError::unchanged(&codes::REFUSED, reason).next("choose one of them with --namespace")
+        })?;
+        Ok(OpenedBackup { source: self, backup, twins, moves, namespace })
     }
 }
 
@@ -131,10 +150,13 @@ impl OpenedBackup<'_> {
         into: &ClusterName,
     ) -> Result<CheckedBackup, CommandError> {
         let Source { backup: name, key, selection, .. } = &self.source;
+        let selection = Selection { namespace: self.namespace.as_ref(), prefixes: selection.prefixes };
+        let (twins, moves) = (&self.twins, &self.twins.moves_after(selection, self.moves.clone()));
         let (mut growth, now_ms) = (Growth::default(), dkc_platform::clock::now_ms());
         let (mut has_live, mut has_expired) = (false, false);
         let (backup, mut counted) = (&self.backup, RecordCounts::default());
-        let read = |chunk: &Chunk| Survey::of(backup, chunk, *selection, now_ms);
+        let read =
+            |chunk: &Chunk| Survey::of(backup, chunk, selection, &moves.serving(&chunk.namespace), now_ms);
         read_all_files(
             session,
             &format!("check of {}", backup.manifest.name),
@@ -142,7 +164,10 @@ impl OpenedBackup<'_> {
             read,
             |chunk, survey| {
                 let survey = survey?;
-                survey.add_to(&mut growth, &chunk.namespace);
+                if !twins.is_restored(&chunk.namespace) {
+                    return Ok(());
+                }
+                survey.add_to(&mut growth, &moves.serving(&chunk.namespace));
                 counted += survey.counted;
                 has_live |= survey.has_live;
                 has_expired |= survey.has_expired;
@@ -174,11 +199,18 @@ impl OpenedBackup<'_> {
             identity: key.identity.as_deref().map(absolute_text).transpose()?,
         };
         let manifest = &self.backup.manifest;
-        let chunks = manifest.chunks.iter().filter(|chunk| selection.is_in(chunk));
+        let chunks = manifest.chunks.iter().filter(|chunk| twins.selects(selection, chunk));
         growth.compressed_bytes = Some(chunks.map(|chunk| chunk.bytes).sum());
         let added = cluster.map(|cluster| inventory.added_parameters_of(cluster)).unwrap_or_default();
         let notes =
             target.map(|target| parameters::differences(manifest.parameters.as_ref(), &target, &added, into));
-        Ok(CheckedBackup { records, notes: notes.unwrap_or_default(), growth })
+        let mut notes = notes.unwrap_or_default();
+        notes.extend(
+            moves
+                .0
+                .iter()
+                .map(|it| format!("namespace {} forwards to {}, which gets its keys", it.from, it.to)),
+        );
+        Ok(CheckedBackup { records, notes, growth })
     }
 }

@@ -15,6 +15,7 @@ use super::{
 };
 use crate::archive::contents::{Comparison, Contents};
 use crate::archive::live::quota_bytes;
+use crate::archive::twins::BackupTwins;
 use crate::archive::{self, Backup, Pieces, Selection};
 use crate::arguments::OptionalCluster;
 use crate::commands::playground::ScratchStore;
@@ -184,9 +185,13 @@ struct Summary {
 impl Summary {
     fn read(session: &Session, task: &str, backup: &Backup, at_ms: u64) -> Result<Summary, CommandError> {
         let (mut contents, mut malformed, mut data_bytes) = (Contents::at(at_ms), None, 0);
-        let mut pieces = BTreeMap::new();
+        let (mut pieces, twins) = (BTreeMap::new(), BackupTwins::read(backup)?);
         let add_file = |chunk: &crate::archive::Chunk, ()| {
+            let is_restored = twins.is_restored(&chunk.namespace);
             let read = backup.read_each(chunk, Selection::default(), &mut |record| {
+                if !is_restored {
+                    return;
+                }
                 data_bytes += quota_bytes(record, 0);
                 if let Err(reason) = contents.add(&chunk.namespace, record) {
                     malformed = Some(reason);

@@ -8,10 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, VERSION_WORD};
+use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutRequest, reply_of_control};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
 
 use super::quoted;
+use crate::archive::twins::Moves;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 pub(super) use crate::ui::word;
@@ -94,6 +96,23 @@ impl Server {
             ControlReply::Data(reply) => Ok(reply),
             other => Err(CommandError::bug(format!("unexpected reply to a data request: {other:?}"))),
         }
+    }
+
+    /// Returns the cluster's twins. Servers of earlier releases have none.
+    pub(crate) async fn layout_record(&mut self) -> Result<LayoutRecord, CommandError> {
+        let reply = self.request_unchecked(&LayoutRequest::Status.to_control(), DATA_TIMEOUT).await;
+        let reason = match reply.map(reply_of_control) {
+            Ok(Ok(record)) => return Ok(record),
+            Ok(Err(LayoutError::Refused(_))) => return Ok(LayoutRecord::default()),
+            Ok(Err(LayoutError::Unavailable(reason))) => reason,
+            Err(error) => error.to_string(),
+        };
+        Err(unknown_outcome(&self.cluster, reason).now_unchanged())
+    }
+
+    /// Returns the namespace, or its twin if that has the data. Snapshots and the feed do not forward.
+    pub(crate) async fn serving_namespace(&mut self) -> Result<Namespace, CommandError> {
+        Ok(Moves::of(&self.layout_record().await?).serving(&self.namespace))
     }
 
     /// Returns the current number of keys in the namespace.

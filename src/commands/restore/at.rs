@@ -6,7 +6,7 @@ mod choice;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ids::{ClusterId, ClusterName, Namespace};
 use dkc_base::text::{join, quoted};
 use dkc_cluster::feed::LAG_WARNING_MS;
 use dkc_inventory::plan::ClusterAction;
@@ -16,6 +16,7 @@ use super::Args;
 use crate::archive::continuous::{self, Fold, Folded, Run};
 use crate::archive::owners::{SHORT_ID_DIGITS, short_id};
 use crate::archive::seal::Identities;
+use crate::archive::twins::{BackupTwins, Moves};
 use crate::archive::{
     self, ArchiveError, Backup, BackupEntry, BackupLocation, Manifest, Selection, UnfinishedBackup,
 };
@@ -34,6 +35,12 @@ pub struct TemporaryBackup {
 }
 
 impl TemporaryBackup {
+    fn twins(&self, args: &Args) -> Result<BackupTwins, ArchiveError> {
+        let mut backup = Backup::open(&self.place)?;
+        args.key.identity.as_ref().map_or(Ok(()), |file| backup.unlock(file))?;
+        BackupTwins::read(&backup)
+    }
+
     /// Deletes the backup, unless a restore that has started may need it to resume.
     pub fn discard(self, session: &Session, is_restored: bool) {
         let past = crate::operation::past(&session.store.journal_dir());
@@ -57,7 +64,12 @@ impl TemporaryBackup {
     }
 }
 
-pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<TemporaryBackup, CommandError> {
+pub fn compute(
+    session: &Session,
+    args: &Args,
+    moment: Moment,
+    moves: &Moves,
+) -> Result<TemporaryBackup, CommandError> {
     let place = source_place(session, args, moment)?;
     let (cluster, runs) = source_runs(session, args, &place, moment)?;
     let (run, at_ms) = choice::run(&runs, moment, &cluster)?;
@@ -65,7 +77,15 @@ pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<Tempora
     session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
     let local = location(session, None)?;
     let replay = Replay { session, args, place: &place, local, cluster: &cluster, run, at_ms, identities };
-    let computed = replay.on_newest_usable_base()?;
+    let mut computed = replay.on_newest_usable_base(args.namespace.as_ref())?;
+    // Only the result tells whether the namespace's twin had the data at that moment.
+    if let Some(wanted) = &args.namespace {
+        let stored = computed.twins(args)?.stored_name(wanted, moves);
+        if stored != *wanted {
+            computed.discard(session, true);
+            computed = replay.on_newest_usable_base(Some(&stored))?;
+        }
+    }
     let manifest = Backup::open(&computed.place)?.manifest;
     if let Err(error) = choice::check_age(run, at_ms, manifest.taken_at_ms, &cluster) {
         computed.discard(session, false);
@@ -82,7 +102,7 @@ pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<Tempora
         }
     }
     manifest.recovered.iter().for_each(|missing| session.ui.warn(missing));
-    if manifest.records() == 0 {
+    if manifest.records() == 0 || computed.twins(args)?.namespaces().next().is_none() {
         computed.discard(session, false);
         return Err(no_records_error(args, &cluster, &runs, at_ms));
     }
@@ -130,13 +150,13 @@ struct Replay<'a> {
 
 impl Replay<'_> {
     /// Passes over the bases that are damaged, or that the operator's key cannot read.
-    fn on_newest_usable_base(&self) -> Result<TemporaryBackup, CommandError> {
+    fn on_newest_usable_base(&self, namespace: Option<&Namespace>) -> Result<TemporaryBackup, CommandError> {
         let segments = self.place.join(&continuous::directory_name(self.cluster)).shown();
         let mut bases =
             self.run.bases.iter().rev().filter(|(_, base)| base.taken_at_ms <= self.at_ms).peekable();
         let mut first_failure = None;
         while let Some((name, _)) = bases.next() {
-            let error = match self.replay_on_base(name) {
+            let error = match self.replay_on_base(name, namespace) {
                 Ok(computed) => return Ok(computed),
                 Err(_) if self.session.interrupt.is_requested() => {
                     return Err(CommandError::unchanged(&codes::INTERRUPTED, "interrupted"));
@@ -159,17 +179,18 @@ impl Replay<'_> {
         Err(first_failure.map_or_else(|| CommandError::bug("a window without a base"), CommandError::from))
     }
 
-    fn replay_on_base(&self, base_name: &str) -> Result<TemporaryBackup, ArchiveError> {
+    fn replay_on_base(
+        &self,
+        base_name: &str,
+        namespace: Option<&Namespace>,
+    ) -> Result<TemporaryBackup, ArchiveError> {
         let Replay { session, args, at_ms, .. } = *self;
         let mut base = Backup::open(&self.place.join(base_name))?;
         args.key.identity.as_ref().map_or(Ok(()), |file| base.unlock(file))?;
         if !base.is_readable() {
             return Err(base.locked());
         }
-        let selection = Selection {
-            namespace: args.namespace.as_ref(),
-            prefixes: &[&args.live.keys[..], &args.prefix].concat(),
-        };
+        let selection = Selection { namespace, prefixes: &[&args.live.keys[..], &args.prefix].concat() };
         // The same command finds the result of its interrupted attempt under the same name.
         let inputs = hex::encode(Sha256::digest(format!("{} {at_ms} {selection:?}", base.manifest.digest())));
         let name = format!("at-{}-{}", moment::text(at_ms).replace(['-', ':'], ""), &inputs[..8]);

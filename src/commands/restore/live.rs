@@ -12,6 +12,7 @@ use dkc_inventory::plan::{self, KeyCounts, LiveRestoration, LiveRestoreRequest};
 
 use super::Args;
 use crate::archive::live::{Batches, quota_bytes, size_in, size_request};
+use crate::archive::twins::Moves;
 use crate::archive::{Backup, Selection};
 use crate::commands::backup::{DEFAULT_DIRECTORY, Source, create};
 use crate::commands::data::Server;
@@ -36,7 +37,7 @@ pub struct LiveArgs {
     pub as_namespace: Option<Namespace>,
 }
 
-pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, args: &Args, moves: Moves) -> Result<(), CommandError> {
     let (cluster, LiveArgs { keys, as_namespace, .. }) = (&args.of.name, &args.live);
     if as_namespace.as_ref().is_some_and(|name| name.is_settings() || name == dkc_kv::standby::staging()) {
         let message = "--as-namespace names a namespace that is reserved for dkc";
@@ -44,19 +45,24 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
     }
     let selection =
         Selection { namespace: args.namespace.as_ref(), prefixes: &[&keys[..], &args.prefix].concat() };
-    let source =
-        Source { backup: &args.backup, from: args.from.as_ref(), key: &args.key, selection }.open(session)?;
+    let source = Source { backup: &args.backup, from: args.from.as_ref(), key: &args.key, selection }
+        .open_following(session, moves.clone())?;
     let mut records = LiveRestoration {
         from: source.check_files(session, &session.inventory()?, cluster)?.records,
         keys: keys.clone(),
         as_namespace: as_namespace.clone(),
         planned_at_ms: dkc_platform::clock::now_ms(),
     };
+    // The backup has the keys under the other twin's name, which this cluster may not know.
+    if records.as_namespace.is_none() && records.from.namespace != args.namespace {
+        records.as_namespace.clone_from(&args.namespace);
+    }
     records.from.prefixes.clone_from(&args.prefix);
     let (progress, task) = (session.ui.progress(session.settings.output), format!("lookup in {cluster}"));
     progress.begin(&task, records.from.records);
     let on_progress = |done| progress.advance(&task, done, "records");
-    let counts = count_selected_keys(session, cluster, source.backup(), &mut records, on_progress).await;
+    let counts =
+        count_selected_keys(session, cluster, source.backup(), &mut records, moves, on_progress).await;
     progress.end(&task, &numbers::count(records.from.records, "record"), counts.is_ok());
     let (counts, growth) = counts?;
     let (inventory, observed) = operation::observe_cluster(session, "restore", cluster).await?;
@@ -108,6 +114,7 @@ async fn count_selected_keys(
     cluster: &ClusterName,
     backup: &Backup,
     wanted: &mut LiveRestoration,
+    moves: Moves,
     on_progress: impl Fn(u64),
 ) -> Result<(BTreeMap<Namespace, KeyCounts>, Growth), CommandError> {
     let mut server = Server::find(session, cluster.clone(), Namespace::default()).await?;
@@ -116,7 +123,7 @@ async fn count_selected_keys(
     let mut growth = Growth::default();
     growth.compressed_bytes = Some(backup.manifest.chunks.iter().map(|chunk| chunk.bytes).sum());
     let key_of = |record: &ExportedRecord| record.key.to_bytes().unwrap_or_default();
-    let mut batches = Batches::of(backup, wanted);
+    let mut batches = Batches::of(backup, wanted).following(moves);
     while let Some((namespace, mut records)) = batches.next_batch()? {
         if session.interrupt.is_requested() {
             return Err(CommandError::unchanged(&codes::INTERRUPTED, "interrupted"));

@@ -31,6 +31,7 @@ use super::overlap::store_overlapping;
 use super::servers::{ANSWER_TIMEOUT, Servers};
 use crate::archive::parallel::read_chunks;
 use crate::archive::table_load::TableLoad;
+use crate::archive::twins::BackupTwins;
 use crate::archive::{
     ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, Chunk, ChunkBatches, KeyCounter,
     Manifest, Pieces, Selection, UnfinishedBackup,
@@ -291,33 +292,36 @@ impl Servers<'_> {
         total: u64,
         check: impl Fn(&Chunk) -> Result<Pieces, ArchiveError> + Sync,
     ) -> Result<(), StepError> {
-        let mut counted: BTreeMap<&Namespace, KeyCounter> = BTreeMap::new();
+        let mut counted: BTreeMap<Namespace, KeyCounter> = BTreeMap::new();
         let mut checked = Vec::new();
-        let selected = backup.manifest.chunks.iter().filter(|chunk| selection.is_in(chunk));
+        let twins = BackupTwins::read(backup)?;
+        let selected = backup.manifest.chunks.iter().filter(|chunk| twins.selects(selection, chunk));
         read_chunks(selected, check, |chunk, pieces| {
             self.stop_if_requested()?;
             (self.on_progress)(&format!("checking {}", chunk.file));
             checked.push((chunk, pieces?));
             Ok::<(), StepError>(())
         })?;
+        let moves = self.adopt_twins(&twins, selection).await?;
         let mut importer = BatchImporter::new(self, total);
         // An undo backup may hold a key twice, so a table whose reply was lost must not arrive late.
         if !backup.manifest.is_undo {
             importer.use_tables().await;
         }
         for (chunk, pieces) in checked {
-            let counts = counted.entry(&chunk.namespace).or_default();
+            let target = moves.serving(&chunk.namespace);
+            let counts = counted.entry(target.clone()).or_default();
             let mut reader = ChunkBatches::for_bulk_import(backup.chunk(chunk, Some(pieces))?);
             let batches =
                 std::iter::from_fn(|| reader.next_batch(|record| selection.has(record)).transpose())
                     .map(|batch| batch.inspect(|records| counts.count(records)).map_err(StepError::from));
             let store = async |batch: Vec<ExportedRecord>, read_ahead: &dyn Fn()| {
-                importer.store(&chunk.namespace, batch, read_ahead).await
+                importer.store(&target, batch, read_ahead).await
             };
             store_overlapping(batches, backup.manifest.is_undo, store).await?;
         }
         let evicting = self.evicting_namespaces().await?;
-        for (namespace, counted) in counted {
+        for (namespace, counted) in &counted {
             let least = if evicting.contains(namespace) { 0 } else { counted.keys - counted.expiring };
             self.check_count(namespace, least, counted.keys).await?;
         }

@@ -73,6 +73,7 @@ impl Servers<'_> {
             return Ok(());
         };
         let backup = planned_backup(&wanted.from)?;
+        let moves = self.present_moves().await?;
         let description = format!("undoes the restore of {}", backup.manifest.name);
         let manifest = Manifest {
             cluster: cluster.clone(),
@@ -83,7 +84,7 @@ impl Servers<'_> {
             ..backup.manifest.derived(name, description, self.operation, encrypt_to)
         };
         let (mut writer, mut batches, mut saved) =
-            (unfinished.rewrite(&manifest)?, Batches::of(&backup, wanted), 0);
+            (unfinished.rewrite(&manifest)?, Batches::of(&backup, wanted).following(moves), 0);
         let mut previous: Option<(Namespace, Blob)> = None;
         while let Some((namespace, records)) = batches.next_batch()? {
             let mut keys: Vec<Blob> =
@@ -167,7 +168,8 @@ impl Servers<'_> {
         wanted: &LiveRestoration,
         keys: Keys,
     ) -> Result<(), StepError> {
-        let mut batches = Batches::of(backup, wanted).verified();
+        let moves = self.present_moves().await?;
+        let mut batches = Batches::of(backup, wanted).following(moves).verified();
         let importer = BatchImporter::new(self, wanted.from.records).guarded();
         while let Some((namespace, mut records)) = batches.next_batch()? {
             if keys == Keys::Changed {
@@ -187,7 +189,8 @@ impl Servers<'_> {
         wanted: &LiveRestoration,
         deleted: &mut DeletedKeys,
     ) -> Result<(), StepError> {
-        let mut batches = Batches::of(backup, wanted).verified();
+        let moves = self.present_moves().await?;
+        let mut batches = Batches::of(backup, wanted).following(moves).verified();
         // A batch waits for the next one, in which its last key may continue.
         let mut waiting: Option<(Namespace, Vec<(Blob, u64)>)> = None;
         while let Some((namespace, records)) = batches.next_batch()? {

@@ -29,6 +29,7 @@ mod live_restore;
 mod lock_heartbeat;
 mod maintenance;
 mod overlap;
+mod restored_twins;
 mod revocation;
 mod salvage;
 mod server_names;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Endpoint;
+use dkc_kv::layout::RECORDS;
 use dkc_platform::clock::now_ms;
 
 use super::StepError;
@@ -53,7 +54,7 @@ pub(crate) async fn trial_restore(
                 ControlReply::CutPage(Some(page)) => page,
                 other => return Err(unexpected_reply("a page of a snapshot", &other)),
             };
-            for record in &page.records {
+            for record in page.records.iter().filter(|_| page.namespace.as_str() != RECORDS) {
                 contents.add(&page.namespace, record).map_err(StepError::Refused)?;
             }
             records += page.records.len();

@@ -23,6 +23,7 @@ use dkc_cluster::ring::slot_of;
 use dkc_kv::Key;
 use dkc_kv::change::{Change, Edit, KeyValue, Slots, Swaps};
 use dkc_kv::codec::{pack, unpack};
+use dkc_kv::layout::RECORDS;
 use dkc_platform::durable_file;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -222,7 +223,7 @@ impl Fold<'_> {
             let mut values: BTreeMap<(Namespace, Bytes), Option<KeyValue>> = BTreeMap::new();
             let mut apply = |number, origin: Key, edit: Edit| {
                 let key = later.swaps.holder(&origin).clone();
-                if !self.selection.has_key(&key.bytes) || later.flushes.is_flushed_later(&key, number) {
+                if !self.has_key(&key) || later.flushes.is_flushed_later(&key, number) {
                     return;
                 }
                 let value =
@@ -242,6 +243,15 @@ impl Fold<'_> {
         }
         folded.write(to)?;
         Ok(Folded { moment_ms, misfits })
+    }
+
+    /// Every selection includes the layout record, which tells a restore the twin that has the data.
+    fn has_namespace(&self, namespace: &Namespace) -> bool {
+        self.selection.has_namespace(namespace) || namespace.as_str() == RECORDS
+    }
+
+    fn has_key(&self, key: &Key) -> bool {
+        self.selection.has_key(&key.bytes) || key.namespace.as_str() == RECORDS
     }
 
     fn position(&self) -> FeedPosition {
@@ -304,7 +314,7 @@ impl Fold<'_> {
             Change::Flush(namespace, slots) => {
                 later.flushes.0.entry(namespace).or_default().insert(slots, later.count);
             }
-            Change::Key(key, _) if !self.selection.has_namespace(&key.namespace) => {}
+            Change::Key(key, _) if !self.has_namespace(&key.namespace) => {}
             Change::Key(key, Edit::Swap(bytes)) => {
                 let other = Key { namespace: key.namespace.clone(), bytes };
                 later.keys.extend([key.fingerprint(), other.fingerprint()]);
@@ -334,7 +344,7 @@ impl Fold<'_> {
         chunks.sort_by(|a, b| a.namespace.cmp(&b.namespace));
         for chunk in chunks {
             advance()?;
-            if !self.selection.is_in(chunk) {
+            if !self.has_namespace(&chunk.namespace) {
                 continue;
             }
             let malformed = || ArchiveError::Damaged {
@@ -347,9 +357,7 @@ impl Fold<'_> {
             while let Some((record, _)) = reader.next_record()? {
                 let bytes = record.key.to_bytes().map_err(|_| malformed())?.into();
                 let key = Key { namespace: chunk.namespace.clone(), bytes };
-                if !self.selection.has_key(&later.swaps.holder(&key).bytes)
-                    || later.flushes.is_flushed_later(&key, 0)
-                {
+                if !self.has_key(later.swaps.holder(&key)) || later.flushes.is_flushed_later(&key, 0) {
                     continue;
                 }
                 if later.keys.contains(&key.fingerprint()) {

@@ -35,6 +35,7 @@ use dkc_base::mutant::{AnyMutant, Mutant};
 use dkc_cluster::meta::{META_ROW, MemberChange, MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;
+use dkc_kv::layout::RECORDS;
 use dkc_kv::quota::Quota;
 use dkc_kv::standby::{Mode, StandbyState};
 use dkc_kv::{Capability, Read, Reply, Value, channels};
@@ -576,11 +577,17 @@ impl Machine {
         self.lock_for_reading().tablet()?.usage(namespace, quota)
     }
 
-    /// Returns the namespaces of the tablet, see [`Tablet::namespaces`].
+    /// Returns the namespaces that the tablet serves to applications, see [`Tablet::namespaces`].
     pub fn namespaces(&self) -> Vec<Namespace> {
         self.lock_for_reading()
             .tablet()
-            .map(|tablet| tablet.namespaces().cloned().collect())
+            .map(|tablet| {
+                tablet
+                    .namespaces()
+                    .filter(|it| it.as_str() != RECORDS && tablet.moved(it).is_none())
+                    .cloned()
+                    .collect()
+            })
             .unwrap_or_default()
     }
 

@@ -1,0 +1,200 @@
+//! Decides which namespaces of a backup are restored, and under which names, if layouts have changed.
+//!
+//! A backup has the rows of both twins ([`dkc_kv::layout`]), because a continuous backup builds on the
+//! unfinished copy. Its layout record says which twin had the data at the backup's moment.
+//!
+//! *Invariant:* neither the record nor the rows of a hidden twin are restored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::{ExportedContent, ExportedRecord};
+use dkc_cluster::layout::{LayoutRecord, Link};
+use dkc_inventory::twins::MovedNamespace;
+use dkc_kv::layout::{Serving, records};
+
+use crate::{ArchiveError, Backup, Chunk, Selection};
+
+/// The old names that forward to their twins.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Moves(pub Vec<MovedNamespace>);
+
+impl Moves {
+    pub fn of(record: &LayoutRecord) -> Moves {
+        let moved = |link: &Link| MovedNamespace { from: link.other.clone(), to: link.serving.clone() };
+        Moves(record.links.iter().map(moved).collect())
+    }
+
+    /// Adds the moves that concern other namespaces.
+    pub fn or(mut self, others: impl IntoIterator<Item = MovedNamespace>) -> Moves {
+        for other in others {
+            if !self.0.iter().any(|own| own.twins().overlaps(&other.twins())) {
+                self.0.push(other);
+            }
+        }
+        self
+    }
+
+    /// Returns the name that has the data of this namespace.
+    pub fn serving(&self, namespace: &Namespace) -> Namespace {
+        self.0.iter().find_map(|moved| moved.rename(namespace)).unwrap_or_else(|| namespace.clone())
+    }
+
+    fn twin_of(&self, namespace: &Namespace) -> Option<Namespace> {
+        self.0.iter().find_map(|moved| moved.twins().rename(namespace, Serving::of(namespace).other()))
+    }
+}
+
+/// The twins of a cluster at the moment of its backup.
+#[derive(Debug, Clone, Default)]
+pub struct BackupTwins {
+    moves: Moves,
+    /// The target of a first change that has not switched. No application uses that name yet.
+    unused: Option<Namespace>,
+    stored: BTreeSet<Namespace>,
+}
+
+impl BackupTwins {
+    /// Reads the layout record, if the backup has one.
+    pub fn read(backup: &Backup) -> Result<BackupTwins, ArchiveError> {
+        let (key, mut stored) = (LayoutRecord::key(), None);
+        for chunk in backup.manifest.chunks.iter().filter(|chunk| chunk.namespace == key.namespace) {
+            backup.read_each(chunk, Selection::default(), &mut |record: &ExportedRecord| {
+                if let ExportedContent::String(value) = &record.content
+                    && record.key.to_bytes().is_ok_and(|name| name == key.bytes)
+                {
+                    stored = value.to_bytes().ok();
+                }
+            })?;
+        }
+        let record = stored.map(|bytes| LayoutRecord::decode(&bytes)).transpose();
+        let record = record.map_err(|why| ArchiveError::Damaged { path: backup.place().shown(), why })?;
+        let mut twins = BackupTwins::new(&record.unwrap_or_default(), backup.manifest.namespaces());
+        if !backup.manifest.recovered.is_empty() {
+            twins.follow_data();
+        }
+        Ok(twins)
+    }
+
+    fn new(record: &LayoutRecord, stored: BTreeSet<Namespace>) -> BackupTwins {
+        let unused = record.running().filter(|change| change.is_first).map(|change| change.to.clone());
+        BackupTwins { moves: Moves::of(record), unused, stored }
+    }
+
+    /// `recover` reads each tablet at another moment, so its record may have missed a switch. The only twin
+    /// with data is then the better choice.
+    fn follow_data(&mut self) {
+        let hides_data = |moved: &MovedNamespace| self.stored.iter().any(|name| moved.rename(name).is_some());
+        for moved in &mut self.moves.0 {
+            if hides_data(moved) && !hides_data(&moved.reversed()) {
+                *moved = moved.reversed();
+            }
+        }
+    }
+
+    /// Returns whether the rows of this namespace are data of applications.
+    pub fn is_restored(&self, namespace: &Namespace) -> bool {
+        namespace != records() && self.moves.serving(namespace) == *namespace
+    }
+
+    /// Returns whether a restore reads this chunk.
+    pub fn selects(&self, selection: Selection<'_>, chunk: &Chunk) -> bool {
+        selection.is_in(chunk) && self.is_restored(&chunk.namespace)
+    }
+
+    /// Returns the namespaces that can be restored.
+    pub fn namespaces(&self) -> impl Iterator<Item = &Namespace> {
+        self.stored.iter().filter(|name| self.is_restored(name))
+    }
+
+    /// Returns the name under which the backup has the data of either twin. `now` has the later moves.
+    pub fn stored_name(&self, wanted: &Namespace, now: &Moves) -> Namespace {
+        if self.moves.twin_of(wanted).is_some() || self.stored.contains(wanted) {
+            return self.moves.serving(wanted);
+        }
+        now.twin_of(wanted).unwrap_or_else(|| wanted.clone())
+    }
+
+    /// Returns the moves that a cluster needs once it has the selected data. Its own moves take precedence.
+    pub fn moves_after(&self, selection: Selection<'_>, now: Moves) -> Moves {
+        let is_needed = |moved: &&MovedNamespace| {
+            self.unused.as_ref() != Some(&moved.from)
+                && selection.namespace.is_none_or(|name| moved.twins().side_of(name).is_some())
+        };
+        now.or(self.moves.0.iter().filter(is_needed).cloned())
+    }
+
+    /// Fails if two selected namespaces were independent in the backup, and are twins now.
+    pub fn check_distinct(&self, selection: Selection<'_>, now: &Moves) -> Result<(), String> {
+        let mut sources = BTreeMap::new();
+        for name in self.namespaces().filter(|name| selection.has_namespace(name)) {
+            if let Some(other) = sources.insert(now.serving(name), name) {
+                return Err(format!("the backup has both {other} and {name}, which are one namespace now"));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_cluster::layout::Phase;
+    use serde_json::json;
+
+    use super::*;
+
+    fn name(text: &str) -> Namespace {
+        text.parse().unwrap()
+    }
+
+    fn spread() -> Moves {
+        Moves(vec![MovedNamespace { from: name("{a}"), to: name("b") }])
+    }
+
+    /// Returns a backup from this phase of the first move from `{a}` to `b`.
+    fn backup(phase: Option<Phase>, stored: &str) -> BackupTwins {
+        let (serving, other) = if phase == Some(Phase::Copying) { ("{a}", "b") } else { ("b", "{a}") };
+        let change = json!({"from": "{a}", "to": "b", "phase": phase, "is_first": true, "copied_keys": 0, "total_keys": 0});
+        let record = json!({"links": [{"serving": serving, "other": other}], "change": change});
+        let record: Option<LayoutRecord> = phase.map(|_| serde_json::from_value(record).unwrap());
+        BackupTwins::new(&record.unwrap_or_default(), stored.split(' ').map(name).collect())
+    }
+
+    #[test]
+    fn only_the_twin_that_served_is_restored_and_either_name_selects_it() {
+        let (all, both) = (Selection::default(), "{a}-1 b-1 dkc-layouts.settings");
+        for (twins, source, in_new_cluster) in [
+            (backup(None, "{a}-1"), "{a}-1", Moves::default()),
+            (backup(Some(Phase::Copying), both), "{a}-1", Moves::default()),
+            (backup(Some(Phase::CleaningUp), both), "b-1", spread()),
+        ] {
+            assert_eq!(Vec::from_iter(twins.namespaces()), [&name(source)]);
+            for typed in ["{a}-1", "b-1"] {
+                assert_eq!(twins.stored_name(&name(typed), &spread()), name(source));
+            }
+            assert_eq!(twins.moves_after(all, Moves::default()), in_new_cluster);
+            let gathered = Moves(vec![spread().0[0].reversed()]);
+            assert_eq!(twins.moves_after(all, gathered).serving(&name(source)), name("{a}-1"));
+            assert_eq!(twins.check_distinct(all, &spread()), Ok(()));
+        }
+    }
+
+    #[test]
+    fn namespaces_that_became_twins_later_are_never_merged() {
+        let (twins, one) = (backup(None, "{a} b"), name("b"));
+        assert!(twins.check_distinct(Selection::default(), &spread()).is_err());
+        assert_eq!(
+            twins.check_distinct(Selection { namespace: Some(&one), prefixes: &[] }, &spread()),
+            Ok(())
+        );
+    }
+
+    #[test]
+    fn a_recovery_with_an_outdated_record_keeps_the_only_twin_with_data() {
+        for (stored, kept) in [("b", "b"), ("{a} b", "{a}")] {
+            let mut twins = backup(Some(Phase::Copying), stored);
+            twins.follow_data();
+            assert_eq!(Vec::from_iter(twins.namespaces()), [&name(kept)]);
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Restores moments from before and after a change of layout.
+
+use super::point_in_time::{Follower, stored_moment};
+use crate::loopback::Loopback;
+use crate::support::shared::free_port;
+
+#[test]
+fn a_moment_before_a_change_of_layout_is_restored_into_the_twin_that_serves() {
+    let loopback = Loopback::running(1);
+    let data = |cluster: &str, namespace: &str, command: &str| {
+        loopback.ok(&format!("data -n {cluster} --namespace {namespace} {command}"))
+    };
+    let check = |cluster: &str, want: &str| {
+        for namespace in ["{app}", "app"] {
+            let value = data(cluster, namespace, "get k");
+            assert!(value.contains(want), "{namespace} in {cluster}: {value}");
+        }
+    };
+    data("c0", "{app}", "set k earlier");
+    let follower = Follower::start(&loopback, "");
+    let before = stored_moment(&loopback);
+    loopback.ok("modify namespace {app} -n c0 --spread --yes");
+    data("c0", "app", "set k later");
+    let after = stored_moment(&loopback);
+    follower.stop();
+
+    let plan = loopback.ok(&format!("restore -n c0 --into-live --namespace app --at {before} --yes"));
+    assert!(plan.contains("namespace app: adds 0 keys, replaces 1"), "{plan}");
+    check("c0", "earlier");
+
+    // A new cluster learns of the twins only from the backup.
+    loopback.ok(&format!("register cluster -n c1 --replicas 1 --tablets 2 127.0.0.1:{}", free_port()));
+    loopback.deploy();
+    loopback.ok("start cluster -n c1 --yes");
+    loopback.ok(&format!("restore -n c1 --namespace {{app}} --prefix k --at {after} --yes"));
+    check("c1", "later");
+    assert!(data("c1", "{app}", "export").contains("later"));
+
+    // The layout record does not make the cluster count as used.
+    data("c1", "app", "rm k");
+    loopback.ok(&format!("restore -n c1 --at {before} --yes"));
+    check("c1", "earlier");
+}
