@@ -75,6 +75,7 @@ impl ExportFormat {
 }
 
 pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
+    server.follow_twin(session).await?;
     let sink = Sink::open(session, args.to.as_deref())?;
     if args.format == ExportFormat::Json
         && args.to.as_ref().is_some_and(|path| path.extension() == Some("rdb".as_ref()))

@@ -57,6 +57,10 @@ pub async fn run(
             other => return Err(CommandError::bug(format!("unexpected reply to a snapshot: {other:?}"))),
         };
     let copied = async {
+        if server.serving_namespace().await? != namespace {
+            let message = format!("namespace {namespace} has just changed its layout");
+            return Err(CommandError::unchanged(&codes::DATA_REFUSED, message).next("run the export again"));
+        }
         let mut settings = Vec::new();
         snapshot
             .read(&namespace.settings(), |records| {

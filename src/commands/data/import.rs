@@ -61,6 +61,7 @@ pub async fn run(
     args: Args,
     is_namespace_chosen: bool,
 ) -> Result<(), CommandError> {
+    server.follow_twin(session).await?;
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     let limits = ImportLimits { database: args.database, value_max_bytes: server.value_max_bytes, now_ms };
     let mut files = Files::open(&args.file, limits).map_err(unchanged_error)?;
@@ -69,8 +70,10 @@ pub async fn run(
     let mut reader = files.reader().map_err(unchanged_error)?;
     let mut source = files.source(&mut *reader);
     let origin = source.namespace().map_err(unchanged_error)?;
+    let inventory = session.inventory()?;
     if let Some(origin) =
         origin.as_ref().filter(|origin| !is_namespace_chosen && **origin != server.namespace)
+        && inventory.serving_namespace(&server.cluster, origin) != server.namespace
     {
         confirm_namespace(session, origin, &server.namespace)?;
     }

@@ -115,6 +115,15 @@ impl Server {
         Ok(Moves::of(&self.layout_record().await?).serving(&self.namespace))
     }
 
+    /// Changes to the twin that has the data. If the cluster cannot tell, the next request reports why.
+    pub(crate) async fn follow_twin(&mut self, session: &Session) -> Result<(), CommandError> {
+        match self.serving_namespace().await {
+            Ok(serving) => self.namespace = serving,
+            Err(_) => *self = Server::find(session, self.cluster.clone(), self.namespace.clone()).await?,
+        }
+        Ok(())
+    }
+
     /// Returns the current number of keys in the namespace.
     pub async fn count(&mut self) -> Result<u64, CommandError> {
         match self.request(DataRequest::Count { namespace: self.namespace.clone() }).await? {

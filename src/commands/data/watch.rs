@@ -6,6 +6,7 @@ use dkc_kv::change::{Change, ChangeForm};
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::server::Server;
 use crate::archive::Selection;
 use crate::archive::continuous::events::event;
 use crate::commands::feed_client::{Checkpoint, FeedClient, NewMarker, Page, Pages};
@@ -47,8 +48,17 @@ pub async fn run(
     args: Args,
 ) -> Result<(), CommandError> {
     let is_once = args.once;
+    // A position belongs to the name under which it was printed.
+    let twin = if args.from.is_none() { serving_twin(session, cluster, namespace).await } else { None };
+    let namespace = twin.as_ref().unwrap_or(namespace);
     let ended = watch(session, cluster, namespace, args).await;
     if is_once { ended } else { ended.or_else(CommandError::ignore_interruption) }
+}
+
+/// Returns the twin to which the namespace has moved, if a server reports one.
+async fn serving_twin(session: &Session, cluster: &ClusterName, namespace: &Namespace) -> Option<Namespace> {
+    let mut server = Server::find(session, cluster.clone(), namespace.clone()).await.ok()?;
+    server.serving_namespace().await.ok().filter(|serving| serving != namespace)
 }
 
 async fn watch(
@@ -75,6 +85,15 @@ async fn watch(
                     if let Some(cause) = changes.iter().find_map(|change| change.gap_cause(ChangeForm::Full))
                     {
                         return Err(gap_error(cluster, &cause));
+                    }
+                    // The flush that ends a change of layout deletes none of the application's keys.
+                    if changes.iter().any(|change| matches!(change, Change::Flush(..)))
+                        && let Some(twin) = serving_twin(session, cluster, namespace).await
+                    {
+                        return Err(gap_error(
+                            cluster,
+                            &format!("namespace {namespace} has moved to {twin}"),
+                        ));
                     }
                     session.ui.data(
                         &changes

@@ -36,6 +36,9 @@ fn a_moment_before_a_change_of_layout_is_restored_into_the_twin_that_serves() {
     check("c1", "later");
     assert!(data("c1", "{app}", "export").contains("later"));
 
+    let refused = loopback.run("data -n c1 --namespace dkc-layouts.settings set record x");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("is reserved"), "{refused:?}");
+
     // The layout record does not make the cluster count as used.
     data("c1", "app", "rm k");
     loopback.ok(&format!("restore -n c1 --at {before} --yes"));

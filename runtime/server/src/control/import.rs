@@ -16,7 +16,7 @@ use futures::{FutureExt, StreamExt, stream};
 
 use super::ServerControl;
 use super::import_record::RecordWriter;
-use super::kv::{DataRequestError, error_reply};
+use super::kv::{DataRequestError, check_writable, error_reply};
 
 /// The records that are passed to the router together.
 const GROUP_RECORDS: usize = 500;
@@ -81,6 +81,7 @@ impl ServerControl {
         records: &[ExportedRecord],
         previous: Option<&ImportGuard>,
     ) -> Result<(Vec<Blob>, Option<ImportGuard>), DataRequestError> {
+        check_writable(&options.namespace)?;
         let _permit = self.import_groups.acquire().await;
         let value_max_bytes = self.server.local().config().parameters.value_max_bytes as usize;
         let (mut writers, mut kept) = (Vec::with_capacity(records.len()), Vec::new());

@@ -36,6 +36,20 @@ impl From<RouteError> for DataRequestError {
     }
 }
 
+/// Refuses an operator's write to the layout record, which the tablets' states must agree with.
+pub(super) fn check_writable(namespace: &Namespace) -> Result<(), DataRequestError> {
+    if namespace.as_str() != dkc_kv::layout::RECORDS {
+        return Ok(());
+    }
+    Err(DataRequestError::Bad(format!(
+        "the namespace {namespace} is reserved; only dkc 0.4.0 or later can restore a backup that has it"
+    )))
+}
+
+fn check_command(command: &Command) -> Result<(), DataRequestError> {
+    if let Command::Write(write) = command { check_writable(write.namespace()) } else { Ok(()) }
+}
+
 impl ServerControl {
     pub async fn data(&self, request: DataRequest) -> ControlReply {
         self.try_data(request).await.map_or_else(error_reply, ControlReply::Data)
@@ -74,6 +88,7 @@ impl ServerControl {
         let command = command.map_err(|bad| DataRequestError::Bad(bad.to_string()))?;
         let value_max_bytes = self.server.local().config().parameters.value_max_bytes as usize;
         command.check_limits(value_max_bytes).map_err(|over| DataRequestError::Bad(over.to_string()))?;
+        check_command(&command)?;
         if command.key().is_some() {
             return Ok(self.router.execute(command).await?);
         }
@@ -84,6 +99,7 @@ impl ServerControl {
     async fn try_data(&self, request: DataRequest) -> Result<Reply, DataRequestError> {
         match request {
             DataRequest::Command(command) => {
+                check_command(&command)?;
                 check_key_bytes(command.key().map_or(&[], |key| &key.bytes))?;
                 Ok(self.router.execute(command).await?)
             }
@@ -97,6 +113,7 @@ impl ServerControl {
             DataRequest::Run { namespace, commands, watched } => {
                 let is_transaction = watched.is_some();
                 let command = as_command(namespace, &commands, watched)?;
+                check_command(&command)?;
                 let mut reply = self.router.execute(command).await?;
                 match &mut reply {
                     Reply::Value(Value::Array(answers)) if is_transaction => finish_scans(&commands, answers),
