@@ -13,6 +13,7 @@ use dkc_kv::operation::{
 };
 use dkc_kv::{Capability, KEY_MAX_BYTES, Operation, Operations, Value, Write};
 
+use crate::operations::whole_value::WholeWrite;
 use crate::sessions::KEPT_VALUE_MAX_BYTES;
 use crate::table::table_of_write;
 use crate::{Batch, Item, Tablet};
@@ -29,6 +30,8 @@ pub fn refusal_of_act(act: &Act, before: usize) -> Option<String> {
     } else if act.adds_long_name() {
         let limit = format!("a field or member can have more than {KEY_MAX_BYTES} bytes");
         Some(format!("element is too long: {limit} {UNTIL_UPGRADED}"))
+    } else if matches!(act, Act::Compound(act) if WholeWrite::packed_in(act).is_some()) {
+        Some(format!("a value can move to another slot {UNTIL_UPGRADED}"))
     } else {
         None
     }

@@ -6,11 +6,22 @@
 //! *Invariant:* the reply and the writes depend on the data only through the used parts of recorded answers.
 
 mod drafts;
+mod elements;
+mod engine;
+mod request;
+mod scratch;
+mod sort;
+#[cfg(test)]
+mod tests;
+mod values;
 
 use dkc_cluster::ring::{routing_part, slot_of};
 use dkc_kv::operation::Act;
-use dkc_kv::{Fault, Operation, Operations, Value};
+use dkc_kv::{Operation, Operations, Value};
 pub use drafts::{AnswerUse, Call, DraftChanges, Drafts};
+pub use engine::CALLS_MAX;
+use engine::{Engine, into_reply};
+pub use values::INPUTS_MAX_BYTES;
 
 use crate::evaluation::{Leader, ScriptAbort};
 use crate::transactions::is_in_one_slot;
@@ -20,7 +31,7 @@ use crate::transactions::is_in_one_slot;
 #[inline]
 pub fn needs_evaluation(request: &Operations) -> bool {
     let namespace = &request.key.namespace;
-    if request.step().is_some() || namespace.tag().is_some() {
+    if request.step().is_some() || namespace.tag_hash().is_some() {
         return request.transfer_target().is_some();
     }
     let leaves_slot = |command: &Operation| {
@@ -37,9 +48,9 @@ pub fn needs_evaluation(request: &Operations) -> bool {
 /// Evaluates a request, and returns the reply that it would get in one slot. The caller checks the watched
 /// keys. After `Err`, it must commit none of the recorded writes.
 pub fn evaluate(
-    _request: &Operations,
-    _drafts: &mut dyn Drafts,
-    _leader: &dyn Leader,
+    request: &Operations,
+    drafts: &mut dyn Drafts,
+    leader: &dyn Leader,
 ) -> Result<Value, ScriptAbort> {
-    Err(ScriptAbort(Fault::CrossSlot.to_string()))
+    into_reply(Engine::new(request, drafts, leader).evaluate())
 }

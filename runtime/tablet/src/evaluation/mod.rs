@@ -12,7 +12,9 @@
 //! does the transaction that contains it.
 
 mod calls;
+pub(crate) mod host;
 mod reuse;
+mod spread_check;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dkc_kv::model::expire_fields;
-use dkc_kv::operation::{Act, CompoundAct, Condition, FieldAct, HashAct, KeyAct, SetAnswer, StringAct};
+use dkc_kv::operation::{
+    Act, CompoundAct, Condition, Content, FieldAct, HashAct, KeyAct, SetAnswer, StringAct,
+};
 use dkc_kv::{Expiry, Operation, Value};
 
 /// The executor of the simple actions.
@@ -93,6 +95,8 @@ pub fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &Compo
                 error => Ok(error),
             }
         }
+        // This form carries a `WholeWrite`.
+        CompoundAct::RestoreExpiringHash { content: Content::String(_), .. } => acts.run(operation.clone()),
         CompoundAct::RestoreExpiringHash { content, field_expiries, expiry, replaces } => {
             let restore = KeyAct::Restore { content: content.clone(), expiry: *expiry, replaces: *replaces };
             let answer = acts.run(on_key(key, restore))?;

@@ -290,7 +290,7 @@ fn set_event(act: &SetAct, is_first: bool, exists: bool) -> Option<&'static str>
     }
 }
 
-fn event_name(
+pub(super) fn event_name(
     combination: Combination,
     [union, intersection, difference]: [&'static str; 3],
 ) -> &'static str {

@@ -27,6 +27,7 @@ mod string;
 mod tests;
 mod transaction;
 mod value;
+pub mod whole_value;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
@@ -35,7 +36,10 @@ use dkc_kv::channels::PublishedMessage;
 use dkc_kv::operation::transaction::RESTART;
 use dkc_kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, Operation, Operations};
 use dkc_kv::{Capability, Fault, Key, Read, Reply, Value};
-pub use transaction::{Step, abort_text};
+pub use key::{PatternTarget, pattern_target};
+pub use stream::READ_GROUP_SUFFIX;
+pub use transaction::{Step, abort_text, reports_limit};
+use whole_value::WholeRead;
 
 use crate::apply::ApplyContext;
 use crate::budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, Meter, answer_max_bytes};
@@ -170,7 +174,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         if !operation.act.is_write() {
             return self.meter.answer(self.view().operation(namespace, operation));
         }
-        let glances = if self.tablet.events(namespace).is_on() {
+        // The only compound write that arrives here publishes its own events.
+        let glances = if self.tablet.events(namespace).is_on() && !matches!(operation.act, Act::Compound(_)) {
             self.key_snapshots(namespace, operation)?
         } else {
             Vec::new()
@@ -249,9 +254,9 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.flush(namespace, 0);
                 Ok(Value::OKAY)
             }
+            Act::Compound(act) => self.write_whole(&key, act),
             Act::Geo(GeoAct::Positions(_) | GeoAct::Hashes(_) | GeoAct::Distance(..))
-            | Act::HyperLogLog(HyperLogLogAct::Count(_))
-            | Act::Compound(_) => misrouted_error(),
+            | Act::HyperLogLog(HyperLogLogAct::Count(_)) => misrouted_error(),
         }
     }
 }
@@ -281,7 +286,10 @@ impl<R: Rows> View<'_, R> {
             Act::Hash(act) => self.hash(&key, act),
             Act::Set(act) => self.set(&key, act),
             Act::SortedSet(act) => self.sorted_set(&key, act),
-            Act::Stream(act) => self.stream(&key, act),
+            Act::Stream(act) => match WholeRead::of(act) {
+                Some(read) => self.read_whole(&key, read),
+                None => self.stream(&key, act),
+            },
             Act::Geo(act) => self.geo(&key, act),
             Act::HyperLogLog(HyperLogLogAct::Count(others)) => {
                 Ok(Value::Integer(self.union_of(&key, others)?.count()))

@@ -191,8 +191,11 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         self.close(source);
         let mut target = self.open_or_new(to, CollectionKind::Set)?;
-        self.put_element(&mut target, member, &[])?;
-        self.close(target);
+        // Release 0.3.0 also rewrites a target that has the member, which publishes an event (R1).
+        if !self.tablet.has_large_elements() || self.view().element(&target, member)?.is_none() {
+            self.put_element(&mut target, member, &[])?;
+            self.close(target);
+        }
         Ok(Value::Integer(1))
     }
 }

@@ -115,6 +115,12 @@ pub fn abort_text(operations: &Operations, error: &Value) -> String {
     }
 }
 
+/// Returns whether the answer is the error of a limit that Redis does not have.
+pub fn reports_limit(answer: &Value) -> bool {
+    use Fault::{AnswerTooLarge, ElementTooLong, TooLarge, TooManyElements};
+    matches!(answer, Value::Fault(TooLarge | ElementTooLong | TooManyElements | AnswerTooLarge))
+}
+
 impl<R: Rows> ApplyContext<'_, R> {
     /// Applies a command or transaction. Returns `None` if it was applied but its answer was dropped
     /// (`drops_answers`).
@@ -181,9 +187,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Whether this answer of the last operation reports one of dkc's own limits.
     pub fn is_over_limit(&self, answer: &Value) -> bool {
-        use Fault::{AnswerTooLarge, ElementTooLong, TooLarge, TooManyElements};
-        self.meter.is_exceeded()
-            || matches!(answer, Value::Fault(TooLarge | ElementTooLong | TooManyElements | AnswerTooLarge))
+        self.meter.is_exceeded() || reports_limit(answer)
     }
 
     fn rolls_back_for(&mut self, operations: &Operations, answer: &Value) -> bool {
@@ -199,7 +203,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Like `step`, but also carries out a compound action.
     #[inline]
-    pub(super) fn command(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Step, R::Error> {
+    pub(crate) fn command(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Step, R::Error> {
         let Act::Compound(act) = &operation.act else { return self.step(namespace, operation) };
         match compound_writes::carry_out(&mut DirectActs { context: self, namespace }, operation, act) {
             Ok(answer) => Ok(Step::Answer(answer)),

@@ -23,8 +23,12 @@ const STREAM_PART_LIMITS: (usize, usize) = (4 * 1024 * 1024, usize::MAX);
 
 impl<R: Rows> View<'_, R> {
     pub(crate) fn dump(&self, key: &Key) -> ActResult<Value, R> {
+        Ok(Value::of(self.load_value(key)?.map(|value| rdb::file_writer::encode_dump(&value))))
+    }
+
+    pub(crate) fn load_value(&self, key: &Key) -> ActResult<Option<ValuePart>, R> {
         let key_row = self.find_with_value(key)?;
-        let Some(record) = key_row.live() else { return Ok(Value::Nil) };
+        let Some(record) = key_row.live() else { return Ok(None) };
         let value = match key_row.head().cloned() {
             None => ValuePart::from(Content::String(record.value.clone())),
             Some(head) if head.bytes > self.collected_max_bytes() as u64 => {
@@ -32,7 +36,7 @@ impl<R: Rows> View<'_, R> {
             }
             Some(head) => self.dump_collection(&OpenCollection::new(key_row, head))?,
         };
-        Ok(Value::Text(rdb::file_writer::encode_dump(&value)))
+        Ok(Some(value))
     }
 
     /// Loads a whole collection.

@@ -13,6 +13,30 @@ use crate::operations::collection::check_count;
 use crate::operations::{ActResult, fault, key_of, refuse};
 use crate::view::View;
 
+/// The meaning of a `BY` or `GET` pattern for one element.
+pub enum PatternTarget<'p> {
+    /// The pattern names no key, and has this value.
+    Known(Option<Bytes>),
+    /// A string, or a field of a hash.
+    Key(Bytes, Option<&'p [u8]>),
+    TooLong,
+}
+
+pub fn pattern_target<'p>(pattern: &'p [u8], element: &Bytes) -> PatternTarget<'p> {
+    let Some(star) = memchr::memchr(b'*', pattern) else {
+        return PatternTarget::Known((pattern == b"#").then(|| element.clone()));
+    };
+    let rest = &pattern[star + 1..];
+    let (rest, field) = match memchr::memmem::find(rest, b"->") {
+        Some(arrow) if arrow + 2 < rest.len() => (&rest[..arrow], Some(&rest[arrow + 2..])),
+        _ => (rest, None),
+    };
+    if pattern.len() + element.len() > KEY_MAX_BYTES {
+        return PatternTarget::TooLong;
+    }
+    PatternTarget::Key([&pattern[..star], element, rest].concat().into(), field)
+}
+
 impl<R: Rows> View<'_, R> {
     pub(crate) fn sorted_elements(&self, key: &Key, sort: &Sort) -> ActResult<Vec<Option<Bytes>>, R> {
         let mut elements = self.unsorted_elements(key)?;
@@ -84,18 +108,11 @@ impl<R: Rows> View<'_, R> {
     }
 
     fn look_up(&self, base_key: &Key, pattern: &[u8], element: &Bytes) -> ActResult<Option<Bytes>, R> {
-        let Some(star) = memchr::memchr(b'*', pattern) else {
-            return Ok((pattern == b"#").then(|| element.clone()));
+        let (key, field) = match pattern_target(pattern, element) {
+            PatternTarget::Known(value) => return Ok(value),
+            PatternTarget::Key(name, field) => (key_of(&base_key.namespace, &name), field),
+            PatternTarget::TooLong => return fault(Fault::ElementTooLong),
         };
-        let rest = &pattern[star + 1..];
-        let (rest, field) = match memchr::memmem::find(rest, b"->") {
-            Some(arrow) if arrow + 2 < rest.len() => (&rest[..arrow], Some(&rest[arrow + 2..])),
-            _ => (rest, None),
-        };
-        if pattern.len() + element.len() > KEY_MAX_BYTES {
-            return fault(Fault::ElementTooLong);
-        }
-        let key = key_of(&base_key.namespace, &[&pattern[..star], element, rest].concat().into());
         if slot_of(&key.namespace, &key.bytes) != slot_of(&key.namespace, &base_key.bytes) {
             return fault(Fault::CrossSlot);
         }

@@ -79,6 +79,14 @@ impl<R: Rows> View<'_, R> {
         }
     }
 
+    /// Returns the members and scores that a search with a destination stores.
+    pub(crate) fn places_to_store(&self, key: &Key, search: &Search) -> ActResult<Vec<(Bytes, f64)>, R> {
+        let element = |found: GeoMatch| {
+            (found.member, if search.options.stores_distance { found.distance } else { found.score })
+        };
+        Ok(self.search(key, search)?.into_iter().map(element).collect())
+    }
+
     fn place(&self, open: Option<&OpenCollection>, member: &[u8]) -> ActResult<Option<Point>, R> {
         let Some(open) = open else { return Ok(None) };
         Ok(self.element(open, member)?.map(|score| Point::of_score(score_of(&score))))
@@ -156,10 +164,7 @@ impl<R: Rows> View<'_, R> {
 
 impl<R: Rows> ApplyContext<'_, R> {
     pub(crate) fn search_into(&mut self, key: &Key, search: &Search) -> ActResult<Value, R> {
-        let element = |found: GeoMatch| {
-            (found.member, if search.options.stores_distance { found.distance } else { found.score })
-        };
-        let elements = self.view().search(key, search)?.into_iter().map(element).collect();
+        let elements = self.view().places_to_store(key, search)?;
         self.replace_sorted_set(&key_of(&key.namespace, search.into.as_ref().unwrap_or(&key.bytes)), elements)
     }
 }

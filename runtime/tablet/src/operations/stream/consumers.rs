@@ -4,7 +4,11 @@
 //! Redis 7.0 and dkc 0.2.0 have only one time, and ignore attempts that find nothing. A tablet keeps those
 //! rules until it has `Feature::Transactions` (R1). From then on it *tracks* consumers as Redis 7.4 does.
 
+use bytes::Bytes;
+use dkc_kv::operation::Content;
+use dkc_kv::operation::stream::StreamPart;
 use dkc_kv::{Capability, Key};
+use serde::{Deserialize, Serialize};
 
 use super::rows::{Activity, Consumer, Stream, check_name, key_in};
 use crate::apply::ApplyContext;
@@ -17,6 +21,14 @@ use crate::{Rows, Tablet};
 /// aborts transactions that watch it and adds to the change feed.
 const EMPTY_READ_INTERVAL_MS: u64 = 1000;
 
+/// The time at which a consumer was last active, which a [`StreamPart`] lacks.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ConsumerActivity {
+    group: Bytes,
+    name: Bytes,
+    activity: Activity,
+}
+
 impl Tablet {
     pub(crate) fn tracks_consumers(&self) -> bool {
         self.capability >= Capability::Transactions
@@ -26,6 +38,24 @@ impl Tablet {
 impl<R: Rows> View<'_, R> {
     fn consumer(&self, stream: &Stream, group: &[u8], name: &[u8]) -> ActResult<Option<Consumer>, R> {
         self.load_typed(&stream.open, &key_in(CONSUMER, group, name))
+    }
+
+    /// Returns the activity of each consumer in `content`, which is the key's value.
+    pub(crate) fn consumer_activities(
+        &self,
+        key: &Key,
+        content: &Content,
+    ) -> ActResult<Vec<ConsumerActivity>, R> {
+        let Content::Stream(parts) = content else { return Ok(Vec::new()) };
+        let (stream, mut all) = (self.existing_stream(key)?, Vec::new());
+        for part in parts {
+            if let StreamPart::Consumer { group, consumer: name, .. } = part
+                && let Some(Consumer { activity, .. }) = self.consumer(&stream, group, name)?
+            {
+                all.push(ConsumerActivity { group: group.clone(), name: name.clone(), activity });
+            }
+        }
+        Ok(all)
     }
 
     /// Returns whether the tablet tracks consumers, and has not seen this one since `since_ms`.
@@ -46,6 +76,19 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
+    pub(crate) fn restore_activities(&mut self, key: &Key, all: &[ConsumerActivity]) -> ActResult<(), R> {
+        if all.is_empty() {
+            return Ok(());
+        }
+        let mut stream = self.view().existing_stream(key)?;
+        for ConsumerActivity { group, name, activity } in all {
+            check_name(group)?;
+            check_name(name)?;
+            self.change_consumer(&mut stream, group, name, &|consumer| consumer.activity = *activity)?;
+        }
+        self.close_stream(stream)
+    }
+
     /// Sets both times of a consumer, and creates it if necessary.
     pub(super) fn mark_active(
         &mut self,

@@ -18,6 +18,8 @@ use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, misrouted_error, ref
 
 const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
                       option to create an empty stream automatically.";
+/// Ends the error `NOGROUP` of `XREADGROUP`.
+pub const READ_GROUP_SUFFIX: &str = " in XREADGROUP with GROUP option";
 /// `XAUTOCLAIM` examines up to `COUNT` times this many pending entries.
 const ATTEMPTS_PER_CLAIM: u64 = 10;
 
@@ -132,13 +134,12 @@ impl<R: Rows> ApplyContext<'_, R> {
         (name, consumer): &(Bytes, Bytes),
         needs_ack: bool,
     ) -> ActResult<Value, R> {
-        const ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
         check_name(consumer)?;
         // Check the size of the answer first, so that no entry is marked as delivered if the answer cannot be
         // sent.
         let mut bytes = 0;
         for (key, after) in keys.iter().zip(after) {
-            let (stream, group) = self.view().existing_group(key, name, ERROR_SUFFIX)?;
+            let (stream, group) = self.view().existing_group(key, name, READ_GROUP_SUFFIX)?;
             let new = self
                 .view()
                 .entries(&stream, IdRange::behind(group.last, if after.is_none() { count } else { 0 }))?;
@@ -152,7 +153,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             PendingEntry { consumer: consumer.clone(), delivered_ms: self.tablet.clock_ms(), deliveries: 1 };
         let mut found = Vec::new();
         for (key, after) in keys.iter().zip(after) {
-            let (mut stream, group) = self.view().existing_group(key, name, ERROR_SUFFIX)?;
+            let (mut stream, group) = self.view().existing_group(key, name, READ_GROUP_SUFFIX)?;
             let entries = match after {
                 Some(after) => {
                     Some(self.deliver_again(&mut stream, name, IdRange::behind(*after, count), &delivery)?)

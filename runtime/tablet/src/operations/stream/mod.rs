@@ -10,10 +10,12 @@ mod rows;
 mod transfer;
 
 use bytes::Bytes;
+pub use consumers::ConsumerActivity;
 use dkc_kv::codec::pack;
 use dkc_kv::operation::StreamAct;
 use dkc_kv::operation::stream::{IdRange, StreamId};
 use dkc_kv::{Key, Value};
+pub use groups::READ_GROUP_SUFFIX;
 use rows::{Group, entry_values, keyed_answer};
 pub use transfer::stream_part_id;
 
