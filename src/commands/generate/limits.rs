@@ -92,6 +92,19 @@ pub static LIMITS: &[Limit] = &[
     ),
     byte_limit("Data that one Redis command loads", dkc_tablet::WORK_MAX_BYTES),
     byte_limit("Rows that one Redis command, transaction or script changes", dkc_tablet::WORK_MAX_BYTES),
+    byte_limit(
+        "Value that a command takes to another slot or database, unless `value_max_bytes` is larger",
+        dkc_tablet::ANSWER_MAX_BYTES,
+    ),
+    byte_limit(
+        "Sets that a command across slots loads (an intersection loads only the smallest)",
+        dkc_tablet::across::INPUTS_MAX_BYTES,
+    ),
+    count_limit(
+        "Reads and writes of one command or script across slots, including the lookups of `SORT`",
+        dkc_tablet::across::CALLS_MAX as u64,
+        "operations",
+    ),
     byte_limit("Name of a cluster or a namespace", ids::NAME_MAX_BYTES),
     byte_limit("Name of a host", ids::HOST_MAX_BYTES),
     count_limit("Servers of a cluster", ring::SERVERS_MAX as u64, "servers"),
