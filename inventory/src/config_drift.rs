@@ -110,7 +110,10 @@ pub(crate) fn can_change_replicas(view: &NodeView) -> bool {
 pub fn closed_by_reload(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<String> {
     let (in_use, wanted) = (in_use(view)?, render::node_config(inventory, node)?);
     let (mut closed, mut dropped) = (Vec::new(), Vec::new());
-    for pair in in_use.pairs() {
+    // A pair stays open when it follows its namespace to a new name.
+    let mut present = in_use.pairs().to_vec();
+    present.iter_mut().for_each(|pair| inventory.follow_pair(node.cluster(), pair));
+    for pair in &present {
         match wanted.pairs().iter().find(|wanted| pair.stays_open_as(wanted)) {
             None => closed.push(pair.listen.as_str()),
             Some(kept) if pair.passwords().any(|before| kept.passwords().all(|after| after != before)) => {
@@ -126,7 +129,7 @@ pub fn closed_by_reload(inventory: &Inventory, node: &NodeName, view: &NodeView)
     let warnings =
         [(closed, ""), (dropped, " that use the dropped password")].into_iter().filter_map(warning);
     let warnings = warnings.reduce(|first, second| format!("{first}; {second}"))?;
-    Some(format!("{warnings}: {}", pair_changes(in_use.pairs(), wanted.pairs()).join(", ")))
+    Some(format!("{warnings}: {}", pair_changes(&present, wanted.pairs()).join(", ")))
 }
 
 /// A row of `diff config`.

@@ -12,6 +12,7 @@ use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::text::join;
 use dkc_base::units::Unit;
 use dkc_cluster::config::{AddedParameters, Pair, Protocol, Setting};
+use dkc_cluster::layout::{LayoutChange, Link, Phase};
 use dkc_kv::layout::{Serving, Twins};
 use dkc_kv::quota::Quota;
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,27 @@ pub struct MovedNamespace {
     pub from: Namespace,
     /// The name that has the data after the move.
     pub to: Namespace,
+}
+
+impl From<&Link> for MovedNamespace {
+    fn from(link: &Link) -> MovedNamespace {
+        MovedNamespace { from: link.other.clone(), to: link.serving.clone() }
+    }
+}
+
+impl From<&LayoutChange> for MovedNamespace {
+    fn from(change: &LayoutChange) -> MovedNamespace {
+        MovedNamespace { from: change.from.clone(), to: change.to.clone() }
+    }
+}
+
+/// Describes how far a move has come, and what holds it up.
+pub fn progress(change: &LayoutChange) -> String {
+    let LayoutChange { phase, copied_keys, total_keys, obstacle, .. } = change;
+    let keys = (*phase == Phase::Copying)
+        .then(|| format!(", {copied_keys} of about {} keys", total_keys.max(copied_keys)));
+    let obstacle = obstacle.as_ref().map(|reason| format!("; {reason}"));
+    format!("{phase}{}{}", keys.unwrap_or_default(), obstacle.unwrap_or_default())
 }
 
 impl MovedNamespace {

@@ -121,6 +121,8 @@ pub fn register_pair_with_options(
     pair.cache = request.cache.clone();
     pair.password_sha256 = request.password;
     pair.emulate = options.emulate.clone().given();
+    let named = pair.namespace.clone();
+    inventory.follow_pair(&slave.cluster, &mut pair);
     if let Some(present) = slave.pairs.iter().find(|p| is_same_listener(&p.listen, &pair.listen)) {
         if pair.password_sha256.is_some() && present.password_sha256.is_some() {
             (pair.password_sha256, pair.old_password_sha256) =
@@ -134,6 +136,9 @@ pub fn register_pair_with_options(
     let (mut after, mut lines) = (inventory.clone(), deploy_note(slave, request.id));
     lines.extend(database_notes(inventory, slave, &pair));
     lines.extend(needless_atomic_note(&pair));
+    if named != pair.namespace {
+        lines.push(format!("note: {named} has moved to {}, so the pair uses that name", pair.namespace));
+    }
     let pairs = &mut after.slaves.get_mut(&request.id).expect("looked up above").pairs;
     pairs.push(pair);
     validate_pairs(&after.slaves[&request.id], request.id)?;

@@ -12,6 +12,7 @@ use dkc_cluster::token::TokenId;
 use serde::{Deserialize, Serialize};
 
 use super::LiveRestoration;
+use super::added_action::AddedAction;
 use super::cluster_state::failure_count_text;
 use super::restoration::Restoration;
 use crate::edit::counted;
@@ -695,7 +696,23 @@ impl HostAction {
     }
 }
 
+impl From<AddedAction> for ClusterAction {
+    fn from(action: AddedAction) -> ClusterAction {
+        let holder = serde_json::to_string(&action).expect("an action is plain data");
+        ClusterAction::TakeOver { id: OperationId(uuid::Uuid::nil()), holder }
+    }
+}
+
 impl ClusterAction {
+    /// Returns the added action that this one carries. Check it before matching on the variant.
+    #[doc(hidden)]
+    pub fn added(&self) -> Option<AddedAction> {
+        match self {
+            ClusterAction::TakeOver { id, holder } if id.0.is_nil() => serde_json::from_str(holder).ok(),
+            _ => None,
+        }
+    }
+
     /// Returns whether the action waits for a merge.
     pub(super) fn is_merge(&self) -> bool {
         matches!(
@@ -707,6 +724,9 @@ impl ClusterAction {
     }
 
     fn describe(&self, endpoints: &[Endpoint]) -> String {
+        if let Some(added) = self.added() {
+            return added.describe();
+        }
         let first = endpoints.first().map_or("no server", |endpoint| last_component(&endpoint.dir));
         match self {
             ClusterAction::BeginOperation { .. } => format!("acquire the ring's lock through {first}"),

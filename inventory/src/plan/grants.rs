@@ -75,6 +75,6 @@ fn database_namespaces(inventory: &Inventory, place: &ObservedNode<'_>, own: &Pa
 }
 
 /// Returns whether a token can have slaves, now or later, that the servers do not list as enrolled.
-fn may_have_slaves(token: &TokenView) -> bool {
+pub(super) fn may_have_slaves(token: &TokenView) -> bool {
     token.end.is_none() || (token.is_reusable() && !matches!(token.end, Some(TokenEnd::Revoked(_))))
 }

@@ -32,6 +32,7 @@
 //! `*_words` function returns text for the operator, and to "found" a cluster means to bootstrap it.
 
 mod action;
+mod added_action;
 mod apply;
 mod authority;
 mod backup;
@@ -52,6 +53,8 @@ mod host_rules;
 mod in_place;
 mod join;
 mod launch;
+#[doc(hidden)]
+pub mod layout;
 mod maintenance;
 mod membership_abort;
 mod membership_lock;
@@ -98,6 +101,8 @@ mod value_limit;
 mod waves;
 
 pub use action::{Action, AuthorityStep, ClusterAction, Endpoint, HostAction, SalvageSource, UNREGISTERED};
+#[doc(hidden)]
+pub use added_action::AddedAction;
 pub use apply::{ApplyRequest, apply};
 pub use authority::{AuthorityView, CERTIFICATE_RENEW_DAYS};
 pub use backup::{BackupRequest, backup};

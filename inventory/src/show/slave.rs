@@ -139,7 +139,9 @@ fn select<'a>(
                 .host
                 .as_ref()
                 .is_none_or(|host| *host == slave.host.clone().unwrap_or_else(this_machine))
-            && filter.namespace.as_ref().is_none_or(|n| slave.pairs.iter().any(|p| p.namespace == *n))
+            && filter.namespace.as_ref().is_none_or(|n| {
+                slave.pairs.iter().any(|p| p.namespace == inventory.serving_namespace(&slave.cluster, n))
+            })
     };
     Ok(inventory.slaves.iter().map(|(id, slave)| (*id, slave)).filter(matches).collect())
 }
@@ -150,9 +152,10 @@ fn select_pairs<'a>(
 ) -> Result<Vec<(SlaveId, &'a Pair)>, EditError> {
     let slaves = select(inventory, &SlaveFilter { id: filter.id, ..SlaveFilter::default() })?;
     let pairs = slaves.into_iter().flat_map(|(id, slave)| slave.pairs.iter().map(move |pair| (id, pair)));
-    let matches = |(_, pair): &(SlaveId, &Pair)| {
+    let matches = |(id, pair): &(SlaveId, &Pair)| {
+        let serving = |name: &Namespace| inventory.serving_namespace(&inventory.slaves[id].cluster, name);
         filter.listen.as_ref().is_none_or(|listen| *listen == pair.listen)
-            && filter.namespace.as_ref().is_none_or(|namespace| *namespace == pair.namespace)
+            && filter.namespace.as_ref().is_none_or(|namespace| serving(namespace) == pair.namespace)
     };
     Ok(pairs.filter(matches).collect())
 }

@@ -99,7 +99,7 @@ impl SlaveReport {
         let refusing =
             reported.iter().filter_map(|status| status.slave()).flat_map(|slave| &slave.cross_slot);
         let cross_slot = refusing.map(|listen| {
-            format!("{listen} has refused CROSSSLOT: its application needs register pair --one-slot")
+            format!("{listen} has refused CROSSSLOT: its application needs modify namespace --one-slot")
         });
         let notices: Vec<String> = notice.into_iter().chain(upstreams).chain(cross_slot).collect();
         let notice = (!notices.is_empty()).then(|| notices.join("; "));

@@ -9,6 +9,7 @@ mod cluster;
 mod continuous_backup;
 mod distance;
 mod feed;
+mod layout;
 mod leader_zone;
 mod locked_keys;
 mod maintenance;
@@ -29,6 +30,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use backup_node::troubles_of_backup_node;
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
 use dkc_cluster::control::Health;
+#[doc(hidden)]
+pub use layout::layout_notices;
 pub use node::RESTARTED_LATELY_S;
 pub(crate) use node::renew_command;
 pub use screen::screen;

@@ -1,5 +1,5 @@
 //! Detects one-slot namespaces that are outgrowing a server. More servers cannot divide such a namespace, and
-//! moving it takes time, so the warning comes before the one about low disk space.
+//! spreading it takes room, so the warning comes before the one about low disk space.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,12 +27,13 @@ pub(super) fn large_namespaces(context: &DiagnosisContext<'_>) -> Vec<HealthProb
         let holders =
             ring.statuses.iter().filter(|status| status.tablets.iter().any(|held| held.tablet == tablet));
         let (room, number) = holders.map(|status| (usable_disk_bytes(status), status.number)).min()?;
+        let first = *namespaces.first()?;
         (room < bytes).then(|| {
             let (names, bytes, room) = (join(namespaces, " and "), amount(bytes), amount(room));
             let message =
                 format!("has about {bytes} of one-slot data in {names}, and No.{number} has room for {room} more");
             let advice = format!(
-                "enlarge its disk, or move to a larger one: replace -n {cluster} --no {number} --address HOST:PORT"
+                "enlarge its disk, or spread the keys: modify namespace '{first}' -n {cluster} --spread --dry-run"
             );
             HealthProblem::new(Severity::Notice, "", message).advise(advice)
         })

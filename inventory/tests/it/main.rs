@@ -16,6 +16,7 @@ mod inventory_file;
 mod lab;
 mod large_rings;
 mod launch;
+mod layout;
 mod monitor;
 mod operator;
 mod pair_advice;

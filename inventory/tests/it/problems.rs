@@ -159,7 +159,7 @@ fn a_one_slot_namespace_without_room_to_double_is_reported() {
     assert_eq!(
         warnings(40, 5, 31),
         "notice has about 40 GiB of one-slot data in {jobs}, and No.1 has room for 30 GiB more → enlarge its \
-         disk, or move to a larger one: replace -n c0 --no 1 --address HOST:PORT"
+         disk, or spread the keys: modify namespace '{jobs}' -n c0 --spread --dry-run"
     );
     assert_eq!(warnings(40, 0, 41), "");
     assert_eq!(warnings(0, 40, 1), "", "spread keys fill the disk");

@@ -9,6 +9,7 @@ use dkc_inventory::observed::HostView;
 use dkc_inventory::plan::{self, ConvergeRequest, Danger, Evidence, HostAction, Lock, Plan, PlanRefusals};
 use dkc_inventory::render;
 use dkc_inventory::spec::{self, ClusterSpec, SpecEdit};
+use dkc_inventory::twins::MovedNamespace;
 use proptest::prelude::*;
 use uuid::Uuid;
 
@@ -47,6 +48,30 @@ fn the_example_is_fully_registered_and_applying_its_description_changes_nothing(
     assert!(!text.contains("sha256") && !text.contains("uuid"), "{text}");
     assert!(!matched(&inventory, &text).outcome.is_changed, "{text}");
     assert_eq!(described(&matched(&Inventory::empty(), &text).outcome.inventory), text);
+}
+
+#[test]
+fn neither_an_old_description_nor_an_undo_brings_back_the_old_name_of_a_namespace() {
+    let text = "cluster: c0\nservers: [a]\nquotas: {'{app}-1': {size: 1GiB, policy: lru}}\n\
+                slaves: [{host: b, pairs: [{protocol: redis, namespace: '{app}'}, {namespace: '{app}-1'}]}]";
+    let c0 = parse(text).cluster;
+    let before = edit::record_founded(&matched(&Inventory::empty(), text).outcome.inventory, &c0).inventory;
+    let moved = MovedNamespace { from: "{app}".parse().unwrap(), to: "big".parse().unwrap() };
+    let mut after = before.clone();
+    after.record_move(&c0, &moved);
+    let pairs = Vec::from_iter(after.pairs_of(&c0).map(|pair| (pair.namespace.as_str(), pair.is_atomic())));
+    assert_eq!(pairs, [("big", true), ("big-1", false)]);
+    assert!(!described(&after).contains("app"), "{}", described(&after));
+    assert!(
+        !matched(&after, text).outcome.is_changed && !matched(&after, &described(&after)).outcome.is_changed
+    );
+    assert_eq!(edit::keep_recorded(before.clone(), &after), after);
+
+    let raised = matched(&after, &text.replace("1GiB", "2GiB")).outcome.inventory;
+    assert_eq!(raised.clusters[&c0].parameters["quotas"].to_string(), "big-1:2GiB:lru");
+    assert_eq!(raised.moved_namespaces(&c0), std::slice::from_ref(&moved));
+    after.record_move(&c0, &moved.reversed());
+    assert_eq!(described(&after), described(&before));
 }
 
 #[test]

@@ -7,7 +7,7 @@
 use dkc_base::ids::ClusterName;
 use dkc_cluster::meta::{MemberChange, MetaCommand};
 
-use crate::plan::{Action, ClusterAction, HostAction};
+use crate::plan::{Action, AddedAction, ClusterAction, HostAction};
 
 /// The effect of one action. A host action affects the node in whose directory it works, and a cluster action
 /// the cluster of its endpoints.
@@ -96,6 +96,13 @@ fn host_action_effect(action: &HostAction) -> Effect<'_> {
 
 fn cluster_action_effect(action: &ClusterAction) -> Effect<'_> {
     use ClusterAction::*;
+    match action.added() {
+        // A move needs its disk space only while it runs, and its planner judges that.
+        Some(AddedAction::StartMove(_) | AddedAction::WaitMove(_) | AddedAction::AbortMove(_)) => {
+            return Effect::None;
+        }
+        None => {}
+    }
     match action {
         BeginOperation { id, holder, what, .. } => Effect::Submits(MetaCommand::BeginOperation {
             id: *id,

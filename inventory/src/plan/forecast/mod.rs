@@ -114,6 +114,18 @@ impl Draft {
         PlanRefusals::unless_empty(refusals).map(|()| plan)
     }
 
+    /// Like [`Draft::check`], for a draft that gives quotas only to the twins of their namespaces. Servers
+    /// report no size for a twin, so the rule would assume that it holds all other data.
+    pub fn check_without_quotas(
+        self,
+        inventory: &Inventory,
+        observed: &ObservedState,
+    ) -> Result<Plan, PlanRefusals> {
+        let rules = Vec::from_iter(Rule::ALL.into_iter().filter(|rule| *rule != Rule::Quotas));
+        let (plan, refusals) = self.apply_rules(inventory, observed, &rules);
+        PlanRefusals::unless_empty(refusals).map(|()| plan)
+    }
+
     /// Checks the draft of a planner that cannot refuse. A refusal becomes an impact line that needs the
     /// confirmation word.
     pub fn check_or_confirm(self, inventory: &Inventory, observed: &ObservedState) -> Plan {

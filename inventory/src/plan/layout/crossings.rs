@@ -1,0 +1,116 @@
+//! Judges the slaves' counts of the commands that spreading would break or slow down.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dkc_base::text::{count, join};
+use dkc_cluster::control::crossings::{CrossingEffect, PairCrossings};
+
+use super::{MoveSurvey, NamespaceMove};
+use crate::duration::duration;
+use crate::model::NodeName;
+use crate::plan::Refusal;
+use crate::{enrolled, error_ids};
+
+/// Returns the plan's lines about the application's commands, and adds the reasons to refuse.
+pub(super) fn judge(
+    case: &NamespaceMove<'_>,
+    survey: &MoveSurvey,
+    refusals: &mut Vec<Refusal>,
+) -> Vec<String> {
+    let command = &case.operation.command;
+    let mut lines = Vec::new();
+    if case.moved.spreads() {
+        let pairs =
+            Vec::from_iter(survey.crossings.values().flatten().filter(|it| case.reaches(&it.namespace)));
+        let period = period(&pairs);
+        lines.push(match pairs.iter().map(|pair| pair.commands).sum::<u64>() {
+            0 => "no slave has counted a Redis command, so it is unknown whether any would fail".to_owned(),
+            commands => format!("the slaves have counted {} in {period}", count(commands, "Redis command")),
+        });
+        let rows = rows(&pairs);
+        if rows.is_empty() && pairs.iter().any(|pair| pair.commands > 0) {
+            lines.push("none of them would fail or become slower".into());
+        }
+        for (effect, line) in rows {
+            if effect.fails() && !survey.allow_failing {
+                let advice =
+                    format!("if the application no longer needs them: {command} --allow-failing-commands");
+                let refusal =
+                    Refusal::new(error_ids::FAILING_COMMANDS, format!("{line}; counted in {period}"));
+                refusals.push(refusal.advise([advice]));
+            }
+            lines.push(line);
+        }
+    }
+    for (reason, (is_serving, slaves)) in unasked(case, survey) {
+        let line = format!("cannot ask slave {} ({reason})", join(slaves, ", "));
+        if is_serving && !survey.allow_silent {
+            let refusal = Refusal::new(error_ids::LAYOUT, line.clone())
+                .because("a slave of 0.3.0 would stop working, and so would scripts with undeclared keys");
+            refusals.push(refusal.advise([format!("check them yourself, then: {command} --allow-silent")]));
+        }
+        lines.push(line);
+    }
+    lines
+}
+
+fn period(pairs: &[&PairCrossings]) -> String {
+    let times = pairs.iter().map(|pair| pair.observed_s);
+    let [shortest, longest] = [times.clone().min(), times.max()].map(|it| duration(it.unwrap_or(0)));
+    if shortest == longest {
+        format!("the last {longest}")
+    } else {
+        format!("the last {shortest} to {longest}")
+    }
+}
+
+/// Returns a line for each command and effect, summed over all pairs. Failures come first.
+fn rows(pairs: &[&PairCrossings]) -> Vec<(CrossingEffect, String)> {
+    let mut sums: BTreeMap<(CrossingEffect, &str), (u64, &str)> = BTreeMap::new();
+    for row in pairs.iter().flat_map(|pair| &pair.crossings) {
+        sums.entry((row.effect, row.command.as_str())).or_insert((0, row.example_key.as_str())).0 +=
+            row.count;
+    }
+    let lines = sums.into_iter().map(|((effect, command), (calls, key))| {
+        let name = if command == "script" { "a script".to_owned() } else { command.to_uppercase() };
+        let fate = if effect.fails() { "fail" } else { "become slower" };
+        let example = if key.is_empty() { String::new() } else { format!(", such as on {key}") };
+        (
+            effect,
+            format!("{name} would {fate}, because {} ({}{example})", effect.reason(), count(calls, "call")),
+        )
+    });
+    lines.collect()
+}
+
+/// Returns the slaves without counts, by reason, and whether they may be serving the application now.
+fn unasked(
+    case: &NamespaceMove<'_>,
+    survey: &MoveSurvey,
+) -> BTreeMap<&'static str, (bool, BTreeSet<String>)> {
+    let NamespaceMove { inventory, observed, cluster, .. } = *case;
+    let mut all = BTreeMap::new();
+    let mut add = |reason: &'static str, is_serving: bool, slave: String| {
+        all.entry(reason).or_insert((is_serving, BTreeSet::new())).1.insert(slave);
+    };
+    for (id, _) in case.pairs_in(cluster).into_iter().filter(|(id, _)| !survey.crossings.contains_key(id)) {
+        let facts =
+            inventory.host_of(&NodeName::Slave(cluster.clone(), id)).and_then(|it| observed.facts(&it));
+        match facts.map(|facts| facts.node(&NodeName::Slave(cluster.clone(), id)).is_running()) {
+            Some(false) => add("not running", false, id.to_string()),
+            _ => add("no answer", true, id.to_string()),
+        }
+    }
+    if let Some(view) = enrolled::tokens(inventory, observed, cluster) {
+        let connected = view.enrolled.iter().filter(|(uuid, _)| view.connected.contains_key(*uuid));
+        for (_, slave) in connected.filter(|(_, slave)| !survey.crossings.contains_key(&slave.id)) {
+            if slave.namespaces.iter().any(|name| case.reaches(name)) {
+                add("joined with a token", true, slave.id.to_string());
+            }
+        }
+    }
+    for slave in enrolled::unknown_slaves(inventory, observed, cluster) {
+        add("not in this inventory", true, slave.address);
+    }
+    all
+}

@@ -1,0 +1,118 @@
+//! Tests the plans and the notices for a namespace that changes its layout.
+
+use dkc_base::ids::{ClusterName, SlaveId};
+use dkc_cluster::config::{Pair, Protocol};
+use dkc_cluster::control::crossings::{Crossing, CrossingEffect, PairCrossings};
+use dkc_cluster::layout::{LayoutChange, LayoutRecord, Link, Phase};
+use dkc_inventory::model::Inventory;
+use dkc_inventory::plan::layout::{MoveSurvey, NamespaceMove, move_of};
+use dkc_inventory::plan::{Plan, PlanRefusals};
+use dkc_inventory::troubles::layout_notices;
+use dkc_inventory::twins::MovedNamespace;
+
+use crate::change_members::Stage;
+use crate::lab;
+
+fn c0() -> ClusterName {
+    "c0".parse().unwrap()
+}
+
+fn spreading() -> MovedNamespace {
+    MovedNamespace { from: "{app}".parse().unwrap(), to: "app".parse().unwrap() }
+}
+
+fn pairs(inventory: &mut Inventory) -> &mut Vec<Pair> {
+    &mut inventory.slaves.get_mut(&SlaveId(0)).unwrap().pairs
+}
+
+fn set(inventory: &mut Inventory, name: &str, value: &str) {
+    inventory.clusters.get_mut(&c0()).unwrap().parameters.insert(name.into(), value.parse().unwrap());
+}
+
+/// Plans to spread `{app}`, whose slave has counted one command with this effect.
+fn start(
+    effect: CrossingEffect,
+    change: impl FnOnce(&mut Stage, &mut MoveSurvey),
+) -> Result<Plan, PlanRefusals> {
+    let (mut stage, moved) = (Stage::three(), spreading());
+    pairs(&mut stage.inventory).push(Pair::new("127.0.0.1:6380", Protocol::Redis, moved.from.clone()));
+    let slave = stage.inventory.slave_node(SlaveId(0)).unwrap();
+    let host = stage.inventory.host_of(&slave).unwrap();
+    lab::facts_mut(&mut stage.observed, host.as_str()).nodes.get_mut(&slave).unwrap().run =
+        Default::default();
+    let crossings = vec![Crossing { command: "exec".into(), effect, count: 3, example_key: "k".into() }];
+    let counts = PairCrossings { namespace: moved.from.clone(), observed_s: 7200, commands: 90, crossings };
+    let mut survey = MoveSurvey { crossings: [(SlaveId(0), vec![counts])].into(), ..MoveSurvey::default() };
+    change(&mut stage, &mut survey);
+    let case = NamespaceMove {
+        inventory: &stage.inventory,
+        observed: &stage.observed,
+        record: &LayoutRecord::default(),
+        cluster: &c0(),
+        moved: &moved,
+        operation: lab::operation("modify namespace app --spread"),
+        authorities: lab::authorities(),
+    };
+    case.start(&survey).map(|(plan, _)| plan)
+}
+
+#[test]
+fn the_plan_shows_the_counts_and_refuses_failing_commands_without_the_flag() {
+    let plan = start(CrossingEffect::Slower, |_, _| {}).unwrap();
+    assert_eq!((plan.steps.len(), move_of(&plan)), (2, Some((c0(), spreading()))));
+    for line in ["90 Redis commands in the last 2 h", "EXEC would become slower", "3 calls, such as on k"] {
+        assert!(plan.text().contains(line), "{}", plan.text());
+    }
+    assert_eq!(start(CrossingEffect::TooManyKeys, |_, _| {}).unwrap_err().reasons[0].code(), "DKC-E0459");
+    let forced = start(CrossingEffect::TooManyKeys, |_, survey| survey.allow_failing = true).unwrap();
+    assert!(forced.text().contains("EXEC would fail"));
+    let unasked = start(CrossingEffect::Slower, |_, survey| survey.crossings.clear()).unwrap();
+    assert!(unasked.text().contains("cannot ask slave 0 (not running)"));
+}
+
+#[test]
+fn an_unsafe_move_is_refused_with_its_reason() {
+    let check = |reason: &str, change: fn(&mut Stage, &mut MoveSurvey)| {
+        let refusal = start(CrossingEffect::Slower, change).unwrap_err().to_string();
+        assert!(refusal.contains(reason), "{reason}: {refusal}");
+    };
+    check("it has keys", |_, survey| survey.is_target_filled = true);
+    check("11211 uses it", |stage, _| pairs(&mut stage.inventory)[0].namespace = "app-3".parse().unwrap());
+    check("a quota of its own", |stage, _| set(&mut stage.inventory, "quotas", "app:1GiB:lru"));
+    check("holds the disk formats", |stage, _| set(&mut stage.inventory, "hold_formats", "0.3.0"));
+    check("not applied", |stage, _| set(&mut stage.inventory, "log_level", "debug"));
+    check("MiB free", |_, survey| survey.bytes = 1 << 50);
+    check("the standby is away", |_, survey| survey.refusal = Some("the standby is away".into()));
+    check("cannot ask slave 0 (no answer)", |stage, survey| {
+        survey.crossings.clear();
+        lab::silence(
+            &mut stage.observed,
+            stage.inventory.slaves[&SlaveId(0)].host.as_ref().unwrap().as_str(),
+        );
+    });
+}
+
+#[test]
+fn status_names_a_stuck_move_and_an_inventory_that_has_missed_a_switch() {
+    let (mut inventory, MovedNamespace { from, to }) = (lab::three_servers(), spreading());
+    let links = vec![Link { serving: to.clone(), other: from.clone() }];
+    let change = LayoutChange {
+        from,
+        to,
+        phase: Phase::Copying,
+        is_first: true,
+        copied_keys: 5,
+        total_keys: 9,
+        obstacle: Some("a disk is full".into()),
+        pause_ms: None,
+    };
+    let stuck = LayoutRecord { change: Some(change), ..LayoutRecord::default() };
+    let notice = layout_notices(&inventory, &c0(), &stuck).remove(0);
+    assert_eq!(notice.what, "is moving {app} to app: copying, 5 of about 9 keys; a disk is full");
+    assert!(notice.advice.unwrap().ends_with("modify namespace '{app}' -n c0 --abort"));
+
+    let done = LayoutRecord { links, ..LayoutRecord::default() };
+    assert_eq!(layout_notices(&inventory, &c0(), &done)[0].advice, Some(spreading().command(&c0())));
+    inventory.record_move(&c0(), &spreading());
+    assert!(layout_notices(&inventory, &c0(), &done).is_empty());
+}
