@@ -287,9 +287,11 @@ impl Session {
     /// Otherwise the prompt uses a pair's namespace, and prefers Redis pairs and then `{default}`. A script
     /// uses `default`, so that a new pair cannot change its meaning.
     pub(crate) fn default_namespace(&self, inventory: &Inventory, cluster: &ClusterName) -> Namespace {
-        let rank = |pair: &&Pair| (pair.protocol != Protocol::Redis, pair.namespace.as_str() != "{default}");
+        let usual = inventory.serving_namespace(cluster, &"{default}".parse().expect("a valid name"));
+        let rank = |pair: &&Pair| (pair.protocol != Protocol::Redis, pair.namespace != usual);
         let first = inventory.pairs_of(cluster).min_by_key(rank).filter(|_| self.is_at_prompt);
-        self.current_namespace.clone().or(first.map(|pair| pair.namespace.clone())).unwrap_or_default()
+        let chosen = self.current_namespace.clone().or(first.map(|pair| pair.namespace.clone()));
+        inventory.serving_namespace(cluster, &chosen.unwrap_or_default())
     }
 
     /// Changes the namespace of an open data prompt, or the session's namespace if none is open. `None`

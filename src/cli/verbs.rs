@@ -203,7 +203,7 @@ mod tests {
         register host h; register cluster -n c0 h; register slave; register pair --id 0; register config -n prod
         unregister host h; unregister cluster -n c0; unregister slave --id 0; unregister pair --id 0; unregister config -n prod
         modify host h; modify cluster -n c0; modify slave --id 0; modify pair --id 0; modify config heartbeat_ms=60
-        register app a --on h; modify app a; backup enable; backup disable
+        register app a --on h; modify app a; modify namespace a --spread; backup enable; backup disable
         undo; check --fix; apply config; apply f; deploy; launch cluster -n c0 --servers 3 --from h; start cluster; start slave; stop cluster
         stop slave; restart cluster; restart slave; upgrade -n c0; grow h; shrink -n c0 --no 1; replace -n c0 --no 1 --address h
         rescue -n c0 --no 1; detach -n c0 --no 1; attach h; autoscale --min 3 --max 9 --spares h; plan apply 1; plan discard

@@ -365,7 +365,8 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     // `dkc data` opens a prompt too, so it gets the prompt's default.
     session.is_at_prompt |= args.command.is_none() && session.is_interactive;
-    let default_namespace = session.default_namespace(&session.inventory()?, &cluster);
+    let inventory = session.inventory()?;
+    let default_namespace = session.default_namespace(&inventory, &cluster);
     if let (None, Some(DataCommand::Run(call))) = (&args.namespace, &args.command) {
         args.namespace = redis::namespace_with_pair(session, &cluster, call)?;
     }
@@ -377,7 +378,8 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
         .namespace
         .as_ref()
         .is_some_and(|named| session.data_prompt.is_none() || *named != default_namespace);
-    let (command, namespace) = match (args.command, args.namespace.unwrap_or(default_namespace)) {
+    let namespace = inventory.serving_namespace(&cluster, &args.namespace.unwrap_or(default_namespace));
+    let (command, namespace) = match (args.command, namespace) {
         (None, namespace) => return prompt::open(session, cluster, namespace).await,
         (Some(DataCommand::Run(args)), namespace) => {
             return redis::run(session, &cluster, namespace, args).await;

@@ -42,6 +42,7 @@ pub mod logs;
 pub mod maintenance;
 pub mod metrics;
 pub mod modify;
+pub(crate) mod namespace;
 mod partner;
 pub mod plan;
 pub mod playground;

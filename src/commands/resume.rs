@@ -1,7 +1,8 @@
 //! `resume` continues an interrupted operation from its journal.
 
-use dkc_inventory::plan::ClusterAction;
+use dkc_inventory::plan::{AddedAction, ClusterAction, PastPlan, layout};
 
+use super::namespace;
 use crate::error::{CommandError, codes};
 use crate::operation;
 use crate::operation::JournalContent;
@@ -19,11 +20,25 @@ pub struct Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let past = operation::past(&session.store.journal_dir());
     let operation = match args.operation {
         Some(operation) => operation,
-        None => last_unfinished(session)?,
+        None => last_unfinished(session).or_else(|error| unrecorded_move(session, &past).ok_or(error))?,
     };
-    operation::resume(session, &operation).await
+    operation::resume(session, &operation).await?;
+    let Some(resumed) = past.iter().find(|past| past.plan.operation == operation) else { return Ok(()) };
+    let Some((cluster, moved)) = layout::move_of(&resumed.plan) else { return Ok(()) };
+    let had_steps = resumed.done.len() < resumed.plan.steps.len();
+    Box::pin(namespace::finish(session, &cluster, &moved, had_steps)).await
+}
+
+/// Returns the newest operation if it has moved a namespace, and the renaming has not begun.
+fn unrecorded_move(session: &Session, past: &[PastPlan]) -> Option<String> {
+    let plan = &past.first()?.plan;
+    let (cluster, moved) = layout::move_of(plan)?;
+    let is_move = matches!(plan.steps.last()?.action.on_cluster()?.added()?, AddedAction::WaitMove(_));
+    let is_recorded = session.inventory().ok()?.moved_namespaces(&cluster).contains(&moved);
+    (is_move && !is_recorded).then(|| plan.operation.clone())
 }
 
 /// Prefers an operation that is partly applied. An operation without a completed step should normally be

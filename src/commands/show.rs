@@ -289,7 +289,10 @@ fn with_app(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, Com
     let name = outline.bare.remove(1);
     outline.bare.remove(0);
     let pairs = context.inventory.slaves.values().flat_map(|slave| &slave.pairs);
-    let served: Vec<String> = pairs.map(|pair| pair.namespace.to_string()).collect();
+    let mut served: Vec<String> = pairs.map(|pair| pair.namespace.to_string()).collect();
+    let moves = context.inventory.clusters.keys().flat_map(|name| context.inventory.moved_namespaces(name));
+    let renamed = moves.filter(|moved| moved.to.as_str().trim_matches(['{', '}']) != name);
+    served.extend(renamed.map(|moved| moved.from.to_string()));
     let mut lines = Vec::new();
     for namespace in [format!("{{{name}}}"), name.clone()].into_iter().filter(|it| served.contains(it)) {
         let mut line = outline.clone();

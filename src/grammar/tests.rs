@@ -345,6 +345,14 @@ fn a_host_may_still_be_named_app() {
 }
 
 #[test]
+fn a_host_may_still_be_named_namespace() {
+    let mut prompt = context(false);
+    prompt.inventory.hosts.insert("namespace".parse().unwrap(), dkc_inventory::model::Host::with_defaults());
+    assert!(parse_result("modify namespace --zone a", &prompt).starts_with("modify host "));
+    assert_eq!(parse_result("modify namespace c0 --spread", &prompt), "modify namespace c0 --spread");
+}
+
+#[test]
 fn backup_enable_and_disable_yield_to_clusters_of_those_names() {
     for name in ["enable", "disable"] {
         let mut script = Context { is_script: true, ..context(true) };

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::ClusterName;
 use dkc_cluster::meta::MemberChange;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::{Action, ClusterAction, Endpoint, HostAction, Plan, Step};
+use dkc_inventory::plan::{Action, AddedAction, ClusterAction, Endpoint, HostAction, Plan, Step};
 
 use crate::store::Claim;
 
@@ -85,6 +85,13 @@ fn host_action_claims(action: &HostAction, step: &Step, inventory: &Inventory) -
 /// Do not add a wildcard arm. A new action would run beside every other operation.
 fn cluster_action_claims(action: &ClusterAction, endpoints: &[Endpoint]) -> Vec<Claim> {
     use ClusterAction::*;
+    match action.added() {
+        // The servers run one move at a time, and it survives every other operation.
+        Some(AddedAction::StartMove(_) | AddedAction::WaitMove(_) | AddedAction::AbortMove(_)) => {
+            return Vec::new();
+        }
+        None => {}
+    }
     let own = cluster_at(endpoints).into_iter();
     let role =
         |name: &ClusterName| [Claim::PlannedPromotion(name.clone()), Claim::ForcedPromotion(name.clone())];

@@ -47,7 +47,7 @@ pub use journal::{JournalContent, past};
 pub use observe::{observe, observe_planned, observe_provisional, observe_scope, pin_learned};
 pub use recall::recall;
 pub use record::InventoryChanges;
-pub(crate) use steps::{SNAPSHOT_TIMEOUT, new_snapshot_id, trial_restore};
+pub(crate) use steps::{SNAPSHOT_TIMEOUT, ask_layout, new_snapshot_id, trial_restore};
 pub use steps::{STAGED_ANCHORS, STAGED_NODE, log, stop_service};
 
 use crate::error::{CommandError, codes};

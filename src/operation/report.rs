@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::HostAddress;
-use dkc_inventory::plan::{ClusterAction, Plan, PlanRefusals};
+use dkc_inventory::plan::{ClusterAction, Plan, PlanRefusals, layout};
 
 use super::journal::JournalError;
 use super::steps::{Failure, Report, StepError};
@@ -17,7 +17,12 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
         return Ok(());
     }
     let (done, all) = (report.done.len(), plan.steps.len());
-    let again = if is_resumable { format!("resume {}", plan.operation) } else { plan.command.clone() };
+    // A move that the servers have refused or aborted needs a new plan.
+    let moving = layout::move_of(plan);
+    let has_ended =
+        moving.is_some() && report.failures.iter().any(|it| matches!(it.error, StepError::Illegal(_)));
+    let again =
+        if is_resumable && !has_ended { format!("resume {}", plan.operation) } else { plan.command.clone() };
     let error = match report.failures.as_slice() {
         [Failure { error: StepError::Unsafe(refusals), .. }] => {
             let mut refusals = refusals.clone();
@@ -60,7 +65,10 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
             _ => None,
         }
     });
-    Err(error.now(progress_summary(plan, report)).next(resume + &rollback.unwrap_or_default()))
+    let abort = moving.filter(|_| !has_ended).map(|(cluster, moved)| {
+        format!("\nor, because the servers continue a move: {}", moved.command_with(&cluster, "--abort"))
+    });
+    Err(error.now(progress_summary(plan, report)).next(resume + &rollback.or(abort).unwrap_or_default()))
 }
 
 /// Returns a function that converts the refusal of a confirmed plan into an error, prefixed with `verb`.

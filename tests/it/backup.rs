@@ -4,7 +4,7 @@
 
 mod access;
 mod churn;
-mod client;
+pub mod client;
 mod enable;
 pub mod interrupt;
 mod node_places;

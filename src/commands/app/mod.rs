@@ -41,7 +41,7 @@ struct NamedApp {
     app: Namespace,
     #[command(flatten)]
     of: OptionalCluster,
-    /// Use the namespace {APP}, where scripts and job queues work (the default, unless APP is in use)
+    /// Use the namespace {APP}, where every script works (the default, unless APP is in use)
     #[arg(long)]
     one_slot: bool,
     /// Use the namespace APP, whose keys spread over all servers
@@ -111,7 +111,7 @@ enum Field {
 }
 
 /// An application may have the name of a cluster, a group or a host, so its name is never read as a target.
-fn syntax() -> Syntax {
+pub(super) fn syntax() -> Syntax {
     Syntax::new().mark(Mark::TakesText).prepare(with_cluster)
 }
 
@@ -137,7 +137,10 @@ impl NamedApp {
     async fn resolve(&self, session: &Session, verb: &str) -> Result<App, CommandError> {
         let (inventory, cluster) = (session.inventory()?, session.cluster_name(self.of.name.as_ref())?);
         operation::cluster_servers(verb, &inventory, &cluster)?;
-        let app = |namespace: &Namespace| App { cluster: cluster.clone(), namespace: namespace.clone() };
+        let app = |namespace: &Namespace| App {
+            cluster: cluster.clone(),
+            namespace: inventory.serving_namespace(&cluster, namespace),
+        };
         if self.spread {
             return check_spread(&self.app).map(|()| app(&self.app));
         }

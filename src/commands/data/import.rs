@@ -71,8 +71,10 @@ pub async fn run(
     let mut source = files.source(&mut *reader);
     let origin = source.namespace().map_err(unchanged_error)?;
     let inventory = session.inventory()?;
-    if let Some(origin) =
-        origin.as_ref().filter(|origin| !is_namespace_chosen && **origin != server.namespace)
+    let inventory = session.inventory()?;
+    let is_other =
+        |origin: &&Namespace| inventory.serving_namespace(&server.cluster, origin) != server.namespace;
+    if let Some(origin) = origin.as_ref().filter(|_| !is_namespace_chosen).filter(is_other)
         && inventory.serving_namespace(&server.cluster, origin) != server.namespace
     {
         confirm_namespace(session, origin, &server.namespace)?;

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, Namespace, SlaveId};
 use dkc_cluster::control::DataRequest;
+use dkc_cluster::layout::{LayoutRequest, reply_of_control};
 use dkc_inventory::model::Inventory;
+use dkc_inventory::twins::MovedNamespace;
 use dkc_kv::Reply;
 use dkc_kv::quota::Quota;
 use parking_lot::Mutex;
@@ -57,7 +59,15 @@ fn pairs_by_namespace(inventory: &Inventory, cluster: &ClusterName) -> BTreeMap<
 /// Lists every namespace that has keys, a quota or a pair.
 pub async fn listing(session: &Session, cluster: &ClusterName) -> Result<Listing, CommandError> {
     let mut server = Server::find(session, cluster.clone(), Namespace::default()).await?;
-    let inventory = session.inventory()?;
+    let mut inventory = session.inventory()?;
+    // The servers know of moves that the inventory lacks. Servers of 0.3.0 refuse the request.
+    let reply = server.request_control(&LayoutRequest::Status.to_control(), session.timeout()).await;
+    if reply.is_err() {
+        server = Server::find(session, cluster.clone(), Namespace::default()).await?;
+    }
+    for link in reply.ok().and_then(|reply| reply_of_control(reply).ok()).unwrap_or_default().links {
+        inventory.record_move(cluster, &MovedNamespace::from(&link));
+    }
     let quotas = quotas(&inventory, cluster);
     let mut pairs = pairs_by_namespace(&inventory, cluster);
     let mut names = stored_namespaces(session, &inventory, cluster).await?;
@@ -111,7 +121,7 @@ async fn stored_namespaces(
             inventory.servers_of(cluster).len()
         ));
     }
-    Ok(names)
+    Ok(names.iter().map(|name| inventory.serving_namespace(cluster, name)).collect())
 }
 
 /// Warns that an export has no keys, and names the namespaces that have some. The export still succeeds: a

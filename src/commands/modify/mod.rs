@@ -19,7 +19,7 @@ use crate::target::Kind;
 /// Change registered hosts, clusters, slaves, pairs or configuration groups
 ///
 /// Fields that are not named keep their value. The next deploy, or apply config, brings the change to the
-/// hosts. The exception is modify app, which deploys its change itself.
+/// hosts. The exceptions are modify app and modify namespace, which carry out their changes themselves.
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  modify host --user admin 10.0.0.10\n  modify host --group rack1 10.0.0.10 10.0.0.11\n  modify host 10.0.0.10 --address 10.1.0.10\n  modify host --reset zone 10.0.0.10\n  modify cluster -n c0 --config log_level=debug\n  modify slave --id 0 --host 10.0.0.22\n  modify pair --id 0 --new-listen 127.0.0.1:11212\n  modify config -n prod log_level=debug\n  modify cluster -n c0 --config prod"

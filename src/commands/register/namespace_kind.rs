@@ -25,6 +25,10 @@ impl Candidates {
         inventory: &Inventory,
         cluster: Option<&ClusterName>,
     ) -> Result<Namespace, CommandError> {
+        let serving = |name: &Namespace| cluster.map(|cluster| inventory.serving_namespace(cluster, name));
+        if let Some(both) = serving(&self.spread).filter(|it| Some(it) == serving(&self.one_slot).as_ref()) {
+            return Ok(both);
+        }
         let mut used = registered_namespaces(inventory);
         let is_settled = is_used(&self.spread, &used);
         let mut silent = 0;
@@ -65,6 +69,8 @@ fn registered_namespaces(inventory: &Inventory) -> Vec<Namespace> {
     for parameters in inventory.clusters.values().filter_map(|entry| inventory.parameters_of(entry).ok()) {
         names.extend(parameters.quotas().unwrap_or_default().into_keys());
     }
+    let moves = inventory.clusters.keys().flat_map(|cluster| inventory.moved_namespaces(cluster));
+    names.extend(moves.map(|moved| moved.from));
     names
 }
 

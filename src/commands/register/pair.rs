@@ -46,8 +46,8 @@ pub struct Args {
     /// pair with a new namespace
     #[arg(long)]
     pub one_slot: bool,
-    /// Spread the keys over all servers (the default outside the prompt). Transactions work, but scripts and
-    /// commands such as RENAME fail with CROSSSLOT unless their keys share a {tag}
+    /// Spread the keys over all servers (the default outside the prompt). Scripts must declare their keys.
+    /// modify namespace changes the layout later
     #[arg(long, conflicts_with = "one_slot")]
     pub spread: bool,
     /// Answer the clients of Redis Cluster (cluster), or of a Sentinel with a master of this name
@@ -226,7 +226,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
     let note = is_undecided.then(|| match namespace.tag() {
         Some(_) => one_slot_note(&namespace),
-        None => spread_note(args.id, args.listen.as_deref(), &namespace),
+        None => spread_note(&namespace),
     });
     let request = RegisterPair {
         id: args.id,
@@ -309,14 +309,11 @@ fn other_kind_note(inventory: &Inventory, id: SlaveId, namespace: &Namespace) ->
 }
 
 /// Explains the default to an operator who chose neither `--one-slot` nor `--spread`.
-fn spread_note(id: SlaveId, listen: Option<&str>, namespace: &Namespace) -> String {
-    let listen = listen.unwrap_or(Protocol::Redis.default_listen());
-    let listen = shlex::try_quote(listen).unwrap_or(listen.into());
+fn spread_note(namespace: &Namespace) -> String {
     format!(
-        "note: this pair spreads its keys over all servers. Scripts and commands such as RENAME fail\n  \
-         with CROSSSLOT unless their keys share a {{tag}}. Job queues such as Celery, RQ and BullMQ need\n  \
-         --one-slot, where one server leads all keys. To switch (existing keys do not move):\n    \
-         modify pair --id {id} --listen {listen} --namespace '{{{namespace}}}'\n  \
+        "note: this pair spreads its keys over all servers. Scripts with undeclared keys, as in BullMQ, fail\n  \
+         with CROSSSLOT, and busy job queues are faster with --one-slot. To switch once the cluster runs:\n    \
+         modify namespace {namespace} --one-slot\n  \
          Pass --spread to keep the default without this note."
     )
 }

@@ -5,6 +5,7 @@ mod backups;
 mod clients;
 mod draw;
 mod drift;
+mod layouts;
 mod refusals;
 mod since;
 mod wait;
@@ -307,6 +308,7 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
             refusals::add_notices(&session.world, &inventory, &observed, &mut slaves),
             slowed_writes::add_problems(&session.world, &inventory, &observed, &mut clusters),
         );
+        layouts::add_notices(&session.world, &inventory, &observed, &mut clusters).await;
         backups::add_node_problems(&session.world, &inventory, &observed, &mut slaves).await;
     }
     // Slaves that joined with a token come and go, so they affect the exit status only when named with

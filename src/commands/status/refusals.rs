@@ -81,7 +81,9 @@ fn notice(subject: &str, metrics: &str, reason: Reason, limits: Limits, now_s: u
         Reason::Reply => ("for too large a reply", "make the application read its data in parts"),
         Reason::Work => ("for too much work at once", "make the application change its data in parts"),
         Reason::Memory => ("for lack of memory", "raise the parameter slave_memory_bytes"),
-        Reason::CrossSlot => ("with CROSSSLOT", "give the application a pair with --one-slot"),
+        Reason::CrossSlot => {
+            ("with CROSSSLOT", "make scripts declare their keys, or use modify namespace --one-slot")
+        }
     };
     let commands = numbers::count(sample(&SLAVE_REFUSALS)?, "command");
     Some(HealthProblem {

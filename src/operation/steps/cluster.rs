@@ -45,6 +45,9 @@ impl EndpointViews {
 impl Servers<'_> {
     /// Dispatches the action to the request or method that implements it.
     pub async fn run(&self, action: &ClusterAction) -> Result<(), StepError> {
+        if let Some(added) = action.added() {
+            return self.run_added(&added).await;
+        }
         match action {
             ClusterAction::BeginOperation { id, holder, what, .. } => {
                 self.acquire_lock(*id, holder, what).await
@@ -307,18 +310,18 @@ fn unhealthy_reason(facts: Option<RingFacts<'_>>, failures: u32) -> Option<Strin
     }
 }
 
-/// Detects a merge without progress.
-struct StallDetector {
+/// Detects a merge or a move without progress.
+pub(super) struct StallDetector {
     last: String,
     retry: Retry,
 }
 
 impl StallDetector {
-    fn new() -> StallDetector {
+    pub(super) fn new() -> StallDetector {
         StallDetector { last: String::new(), retry: Retry::within(MERGE_STALL_TIMEOUT, POLL_INTERVAL) }
     }
 
-    fn observe(&mut self, state: &str) {
+    pub(super) fn observe(&mut self, state: &str) {
         if self.last != state {
             *self = StallDetector { last: state.to_owned(), ..StallDetector::new() };
         }
@@ -326,7 +329,7 @@ impl StallDetector {
 
     /// Sleeps until the next poll, or fails after a stall. The first Ctrl-C ends the wait, because the
     /// cluster continues its work without the shell.
-    async fn pause(&mut self, interrupt: &Interrupt, waits_for: &str) -> Result<(), StepError> {
+    pub(super) async fn pause(&mut self, interrupt: &Interrupt, waits_for: &str) -> Result<(), StepError> {
         if !self.retry.is_late() {
             return pause(&mut self.retry, interrupt, 1).await;
         }

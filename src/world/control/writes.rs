@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, DataRequest, ReplicaRequest};
 use dkc_cluster::feed::{FeedRequest, Order};
+use dkc_cluster::layout::LayoutRequest;
 use dkc_kv::codec::decode_command;
 use dkc_kv::{Command, Reply, Value};
 
@@ -42,9 +43,12 @@ pub fn is_write(request: &ControlRequest) -> bool {
         | RevokeToken { .. }
         | Change { .. }
         | BackupDone { .. } => true,
-        // No `Word` of the shell changes a node. A `ring` subcommand that changes the ring is a plan.
-        Word { .. }
-        | Data(DataRequest::Keys { .. } | DataRequest::Count { .. })
+        // No other `Word` of the shell changes a node. A `ring` subcommand that changes the ring is a plan.
+        Word { line } => matches!(
+            LayoutRequest::of_word(line),
+            Some(LayoutRequest::Start(..) | LayoutRequest::Abort(_) | LayoutRequest::Adopt(_))
+        ),
+        Data(DataRequest::Keys { .. } | DataRequest::Count { .. })
         | Status { .. }
         | Ring
         | Export { .. }

@@ -1,0 +1,139 @@
+//! Collects the facts for the plans of `modify namespace`.
+
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::control::crossings::CROSSINGS_WORD;
+use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
+use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutRequest};
+use dkc_inventory::enrolled;
+use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::plan::layout::{self, MoveSurvey, NamespaceMove};
+use dkc_inventory::ring_facts::RingFacts;
+use dkc_inventory::twins::MovedNamespace;
+use dkc_kv::Reply;
+
+use crate::commands::data::Server;
+use crate::commands::deploy::authorities_of;
+use crate::commands::stored_namespaces::StoredNamespaces;
+use crate::error::{CommandError, codes};
+use crate::operation;
+use crate::session::Session;
+
+pub(super) const VERB: &str = "modify namespace";
+
+/// A cluster and its partner as they were observed, with the cluster's record of moves.
+pub(super) struct ClusterView {
+    pub cluster: ClusterName,
+    pub partner: Option<ClusterName>,
+    pub record: LayoutRecord,
+    inventory: Inventory,
+    observed: ObservedState,
+}
+
+impl ClusterView {
+    pub async fn observe(session: &mut Session, cluster: &ClusterName) -> Result<ClusterView, CommandError> {
+        let (mut inventory, mut observed) = operation::observe_cluster(session, VERB, cluster).await?;
+        let partner =
+            RingFacts::of(&inventory, &observed, cluster).and_then(|ring| ring.partner(&inventory)).cloned();
+        if let Some(partner) = &partner {
+            let hosts = operation::hosts_of_clusters(VERB, &inventory, &[cluster, partner])?;
+            (inventory, observed) = operation::observe(session, hosts).await?;
+        }
+        let record = LayoutRecord::default();
+        let mut view = ClusterView { cluster: cluster.clone(), partner, record, inventory, observed };
+        view.read_record(session).await?;
+        Ok(view)
+    }
+
+    pub async fn read_record(&mut self, session: &Session) -> Result<(), CommandError> {
+        self.record = match self.ask(session, LayoutRequest::Status).await? {
+            Ok(record) => record,
+            // The plan names the servers of earlier releases.
+            Err(reason) if reason == dkc_kv::NOT_EVERYWHERE => LayoutRecord::default(),
+            Err(reason) => return Err(self.no_answer(reason)),
+        };
+        Ok(())
+    }
+
+    /// Returns the servers' record, or the reason for their refusal.
+    async fn ask(
+        &self,
+        session: &Session,
+        request: LayoutRequest,
+    ) -> Result<Result<LayoutRecord, String>, CommandError> {
+        let servers = layout::servers(&self.inventory, &self.observed, &self.cluster)
+            .map_err(operation::refused(VERB))?;
+        let asking = operation::ask_layout(&session.world, &self.inventory, &servers, &request);
+        match session.interrupt.until_ctrl_c(asking).await? {
+            Ok(record) => Ok(Ok(record)),
+            Err(LayoutError::Refused(reason)) => Ok(Err(reason)),
+            Err(LayoutError::Unavailable(reason)) => Err(self.no_answer(reason)),
+        }
+    }
+
+    fn no_answer(&self, reason: String) -> CommandError {
+        let cluster = &self.cluster;
+        CommandError::unchanged(&codes::NO_SERVER, format!("{VERB}: {cluster} does not report its layouts"))
+            .cause(reason)
+            .next(format!("status cluster -n {cluster}"))
+    }
+
+    pub fn planner<'a>(
+        &'a self,
+        session: &Session,
+        moved: &'a MovedNamespace,
+    ) -> Result<NamespaceMove<'a>, CommandError> {
+        let ClusterView { cluster, record, inventory, observed, .. } = self;
+        let authorities = authorities_of(session, inventory, [cluster].into_iter())?;
+        let operation = operation::begin(session);
+        Ok(NamespaceMove { inventory, observed, record, cluster, moved, operation, authorities })
+    }
+
+    /// Returns whether a pair or a token has the name that the move starts from.
+    pub fn is_named(&self, moved: &MovedNamespace) -> bool {
+        let view = enrolled::tokens(&self.inventory, &self.observed, &self.cluster);
+        let of_tokens = view.iter().flat_map(|view| &view.tokens).flat_map(|token| &token.namespaces);
+        let of_pairs = self.inventory.pairs_of(&self.cluster).map(|pair| &pair.namespace);
+        of_pairs.chain(of_tokens).any(|name| moved.rename(name).is_some())
+    }
+
+    /// Asks the servers for the size of the namespace, and the slaves for their counts.
+    pub async fn survey(
+        &self,
+        session: &Session,
+        moved: &MovedNamespace,
+    ) -> Result<MoveSurvey, CommandError> {
+        let ClusterView { cluster, inventory, observed, .. } = self;
+        let check = LayoutRequest::Check(moved.from.clone(), moved.to.clone());
+        let mut survey = MoveSurvey {
+            refusal: self.ask(session, check).await?.err(),
+            stored: StoredNamespaces::query(session, inventory, cluster).await?.names,
+            ..MoveSurvey::default()
+        };
+        let mut server = Server::find(session, cluster.clone(), Namespace::default()).await?;
+        let (twins, is_linked) = (moved.twins(), self.record.link_of(&moved.from).is_some());
+        for name in survey.stored.iter().filter(|name| twins.side_of(name).is_some()) {
+            let reply = server.request(DataRequest::Count { namespace: name.clone() }).await?;
+            let Reply::Count { records, bytes } = reply else {
+                return Err(CommandError::bug("unexpected reply to a count"));
+            };
+            if moved.rename(name).is_none() {
+                survey.is_target_filled |= records > 0 && !is_linked;
+            } else if !name.is_settings() {
+                survey.keys += records;
+                survey.bytes += bytes;
+            }
+        }
+        let slaves =
+            inventory.proxies_of(cluster).into_iter().filter_map(|id| inventory.slave_node(id)).collect();
+        let request = ControlRequest::Word { line: CROSSINGS_WORD.into() };
+        for answer in operation::ask_running(&session.world, inventory, observed, slaves, &request).await {
+            if let (NodeName::Slave(_, id), ControlReply::Text(text)) = answer
+                && let Ok(pairs) = serde_json::from_str(&text)
+            {
+                survey.crossings.insert(id, pairs);
+            }
+        }
+        Ok(survey)
+    }
+}

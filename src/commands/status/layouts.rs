@@ -1,0 +1,37 @@
+//! Asks each cluster whether a namespace is changing its layout.
+
+use dkc_cluster::layout::{LayoutRecord, LayoutRequest, reply_of_control};
+use dkc_cluster::ring::slot_of;
+use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::ring_facts::RingFacts;
+use dkc_inventory::status::ClusterReport;
+use dkc_inventory::troubles::layout_notices;
+
+use crate::operation::ask_running;
+use crate::world::World;
+
+/// Adds the notices to the reports. The states stay unchanged.
+pub async fn add_notices(
+    world: &World,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    clusters: &mut [ClusterReport],
+) {
+    let (key, request) = (LayoutRecord::key(), LayoutRequest::LocalStatus.to_control());
+    let slot = slot_of(&key.namespace, &key.bytes);
+    for name in inventory.clusters.keys() {
+        let Some(report) = clusters.iter_mut().find(|report| report.name == name.as_str()) else { continue };
+        let Some(ring) = RingFacts::of(inventory, observed, name).map(|facts| &facts.view.ring) else {
+            continue;
+        };
+        // Only the leader of the record's tablet answers.
+        let places = ring.tablets.iter().filter(|place| (place.first_slot..=place.last_slot).contains(&slot));
+        let voters = places.flat_map(|place| &place.voters).filter_map(|voter| ring.node(*voter));
+        let servers = voters.map(|node| NodeName::Server(name.clone(), node.number)).collect();
+        let replies = ask_running(world, inventory, observed, servers, &request).await;
+        if let Some(record) = replies.into_iter().find_map(|(_, reply)| reply_of_control(reply).ok()) {
+            report.troubles.extend(layout_notices(inventory, name, &record));
+        }
+    }
+}
