@@ -191,8 +191,9 @@ pub enum DataCommand {
         all: bool,
     },
     /// Rename a key; its sub-keys and earlier values go with it
-    #[command(after_help = "Both names must be in one slot: give them the same {tag}.\n\n\
-                            EXAMPLES\n  data rename -n c0 {u1}old {u1}new\n  data rename -n c0 {u1}old {u1}new --parent users")]
+    #[command(
+        after_help = "EXAMPLES\n  data rename -n c0 {u1}old {u1}new\n  data rename -n c0 {u1}old {u1}new --parent users"
+    )]
     Rename {
         #[arg(add = crate::complete::keys())]
         old: String,

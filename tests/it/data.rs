@@ -110,7 +110,9 @@ fn attributes_history_and_encrypted_values_belong_to_a_key_and_are_deleted_with_
     assert!(exits("history {a}k", 1).contains("no earlier values"));
     assert!(exits("attr {a}k", 1).contains("value is not found"));
     assert!(exits("rename {a}k {a}x", 1).contains("value is not found"));
-    assert!(exits("rename {a}new {b}new", 1).contains("give both names the same {tag}"));
+    ok("rename {a}new {b}new");
+    assert!(exits("rename {a}new {a}x", 1).contains("value is not found"));
+    ok("rename {b}new {a}new");
     // A key that has only a list of sub-keys also counts as existing.
     assert!(exits("rename {a}new {a}parent --keep-existing", 1).contains("exists"));
     ok("rm {a}new");

@@ -36,10 +36,6 @@ pub async fn rename(
     keeps_existing: bool,
     parent: Option<&str>,
 ) -> Result<(), CommandError> {
-    let slot = |key: &str| dkc_cluster::ring::slot_of(&server.namespace, key.as_bytes());
-    if slot(old) != slot(new) {
-        return Err(fault(old, Fault::CrossSlot));
-    }
     let verb = if keeps_existing { "RENAMENX" } else { "RENAME" };
     let mut line = vec![resp_args(&[verb, old, new])];
     // Some key names cannot have companions. Then only the key is renamed.
