@@ -5,6 +5,7 @@
 //! *Invariant:* only a write leads to a start, because a start ends the rollback to earlier releases.
 
 use bytes::Bytes;
+use dkc_kv::operation::evaluated::NO_EVALUATION;
 use dkc_kv::operation::stream::GroupAct;
 use dkc_kv::operation::terms::NO_ATOMIC_FLUSH;
 use dkc_kv::operation::transaction::{Decision, TransactionStep};
@@ -45,6 +46,9 @@ pub fn refusal_before_large_elements(write: &Write) -> Option<String> {
     let Write::Operations(all) = write else { return None };
     if all.flushes_across_tablets() {
         return Some(NO_ATOMIC_FLUSH.into());
+    }
+    if all.check().is_some() {
+        return Some(NO_EVALUATION.into());
     }
     all.commands().iter().enumerate().find_map(|(before, operation)| refusal_of_act(&operation.act, before))
 }

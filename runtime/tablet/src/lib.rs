@@ -74,6 +74,7 @@ pub mod eviction;
 mod expiry_census;
 mod head;
 mod links;
+mod open_drafts;
 mod operations;
 mod overlay;
 mod own_rows;
@@ -269,6 +270,7 @@ pub struct Tablet {
     capability: Capability,
     cursors: cursors::Cursors,
     absent_watches: watches::AbsentWatches,
+    drafts: open_drafts::OpenDrafts,
     /// The pub/sub messages and key events that the last batch published.
     published: Vec<PublishedMessage>,
     /// `None` until the cluster gets a standby or becomes one.
@@ -319,6 +321,7 @@ impl Tablet {
             capability: Capability::Basic,
             cursors: Default::default(),
             absent_watches: Default::default(),
+            drafts: Default::default(),
             published: Vec::new(),
             standby: None,
             links: None,
@@ -448,6 +451,7 @@ impl Tablet {
         self.published.clear();
         let (outcomes, changes) = with_any_rows(rows, |rows| self.carry_out(rows, batch))?;
         self.removal.update(&changes);
+        self.drafts.expire(self.state.clock_ms);
         debug_assert_eq!(outcomes.len(), batch.items.len(), "an outcome for each item");
         let is_monotone = before.clock_ms <= self.state.clock_ms
             && before.version <= self.state.version
@@ -541,8 +545,8 @@ impl Tablet {
                 Ok(record.expires_at_ms.is_some_and(|at| at <= now_ms))
             }
             (Read::Get { key }, Reply::WrongType) => is_key_overdue(key),
-            (Read::Operations(operations), _) => {
-                for bytes in operations.all.iter().flat_map(|operation| operation.keys()) {
+            (Read::Operations(operations), _) if operations.draft_call().is_none_or(|call| call.waits) => {
+                for bytes in operations.commands().iter().flat_map(|operation| operation.keys()) {
                     if is_key_overdue(&Key { bytes: bytes.clone(), ..operations.key.clone() })? {
                         return Ok(true);
                     }

@@ -70,6 +70,11 @@ impl AbsentWatches {
         }
     }
 
+    /// Returns a copy without keys, which only collects writes.
+    pub fn recording() -> AbsentWatches {
+        AbsentWatches(Mutex::new(Generations { written: Some(Vec::new()), ..Generations::default() }))
+    }
+
     /// Repeats the writes that a copy has seen.
     pub fn note_writes_of(&mut self, copy: AbsentWatches) {
         copy.0.into_inner().written.into_iter().flatten().for_each(|key| self.0.get_mut().note_write(key));

@@ -11,6 +11,8 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 mod compound;
+#[doc(hidden)]
+pub mod evaluated;
 pub mod geo;
 mod hash;
 mod key;

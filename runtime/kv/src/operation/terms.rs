@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::transaction::TransactionStep;
 use super::{Act, CompoundAct, FieldAct, KeyAct, NamespaceAct, Operations, StringAct};
-use crate::reader::{pack, unpack};
 use crate::{Expiry, Reply};
 
 /// The reply to a step that has had no effect, because the transaction needs an attempt with a later time.
@@ -64,18 +63,12 @@ impl Timing {
 impl Operations {
     /// Appends a step together with its terms.
     pub fn with_terms(self, step: TransactionStep, terms: Terms) -> Operations {
-        // The first byte only makes the result differ from the part's key.
-        let packed = pack(&(self.key.bytes.first() == Some(&0), terms));
-        let mut part = self.with_step(step);
-        part.all.last_mut().expect("it has the step").key = packed;
-        part
+        self.with_attachment(step, &terms)
     }
 
     /// Returns the terms of the step, if it has any.
     pub fn terms(&self) -> Option<Terms> {
-        let step = self.step().and(self.all.last()).filter(|step| step.key != self.key.bytes)?;
-        let (_, terms): (bool, Terms) = unpack(&step.key, "terms of a step").ok()?;
-        Some(terms)
+        self.attachment()
     }
 
     /// Marks a transaction whose flushes apply to all tablets of its namespace. Release 0.3.0 answers it with

@@ -15,8 +15,7 @@ mod sort;
 mod tests;
 mod values;
 
-use dkc_cluster::ring::{routing_part, slot_of};
-use dkc_kv::operation::Act;
+use dkc_cluster::ring::slot_of;
 use dkc_kv::{Operation, Operations, Value};
 pub use drafts::{AnswerUse, Call, DraftChanges, Drafts};
 pub use engine::CALLS_MAX;
@@ -24,7 +23,7 @@ use engine::{Engine, into_reply};
 pub use values::INPUTS_MAX_BYTES;
 
 use crate::evaluation::{Leader, ScriptAbort};
-use crate::transactions::is_in_one_slot;
+use crate::transactions::{has_pattern_across_slots, is_in_one_slot};
 
 /// Returns whether a client's request neither stays in one slot, nor is a transaction whose commands can
 /// simply be divided among their tablets.
@@ -35,11 +34,8 @@ pub fn needs_evaluation(request: &Operations) -> bool {
         return request.transfer_target().is_some();
     }
     let leaves_slot = |command: &Operation| {
-        let is_elsewhere = |key: &[u8]| slot_of(namespace, key) != slot_of(namespace, &command.key);
-        command.keys().skip(1).any(|key| is_elsewhere(key))
-            || matches!(&command.act, Act::Sort(sort) if sort.by.iter().chain(&sort.gets).any(|pattern| {
-                pattern.contains(&b'*') && (routing_part(pattern).contains(&b'*') || is_elsewhere(pattern))
-            }))
+        command.keys().skip(1).any(|key| slot_of(namespace, key) != slot_of(namespace, &command.key))
+            || has_pattern_across_slots(namespace, command)
     };
     request.all.iter().any(leaves_slot)
         || (request.has(|act| !act.may_span_slots()) && !is_in_one_slot(request))

@@ -198,7 +198,7 @@ impl Item {
 }
 
 impl Tablet {
-    fn copy_for(&self, batch: &Batch) -> Tablet {
+    pub(crate) fn copy_for(&self, batch: &Batch) -> Tablet {
         let watched = batch.items.iter().flat_map(Item::absent_watches);
         Tablet {
             slots: self.slots.clone(),
@@ -216,6 +216,7 @@ impl Tablet {
             cursors: self.cursors.clone(),
             absent_watches: self.absent_watches.copy_for(watched, self.position()),
             evaluated: Default::default(),
+            drafts: Default::default(),
             ..*self
         }
     }

@@ -121,6 +121,7 @@ fn move_state_from_copy(tablet: &mut Tablet, copy: Tablet) {
         removal: _,
         capability: _,
         cursors: _,
+        drafts: _,
         standby: _,
         links: _,
         transactions: _,

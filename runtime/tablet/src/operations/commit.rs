@@ -11,12 +11,14 @@ use std::mem::{replace, take};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dkc_base::ids::Namespace;
 use dkc_base::mutant::AnyMutant;
 use dkc_kv::codec::{Reader, pack};
 use dkc_kv::operation::Act;
+use dkc_kv::operation::evaluated::{CHECKED, Check, Purpose};
 use dkc_kv::operation::terms::{OUTDATED, Terms};
 use dkc_kv::operation::transaction::{ABORTED, AttemptId, COMMITTED, Decision, RESTART, TransactionStep};
-use dkc_kv::{Fault, Key, Operations, Reply, Value};
+use dkc_kv::{Fault, Key, Operation, Operations, Reply, Value};
 
 use super::key_of;
 use super::transaction::CommitMode;
@@ -24,6 +26,7 @@ use crate::apply::ApplyContext;
 use crate::budget::Meter;
 use crate::sessions::is_large;
 use crate::transactions::{PreparedPart, claims_of_operations, locks_of, merge_answers};
+use crate::watches::AbsentWatches;
 use crate::{Item, Outcome, Rows};
 
 /// The conditions under which a part runs.
@@ -49,7 +52,10 @@ impl<R: Rows> ApplyContext<'_, R> {
             TransactionStep::Decide(decision) => self.decide(part, decision)?,
             TransactionStep::Conclude(None) => RESTART,
             TransactionStep::Conclude(Some(value)) => Reply::Value(decode::<R>(value)?),
-            TransactionStep::Resolve { id, is_committed } => self.resolve_part(*id, *is_committed)?,
+            TransactionStep::Resolve { id, is_committed } => {
+                self.resolve_part(id.in_other_namespace(), *is_committed)?;
+                self.resolve_part(*id, *is_committed)?
+            }
             TransactionStep::Inquire(id) if self.tablet.transactions.has_committed(*id) => COMMITTED,
             TransactionStep::Inquire(id) => {
                 Arc::make_mut(&mut self.tablet.transactions).abort(*id, &mut self.changes);
@@ -72,7 +78,18 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Fails with the reply if the part cannot run now, or if a watched key has changed.
-    fn admit_part(&mut self, part: &Operations) -> Result<Result<Admission, Reply>, R::Error> {
+    fn admit_part(
+        &mut self,
+        part: &Operations,
+        id: AttemptId,
+        check: Option<&Check>,
+    ) -> Result<Result<Admission, Reply>, R::Error> {
+        if let Some(check) = check {
+            self.tablet.drafts.close(id);
+            if check.replaces_lock {
+                return self.admit_replacement(part, id);
+            }
+        }
         let tablet = &*self.tablet;
         let (terms, own_ms) = (part.terms().filter(|_| tablet.has_large_elements()), tablet.clock_ms());
         let is_free = locks_of(&part.key.namespace, part.named_keys())
@@ -90,9 +107,10 @@ impl<R: Rows> ApplyContext<'_, R> {
         let Some(Terms { mut timing, slots }) = terms else {
             return Ok(Ok(Admission { clock_ms: own_ms, terms: None }));
         };
-        let first_expiry_ms = self.settle_part(part)?;
+        let first_expiry_ms = self.settle_keys(&part.key.namespace, part.named_keys())?;
         timing.include(own_ms, first_expiry_ms);
-        let stores_time = part.has(Act::stores_time);
+        // Any answer of a draft may depend on the attempt's time.
+        let stores_time = check.map_or_else(|| part.has(Act::stores_time), |it| it.purpose != Purpose::Lock);
         let is_usable =
             timing.now_ms.abs_diff(own_ms) <= timing.tolerance_ms && timing.now_ms < first_expiry_ms;
         if timing.is_strict && (!timing.is_consistent() || (stores_time && !is_usable)) {
@@ -102,12 +120,45 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Ok(Admission { clock_ms, terms: Some(Terms { timing, slots }) }))
     }
 
-    /// Removes the expired data of the part's keys, so that an earlier time cannot bring it back (T1).
+    /// Like `admit_part`, for a part whose attempt has locked keys here before its evaluation. Those keys
+    /// cannot have expired since, however long the evaluation took.
+    fn admit_replacement(
+        &mut self,
+        part: &Operations,
+        id: AttemptId,
+    ) -> Result<Result<Admission, Reply>, R::Error> {
+        let (tablet, namespace) = (&*self.tablet, &part.key.namespace);
+        let (held, added): (Vec<&Bytes>, Vec<&Bytes>) =
+            part.named_keys().partition(|key| tablet.transactions.is_locked_by(id, namespace, key));
+        let is_free = locks_of(namespace, &added)
+            .all(|lock| tablet.slots.contains(&lock.slot) && !tablet.transactions.is_held(lock));
+        let lock = tablet.transactions.part(id).filter(|lock| is_free && lock.writes.is_empty());
+        let Some((lock, Terms { mut timing, .. })) = lock.zip(part.terms()) else { return Ok(Err(RESTART)) };
+        let clock_ms = lock.time_of_evaluation(timing.now_ms, timing.tolerance_ms);
+        if !added.is_empty() {
+            let first_expiry_ms = self.settle_keys(namespace, added.into_iter())?;
+            timing.include(self.tablet.clock_ms(), first_expiry_ms);
+        }
+        self.at_time(clock_ms, |context| {
+            timing.include(clock_ms, context.settle_keys(namespace, held.into_iter())?);
+            Ok(match context.refusal(part)? {
+                Some(refusal) => Err(refusal),
+                None if timing.is_strict && !timing.is_consistent() => Err(OUTDATED),
+                None => Ok(Admission { clock_ms, terms: Some(Terms { timing, slots: None }) }),
+            })
+        })
+    }
+
+    /// Removes the expired data of a part's keys, so that an earlier time cannot bring it back (T1).
     /// Returns the earliest expiry time of the rest.
-    fn settle_part(&mut self, part: &Operations) -> Result<u64, R::Error> {
-        let (namespace, mut first_ms) = (&part.key.namespace, u64::MAX);
+    fn settle_keys<'k>(
+        &mut self,
+        namespace: &Namespace,
+        keys: impl Iterator<Item = &'k Bytes>,
+    ) -> Result<u64, R::Error> {
+        let mut first_ms = u64::MAX;
         if self.tablet.expiry_not_before_ms.is_some() {
-            for key in part.named_keys() {
+            for key in keys {
                 self.settle(namespace, key)?;
                 let found = self.view().find_without_value(&key_of(namespace, key))?;
                 first_ms =
@@ -124,28 +175,51 @@ impl<R: Rows> ApplyContext<'_, R> {
         result
     }
 
+    /// Runs a part and rolls it back. Returns its answers, or the reply if it must not commit.
+    fn try_part(
+        &mut self,
+        part: &Operations,
+        check: Option<&Check>,
+    ) -> Result<Result<Vec<Value>, Reply>, R::Error> {
+        let Some(check) = check else {
+            return Ok(self.run_commands(part, 0, CommitMode::RollBack)?.map_err(Reply::Value));
+        };
+        let passes = check.purpose == Purpose::Lock
+            || self.run_checked(part, check, CommitMode::RollBack, AnyMutant::AnswersNotCompared)?;
+        Ok(if passes { Ok(vec![CHECKED]) } else { Err(RESTART) })
+    }
+
+    /// Like its terms, the check of a part is ignored before state format 12 (R1).
+    fn check_of(&self, part: &Operations) -> Option<Check> {
+        part.check().filter(|_| self.tablet.has_large_elements())
+    }
+
     fn prepare_part(&mut self, part: &Operations, id: AttemptId, decider: &Key) -> Result<Reply, R::Error> {
-        if self.tablet.transactions.has_prepared(id) {
+        let check = self.check_of(part);
+        let check = check.as_ref();
+        if self.tablet.transactions.has_prepared(id) != check.is_some_and(|check| check.replaces_lock) {
             return Ok(RESTART);
         }
-        let Admission { clock_ms, terms } = match self.admit_part(part)? {
+        let Admission { clock_ms, terms } = match self.admit_part(part, id, check)? {
             Ok(admission) => admission,
             Err(refusal) => return Ok(refusal),
         };
         // Changes that are rolled back must not abort the transactions that watch these keys.
         let watches = take(&mut self.tablet.absent_watches);
-        let answers = self.at_time(clock_ms, |context| context.run_commands(part, 0, CommitMode::RollBack));
+        let answers = self.at_time(clock_ms, |context| context.try_part(part, check));
         self.tablet.absent_watches = watches;
         let mut answers = match answers? {
             Ok(answers) => answers,
-            Err(error) => return Ok(Reply::Value(error)),
+            Err(reply) => return Ok(reply),
         };
-        let reads = part.commands().iter().filter(|command| !command.act.is_write());
+        let commits = check.is_none_or(|check| check.purpose == Purpose::Commit);
+        let is_applied = |command: &&Operation| commits && command.act.is_write();
+        let reads = part.commands().iter().filter(|command| !is_applied(command));
         let watched = part.watched.iter().flatten().filter(|_| !AnyMutant::WatchedKeyNotLocked.is_active());
         let prepared = PreparedPart {
             decider: decider.clone(),
             key: part.key.clone(),
-            writes: part.commands().iter().filter(|command| command.act.is_write()).cloned().collect(),
+            writes: part.commands().iter().filter(is_applied).cloned().collect(),
             read_keys: reads
                 .flat_map(|read| read.keys())
                 .chain(watched.map(|(key, _)| key))
@@ -156,6 +230,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             value_max_bytes: self.tablet.value_max_bytes as u64,
         };
         let transactions = Arc::make_mut(&mut self.tablet.transactions);
+        transactions.remove_part(id, &mut self.changes);
         transactions.add_part(id, prepared, &mut self.changes);
         if terms.is_some_and(|terms| terms.slots.is_some()) {
             transactions.lock_namespace(id, &part.key.namespace, &mut self.changes);
@@ -170,10 +245,14 @@ impl<R: Rows> ApplyContext<'_, R> {
         if may_be_aborted && !AnyMutant::DecisionIgnoresAbort.is_active() {
             return Ok(RESTART);
         }
-        let Admission { clock_ms, .. } = match self.admit_part(part)? {
+        let check = self.check_of(part);
+        let Admission { clock_ms, .. } = match self.admit_part(part, decision.id, check.as_ref())? {
             Ok(admission) => admission,
             Err(refusal) => return Ok(refusal),
         };
+        if let Some(check) = check {
+            return self.at_time(clock_ms, |context| context.decide_evaluated(part, decision, &check));
+        }
         let other_bytes = decision.other_bytes as usize;
         let own =
             self.at_time(clock_ms, |context| context.run_commands(part, other_bytes, CommitMode::Commit));
@@ -191,6 +270,34 @@ impl<R: Rows> ApplyContext<'_, R> {
                 _ => own,
             },
         )))
+    }
+
+    fn decide_evaluated(
+        &mut self,
+        part: &Operations,
+        decision: &Decision,
+        check: &Check,
+    ) -> Result<Reply, R::Error> {
+        let reply = decision.other_answers.as_ref().map_or(Ok(Value::Nil), decode::<R>)?;
+        let mutant = AnyMutant::DecisionIgnoresAnswers;
+        // Changes that are rolled back must not abort the transactions that watch these keys.
+        let watches = replace(&mut self.tablet.absent_watches, AbsentWatches::recording());
+        let commits = check.purpose == Purpose::Commit;
+        let ending = if commits { CommitMode::Commit } else { CommitMode::RollBack };
+        let is_same = self.run_checked(part, check, ending, mutant);
+        let written = replace(&mut self.tablet.absent_watches, watches);
+        if !is_same? {
+            return Ok(RESTART);
+        }
+        if commits {
+            self.tablet.absent_watches.note_writes_of(written);
+        }
+        let transactions = Arc::make_mut(&mut self.tablet.transactions);
+        transactions.remove_part(decision.id, &mut self.changes);
+        if !decision.writers.is_empty() {
+            transactions.commit(decision.id, &part.key, &decision.writers, &mut self.changes);
+        }
+        Ok(Reply::Value(reply))
     }
 
     fn resolve_part(&mut self, id: AttemptId, is_committed: bool) -> Result<Reply, R::Error> {

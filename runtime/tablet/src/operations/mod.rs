@@ -11,6 +11,7 @@ mod commit;
 mod compound;
 pub mod compound_writes;
 mod conversion;
+mod draft;
 mod events;
 pub mod feed;
 mod hash;
@@ -84,6 +85,9 @@ fn read_metered<R: Rows>(
     let is_part = operations.step().is_some();
     if is_part && !tablet.has_all_keys(operations) {
         return Ok(RESTART);
+    }
+    if is_part && let Some(call) = operations.draft_call() {
+        return view.call_draft(operations, call, fails_when_exceeded);
     }
     if !is_part && !is_in_one_slot(operations) {
         return Ok(Reply::Value(Value::Fault(Fault::CrossSlot)));

@@ -5,8 +5,10 @@
 //! From state format 12 on, it is also rolled back if an operation exceeds a limit that Redis does not have.
 
 use dkc_base::ids::Namespace;
+use dkc_base::mutant::AnyMutant;
 use dkc_kv::expiry_counts::ExpiryCounts;
 use dkc_kv::operation::Act;
+use dkc_kv::operation::evaluated::{Check, Digest};
 use dkc_kv::{Fault, Operation, Operations, Reply, Value};
 
 use super::compound_writes::{self, SimpleActs};
@@ -183,6 +185,39 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         self.answer_bytes += bytes;
         Ok(Ok(answers))
+    }
+
+    /// Runs the commands of an evaluated part, and returns whether they answer as they did in their draft.
+    /// Otherwise they are rolled back. `mutant` is the bug that skips this comparison.
+    pub(super) fn run_checked(
+        &mut self,
+        part: &Operations,
+        check: &Check,
+        ending: CommitMode,
+        mutant: AnyMutant,
+    ) -> Result<bool, R::Error> {
+        let namespace = &part.key.namespace;
+        let savepoint = Savepoint::capture(self.tablet, namespace);
+        self.begin_command();
+        let (mut digest, mut count) = (Digest::default(), 0);
+        for operation in part.commands() {
+            match self.command(namespace, operation)? {
+                Step::Answer(answer) if !self.is_over_limit(&answer) => {
+                    check.hash_answer(count, &answer, &mut digest);
+                    self.answer_bytes += answer.size_bytes();
+                }
+                Step::Answer(_) | Step::Abort(_) => break,
+            }
+            count += 1;
+        }
+        let is_same = count == part.commands().len() && (digest == check.digest || mutant.is_active());
+        if is_same && matches!(ending, CommitMode::Commit) {
+            self.changes.commit();
+        } else {
+            self.changes.roll_back();
+            savepoint.restore(self.tablet, namespace);
+        }
+        Ok(is_same)
     }
 
     /// Whether this answer of the last operation reports one of dkc's own limits.

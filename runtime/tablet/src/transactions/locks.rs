@@ -93,6 +93,7 @@ pub fn claims_in_queue(write: &Write) -> Vec<Claim> {
 pub fn claims_of_read(read: &Read) -> Vec<Claim> {
     match read {
         Read::Get { key } => of_key(key),
+        Read::Operations(operations) if operations.draft_call().is_some_and(|call| !call.waits) => Vec::new(),
         Read::Operations(operations) => claims_of_operations(operations),
         Read::Scan { namespace, .. } | Read::Count { namespace } | Read::Expiring { namespace } => {
             of_namespace(namespace)

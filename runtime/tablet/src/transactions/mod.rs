@@ -11,8 +11,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use dkc_cluster::ring::slot_of;
+use dkc_cluster::ring::{routing_part, slot_of};
 use dkc_kv::codec::{BadBytes, pack, unpack};
+use dkc_kv::operation::Act;
 use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
 use dkc_kv::quota::may_grow;
 use dkc_kv::{Command, Key, Operation, Operations, Read, Value, Write};
@@ -53,6 +54,12 @@ impl PreparedPart {
     pub fn only_frees(&self) -> bool {
         self.writes.iter().any(|write| write.act.is_flush())
             || (!self.writes.is_empty() && !self.writes.iter().any(|write| may_grow(&write.act)))
+    }
+
+    /// Returns the time at which this tablet runs the attempt that has locked these keys. It is the attempt's
+    /// time, unless one of the clocks is wrong.
+    pub(crate) fn time_of_evaluation(&self, now_ms: u64, tolerance_ms: u64) -> u64 {
+        if now_ms.abs_diff(self.clock_ms) <= tolerance_ms { now_ms } else { self.clock_ms }
     }
 
     fn locks(&self) -> impl Iterator<Item = Lock> {
@@ -166,9 +173,17 @@ impl Transactions {
         self.parts.get(id).is_some()
     }
 
+    pub(crate) fn part(&self, id: AttemptId) -> Option<&PreparedPart> {
+        self.parts.get(id)
+    }
+
+    pub(crate) fn is_locked_by(&self, id: AttemptId, namespace: &Namespace, key: &[u8]) -> bool {
+        self.has_locks() && locks_of(namespace, [key]).any(|lock| self.holders.get(&lock) == Some(&id))
+    }
+
     /// Returns whether the tablet has a commit record of this attempt.
     pub fn has_committed(&self, id: AttemptId) -> bool {
-        self.commits.get(id).is_some()
+        self.commits.get(id.whole()).is_some()
     }
 
     /// Returns the prepared parts, oldest transaction first.
@@ -222,7 +237,8 @@ impl Transactions {
 }
 
 /// Whether all keys are in one slot. Slaves and servers check this too, but the tablet does not rely on them.
-pub(crate) fn is_in_one_slot(operations: &Operations) -> bool {
+#[doc(hidden)]
+pub fn is_in_one_slot(operations: &Operations) -> bool {
     let Key { namespace, bytes } = &operations.key;
     let mut others = operations.named_keys().filter(|key| *key != bytes).peekable();
     if others.peek().is_none() || namespace.tag().is_some() {
@@ -232,12 +248,24 @@ pub(crate) fn is_in_one_slot(operations: &Operations) -> bool {
     others.all(|key| slot_of(namespace, key) == slot)
 }
 
-/// Returns whether the command is a client's transaction across slots, which needs a coordinator.
+/// Returns whether a pattern of `SORT` may name a key outside the slot of the sorted key.
+pub(crate) fn has_pattern_across_slots(namespace: &Namespace, command: &Operation) -> bool {
+    let Act::Sort(sort) = &command.act else { return false };
+    sort.by.iter().chain(&sort.gets).filter(|pattern| pattern.contains(&b'*')).any(|pattern| {
+        routing_part(pattern).contains(&b'*')
+            || slot_of(namespace, pattern) != slot_of(namespace, &command.key)
+    })
+}
+
+/// Returns whether the command is a client's request across slots, which needs a coordinator.
 #[inline]
 pub fn spans_slots(command: &Command) -> bool {
-    command.operations().filter(|all| all.watched.is_some()).is_some_and(|all| match all.step() {
-        Some(step) => matches!(step, TransactionStep::InNamespace { .. }),
-        None => !is_in_one_slot(all),
+    command.operations().is_some_and(|all| match (all.step(), &all.key.namespace) {
+        (Some(step), _) => matches!(step, TransactionStep::InNamespace { .. }),
+        (None, namespace) => {
+            namespace.tag_hash().is_none()
+                && (!is_in_one_slot(all) || all.all.iter().any(|it| has_pattern_across_slots(namespace, it)))
+        }
     })
 }
 

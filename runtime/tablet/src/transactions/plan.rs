@@ -85,12 +85,14 @@ impl<'t> LockPlan<'t> {
     pub fn admit(&mut self, request: &LockRequest) -> Turn {
         let LockRequest { kind, id, holds_locks, ref claims } = *request;
         if kind == Kind::Unlocks {
-            self.resolved.insert(id);
+            self.resolved.extend([id, id.in_other_namespace()]);
         }
         if self.is_repeated(request) {
             return Turn::Now;
         }
-        let holders = self.applied.holders(claims).filter(|holder| !self.resolved.contains(holder));
+        let is_own = |holder: &AttemptId| holds_locks && *holder == id;
+        let holders =
+            self.applied.holders(claims).filter(|holder| !is_own(holder) && !self.resolved.contains(holder));
         let wanted = claims.iter().filter(|_| kind == Kind::Locks);
         let rivals = wanted.flat_map(|claim| self.reservations(claim)).filter(|rival| *rival < id);
         let turn = match holders.chain(rivals).min() {
@@ -105,6 +107,7 @@ impl<'t> LockPlan<'t> {
     }
 
     /// Returns whether the request repeats an applied preparation, and so gets its reply from the session.
+    /// A part that replaces the locks of its attempt counts too. It must not wait for those who wait for it.
     pub fn is_repeated(&self, request: &LockRequest) -> bool {
         request.kind == Kind::Locks && self.applied.has_prepared(request.id)
     }

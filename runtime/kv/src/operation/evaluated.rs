@@ -1,0 +1,172 @@
+//! Defines the additions to the commit protocol for requests that the coordinator evaluates, such as `LMOVE`
+//! and scripts. Like the [terms](super::terms), they travel as the key of the step's operation.
+
+use bytes::BytesMut;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::Operations;
+use super::terms::Terms;
+use super::transaction::{AttemptId, ReadStamp, TransactionStep};
+use crate::Value;
+use crate::reader::{pack, unpack};
+
+/// The refusal of an evaluated part while state format 12 cannot start. Nothing has changed.
+pub const NO_EVALUATION: &str =
+    "a command can span slots only when all servers run dkc 0.4.0 or later, and hold_formats is off";
+/// The first answer to a `Prepare` with a [`Check`]. No command gives it, so neither does release 0.3.0.
+pub const CHECKED: Value = Value::Boolean(true);
+
+/// The bit in the number of an attempt that marks its part in a second namespace.
+const OTHER_NAMESPACE: u32 = 1 << 31;
+
+impl AttemptId {
+    /// Returns the id of the attempt's part in a second namespace, which may share its tablet with a part in
+    /// the first.
+    #[doc(hidden)]
+    pub fn in_other_namespace(self) -> AttemptId {
+        AttemptId { number: self.number | OTHER_NAMESPACE, ..self }
+    }
+
+    /// Returns the attempt to which a part with this id belongs.
+    #[doc(hidden)]
+    pub fn whole(self) -> AttemptId {
+        AttemptId { number: self.number & !OTHER_NAMESPACE, ..self }
+    }
+}
+
+/// A hash of one answer or of a sequence of answers. It is stored in logs, so the function never changes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Digest(u128);
+
+impl Digest {
+    /// Hashes the part of an answer on which an evaluation depends.
+    pub fn of(used: Option<&Value>) -> Digest {
+        let Some(value) = used else { return Digest::default() };
+        let mut encoded = BytesMut::new();
+        value.encode(&mut encoded);
+        Digest(xxh3_128(&encoded))
+    }
+
+    /// Appends an answer to the sequence.
+    pub fn push(&mut self, next: Digest) {
+        self.0 = xxh3_128([self.0.to_le_bytes(), next.0.to_le_bytes()].as_flattened());
+    }
+}
+
+/// The treatment of the commands of an evaluated part.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Purpose {
+    /// The tablet compares their answers, and applies them if the attempt commits.
+    #[default]
+    Commit,
+    /// The tablet only compares their answers, because the evaluation was aborted.
+    Compare,
+    /// The tablet only locks their keys, before the evaluation.
+    Lock,
+}
+
+/// The conditions of an evaluated `Prepare` or `Decide`. Such a `Decide` has the client's whole reply in
+/// place of the other parts' answers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Check {
+    /// The treatment of the commands.
+    pub purpose: Purpose,
+    /// Whether the part replaces one with [`Purpose::Lock`], which must still exist.
+    pub replaces_lock: bool,
+    /// Whether a full quota refuses the part.
+    pub needs_space: bool,
+    /// The digest of the answers that the drafts gave.
+    pub digest: Digest,
+    /// One bit for each command, which is set if only its error counts.
+    error_only: Vec<u8>,
+}
+
+impl Check {
+    /// Adds the answer to the next command, which has this position in the part.
+    pub fn expect(&mut self, position: usize, answer: Digest, is_error_only: bool) {
+        self.digest.push(answer);
+        if is_error_only {
+            self.error_only.resize(position / 8 + 1, 0);
+            self.error_only[position / 8] |= 1 << (position % 8);
+        }
+    }
+
+    /// Adds the actual answer to the command at this position to `digest`.
+    pub fn hash_answer(&self, position: usize, answer: &Value, digest: &mut Digest) {
+        let is_exact = self.error_only.get(position / 8).is_none_or(|bits| bits & (1 << (position % 8)) == 0);
+        let is_used = is_exact || matches!(answer, Value::Fault(_) | Value::Error(_));
+        digest.push(Digest::of(is_used.then_some(answer)));
+    }
+}
+
+/// Turns a [`TransactionStep::Read`] into a call of the attempt's draft, whose commands may write. The reply
+/// has their answers and then a packed [`DraftReport`]. It is `RESTART` if the draft is lost or outdated.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DraftCall {
+    /// The id of the attempt's part.
+    pub id: AttemptId,
+    /// The number of earlier calls, counted from the first that has changed something.
+    pub number: u32,
+    /// The time of the attempt.
+    pub now_ms: u64,
+    /// See [`Timing::tolerance_ms`](super::terms::Timing::tolerance_ms).
+    pub tolerance_ms: u64,
+    /// How long the tablet keeps the draft for the next call.
+    pub keep_ms: u64,
+    /// Whether the call waits for locked keys and for the removal of expired ones.
+    pub waits: bool,
+}
+
+/// Describes the result of a [`DraftCall`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DraftReport {
+    /// The state of the call's keys in the tablet itself.
+    pub stamp: ReadStamp,
+    /// The number of commands that have changed the draft.
+    pub writes: u64,
+    /// The growth of the draft's data.
+    pub growth_bytes: i64,
+    /// The error with which the evaluation must end, for example because it exceeds a limit.
+    pub abort: Option<String>,
+}
+
+impl Operations {
+    /// Appends a `Prepare` or a `Decide` of an evaluated request.
+    #[doc(hidden)]
+    pub fn with_check(self, step: TransactionStep, terms: Terms, check: &Check) -> Operations {
+        self.with_attachment(step, &(terms, check))
+    }
+
+    /// Returns the conditions of the step, if it belongs to an evaluated request.
+    #[doc(hidden)]
+    pub fn check(&self) -> Option<Check> {
+        self.attachment().map(|(_, check): (Terms, Check)| check)
+    }
+
+    /// Turns the commands into a call of a draft. It must be sent as a read.
+    #[doc(hidden)]
+    pub fn in_draft(self, call: DraftCall) -> Operations {
+        self.with_attachment(TransactionStep::Read, &call)
+    }
+
+    /// Reverses `in_draft`.
+    #[doc(hidden)]
+    pub fn draft_call(&self) -> Option<DraftCall> {
+        if matches!(self.step()?, TransactionStep::Read) { self.attachment() } else { None }
+    }
+
+    pub(super) fn with_attachment(self, step: TransactionStep, attachment: &impl Serialize) -> Operations {
+        // The first byte only makes the result differ from the part's key.
+        let packed = pack(&(self.key.bytes.first() == Some(&0), attachment));
+        let mut part = self.with_step(step);
+        part.all.last_mut().expect("it has the step").key = packed;
+        part
+    }
+
+    /// Decodes the beginning of the step's attachment.
+    pub(super) fn attachment<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
+        let step = self.step().and(self.all.last()).filter(|step| step.key != self.key.bytes)?;
+        unpack(&step.key, "terms of a step").ok().map(|(_, attachment): (bool, T)| attachment)
+    }
+}

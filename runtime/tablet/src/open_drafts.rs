@@ -1,0 +1,78 @@
+//! Keeps the drafts of running evaluations across slots between their calls (see `operations/draft.rs`).
+//!
+//! *Invariant (R1):* applying an entry never reads a draft, because only the leader has it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dkc_kv::operation::transaction::AttemptId;
+use parking_lot::Mutex;
+
+use crate::budget::WORK_MAX_BYTES;
+use crate::overlay::Overlay;
+
+/// Beyond this number or total size, the drafts of the youngest requests are dropped. Their attempts restart.
+const DRAFTS_MAX: usize = 1024;
+const DRAFTS_MAX_BYTES: usize = WORK_MAX_BYTES;
+
+/// The changes that one attempt has made on top of the tablet's current rows.
+#[derive(Debug, Default)]
+pub struct Draft {
+    /// The changes of the last call are pending, so that the call can be repeated.
+    pub changes: Overlay,
+    /// The number of the last call.
+    pub number: u32,
+    pub version: u64,
+    /// For each key, the first call that has used it, and the digest of its row in the tablet at that time.
+    pub bases: BTreeMap<Bytes, (u32, u64)>,
+    /// The old names of renamed keys, whose pages now belong to another key.
+    pub renamed: Vec<Bytes>,
+    pub until_ms: u64,
+}
+
+impl Draft {
+    pub fn bytes(&self) -> usize {
+        self.changes.committed_bytes() + self.changes.pending_bytes()
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct OpenDrafts(Mutex<BTreeMap<AttemptId, Draft>>);
+
+impl OpenDrafts {
+    /// Takes the draft as it was before the call with this number. Returns `None` if that state is lost.
+    pub fn take(&self, id: AttemptId, number: u32) -> Option<Draft> {
+        let mut all = self.0.lock();
+        let Some(last) = all.get(&id).map(|draft| draft.number) else {
+            return (number == 0).then(Draft::default);
+        };
+        let mut draft = matches!(number.checked_sub(last), Some(0 | 1)).then(|| all.remove(&id))??;
+        if number == last {
+            draft.changes.roll_back();
+            draft.bases.retain(|_, (first, _)| *first < number);
+        }
+        draft.changes.commit();
+        Some(Draft { number, ..draft })
+    }
+
+    pub fn keep(&self, id: AttemptId, draft: Draft) {
+        let mut all = self.0.lock();
+        all.insert(id, draft);
+        while all.len() > DRAFTS_MAX || all.values().map(Draft::bytes).sum::<usize>() > DRAFTS_MAX_BYTES {
+            all.pop_last();
+        }
+    }
+
+    /// Drops the drafts of this attempt, and of the request's earlier attempts.
+    pub fn close(&mut self, id: AttemptId) {
+        self.0.get_mut().retain(|other, _| other.nonce != id.nonce || other.whole() > id.whole());
+    }
+
+    /// Drops the drafts that their coordinators have abandoned.
+    pub fn expire(&mut self, now_ms: u64) {
+        let all = self.0.get_mut();
+        if !all.is_empty() {
+            all.retain(|_, draft| now_ms < draft.until_ms);
+        }
+    }
+}
