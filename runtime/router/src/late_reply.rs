@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use dkc_cluster::wire::{Answer, Frame, decode_answers};
-use dkc_kv::Command;
+use dkc_kv::{Command, Write};
 use dkc_net::{NetError, Receive};
+use dkc_tablet::across::needs_evaluation;
 use dkc_tablet::evaluation::is_final_for_all_attempts;
 use parking_lot::Mutex;
 
@@ -22,7 +23,8 @@ pub(super) struct LateReply {
 
 impl LateReply {
     pub fn to(command: &Command) -> LateReply {
-        let may_be_unlogged = matches!(command, Command::Write(write) if write.may_be_unlogged());
+        let may_be_unlogged = matches!(command, Command::Write(write) if write.may_be_unlogged())
+            || matches!(command, Command::Write(Write::Operations(all)) if needs_evaluation(all));
         LateReply { outcome: Arc::default(), may_be_unlogged }
     }
 

@@ -147,7 +147,7 @@ impl Salvager {
     /// Applies the committed parts, and returns the tablets in which that has failed. Such a tablet is still
     /// worth saving, and the recovery may not even need this replica.
     fn resolve(&self, committed: &BTreeSet<&str>) -> Vec<TabletId> {
-        let has_committed = |id: AttemptId| committed.contains(attempt_name(id).as_str());
+        let has_committed = |id: AttemptId| committed.contains(attempt_name(id.whole()).as_str());
         let (mut snapshots, mut failed) = (self.snapshots.lock(), Vec::new());
         *self.open.lock() = None;
         for (&tablet, machine) in &self.unfinished {

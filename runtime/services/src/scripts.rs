@@ -35,13 +35,21 @@ const ABANDONED_MAX: usize = 2;
 /// A tablet caches one Lua interpreter for each of at most this many namespaces. Beyond that, the least
 /// recently used interpreter is dropped.
 const INTERPRETERS_MAX: usize = 8;
+/// The same limit for all scripts across slots of a server, several of which run at once.
+const SHARED_INTERPRETERS_MAX: usize = 32;
 
 /// The threads that run scripts. A tablet uses one at a time, plus one for each stuck script.
-static THREADS: WarmThreads = WarmThreads::new("script", dkc_script::STACK_BYTES);
+#[doc(hidden)]
+pub static THREADS: WarmThreads = WarmThreads::new("script", dkc_script::STACK_BYTES);
 
 /// The cached interpreters, with the most recently used one last. Every running evaluation holds a reference,
 /// so the reference count reveals abandoned threads.
 type Interpreters = Arc<Mutex<Vec<(Namespace, Interpreter)>>>;
+
+/// The cached interpreters for the scripts across slots of a server.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct SharedInterpreters(Interpreters);
 
 /// Evaluates batches on the leader of one tablet.
 pub struct ScriptEvaluator {
@@ -57,6 +65,7 @@ struct BatchEvaluation {
     batch: Batch,
     terms: EntryTerms,
     interpreters: Interpreters,
+    interpreters_max: usize,
     abandoned: usize,
     started: Instant,
     timeout: Duration,
@@ -72,6 +81,44 @@ impl ScriptEvaluator {
         ScriptEvaluator { host, space, interpreters: Arc::default() }
     }
 
+    /// Creates an evaluator for commands across slots.
+    #[doc(hidden)]
+    pub fn sharing(host: Arc<dyn ServiceHost>, space: Space, shared: &SharedInterpreters) -> ScriptEvaluator {
+        ScriptEvaluator { host, space, interpreters: shared.0.clone() }
+    }
+
+    /// Returns the services for one evaluation across slots. `abandoned` is the number of stuck scripts.
+    #[doc(hidden)]
+    pub fn leader(&self, abandoned: usize) -> impl Leader + use<> {
+        let batch = Batch { now_ms: self.host.now_ms(), ..Batch::default() };
+        let interpreters_max = SHARED_INTERPRETERS_MAX;
+        BatchEvaluation { abandoned, interpreters_max, ..self.begin(batch, self.terms()) }
+    }
+
+    /// Returns the time after which the thread of an evaluation is abandoned, and the error for its client.
+    #[doc(hidden)]
+    pub fn time_limit(&self) -> (Duration, Value) {
+        let timeout = self.host.script_timeout();
+        (self.host.entry_time_max() + timeout + ABANDON_DELAY, Value::error(too_slow(timeout).0))
+    }
+
+    fn begin(&self, batch: Batch, terms: EntryTerms) -> BatchEvaluation {
+        BatchEvaluation {
+            batch,
+            terms,
+            host: self.host.clone(),
+            space: self.space.clone(),
+            abandoned: Arc::strong_count(&self.interpreters) - 1,
+            interpreters: self.interpreters.clone(),
+            interpreters_max: INTERPRETERS_MAX,
+            started: Instant::now(),
+            timeout: self.host.script_timeout(),
+            entry_time_max: self.host.entry_time_max(),
+            place: AtomicUsize::new(0),
+            entry_bytes: AtomicUsize::new(0),
+        }
+    }
+
     /// Returns the size and memory limits that the next entry carries to all replicas. Its evaluation must
     /// use the same limits.
     pub fn terms(&self) -> EntryTerms {
@@ -83,19 +130,7 @@ impl ScriptEvaluator {
     /// during the evaluation. A batch with a script runs on a blocking thread. If a script cannot be stopped,
     /// that thread is abandoned and the entry holds only the script's timeout error.
     pub async fn rehearse(&self, batch: Batch, terms: EntryTerms) -> EvaluatedBatch {
-        let evaluation = Arc::new(BatchEvaluation {
-            batch,
-            terms,
-            host: self.host.clone(),
-            space: self.space.clone(),
-            abandoned: Arc::strong_count(&self.interpreters) - 1,
-            interpreters: self.interpreters.clone(),
-            started: Instant::now(),
-            timeout: self.host.script_timeout(),
-            entry_time_max: self.host.entry_time_max(),
-            place: AtomicUsize::new(0),
-            entry_bytes: AtomicUsize::new(0),
-        });
+        let evaluation = Arc::new(self.begin(batch, terms));
         if !evaluation.batch.items.iter().any(|item| item.write.has_script()) {
             return evaluation.evaluate();
         }
@@ -152,11 +187,14 @@ impl Leader for BatchEvaluation {
         let kept = self.interpreters.lock().extract_if(.., |(owner, _)| owner == namespace).next();
         let interpreter = kept.map_or_else(Interpreter::new, |(_, interpreter)| Ok(interpreter))?;
         let returned = interpreter.run(script, self.timeout, host).inspect_err(|ScriptAbort(reason)| {
-            tracing::warn!(%namespace, script = ?script.digest, why = reason, "script ended");
+            // A coordinator gives no reason if it will run the script again.
+            if !reason.is_empty() {
+                tracing::warn!(%namespace, script = ?script.digest, why = reason, "script ended");
+            }
         })?;
         if interpreter.is_worth_keeping() {
             let mut interpreters = self.interpreters.lock();
-            if interpreters.len() == INTERPRETERS_MAX {
+            if interpreters.len() == self.interpreters_max {
                 interpreters.remove(0);
             }
             interpreters.push((namespace.clone(), interpreter));

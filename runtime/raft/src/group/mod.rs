@@ -7,6 +7,7 @@
 mod apply_lag;
 mod backlog;
 mod election_state;
+mod evaluations;
 mod feed_report;
 mod freshness;
 mod held_lease;
@@ -129,7 +130,7 @@ pub struct GroupContext {
 /// | consistent snapshots | `read/consistent_snapshot.rs` |
 /// | positions for the change feed | `group/feed_report.rs` |
 /// | splits | `group/splitting.rs` |
-/// | transactions across slots | `group/transactions.rs`, `read/locked.rs` |
+/// | transactions across slots | `group/transactions.rs`, `group/evaluations.rs`, `read/locked.rs` |
 /// | hibernation | `group/idle.rs` |
 /// | log purging, followers that are far behind | `group/purge.rs`, `group/backlog.rs` |
 /// | stopped replicas and rebuilds | `repair/stopped.rs`, `repair/rebuild.rs` |

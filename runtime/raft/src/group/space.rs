@@ -9,6 +9,14 @@ use dkc_tablet::evaluation::Shortage;
 
 use super::Group;
 
+/// Full disks refuse a larger part even if it only moves data, because the copy needs space first.
+const MOVED_ON_FULL_DISK_MAX_BYTES: usize = 1024 * 1024;
+
+/// Returns whether the write is a part of a request that needs no free space in one slot, such as `LMOVE`.
+fn is_exempt(write: &Write) -> bool {
+    matches!(write, Write::Operations(part) if part.check().is_some_and(|check| !check.needs_space))
+}
+
 impl Group {
     /// Returns a refusal if full disks leave too few voters to commit a write.
     pub fn disks_are_full(&self) -> Option<Answer> {
@@ -26,7 +34,12 @@ impl Group {
         let flushes = || matches!(write, Write::Operations(all) if all.flushes_across_tablets());
         match self.space.judge_write(&*self.services, write) {
             Verdict::Room => None,
-            Verdict::Short(Shortage::Quota(_)) if flushes() => None,
+            Verdict::Short(Shortage::Quota(_)) if flushes() || is_exempt(write) => None,
+            Verdict::Short(_)
+                if is_exempt(write) && write.payload_bytes() <= MOVED_ON_FULL_DISK_MAX_BYTES =>
+            {
+                None
+            }
             Verdict::Wait => Some(Answer::Busy),
             Verdict::Short(Shortage::Quota(_)) if may_free => Some(Answer::Busy),
             Verdict::Short(Shortage::Quota(reason) | Shortage::Disk(reason)) => Some(Answer::Refused(reason)),

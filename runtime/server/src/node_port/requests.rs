@@ -282,7 +282,7 @@ impl Requests {
             track_read_keys(&group, connection, std::slice::from_ref(&request.command));
         }
         let until = request_deadline(request.timeout_ms);
-        if spans_slots(&request.command) {
+        if spans_slots(&request.command) && !self.coordinator.leaves_to_tablet(&request.command) {
             return self.coordinate(group, request, until, respond);
         }
         match request.command {

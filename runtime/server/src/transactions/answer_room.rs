@@ -24,6 +24,10 @@ impl AnswerMemory {
         AnswerMemory { shared, reserved: OnceLock::new() }
     }
 
+    pub fn is_reserved(&self) -> bool {
+        self.reserved.get().is_some()
+    }
+
     /// Returns the call that sends a step.
     pub fn call(&self, step: Operations) -> Call {
         Call { reply_is_bounded: self.reserved.get().is_none(), ..step.into_command().into() }

@@ -15,16 +15,16 @@ use dkc_kv::operation::terms::{OUTDATED, Timing};
 use dkc_kv::operation::transaction::{AttemptId, Decision, RESTART, TransactionStep};
 use dkc_kv::standby::{FENCED, Mode, READ_ONLY};
 use dkc_kv::{Fault, Key, Operations, Reply, Value, Write};
-use dkc_platform::retry::Retry;
+use dkc_platform::retry::backoff;
 use dkc_platform::{random, task};
 use dkc_raft::respond::WriteClaim;
 use dkc_raft::{Group, QueuedWrite, ReplySender};
-use dkc_router::Router;
+use dkc_router::{Placement, Router};
 use dkc_tablet::evaluation::LOGGED_MAX_BYTES;
 use dkc_tablet::transactions::{Transactions, claims_of_operations, merge_answers};
 use dkc_tablet::{Item, KEPT_VALUE_MAX_BYTES, abort_text};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::answer_room::AnswerMemory;
 use super::parts::{Part, divide};
@@ -37,12 +37,16 @@ pub const LOCK_HOLD_TIMEOUT: Duration = Duration::from_millis(500);
 /// The first restart is immediate. The pause before later ones doubles from the first to the second value.
 pub const RESTART_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 /// How far the time of an attempt may be from a tablet's clock. A large transaction adds its overtime.
-const TIME_TOLERANCE: Duration = Duration::from_secs(1);
+pub const TIME_TOLERANCE: Duration = Duration::from_secs(1);
 /// After this many restarts for a later time, the parts may disagree about it. Keys that expire constantly,
 /// or a wrong clock, would otherwise starve the transaction.
 const OUTDATED_ATTEMPTS_MAX: u32 = 2;
 /// The deadline for deleting a commit record. After a failure, the recovery deletes it.
 const FORGET_TIMEOUT: Duration = Duration::from_secs(1);
+/// The extra time for preparing a large transaction, such as the `MOVE` of a million elements. The slave
+/// waits for it beyond its deadline, as it does for any slow write.
+const PREPARE_TIME_PER_128_KIB: Duration = Duration::from_secs(1);
+pub const OVERTIME_MAX: Duration = Duration::from_secs(60);
 
 /// The attempts that this server is coordinating, each with its deadline.
 pub type RunningAttempts = Arc<Mutex<BTreeMap<AttemptId, Instant>>>;
@@ -66,20 +70,43 @@ pub struct Transaction {
     /// The part of the time before `until` that the transaction gets because it is large.
     pub overtime: Duration,
     pub answer_max_bytes: usize,
-    pub room: AnswerMemory,
+    pub room: Arc<AnswerMemory>,
     pub router: Router,
     pub running: RunningAttempts,
 }
 
 /// The state that a transaction keeps between its attempts.
-struct RetryState {
+pub struct RetryState {
+    /// The id of the next attempt, without its generation.
+    next: AttemptId,
     /// The part that the next attempt prepares first. It may wait for any lock, because it holds none.
-    contended: Option<Key>,
-    patience: Duration,
-    outdated_attempts: u32,
+    pub contended: Option<Key>,
+    pub patience: Duration,
+    pub outdated_attempts: u32,
 }
 
-fn encode(value: &Value) -> Bytes {
+impl RetryState {
+    pub fn new(transaction: &Transaction) -> RetryState {
+        let (began_ms, nonce) = (transaction.group.clock.now_ms(), random::unique_u64());
+        RetryState {
+            next: AttemptId { began_ms, nonce, ..AttemptId::default() },
+            contended: None,
+            patience: LOCK_HOLD_TIMEOUT + transaction.overtime,
+            outdated_attempts: 0,
+        }
+    }
+
+    /// See [`Timing::is_strict`].
+    pub fn is_strict(&self) -> bool {
+        self.outdated_attempts < OUTDATED_ATTEMPTS_MAX
+    }
+}
+
+pub fn overtime_for(bytes: usize) -> Duration {
+    OVERTIME_MAX.min(PREPARE_TIME_PER_128_KIB * (bytes >> 17) as u32)
+}
+
+pub fn encode(value: &Value) -> Bytes {
     let mut out = BytesMut::new();
     value.encode(&mut out);
     out.freeze()
@@ -91,7 +118,7 @@ fn queued(step: Operations, ticket: Ticket, epoch: u32, until: Instant, respond:
     QueuedWrite { item, epoch, until, reply_is_bounded: false, respond }
 }
 
-async fn propose(group: &Group, step: Operations, ticket: Ticket, epoch: u32, until: Instant) -> Answer {
+pub async fn propose(group: &Group, step: Operations, ticket: Ticket, epoch: u32, until: Instant) -> Answer {
     let (respond, answer) = ReplySender::task();
     group.write(queued(step, ticket, epoch, until, respond));
     answer.await.unwrap_or(Answer::Unknown)
@@ -102,22 +129,26 @@ impl Transaction {
         Value::error(abort_text(&self.operations, &Value::Fault(Fault::AnswerTooLarge)))
     }
 
-    pub async fn parts(&self) -> Option<(Part, Vec<Part>)> {
+    pub async fn placement(&self) -> Option<Placement> {
         if self.router.placement().is_none() {
             self.router.tablets().await.ok()?;
         }
+        self.router.placement()
+    }
+
+    pub async fn parts(&self) -> Option<(Part, Vec<Part>)> {
+        let placement = self.placement().await?;
         if self.operations.has(Act::is_flush) {
             let ring = self.router.ring().borrow().clone()?;
             let all =
                 ring.tablets.iter().map(|place| (place.tablet, (place.first_slot.0, place.last_slot.0)));
             return Some(divide(&self.operations, |key| ring.route(key).tablet, all.collect()));
         }
-        let placement = self.router.placement()?;
         Some(divide(&self.operations, |key| placement.tablet_of(key), BTreeMap::new()))
     }
 
-    /// Runs a transaction with locks.
-    pub async fn commit(&self) -> Answer {
+    /// Returns the answer if the transaction needs no attempt.
+    pub async fn open(&self) -> Option<Answer> {
         let machine = &self.group.machine;
         // This step finds the reply for a retry, and the refusal of a cluster that is not a primary. It also
         // records the feature before the tablet's first decision, on which markers rely, and starts a new
@@ -125,24 +156,40 @@ impl Transaction {
         let Ticket { session, answered_below, is_retry, .. } = self.ticket;
         let is_new_session = session != 0 && answered_below <= 1;
         if is_retry || is_new_session || machine.mode() != Mode::Primary || !machine.uses_transactions() {
-            match self.conclude(None).await {
-                Answer::Reply(RESTART) => {}
-                answer => return answer,
-            }
+            return Some(self.conclude(None).await).filter(|answer| *answer != Answer::Reply(RESTART));
         }
-        let (began_ms, nonce) = (self.group.clock.now_ms(), random::unique_u64());
-        let (mut history, mut number) = (
-            RetryState { contended: None, patience: LOCK_HOLD_TIMEOUT + self.overtime, outdated_attempts: 0 },
-            0,
-        );
-        let mut retry =
-            Retry::before(self.until, RESTART_PAUSES.0).with_backoff(|last| RESTART_PAUSES.1.min(last * 2));
-        while !retry.is_late() {
-            if !self.group.is_leader() {
-                return self.group.not_leader(self.group.leader());
-            }
-            let generation = machine.with_transactions(Transactions::generation);
-            let id = AttemptId { began_ms, nonce, number, generation };
+        None
+    }
+
+    /// Returns the id of the next attempt after its pause, or the answer if there must be none.
+    pub async fn next_attempt(&self, history: &mut RetryState) -> Result<AttemptId, Answer> {
+        let (id, machine) = (history.next, &self.group.machine);
+        history.next.number += 1;
+        if let Some(doublings) = id.number.checked_sub(2) {
+            sleep(backoff(RESTART_PAUSES.0, doublings, RESTART_PAUSES.1)).await;
+        }
+        if self.until <= Instant::now()
+            || machine.serving_instead_of(&self.operations.key.namespace).is_some()
+        {
+            return Err(Answer::Busy);
+        }
+        if !self.group.is_leader() {
+            return Err(self.group.not_leader(self.group.leader()));
+        }
+        Ok(AttemptId { generation: machine.with_transactions(Transactions::generation), ..id })
+    }
+
+    /// Runs a transaction with locks.
+    pub async fn commit(&self) -> Answer {
+        if let Some(answer) = self.open().await {
+            return answer;
+        }
+        let mut history = RetryState::new(self);
+        loop {
+            let id = match self.next_attempt(&mut history).await {
+                Ok(id) => id,
+                Err(answer) => return answer,
+            };
             self.running.lock().insert(id, self.until);
             let answer = self.attempt(id, &mut history).await;
             self.running.lock().remove(&id);
@@ -151,15 +198,10 @@ impl Transaction {
                 Answer::Reply(OUTDATED) => history.outdated_attempts += 1,
                 answer => return answer,
             }
-            if number > 0 {
-                retry.sleep().await;
-            }
-            number += 1;
         }
-        Answer::Busy
     }
 
-    async fn conclude(&self, reply: Option<&Value>) -> Answer {
+    pub async fn conclude(&self, reply: Option<&Value>) -> Answer {
         let step = TransactionStep::Conclude(reply.map(encode)).at(self.operations.key.clone());
         propose(&self.group, step, self.ticket, self.epoch, self.until).await
     }
@@ -175,13 +217,17 @@ impl Transaction {
         let writers = others.iter().filter(|part| part.operations.is_write());
         let writers = writers.map(|part| part.operations.key.clone()).collect();
         let tolerance_ms = (TIME_TOLERANCE + self.overtime).as_millis() as u64;
-        let is_strict = history.outdated_attempts < OUTDATED_ATTEMPTS_MAX;
-        let timing = Timing::new(self.group.clock.now_ms(), tolerance_ms, is_strict);
+        let timing = Timing::new(self.group.clock.now_ms(), tolerance_ms, history.is_strict());
         let (mut preparation, count) = (Preparation::new(self.router.clone(), id, timing), others.len());
         let Err(obstacle) = self.prepare(&mut preparation, others, history).await else {
             return self.decide(id, own, writers, preparation, history).await;
         };
         preparation.abort();
+        self.answer_after(obstacle, count, history).await
+    }
+
+    /// Ends an attempt with `count` parts, whose locks are released.
+    pub async fn answer_after(&self, obstacle: Obstacle, count: usize, history: &mut RetryState) -> Answer {
         match obstacle {
             Obstacle::Contended(key) => {
                 history.contended = Some(key);
@@ -193,13 +239,16 @@ impl Transaction {
                 Answer::Reply(RESTART)
             }
             Obstacle::Final(reply) => self.conclude(Some(&reply)).await,
-            // Only the deciding tablet may give these refusals, because it knows of earlier attempts.
-            Obstacle::Refused(reason) if reason == FENCED || reason == READ_ONLY => Answer::Busy,
-            Obstacle::Refused(reason) => Answer::Refused(reason),
+            Obstacle::Refused(reason) => Transaction::refusal_of_part(reason),
         }
     }
 
-    async fn prepare(
+    pub fn refusal_of_part(reason: String) -> Answer {
+        // Only the deciding tablet may give these refusals, because it knows of earlier attempts.
+        if reason == FENCED || reason == READ_ONLY { Answer::Busy } else { Answer::Refused(reason) }
+    }
+
+    pub async fn prepare(
         &self,
         preparation: &mut Preparation,
         mut parts: Vec<Part>,
@@ -207,7 +256,11 @@ impl Transaction {
     ) -> Result<(), Obstacle> {
         let (decider, is_alone) = (&self.operations.key, parts.len() == 1);
         let is_first = |part: &mut Part| is_alone || history.contended.as_ref() == Some(&part.operations.key);
-        preparation.add(parts.extract_if(.., is_first).collect(), decider, &self.room, self.until).await?;
+        if preparation.locked.is_empty() {
+            preparation
+                .add(parts.extract_if(.., is_first).collect(), decider, &self.room, self.until)
+                .await?;
+        }
         let until = self.until.min(Instant::now() + history.patience);
         let prepared = preparation.add(parts, decider, &self.room, until).await;
         if prepared.is_err() && until <= Instant::now() {
@@ -268,7 +321,7 @@ impl Transaction {
     }
 
     /// Proposes the decision, and releases the locks. A decision that stays queued for too long is withdrawn.
-    async fn decide_with_locks(
+    pub async fn decide_with_locks(
         &self,
         id: AttemptId,
         step: Operations,

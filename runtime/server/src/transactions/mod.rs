@@ -5,11 +5,14 @@
 //!    client's reply. The client is answered. The deciding tablet's keys are never locked.
 //! 3. **Resolve.** Each other tablet applies its part and unlocks. The commit record is then deleted.
 //!
+//! If the parts depend on each other, `evaluated/` first computes them.
+//!
 //! The coordinator is the deciding tablet's leader. It keeps no durable state of its own, so `recovery.rs`
 //! can finish its work. The manual's page `internals/transactions.md` gives the reasons for this design.
 
 mod answer_room;
 mod commit;
+mod evaluated;
 mod parts;
 mod pauses;
 mod preparation;
@@ -20,13 +23,13 @@ mod steps;
 mod tests;
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use answer_room::{AnswerMemory, LARGE_ANSWERS_MAX_BYTES};
-use commit::{RunningAttempts, Ticket, Transaction};
+use commit::{RunningAttempts, Ticket, Transaction, overtime_for};
 use dkc_cluster::control::LockedKeys;
 use dkc_cluster::wire::{Answer, Request};
 use dkc_kv::operation::Act;
+use dkc_kv::operation::evaluated::NO_EVALUATION;
 use dkc_kv::operation::terms::NO_ATOMIC_FLUSH;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::Mode;
@@ -36,6 +39,8 @@ use dkc_raft::respond::limit_answer_size;
 use dkc_raft::{Group, ReplySender, Transport};
 use dkc_router::Router;
 use dkc_tablet::answer_max_bytes;
+use dkc_tablet::transactions::is_in_one_slot;
+use evaluated::Evaluations;
 use parking_lot::Mutex;
 use pauses::WritePauses;
 use tokio::sync::Semaphore;
@@ -50,10 +55,6 @@ const RUNNING_MAX_BYTES: usize = 16 * 1024 * 1024;
 const COUNTED_MAX_BYTES: usize = RUNNING_MAX_BYTES / 4 * 3;
 /// The bytes that each transaction counts in addition to its commands, which limits their number.
 const TRANSACTION_BYTES: usize = 8 * 1024;
-/// The extra time for preparing a large transaction, such as the `MOVE` of a million elements. The slave
-/// waits for it beyond its deadline, as it does for any slow write.
-const PREPARE_TIME_PER_128_KIB: Duration = Duration::from_secs(1);
-const OVERTIME_MAX: Duration = Duration::from_secs(60);
 
 /// The coordinator of all transactions whose deciding tablet this server leads.
 pub struct Coordinator {
@@ -61,6 +62,7 @@ pub struct Coordinator {
     pub pauses: Arc<WritePauses>,
     /// It is set after the node port has opened.
     router: OnceLock<Router>,
+    evaluations: Arc<Evaluations>,
     memory: Arc<Semaphore>,
     large_answers: Arc<Semaphore>,
     running: RunningAttempts,
@@ -73,11 +75,12 @@ impl Coordinator {
         let (router, running, locked_keys) = Default::default();
         let memory = Arc::new(Semaphore::new(RUNNING_MAX_BYTES));
         let large_answers = Arc::new(Semaphore::new(LARGE_ANSWERS_MAX_BYTES));
-        let pauses = Arc::new(WritePauses::new(transport.clone(), replicas));
+        let pauses = Arc::new(WritePauses::new(transport.clone(), replicas.clone()));
         Coordinator {
             transport,
             pauses,
             router,
+            evaluations: Arc::new(Evaluations::new(replicas)),
             memory,
             large_answers,
             running,
@@ -100,10 +103,16 @@ impl Coordinator {
     /// log, that question would abort it.
     pub fn asks_about_running_attempt(&self, write: &Write) -> bool {
         let Some(TransactionStep::Inquire(id)) = write.step() else { return false };
-        self.running.lock().get(id).is_some_and(|until| Instant::now() < *until)
+        self.running.lock().get(&id.whole()).is_some_and(|until| Instant::now() < *until)
     }
 
-    fn supports_flush(&self) -> bool {
+    /// Returns whether only the patterns of a `SORT` span slots, and the cluster cannot evaluate it yet.
+    pub fn leaves_to_tablet(&self, command: &Command) -> bool {
+        command.operations().is_some_and(|all| all.step().is_none() && is_in_one_slot(all))
+            && !self.supports_format_12()
+    }
+
+    fn supports_format_12(&self) -> bool {
         self.transport.all_speak(Capability::LargeElements.wire_version())
             && self.transport.may_start_format(Capability::LargeElements.state_format())
     }
@@ -119,16 +128,25 @@ impl Coordinator {
             unreachable!("only operations span slots")
         };
         parts::remove_flush_mark(&mut operations);
-        if operations.has(Act::is_flush) && !(is_write && self.supports_flush()) {
+        if operations.has(Act::is_flush) && !(is_write && self.supports_format_12()) {
             return respond.send(Answer::Refused(NO_ATOMIC_FLUSH.into()));
         }
-        let is_supported = self.transport.oldest_wire() >= Feature::Transactions.wire_version();
+        let is_evaluated = operations.watched.is_none() || !parts::is_divisible(&operations);
+        let has_transactions = self.transport.oldest_wire() >= Feature::Transactions.wire_version();
         // Another leader may have committed the first attempt of a retry.
-        if !is_supported && (is_retry || operations.step().is_some()) {
-            return respond.send(Answer::Refused(NOT_EVERYWHERE.into()));
+        let is_refused = (is_retry && is_write) || (!has_transactions && operations.step().is_some());
+        let unsupported = move || {
+            if is_refused {
+                Answer::Refused(NOT_EVERYWHERE.into())
+            } else {
+                Answer::Reply(Reply::Value(Value::Fault(Fault::CrossSlot)))
+            }
+        };
+        if !has_transactions || (is_evaluated && !self.supports_format_12()) {
+            return respond.send(unsupported());
         }
-        if !is_supported || !parts::is_divisible(&operations) {
-            return respond.send(Answer::Reply(Reply::Value(Value::Fault(Fault::CrossSlot))));
+        if operations.has(|act| matches!(act, Act::Script(_))) && group.tuning.script_timeout().is_zero() {
+            return respond.send(Answer::Refused("scripts are switched off: script_timeout_ms is 0".into()));
         }
         // A transaction that changes no data is still a write if it watches keys or needs the log's clock.
         let machine = &group.machine;
@@ -141,7 +159,7 @@ impl Coordinator {
             return respond.send(Answer::Refused(hold.refusal()));
         }
         let payload_bytes = operations.payload_bytes();
-        let overtime = OVERTIME_MAX.min(PREPARE_TIME_PER_128_KIB * (payload_bytes >> 17) as u32);
+        let overtime = overtime_for(payload_bytes);
         let bytes = COUNTED_MAX_BYTES.min(TRANSACTION_BYTES + payload_bytes);
         let (Some(router), Ok(memory)) =
             (self.router.get(), self.memory.clone().try_acquire_many_owned(bytes as u32))
@@ -156,16 +174,21 @@ impl Coordinator {
             until: until + overtime,
             overtime,
             answer_max_bytes: answer_max_bytes(self.value_max_bytes),
-            room: AnswerMemory::new(self.large_answers.clone()),
+            room: Arc::new(AnswerMemory::new(self.large_answers.clone())),
             router: router.clone(),
             running: self.running.clone(),
         };
-        let pauses = self.pauses.clone();
+        let (pauses, evaluations) = (self.pauses.clone(), self.evaluations.clone());
         dkc_platform::task::spawn(run_off_runtime_if_large(payload_bytes, move || async move {
-            let read = if avoids_locks { Box::pin(transaction.read(&pauses)).await } else { None };
+            let read =
+                if avoids_locks && !is_evaluated { Box::pin(transaction.read(&pauses)).await } else { None };
             let answer = match (read, hold) {
                 (Some(answer), _) => answer,
                 (None, Some(hold)) => Answer::Refused(hold.refusal()),
+                (None, None) if is_evaluated => match Box::pin(evaluations.run(transaction)).await {
+                    Answer::Refused(reason) if reason == NO_EVALUATION => unsupported(),
+                    answer => answer,
+                },
                 (None, None) => transaction.commit().await,
             };
             respond.send(limit_answer_size(answer, reply_is_bounded));

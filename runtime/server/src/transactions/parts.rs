@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dkc_base::ids::TabletId;
 use dkc_cluster::ring::slot_of;
+use dkc_kv::operation::evaluated::Check;
 use dkc_kv::operation::terms::{Terms, Timing};
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::{Key, Operation, Operations, Value};
@@ -19,14 +20,17 @@ pub struct Part {
     pub positions: Vec<u32>,
     /// The tablet's first and last slot, if the transaction has a flush.
     pub slots: Option<(u16, u16)>,
+    /// The conditions for the part of an evaluated request, which has no positions.
+    pub check: Option<Check>,
 }
 
 impl Part {
-    fn new(key: Key) -> Part {
+    pub fn new(key: Key) -> Part {
         Part {
             operations: Operations { key, watched: Some(Vec::new()), all: Vec::new() },
             positions: Vec::new(),
             slots: None,
+            check: None,
         }
     }
 
@@ -46,10 +50,15 @@ impl Part {
 
     /// Returns the part with this step, and the positions of its commands.
     pub fn into_step(self, step: TransactionStep, timing: Timing) -> (Operations, Vec<u32>) {
-        (self.operations.with_terms(step, Terms { timing, slots: self.slots }), self.positions)
+        let terms = Terms { timing, slots: self.slots };
+        let step = match &self.check {
+            Some(check) => self.operations.with_check(step, terms, check),
+            None => self.operations.with_terms(step, terms),
+        };
+        (step, self.positions)
     }
 
-    fn watch(&mut self, key: &Bytes, version: u64) {
+    pub fn watch(&mut self, key: &Bytes, version: u64) {
         self.operations.watched.get_or_insert_default().push((key.clone(), version));
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dkc_kv::codec::unpack;
+use dkc_kv::operation::evaluated::{CHECKED, NO_EVALUATION};
 use dkc_kv::operation::terms::{NO_ATOMIC_FLUSH, OUTDATED, Timing};
 use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
 use dkc_kv::{Key, Reply, Value};
@@ -42,6 +43,7 @@ pub struct Preparation {
     pub answers: Answers,
     pub timing: Timing,
     has_flush: bool,
+    is_evaluated: bool,
 }
 
 fn may_have_locked(outcome: Option<&Outcome>) -> bool {
@@ -54,7 +56,17 @@ fn may_have_locked(outcome: Option<&Outcome>) -> bool {
 impl Preparation {
     pub fn new(router: Router, id: AttemptId, timing: Timing) -> Preparation {
         let (replies, unanswered, locked, answers) = Default::default();
-        Preparation { router, id, replies, unanswered, locked, answers, timing, has_flush: false }
+        Preparation {
+            router,
+            id,
+            replies,
+            unanswered,
+            locked,
+            answers,
+            timing,
+            has_flush: false,
+            is_evaluated: false,
+        }
     }
 
     /// Prepares these parts at the same time, and stops at the first obstacle.
@@ -69,7 +81,10 @@ impl Preparation {
         for part in parts {
             let key = part.operations.key.clone();
             self.has_flush |= part.slots.is_some();
-            let step = TransactionStep::Prepare { id: self.id, decider: decider.clone(), holds_locks };
+            self.is_evaluated |= part.check.is_some();
+            let is_elsewhere = self.is_evaluated && key.namespace != decider.namespace;
+            let id = if is_elsewhere { self.id.in_other_namespace() } else { self.id };
+            let step = TransactionStep::Prepare { id, decider: decider.clone(), holds_locks };
             let (step, positions) = part.into_step(step, self.timing);
             let reply = self.router.execute_all(vec![room.call(step)]);
             self.unanswered.insert(key.clone(), positions);
@@ -84,7 +99,7 @@ impl Preparation {
     async fn collect(&mut self) -> Result<(), Obstacle> {
         while let Some((key, outcome)) = self.replies.next().await {
             let positions = self.unanswered.remove(&key).unwrap_or_default();
-            if may_have_locked(outcome.as_ref()) {
+            if may_have_locked(outcome.as_ref()) && !(self.is_evaluated && self.locked.contains(&key)) {
                 self.locked.push(key.clone());
             }
             match outcome {
@@ -100,7 +115,10 @@ impl Preparation {
     }
 
     fn accept(&mut self, positions: &[u32], mut answers: Vec<Value>) -> Result<(), Obstacle> {
-        if let Some(Value::Text(packed)) = answers.get(positions.len()) {
+        if self.is_evaluated && answers.first() != Some(&CHECKED) {
+            return Err(Obstacle::Refused(NO_EVALUATION.into()));
+        }
+        if let Some(Value::Text(packed)) = answers.get(positions.len() + usize::from(self.is_evaluated)) {
             let found: Timing =
                 unpack(packed, "timing of a part").map_err(|bad| Obstacle::Refused(bad.to_string()))?;
             self.timing.include(found.latest_ms, found.first_expiry_ms);

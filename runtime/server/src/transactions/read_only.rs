@@ -152,7 +152,7 @@ async fn read(
     router.execute_all(calls.collect()).await.into_iter().map(|outcome| outcome.map(split_stamp)).collect()
 }
 
-fn split_stamp(reply: Reply) -> Option<Stamped> {
+pub fn split_stamp(reply: Reply) -> Option<Stamped> {
     let Reply::Value(Value::Array(mut answers)) = reply else { return None };
     let Value::Text(stamp) = answers.pop()? else { return None };
     Some((answers, unpack(&stamp, "stamp of a read").ok()?))
