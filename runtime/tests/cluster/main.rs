@@ -9,6 +9,8 @@ mod certificates;
 mod consistent_snapshot;
 mod databases;
 mod enrolment;
+#[cfg(not(feature = "simulation"))]
+mod evaluations;
 mod feed;
 #[cfg(not(feature = "simulation"))]
 mod uneven_servers;

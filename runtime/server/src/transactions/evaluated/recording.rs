@@ -9,10 +9,9 @@ use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::wire::{Answer, REPLY_BOUNDED_MAX_BYTES};
 use dkc_kv::change::packed_bytes;
 use dkc_kv::codec::unpack;
-use dkc_kv::operation::BULK_OPERATIONS_MAX;
 use dkc_kv::operation::evaluated::{Check, Digest, DraftCall, DraftReport};
 use dkc_kv::operation::transaction::{ReadStamp, TransactionStep};
-use dkc_kv::{Command, Key, OPERATIONS_MAX_BYTES, Operation, Operations, Read, Reply, Value};
+use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
 use dkc_platform::blocking::leave_runtime_if_large;
 use dkc_raft::{QueuedRead, ReplySender};
 use dkc_router::{Outcome, Placement, RouteError, Router};
@@ -143,16 +142,12 @@ impl Recording {
         ScriptAbort(String::new())
     }
 
-    /// Charges the calls to the limits of an evaluation, and returns their places.
+    /// Reserves memory for large calls, and returns their places.
     async fn admit(&mut self, namespace: &Namespace, calls: &[Call]) -> Result<Vec<Place>, ScriptAbort> {
         self.call_bytes += calls.iter().map(|call| packed_bytes(&call.operation)).sum::<usize>();
-        if self.call_bytes > OPERATIONS_MAX_BYTES
-            || self.calls.len() + calls.len() > BULK_OPERATIONS_MAX
-            || self.started.elapsed() > OVERTIME_MAX
-        {
+        if self.started.elapsed() > OVERTIME_MAX {
             return Err(ScriptAbort(format!(
-                "ERR across slots, a command or script is limited to {BULK_OPERATIONS_MAX} calls, \
-                 {OPERATIONS_MAX_BYTES} bytes of arguments and {} s; it has changed nothing",
+                "ERR the commands across slots took more than {} s; nothing has changed",
                 OVERTIME_MAX.as_secs()
             )));
         }

@@ -1,6 +1,7 @@
 //! Tests one tablet's share of the transactions across slots. Commands are lines that `; ` separates.
 
 mod decisions;
+mod drafts;
 mod equivalence;
 mod formats;
 mod locks;

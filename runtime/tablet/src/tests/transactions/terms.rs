@@ -8,7 +8,7 @@ use super::*;
 use crate::transactions::{LockPlan, LockRequest, Turn};
 
 /// Returns a tablet in state format 12, whose clock is at 1,000 ms.
-fn upgraded(lines: &str) -> Group {
+pub fn upgraded(lines: &str) -> Group {
     let mut group = Group::with(lines);
     group.tablet.start_with_next_batch(Capability::LargeElements);
     let empty = Batch { now_ms: group.now_ms, epoch: 1, items: Vec::new() };
@@ -17,7 +17,7 @@ fn upgraded(lines: &str) -> Group {
     group
 }
 
-fn at(now_ms: u64) -> Terms {
+pub fn at(now_ms: u64) -> Terms {
     Terms { timing: Timing::new(now_ms, 100, true), slots: None }
 }
 
