@@ -144,7 +144,9 @@ impl Ring {
     /// Runs an operation as a draft or a part does.
     pub fn step(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Value, ScriptAbort> {
         assert!(operation.keys().all(|key| slot_of(namespace, key) == slot_of(namespace, &operation.key)));
-        assert!(operation.act.may_span_slots(), "{operation:?}");
+        assert!(
+            !matches!(operation.act, Act::Script(_) | Act::Namespace(_)) && !operation.act.has_patterns()
+        );
         let place = self.place_of(namespace, &operation.key);
         let rows = &mut self.tablets[place];
         let mut tablet = open(rows);
