@@ -71,12 +71,11 @@ pub async fn run(
     let mut source = files.source(&mut *reader);
     let origin = source.namespace().map_err(unchanged_error)?;
     let inventory = session.inventory()?;
-    let inventory = session.inventory()?;
-    let is_other =
-        |origin: &&Namespace| inventory.serving_namespace(&server.cluster, origin) != server.namespace;
-    if let Some(origin) = origin.as_ref().filter(|_| !is_namespace_chosen).filter(is_other)
-        && inventory.serving_namespace(&server.cluster, origin) != server.namespace
-    {
+    let is_other = |origin: &&Namespace| {
+        **origin != server.namespace
+            && inventory.serving_namespace(&server.cluster, origin) != server.namespace
+    };
+    if let Some(origin) = origin.as_ref().filter(|_| !is_namespace_chosen).filter(is_other) {
         confirm_namespace(session, origin, &server.namespace)?;
     }
     let target = target_text(&server.namespace, origin.as_ref());
