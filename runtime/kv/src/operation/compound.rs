@@ -153,6 +153,10 @@ impl CompoundAct {
             SetIfEqual { .. } if self.is_delete_if_equal() => Usage::write(Feature::Scripts),
             SetIfEqual { .. } => Usage::grow(Feature::Scripts),
             SetMany { others, .. } => Usage::grow(Feature::Scripts).with_keys_and_values(others),
+            // This form only removes its key (`operations/whole_value.rs` in `dkc-tablet`).
+            RestoreExpiringHash { content: Content::String(_), replaces: false, .. } => {
+                Usage::write(Feature::Settings)
+            }
             SetFields { .. } | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } => {
                 Usage::grow(Feature::Settings)
             }

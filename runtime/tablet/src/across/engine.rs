@@ -87,7 +87,7 @@ impl<'e> Engine<'e> {
         if calls.is_empty() {
             return Ok(Vec::new());
         }
-        let answers = self.drafts.run(&self.namespace, calls).map_err(|error| self.abort(error.0))?;
+        let answers = self.drafts.run(&self.namespace, calls).map_err(|error| self.pass_on(error))?;
         answers.iter().try_for_each(|answer| self.check_limits(answer))?;
         Ok(answers)
     }
@@ -104,7 +104,7 @@ impl<'e> Engine<'e> {
     /// Runs writes that only a limit can refuse.
     pub fn write(&mut self, writes: Vec<Operation>) -> Result<(), ScriptAbort> {
         writes.iter().try_for_each(|write| self.charge(write))?;
-        self.drafts.must_run(&self.namespace, writes).map_err(|error| self.abort(error.0))
+        self.drafts.must_run(&self.namespace, writes).map_err(|error| self.pass_on(error))
     }
 
     pub fn in_namespace<T>(&mut self, namespace: &Namespace, work: impl FnOnce(&mut Self) -> T) -> T {
@@ -132,6 +132,11 @@ impl<'e> Engine<'e> {
             return Err(ScriptAbort(abort_text(self.request, answer)));
         }
         Ok(())
+    }
+
+    /// An empty error means that the coordinator will evaluate the request again, and stays empty.
+    fn pass_on(&self, error: ScriptAbort) -> ScriptAbort {
+        if error.0.is_empty() { error } else { self.abort(error.0) }
     }
 
     pub fn abort(&self, error: impl std::fmt::Display) -> ScriptAbort {

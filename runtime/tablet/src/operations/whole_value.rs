@@ -131,8 +131,9 @@ pub struct WholeWrite {
 impl From<WholeWrite> for Act {
     fn from(write: WholeWrite) -> Act {
         let (content, field_expiries) = (Content::String(pack(&write)), Vec::new());
-        CompoundAct::RestoreExpiringHash { content, field_expiries, expiry: Expiry::Never, replaces: true }
-            .into()
+        // No quota refuses the form without `replaces`, so a key can leave a full namespace.
+        let replaces = write.value.is_some();
+        CompoundAct::RestoreExpiringHash { content, field_expiries, expiry: Expiry::Never, replaces }.into()
     }
 }
 

@@ -109,6 +109,9 @@ fn move_and_copy_reach_another_namespace() {
     };
     let moving = |name| Operations::move_to(key("app", name), "other".parse().unwrap());
     let copying = |replaces| Operations::copy_to(key("app", "b"), key("other", "b"), replaces);
+    let (_, drafts) = ring.attempt(&moving("a"), &Lines(None));
+    let growing = drafts.recorded.iter().filter(|(_, call, _)| dkc_kv::quota::may_grow(&call.operation.act));
+    assert_eq!(growing.map(|(namespace, ..)| namespace.as_str()).collect::<Vec<_>>(), ["other"]);
     for (request, wanted) in [
         (moving("a"), 1),
         (moving("c"), 0),
