@@ -372,7 +372,8 @@ impl Reader<'_> {
             tag::EFFECTS => return Err(self.bad("only leaders create effects")),
             tag::READ_OPERATIONS => {
                 let operations = Operations::decode(self)?;
-                if operations.is_write() {
+                // The writes of a draft change no stored row, and only servers may send its step.
+                if operations.is_write() && operations.draft_call().is_none() {
                     return Err(self.bad("a read that writes"));
                 }
                 Command::Read(Read::Operations(Box::new(operations)))

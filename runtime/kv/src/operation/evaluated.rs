@@ -170,3 +170,25 @@ impl Operations {
         unpack(&step.key, "terms of a step").ok().map(|(_, attachment): (bool, T)| attachment)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::{decode_command, encode_command};
+    use crate::operation::{KeyAct, Operation};
+    use crate::{Command, Read};
+
+    #[test]
+    fn only_the_call_of_a_draft_can_carry_a_write_in_a_read() {
+        let write =
+            Operations::one(Default::default(), Operation { key: "k".into(), act: KeyAct::Persist.into() });
+        let is_decoded = |operations: Operations| {
+            let mut out = BytesMut::new();
+            encode_command(&Command::Read(Read::Operations(Box::new(operations))), &mut out);
+            decode_command(&out.freeze()).is_ok()
+        };
+        assert!(is_decoded(write.clone().in_draft(DraftCall::default())));
+        assert!(!is_decoded(write.clone().with_step(TransactionStep::Read)));
+        assert!(!is_decoded(write));
+    }
+}
