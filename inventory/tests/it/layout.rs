@@ -66,8 +66,8 @@ fn the_plan_shows_the_counts_and_refuses_failing_commands_without_the_flag() {
     assert_eq!(start(CrossingEffect::TooManyKeys, |_, _| {}).unwrap_err().reasons[0].code(), "DKC-E0459");
     let forced = start(CrossingEffect::TooManyKeys, |_, survey| survey.allow_failing = true).unwrap();
     assert!(forced.text().contains("EXEC would fail"));
-    let unasked = start(CrossingEffect::Slower, |_, survey| survey.crossings.clear()).unwrap();
-    assert!(unasked.text().contains("cannot ask slave 0 (not running)"));
+    let stopped = start(CrossingEffect::Slower, |_, survey| survey.crossings.clear()).unwrap();
+    assert!(stopped.text().contains("cannot ask slave 0 (not running)"));
 }
 
 #[test]

@@ -42,7 +42,7 @@ pub(super) fn judge(
             lines.push(line);
         }
     }
-    for (reason, (is_serving, slaves)) in unasked(case, survey) {
+    for (reason, (is_serving, slaves)) in slaves_without_counts(case, survey) {
         let line = format!("cannot ask slave {} ({reason})", join(slaves, ", "));
         if is_serving && !survey.allow_silent {
             let refusal = Refusal::new(error_ids::LAYOUT, line.clone())
@@ -84,7 +84,7 @@ fn rows(pairs: &[&PairCrossings]) -> Vec<(CrossingEffect, String)> {
 }
 
 /// Returns the slaves without counts, by reason, and whether they may be serving the application now.
-fn unasked(
+fn slaves_without_counts(
     case: &NamespaceMove<'_>,
     survey: &MoveSurvey,
 ) -> BTreeMap<&'static str, (bool, BTreeSet<String>)> {
