@@ -98,6 +98,7 @@ pub async fn list(
     prefix: Option<String>,
     limit: u32,
 ) -> Result<(), CommandError> {
+    server.follow_twin(session).await?;
     // Fetch one extra key to find out whether there are more.
     let mut found = with_prefix(server, prefix.unwrap_or_default().into(), limit.saturating_add(1)).await?;
     server.has_missed = found.is_empty();

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, Namespace, SlaveId};
 use dkc_cluster::control::DataRequest;
-use dkc_cluster::layout::{LayoutRequest, reply_of_control};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::twins::MovedNamespace;
 use dkc_kv::Reply;
@@ -60,12 +59,8 @@ fn pairs_by_namespace(inventory: &Inventory, cluster: &ClusterName) -> BTreeMap<
 pub async fn listing(session: &Session, cluster: &ClusterName) -> Result<Listing, CommandError> {
     let mut server = Server::find(session, cluster.clone(), Namespace::default()).await?;
     let mut inventory = session.inventory()?;
-    // The servers know of moves that the inventory lacks. Servers of 0.3.0 refuse the request.
-    let reply = server.request_control(&LayoutRequest::Status.to_control(), session.timeout()).await;
-    if reply.is_err() {
-        server = Server::find(session, cluster.clone(), Namespace::default()).await?;
-    }
-    for link in reply.ok().and_then(|reply| reply_of_control(reply).ok()).unwrap_or_default().links {
+    // The servers know of moves that the inventory lacks.
+    for link in server.layout_record().await?.links {
         inventory.record_move(cluster, &MovedNamespace::from(&link));
     }
     let quotas = quotas(&inventory, cluster);
