@@ -28,8 +28,9 @@ fn commands_span_tablets_after_the_upgrade_and_fifty_clients_share_a_queue() {
     lab.wait_for_leaders();
     let (_slave, listen) = lab.slave_of(Protocol::Redis, |all| all.request_deadline_ms = 60_000, None);
     let [queue, done] = [false, true].map(|is_upper| {
-        let is_there =
-            |key: &String| (slot_of(&Namespace::default(), key.as_bytes()).0 >= SLOTS / 2) == is_upper;
+        let is_there = |key: &String| {
+            (u32::from(slot_of(&Namespace::default(), key.as_bytes()).0) >= SLOTS / 2) == is_upper
+        };
         (0..).map(|number| format!("{{{number}}}")).find(is_there).expect("a key")
     });
     let mut client = Application::connect(&listen);
