@@ -25,6 +25,7 @@ use dkc_platform::blocking::leave_runtime_if_large;
 use dkc_router::Placement;
 use dkc_tablet::across::needs_evaluation;
 use dkc_tablet::evaluation::{ScriptAbort, is_final_for_all_attempts};
+use dkc_tablet::transactions::is_in_one_slot;
 use engine::{Engine, Evaluation};
 use recording::{Interruption, Place, Recording};
 use tokio::sync::Mutex;
@@ -174,6 +175,9 @@ impl Evaluated<'_> {
         if !is_primary {
             return Answer::Busy;
         }
+        if recording.has_met_limit && !holds_locks {
+            return Answer::Reply(RESTART);
+        }
         // A tablet measures the tolerance from its lock if it has one, and otherwise from its clock.
         let tolerance_ms = call.tolerance_ms + if holds_locks { 0 } else { extra_time.as_millis() as u64 };
         preparation.timing = Timing::new(call.now_ms, tolerance_ms, self.history.is_strict());
@@ -225,11 +229,12 @@ impl Evaluated<'_> {
             return Answer::Reply(RESTART);
         }
         // Another copy of a write could still change data. X1 holds by the rules for scripts in one slot
-        // (`evaluation/unlogged.rs` in `dkc-tablet`).
+        // (`evaluation/unlogged.rs` in `dkc-tablet`). Slaves of 0.3.0 do not follow them for `SORT`.
         let reply = Reply::Value(reply);
         let needs_entry = !self.is_read()
             && (transaction.ticket.is_retry
                 || is_final_for_all_attempts(&reply)
+                || is_in_one_slot(&transaction.operations)
                 || !needs_evaluation(&transaction.operations));
         match reply {
             Reply::Value(reply) if needs_entry => transaction.conclude(Some(&reply)).await,

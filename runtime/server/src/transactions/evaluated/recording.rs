@@ -11,7 +11,7 @@ use dkc_kv::change::packed_bytes;
 use dkc_kv::codec::unpack;
 use dkc_kv::operation::evaluated::{Check, Digest, DraftCall, DraftReport};
 use dkc_kv::operation::transaction::{ReadStamp, TransactionStep};
-use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
+use dkc_kv::{Command, Fault, Key, OPERATIONS_MAX_BYTES, Operation, Operations, Read, Reply, Value};
 use dkc_platform::blocking::leave_runtime_if_large;
 use dkc_raft::{QueuedRead, ReplySender};
 use dkc_router::{Outcome, Placement, RouteError, Router};
@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::state::replicas::Replicas;
 use crate::transactions::answer_room::AnswerMemory;
-use crate::transactions::commit::{OVERTIME_MAX, Transaction};
+use crate::transactions::commit::{OVERTIME_MAX, Transaction, overtime_for};
 use crate::transactions::parts::Part;
 use crate::transactions::read_only::split_stamp;
 
@@ -90,6 +90,8 @@ pub struct Recording {
     pub used_keys: BTreeSet<Key>,
     pub changes: DraftChanges,
     pub needs_space: bool,
+    /// Whether the last calls have exceeded a limit. They are not recorded, so no commit confirms that.
+    pub has_met_limit: bool,
     pub interruption: Option<Interruption>,
 }
 
@@ -124,6 +126,7 @@ impl Recording {
             used_keys: BTreeSet::new(),
             changes: DraftChanges::default(),
             needs_space: false,
+            has_met_limit: false,
             interruption: None,
         }
     }
@@ -187,15 +190,20 @@ impl Recording {
         let mut batches = BTreeMap::<&Place, Vec<usize>>::new();
         places.iter().enumerate().for_each(|(at, place)| batches.entry(place).or_default().push(at));
         let requests: Vec<_> = batches.iter().map(|(place, all)| self.request(place, &calls, all)).collect();
-        let replies = join_all(requests.iter().map(|request| self.ask_draft(request))).await;
+        let is_bounded = requests.len() > 1 || !self.room.is_reserved();
+        let replies = join_all(requests.iter().map(|request| self.ask_draft(request, is_bounded))).await;
+        let bytes_max = self.answer_bytes + OPERATIONS_MAX_BYTES;
         let mut all_answers = vec![Value::Nil; calls.len()];
         for (((place, positions), request), reply) in batches.into_iter().zip(requests).zip(replies) {
+            let reply = self.complete(&request, reply).await;
             let (answers, report) = reply.map_err(|reason| self.interrupt(reason))?;
             self.note(place, &request, self.calls.len() + positions[0], &report);
-            if let Some(error) = report.abort {
+            self.answer_bytes += answers.iter().map(Value::size_bytes).sum::<usize>();
+            let too_large = || (self.answer_bytes > bytes_max).then(|| Fault::AnswerTooLarge.to_string());
+            if let Some(error) = report.abort.or_else(too_large) {
+                self.has_met_limit = true;
                 return Err(ScriptAbort(error));
             }
-            self.answer_bytes += answers.iter().map(Value::size_bytes).sum::<usize>();
             // The answers to the writes that had waited come first.
             for (at, answer) in positions.into_iter().rev().zip(answers.into_iter().rev()) {
                 all_answers[at] = answer;
@@ -237,27 +245,35 @@ impl Recording {
         }
     }
 
-    async fn ask_draft(&self, request: &Operations) -> Result<(Vec<Value>, DraftReport), Interruption> {
-        loop {
-            // The size of a large answer is unknown, so only the router's deadline limits its time.
-            let is_large = self.room.is_reserved();
-            match timeout(if is_large { OVERTIME_MAX } else { self.patience }, self.read(request)).await {
-                Ok(Ok(reply)) => return split_report(reply).ok_or(Interruption::Conflict),
-                Ok(Err(RouteError::NoRoom { bytes })) if !is_large => {
-                    if !self.reserve(2 * bytes).await {
-                        return Err(Interruption::Conflict);
-                    }
-                }
-                Ok(Err(RouteError::Refused(reason))) => return Err(Interruption::Refused(reason)),
-                Ok(Err(_)) | Err(_) => return Err(Interruption::Slow(request.key.clone())),
+    /// Returns `None` if the tablet takes too long.
+    async fn ask_draft(&self, request: &Operations, is_bounded: bool) -> Option<Outcome> {
+        // The size of a large answer is unknown, so only the router's deadline limits its time.
+        let limit = if is_bounded { self.patience + overtime_for(self.bytes()) } else { OVERTIME_MAX };
+        timeout(limit, self.read(request, is_bounded)).await.ok()
+    }
+
+    /// Decodes the outcome of a call. A large answer is fetched only now, so that tablets send them in turn.
+    async fn complete(
+        &self,
+        request: &Operations,
+        mut outcome: Option<Outcome>,
+    ) -> Result<(Vec<Value>, DraftReport), Interruption> {
+        if let Some(Err(RouteError::NoRoom { bytes })) = outcome {
+            if !self.reserve(2 * bytes).await {
+                return Err(Interruption::Conflict);
             }
+            outcome = self.ask_draft(request, false).await;
+        }
+        match outcome {
+            Some(Ok(reply)) => split_report(reply).ok_or(Interruption::Conflict),
+            Some(Err(RouteError::Refused(reason))) => Err(Interruption::Refused(reason)),
+            Some(Err(_)) | None => Err(Interruption::Slow(request.key.clone())),
         }
     }
 
     /// Sends a read step, without a connection if this server leads its tablet.
-    async fn read(&self, step: &Operations) -> Outcome {
-        let (read, reply_is_bounded) =
-            (|| Read::Operations(Box::new(step.clone())), !self.room.is_reserved());
+    async fn read(&self, step: &Operations, reply_is_bounded: bool) -> Outcome {
+        let read = || Read::Operations(Box::new(step.clone()));
         let group = self.replicas.get(self.placement.tablet_of(&step.key).group());
         if let Some(group) = group.filter(|group| group.is_leader() && group.answer_while_stopped().is_none())
         {
@@ -297,7 +313,7 @@ impl Recording {
             ));
         }
         for checks in checks.chunks(CONFIRMED_AT_ONCE) {
-            let replies = join_all(checks.iter().map(|(step, _)| self.read(step))).await;
+            let replies = join_all(checks.iter().map(|(step, _)| self.read(step, true))).await;
             for ((_, stamps), reply) in checks.iter().zip(replies) {
                 let Some((_, later)) = reply.ok().and_then(split_stamp) else { return false };
                 if !stamps.iter().all(|stamp| stamp.is_confirmed_by(&later)) {
