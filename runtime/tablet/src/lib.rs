@@ -121,6 +121,8 @@ use erased_rows::{AnyRows, RowError, with_any_rows};
 pub use links::Links;
 pub use operations::abort_text;
 pub use operations::feed::{Capture, Captured, CapturedChanges, CapturedWriter, has_feed_changes};
+#[doc(hidden)]
+pub use operations::feed::{ListedValue, NamespaceRead, NamespaceReply};
 pub use own_rows::{OwnRows, is_own, slot_in};
 use recount::Recount;
 pub use removal::{EXPIRE_PER_BATCH_MAX, SWEEP_PER_BATCH_MAX};

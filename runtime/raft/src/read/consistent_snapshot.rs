@@ -19,8 +19,8 @@ use dkc_kv::standby::Mode;
 use dkc_kv::{Read, Reply};
 use dkc_platform::retry::Retry;
 use dkc_storage::{StorageError, TabletSnapshot};
-use dkc_tablet::Tablet;
 use dkc_tablet::transactions::Transactions;
+use dkc_tablet::{NamespaceRead, NamespaceReply, Tablet};
 use tokio::time::Instant;
 
 use super::RETRY_PAUSE;
@@ -177,6 +177,12 @@ impl FrozenTabletReader {
     /// [`Tablet::copy`].
     pub fn copy(&self, scope: &CopyScope, from: Option<&CopyCursor>) -> Result<CopyPage, StorageError> {
         self.tablet.copy(&self.snapshot, scope, from)
+    }
+
+    /// Reads for a change of a namespace's layout.
+    #[doc(hidden)]
+    pub fn read_namespace(&self, read: &NamespaceRead) -> Result<NamespaceReply, StorageError> {
+        self.tablet.read_namespace(&self.snapshot, read)
     }
 
     /// Returns the tablet's namespaces in sorted order.

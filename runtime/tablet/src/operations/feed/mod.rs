@@ -5,6 +5,7 @@
 //! - `shortcuts` describes a large key by a value that the consumer already has, such as after a rename.
 //! - `captured` is the encoding in which a replica keeps these changes.
 //! - `copy` reads whole keys as changes, for the first copy of a standby.
+//! - `namespace_copy` reads the keys of one namespace, for a change of its layout.
 //! - `hash_order` keeps the order of a small hash's fields in changes and copies.
 //! - `replay` applies changes on a standby.
 //! - `layout` applies them to the hidden twin of a namespace.
@@ -16,6 +17,7 @@ mod captured;
 mod copy;
 mod hash_order;
 mod layout;
+mod namespace_copy;
 mod replay;
 mod row_parts;
 mod shortcuts;
@@ -27,6 +29,7 @@ pub use capture::{Capture, has_feed_changes};
 pub use captured::{Captured, CapturedChanges, CapturedWriter};
 use dkc_kv::change::Attributes;
 use dkc_kv::codec::BadBytes;
+pub use namespace_copy::{ListedValue, NamespaceRead, NamespaceReply};
 
 use crate::stop::EarlyExit;
 
