@@ -573,6 +573,8 @@ impl Write {
             Write::Adjust { adjustment, .. } => adjustment.initial.is_none(),
             Write::Operations(all) => !all.has(quota::may_grow),
             Write::Standby(write) => !write.may_grow(),
+            // A copy that has filled the disks can be aborted only through its record.
+            Write::Store { key, .. } => key.namespace.as_str() == layout::RECORDS,
             _ => false,
         }
     }

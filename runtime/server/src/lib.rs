@@ -94,6 +94,7 @@
 //! | `Persister`, `Hibernator`, `ReplicaChecks` | log purging, idle groups and replica comparison |
 //! | `ConsistentSnapshots` | consistent snapshots for backups and exports |
 //! | `Feed`, `Standby` | the change feed, and the role of a cluster that has a standby or is one |
+//! | `Layouts` | moving a namespace between one slot and all slots (`layout/`) |
 //! | `LockHeartbeats`, `OwnProgram` | heartbeats for the operation lock, and the executable for new slaves |
 //! | `Coordinator` | committing and recovering transactions across slots (`transactions/`) |
 //! | `Admission`, `Requests`, `Relays`, `NodePort` | connections and requests at the node port |
@@ -131,10 +132,12 @@ mod consistent_snapshot;
 mod control;
 mod disk;
 mod drivers;
+mod each_tablet;
 mod feed;
 mod first_start;
 #[cfg(not(feature = "simulation"))]
 mod formats;
+mod layout;
 mod lock_holders;
 mod measurements;
 mod node_port;

@@ -215,6 +215,7 @@ impl RunningServer {
             futures::future::join3(evicting, publishing, recovering).await;
         }));
         server.workers().spawn(&mut tasks, "standby", server.standby().clone().run(router.clone()));
+        server.workers().spawn(&mut tasks, "layouts", server.layouts().clone().run(router.clone()));
         Ok(RunningServer { server, router, tasks })
     }
 }

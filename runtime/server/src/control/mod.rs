@@ -14,6 +14,7 @@ use std::sync::Arc;
 use dkc_cluster::backup_node::FIRST_START_WORD;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest};
 use dkc_cluster::feed::{FeedReply, FeedRequest};
+use dkc_cluster::layout::{LayoutRequest, reply_to_control};
 use dkc_cluster::member::{ControlWord, status_text};
 use dkc_cluster::meta::{MemberChange, MetaRefusal};
 use dkc_node::config;
@@ -170,6 +171,9 @@ impl ServerControl {
     }
 
     async fn answer_control_word(&self, line: &str) -> ControlReply {
+        if let Some(request) = LayoutRequest::of_word(line) {
+            return reply_to_control(&self.server.layouts().serve(request).await);
+        }
         let word = match ControlWord::parse(line) {
             Ok(word) => word,
             Err(error) => return ControlReply::refusal(error.to_string()),

@@ -87,7 +87,7 @@ impl Feed {
     /// Asks the tablet's replicas in turn for its changes from `start` to the log index `last`. Returns `Gap`
     /// only if a majority of the voters has lost them and no replica is still catching up, because a gap
     /// forces the consumer to make a new copy. Other failures return `Unavailable`.
-    async fn tablet_changes(
+    pub(super) async fn tablet_changes(
         &self,
         history: History,
         form: ChangeForm,

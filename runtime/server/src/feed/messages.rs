@@ -2,8 +2,9 @@
 
 use dkc_base::ids::{Namespace, NodeId, TabletId};
 use dkc_cluster::control::FeedHistoryId;
-use dkc_cluster::feed::{BackupCheck, ChangeCursor, ConsumerReport, CopyRequest, FeedReply};
+use dkc_cluster::feed::{BackupCheck, ChangeCursor, ConsumerReport, CopyRequest, FeedReply, TabletPosition};
 use dkc_kv::change::{ChangeForm, Slots};
+use dkc_tablet::{NamespaceRead, NamespaceReply};
 use serde::{Deserialize, Serialize};
 
 /// The first bytes of a `PeerControl` request or reply that concerns the feed. A [`PeerRequest`] or
@@ -40,6 +41,10 @@ pub enum PeerRequest {
     Drain(u64, u32),
     /// Like `ChangesIn`, for a consumer whose history is confirmed. It also gets changes from before a crash.
     ConfirmedChanges(ChangeForm, ChangeCursor, u64, Option<Namespace>),
+    /// Starts or prolongs the recording for the consumer with this name, without a marker.
+    Record(String),
+    /// Reads from the single-tablet snapshot with this number.
+    ReadNamespace(u64, NamespaceRead),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -53,6 +58,8 @@ pub enum PeerReply {
     NeedsDrain,
     /// Like `Reports`, with the tablets that may have a commit record at the reported index.
     Unresolved(Vec<ReplicaReport>, Vec<TabletId>),
+    /// The reply to `ReadNamespace`, with the snapshot's position.
+    Namespace(Result<(TabletPosition, NamespaceReply), String>),
 }
 
 /// One replica's log index and term, for taking a marker. See [`dkc_raft::group::FeedReport`] for the fields.

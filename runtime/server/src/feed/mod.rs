@@ -10,7 +10,9 @@ mod histories;
 mod journal;
 mod markers;
 mod messages;
+mod own_reader;
 mod saved;
+mod segmenting;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +36,7 @@ pub use histories::Histories;
 pub use journal::Journal;
 use messages::{PREFIX, PeerReply, PeerRequest};
 use parking_lot::Mutex;
+pub use segmenting::segments;
 
 use crate::consistent_snapshot::ConsistentSnapshots;
 use crate::state::known_ring::KnownRing;
@@ -200,6 +203,13 @@ impl Feed {
                 return self.local_changes(History::Confirmed, form, start, last, namespace).await;
             }
             PeerRequest::Copy(number, request) => self.local_copy(number, request).await,
+            PeerRequest::Record(name) => {
+                self.buffer.want(&safe(&name));
+                FeedReply::Done
+            }
+            PeerRequest::ReadNamespace(number, read) => {
+                return PeerReply::Namespace(self.read_local_namespace(number, read).await);
+            }
             PeerRequest::RememberHistory(id) => {
                 self.histories.remember(id);
                 self.save_head().await;

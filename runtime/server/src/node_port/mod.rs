@@ -29,10 +29,9 @@ pub use connections::PortConnections;
 use dkc_base::ids::{GroupId, NodeId, NodeUuid};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
-use dkc_cluster::feed::FeedReply;
 use dkc_cluster::wire;
 use dkc_cluster::wire::{CertifyOutcome, Frame, Kind};
-use dkc_kv::codec::{pack, unpack};
+use dkc_kv::codec::pack;
 use dkc_kv::{Capability, Read};
 use dkc_net::certificates::{Certificates, chain_until_s};
 use dkc_net::{Alpn, ConnectedSlaves, Connection, LargeFrames, Peer, Sender, refusal_words};
@@ -398,10 +397,7 @@ async fn handle_ring_watch(port: Arc<NodePort>, frame: Frame, sender: Sender) {
 }
 
 async fn handle_feed(port: Arc<NodePort>, peer: Peer, frame: Frame, sender: Sender) {
-    let reply = match unpack(&frame.body, "request for the change feed") {
-        Ok(request) => port.standby.serve_peer(&peer, request).await,
-        Err(bad) => FeedReply::Refused(bad.to_string()),
-    };
+    let reply = port.standby.serve_frame(&peer, sender.wire_version(), &frame.body).await;
     send(&sender, Kind::PeerAnswer, frame.id, frame.group, &pack(&reply));
 }
 

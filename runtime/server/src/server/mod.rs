@@ -46,6 +46,7 @@ use crate::drivers::serviceout::take_out_the_overdue;
 use crate::drivers::split_driver::SplitDriver;
 use crate::drivers::token_sweep::keep_tokens_swept;
 use crate::feed::{Consumers, Feed, Histories, Journal};
+use crate::layout::Layouts;
 use crate::lock_holders::LockHeartbeats;
 use crate::measurements::HealthMonitor;
 use crate::node_port;
@@ -107,6 +108,7 @@ pub struct Server {
     snapshots: Arc<ConsistentSnapshots>,
     feed: Arc<Feed>,
     standby: Arc<Standby>,
+    layouts: Arc<Layouts>,
     loads: Arc<ServerLoads>,
     rollback_check: Arc<RollbackCheck>,
     clocks: Arc<Clocks>,
@@ -209,6 +211,7 @@ impl Server {
         });
         let standby =
             Arc::new(Standby::new(local.config().cluster.clone(), feed.clone(), certificates.clone()));
+        let layouts = Arc::new(Layouts::new(feed.clone(), standby.clone()));
         let loads = Arc::new(ServerLoads::new(local.id(), transport.clone(), liveness.clone()));
         let gossip = Arc::new(Gossip::new(local.id(), liveness.clone(), loads.clone(), transport.clone()));
         let program = Arc::new(OwnProgram::new(meta.clone(), &directory));
@@ -237,6 +240,7 @@ impl Server {
             snapshots,
             feed,
             standby,
+            layouts,
             loads,
             rollback_check: Arc::new(rollback_check),
             clocks,
@@ -476,6 +480,12 @@ impl Server {
     /// primary or standby.
     pub fn standby(&self) -> &Arc<Standby> {
         &self.standby
+    }
+
+    /// Returns the part that changes the layouts of namespaces.
+    #[doc(hidden)]
+    pub fn layouts(&self) -> &Arc<Layouts> {
+        &self.layouts
     }
 
     pub fn bootstrapper(&self) -> &Bootstrapper {

@@ -21,8 +21,9 @@ use dkc_platform::retry::Retry;
 use tokio::time::Instant;
 
 use super::follow::{ATTEMPT_PAUSE, ATTEMPTS_MAX, FetchOutcome, with_retries};
-use super::queue::{Queue, segments};
+use super::queue::Queue;
 use super::session::Session;
+use crate::feed::segments;
 
 /// The intended average number of keys in a bucket (a group of keys with one digest). One differing key makes
 /// the primary send its whole bucket. Buckets are larger if a tablet would need more than `BUCKETS_MAX`.

@@ -18,6 +18,8 @@ use parking_lot::Mutex;
 /// The timeout of one request to the partner cluster. It can be long, because the connection's pings detect
 /// an unreachable server much sooner.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The body of a request beside the released [`FeedRequest`]. Its first byte is no variant of that type.
+pub const TWINS_QUESTION: &[u8] = b"\x7ftwins";
 
 /// A server's connection to one server of the partner.
 #[derive(Default)]
@@ -45,8 +47,17 @@ impl Link {
     pub async fn request(&self, token: &JoinToken, request: &FeedRequest) -> Result<FeedReply, String> {
         let client = self.client(token).await?;
         let earlier = request.for_earlier_release().filter(|_| client.wire_version() < WIRE_VERSION_SWAPS);
-        let body = pack(earlier.as_ref().unwrap_or(request));
-        let answer = client.request(Kind::Feed, GroupId::META, &body, REQUEST_TIMEOUT).await;
+        self.send(&client, &pack(earlier.as_ref().unwrap_or(request))).await
+    }
+
+    /// Asks whether the partner can store twins. Release 0.3.0 refuses the question as unreadable.
+    pub async fn ask_about_twins(&self, token: &JoinToken) -> Result<FeedReply, String> {
+        let client = self.client(token).await?;
+        self.send(&client, TWINS_QUESTION).await
+    }
+
+    async fn send(&self, client: &Client, body: &[u8]) -> Result<FeedReply, String> {
+        let answer = client.request(Kind::Feed, GroupId::META, body, REQUEST_TIMEOUT).await;
         let answer = answer.map_err(|error| format!("{}: {error}", client.address()));
         let reply = answer.and_then(|answer| unpack(&answer.body, "reply").map_err(|bad| bad.to_string()));
         if matches!(reply, Err(_) | Ok(FeedReply::Unavailable(_))) {

@@ -41,6 +41,7 @@ use dkc_net::Peer;
 use dkc_net::certificates::Certificates;
 use dkc_platform::retry::Retry;
 use dkc_router::Router;
+use futures::future::BoxFuture;
 use note::{Note, is_paused};
 use session::Context;
 use tablets::Tablets;
@@ -48,6 +49,7 @@ use terms::{Promotions, Terms};
 use tokio::time::Instant;
 
 use crate::feed::Feed;
+use crate::layout;
 
 /// How long a server waits for the driver to carry out an order (a request to change the cluster's role).
 /// After that the sender gets `Unavailable`, but the order stays stored and the driver keeps working on it.
@@ -157,6 +159,24 @@ impl Standby {
                 FeedReply::Refused(FENCED.into())
             }
             other => self.context.feed.serve(other).await,
+        }
+    }
+
+    /// Decodes and answers a request at the node port, from a peer with this wire version.
+    pub(crate) async fn serve_frame(&self, peer: &Peer, wire_version: u8, body: &[u8]) -> FeedReply {
+        let feed = &self.context.feed;
+        if body == link::TWINS_QUESTION {
+            return layout::check_servers(feed).map_or_else(FeedReply::Refused, |()| FeedReply::Done);
+        }
+        match unpack(body, "request for the change feed") {
+            // Such a standby would serve the empty twin after a promotion.
+            Ok(FeedRequest::Mark(_))
+                if wire_version < layout::WIRE_VERSION && layout::has_twins(feed).await =>
+            {
+                FeedReply::Refused("a namespace has changed its layout; upgrade the standby".into())
+            }
+            Ok(request) => self.serve_peer(peer, request).await,
+            Err(bad) => FeedReply::Refused(bad.to_string()),
         }
     }
 
@@ -275,6 +295,19 @@ impl Standby {
         let has_heartbeats = self.promotions.heartbeat_at(number).is_some();
         let terms = Terms::starting_at(self.context.feed.now_ms(), has_heartbeats);
         Tablets::order(router.clone(), terms.order(number)).await
+    }
+}
+
+impl layout::Partner for Standby {
+    fn check_twins(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let Some(Pairing { name, token, .. }) = self.pairing() else { return Ok(()) };
+            match self.context.link.ask_about_twins(&token).await {
+                Ok(FeedReply::Done) => Ok(()),
+                Ok(_) => Err(format!("the standby {name} cannot follow: {}", dkc_kv::layout::NEEDS_UPGRADE)),
+                Err(why) => Err(format!("the standby {name} does not answer ({why}); start or remove it")),
+            }
+        })
     }
 }
 

@@ -9,21 +9,17 @@ use std::collections::BTreeMap;
 use dkc_base::ids::Namespace;
 use dkc_cluster::feed::Marker;
 use dkc_kv::Key;
-use dkc_kv::change::{Change, Edit, Element, Slots, group_by_size, packed_bytes};
+use dkc_kv::change::{Change, Edit, Element, Slots, packed_bytes};
 use dkc_kv::codec::pack;
 use dkc_kv::standby::staging;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::note::Regions;
 use super::tablets::{Tablets, slots_of};
+use crate::feed::segments;
 
-/// The size limit of a segment (a list of changes that is staged under one key). A single larger change gets
-/// a segment of its own. Applying a segment normally takes one write in each tablet that it affects.
-const SEGMENT_BYTES: usize = if cfg!(feature = "simulation") { 2 * 1024 } else { 1024 * 1024 };
 /// The number of segments that are staged at once.
 const SEGMENTS_AT_ONCE: usize = 8;
-/// A longer string is staged and applied in parts of this size, so that no write holds all of it.
-const STRING_PART_BYTES: usize = 1024 * 1024;
 /// A batch with more work ([`estimate_work`]) is long. Applying this much takes some tens of milliseconds.
 const SHORT_WORK_MAX: u64 = 2_000;
 /// This many bytes count as much work as one key or element.
@@ -54,24 +50,6 @@ impl StagedChanges {
 
 pub fn segment_key(queue: u64, number: u32) -> Key {
     Key { namespace: staging().clone(), bytes: format!("{queue:x}:{number}").into() }
-}
-
-/// Divides changes into lists of about `SEGMENT_BYTES`, and keeps their order.
-pub fn segments(changes: Vec<Change>) -> Vec<Vec<Change>> {
-    if changes.is_empty() {
-        return Vec::new();
-    }
-    let mut parts = Vec::with_capacity(changes.len());
-    for change in changes {
-        match change {
-            Change::Key(key, Edit::String(attributes, value)) if value.len() > STRING_PART_BYTES => {
-                let edits = Edit::of_string_parts(attributes, &value, STRING_PART_BYTES);
-                parts.extend(edits.into_iter().map(|edit| Change::Key(key.clone(), edit)));
-            }
-            other => parts.push(other),
-        }
-    }
-    group_by_size(parts, SEGMENT_BYTES, packed_bytes)
 }
 
 /// Estimates the work of applying a change, as a number of keys or elements.
@@ -147,25 +125,7 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use dkc_kv::change::{Attributes, KeyValue};
-
     use super::*;
-
-    #[test]
-    fn a_large_string_is_staged_in_small_segments() {
-        let key = Key { namespace: Namespace::default(), bytes: "k".into() };
-        let value: Vec<u8> = (0..3 * STRING_PART_BYTES + 5).map(|place| (place % 251) as u8).collect();
-        let attributes = Attributes { flags: 7, expires_at_ms: Some(9), ..Attributes::default() };
-        let (full_edit, mut rebuilt) = (Edit::String(attributes, value.into()), KeyValue::default());
-        for segment in segments(vec![Change::Key(key, full_edit.clone())]) {
-            assert!(packed_bytes(&segment) < STRING_PART_BYTES + 100);
-            for change in segment {
-                let Change::Key(_, edit) = change else { panic!("no flush was given") };
-                rebuilt.apply(edit).unwrap();
-            }
-        }
-        assert!(rebuilt.into_edits() == [full_edit]);
-    }
 
     #[test]
     fn the_flushes_of_all_tablets_become_one_and_void_only_earlier_changes() {

@@ -27,6 +27,7 @@ use super::note::{Note, PendingBatch, Regions};
 use super::queue::{Queue, StagedChanges, is_long, segment_key};
 use super::tablets::Tablets;
 use crate::feed::Feed;
+use crate::layout::follow_record;
 
 /// The number of low bits in a segment's sequence number that count the segments of one session. The higher
 /// bits hold the driver's epoch, so a later driver always uses higher numbers.
@@ -76,6 +77,8 @@ pub struct Session<'c> {
     pub staged: Option<StagedChanges>,
     /// How many segment numbers `number_segments` has handed out in this session.
     segments: u64,
+    /// The twins that this session has given to all tablets, or `None` if it must read the layout record.
+    twins: Option<Vec<dkc_cluster::layout::Link>>,
 }
 
 impl<'c> Session<'c> {
@@ -88,6 +91,7 @@ impl<'c> Session<'c> {
             is_clean: true,
             staged: None,
             segments: 0,
+            twins: None,
         }
     }
 
@@ -99,6 +103,10 @@ impl<'c> Session<'c> {
             self.apply_pending(&|_| true, false).await?;
         } else {
             self.set_mode(self.note.resting_mode()).await?;
+            // An earlier release may have copied the record without following it.
+            if self.note.marker.is_some() {
+                self.twins = Some(follow_record(&self.context.feed, &self.tablets.router, None).await?);
+            }
         }
         self.staged = None;
         self.tablets.write_each(&|_| Some(StandbyAction::ClearStaging)).await.map(drop)
@@ -143,6 +151,7 @@ impl<'c> Session<'c> {
         let queues = queues.iter().map(|queue| (queue.id, queue.segments)).collect();
         self.note.pending = Some(PendingBatch { queues, first_segment });
         let was_loading = self.note.marker.replace(marker).is_none();
+        self.twins.take_if(|_| was_loading);
         self.note.must_compare = false;
         self.save().await?;
         let is_affected = |slots| was_loading || regions.touches(slots);
@@ -177,20 +186,29 @@ impl<'c> Session<'c> {
         let keys: Vec<_> = keys.collect();
         let is_done = Notify::new();
         let applying = async {
-            let mut fits = true;
+            let (mut fits, mut twins, mut has_record) = (true, self.twins.clone(), false);
             for (number, key) in (pending.first_segment..).zip(&keys) {
-                fits &= self.tablets.apply(number, &self.tablets.staged_changes(key.clone()).await?).await?;
+                let changes = self.tablets.staged_changes(key.clone()).await?;
+                has_record |= changes.iter().any(|change| change.namespace() == dkc_kv::layout::records());
+                fits &= self.tablets.apply(number, &changes).await?;
             }
             if has_snapshots {
                 // Setting the mode again drops the snapshots. All must be gone before any tablet opens (C3).
                 self.tablets.set(&self.note.settings(Mode::Applying), is_closed).await?;
             }
+            // The batch may have emptied a twin, which must stop serving before its tablets open (C3).
+            if has_record || twins.is_none() {
+                let following =
+                    follow_record(&self.context.feed, &self.tablets.router, self.twins.as_deref());
+                twins = Some(Box::pin(following).await?);
+            }
             self.tablets.set(&self.note.settings(Mode::Following), is_closed).await?;
             is_done.notify_one();
-            Ok::<_, String>(fits)
+            Ok::<_, String>((fits, twins))
         };
         let reading = async { Ok(self.read_ahead(&is_done).await) };
-        let (fits, staged) = tokio::try_join!(biased; applying, reading)?;
+        let ((fits, twins), staged) = tokio::try_join!(biased; applying, reading)?;
+        self.twins = twins;
         if !fits {
             tracing::warn!("a change of the primary does not fit this standby's data; comparing all keys");
         }

@@ -1,7 +1,5 @@
 //! Sends the standby driver's writes to the tablets of its own cluster, even while tablets split or move.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use dkc_base::ids::TabletId;
 use dkc_cluster::ring::{SlotId, slot_of};
@@ -9,21 +7,17 @@ use dkc_kv::change::{Change, Slots};
 use dkc_kv::codec::unpack;
 use dkc_kv::standby::{Settings, StandbyAction, StandbyState, StandbyWrite, staging};
 use dkc_kv::{Command, Key, Read, Reply, Value, Write};
-use dkc_platform::retry::Retry;
 use dkc_router::Router;
-use futures::{StreamExt, TryStreamExt, stream};
+
+use crate::each_tablet::{each_tablet, ring_of};
 
 /// The number of tablets that are written to at once.
 const CONCURRENCY: usize = 64;
-/// How long `write_each` retries when a tablet has split but the ring map does not show it yet. Then it
-/// fails.
-const SPLIT_TIMEOUT: Duration = Duration::from_secs(10);
-const SPLIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One driver's handle for writing to the tablets of its own cluster. Each write carries the driver's
 /// `epoch`, and a tablet refuses it after it has seen the higher epoch of a later driver.
 pub struct Tablets {
-    router: Router,
+    pub router: Router,
     pub epoch: u64,
 }
 
@@ -57,7 +51,7 @@ impl Tablets {
     /// acknowledged.
     pub async fn state(router: Router) -> Result<StandbyState, String> {
         let tablets = Tablets { router, epoch: 0 };
-        let tablet = tablets.ring().await?.tablet_of_slot(SlotId(0));
+        let tablet = ring_of(&tablets.router).await?.tablet_of_slot(SlotId(0));
         let reply = tablets.router.execute_on(tablet, Command::Read(Read::Standby)).await;
         state_in(reply.map_err(|error| error.to_string())?)
     }
@@ -77,15 +71,10 @@ impl Tablets {
         Tablets { router, epoch: 0 }.write_first(StandbyAction::Order(order)).await.map(drop)
     }
 
-    async fn ring(&self) -> Result<std::sync::Arc<dkc_cluster::ring::RingMap>, String> {
-        self.router.tablets().await.map_err(|error| error.to_string())?;
-        self.router.ring().borrow().clone().ok_or_else(|| "no ring map".into())
-    }
-
     /// Writes to the tablet with slot 0. This is always the same tablet, because a split leaves slot 0 with
     /// the parent.
     pub async fn write_first(&self, action: StandbyAction) -> Result<Reply, String> {
-        let tablet = self.ring().await?.tablet_of_slot(SlotId(0));
+        let tablet = ring_of(&self.router).await?.tablet_of_slot(SlotId(0));
         self.write(tablet, None, action).await
     }
 
@@ -147,35 +136,16 @@ impl Tablets {
         &self,
         action: &(dyn Fn(Slots) -> Option<StandbyAction> + Sync),
     ) -> Result<bool, String> {
-        let (mut done, mut fits, mut retry) = (Vec::<Slots>::new(), true, None);
-        loop {
-            let ring = self.ring().await?;
-            let all = ring
-                .tablets
-                .iter()
-                .map(|item| (item.tablet, Slots { first: item.first_slot.0, last: item.last_slot.0 }));
-            let open: Vec<_> =
-                all.filter(|(_, slots)| !done.iter().any(|done| done.covers(*slots))).collect();
-            let writing = stream::iter(open).map(|(tablet, slots)| async move {
-                loop {
-                    let Some(action) = action(slots) else { return Ok((slots, Reply::Done)) };
-                    match self.write(tablet, Some(slots), action).await? {
-                        Reply::NotStored => {}
-                        reply => return Ok::<_, String>((slots, reply)),
-                    }
+        let write = |tablet: TabletId, slots: Slots| async move {
+            loop {
+                let Some(action) = action(slots) else { return Ok::<_, String>(Some(true)) };
+                match self.write(tablet, Some(slots), action).await? {
+                    Reply::NotStored => {}
+                    Reply::NotFound => return Ok(None),
+                    reply => return Ok(Some(reply != Reply::WrongType)),
                 }
-            });
-            let replies: Vec<_> = writing.buffer_unordered(CONCURRENCY).try_collect().await?;
-            fits &= replies.iter().all(|(_, reply)| *reply != Reply::WrongType);
-            if replies.iter().all(|(_, reply)| *reply != Reply::NotFound) {
-                return Ok(fits);
             }
-            done.extend(
-                replies.into_iter().filter(|(_, reply)| *reply != Reply::NotFound).map(|(slots, _)| slots),
-            );
-            if !retry.get_or_insert_with(|| Retry::within(SPLIT_TIMEOUT, SPLIT_POLL_INTERVAL)).pause().await {
-                return Err("the ring map does not show the split of a tablet yet".into());
-            }
-        }
+        };
+        Ok(!each_tablet(&self.router, CONCURRENCY, write).await?.contains(&false))
     }
 }
