@@ -20,7 +20,8 @@ pub enum Version {
 /// Redis's error for keys in different slots, followed by the remedy, because applications often show only
 /// this message. The text of `Fault::CrossSlot` omits the remedy: replicas may store it, so it cannot change.
 pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot. \
-    Use a one-slot pair (dkc register pair --protocol redis --one-slot), or give the keys the same {tag}.";
+    Commands across slots need dkc 0.4.0 or later on all servers, without hold_formats. \
+    Finish the upgrade (dkc upgrade), or give the keys the same {tag}.";
 
 /// Replaces the text of `Fault::ElementTooLong`, which cannot change either.
 const ELEMENT_TOO_LONG: &str = "TOOLARGE element is too long: a group or consumer may have 16384 bytes. \

@@ -70,7 +70,7 @@ pub fn describe_channels(
 }
 
 /// Waits until it is the client's turn to pop, or until `until`. The reply says which happened, and has the
-/// ticket that keeps the client's position.
+/// ticket that keeps the client's position. A client with no time left leaves its queues.
 async fn wait_for_element(
     host: &dyn ServiceHost,
     namespace: &Namespace,
@@ -89,6 +89,10 @@ async fn wait_for_element(
         (fingerprint(namespace.as_str(), &query.key), queue_id)
     };
     let ids: Vec<WaitQueueId> = wait.looks.iter().map(line).collect();
+    if wait.left_ms == Some(0) {
+        lines.leave(&ids, ticket);
+        return WaitReply { ticket, has_come: false };
+    }
     let end = Instant::now() + wait.left_ms.map_or(Duration::MAX, Duration::from_millis).min(WAIT_MAX + KEPT);
     let has_element = |place: usize| should_try_pop(host, namespace, &wait.looks[place]);
     WaitReply { ticket, has_come: lines.wait_for_turn(&ids, ticket, until.min(end), end, has_element).await }

@@ -82,7 +82,7 @@ impl WaitQueues {
     ) -> bool {
         let mut entered = queues.to_vec();
         let mut wake = self.enter(&entered, ticket, kept_until);
-        while Instant::now() < until {
+        while Instant::now() < until && self.is_current(queues, ticket, &wake) {
             let ahead: Vec<Option<Instant>> = queues.iter().map(|id| self.ahead(*id, ticket)).collect();
             let available = (0..queues.len()).find(|place| ahead[*place].is_none() && has_element(*place));
             if let Some(available) = available {
@@ -103,6 +103,26 @@ impl WaitQueues {
             let _ = tokio::time::timeout_at(next, wake.notified()).await;
         }
         false
+    }
+
+    /// Returns false if the client has left, or has sent a newer query than the one with this signal.
+    fn is_current(&self, queues: &[WaitQueueId], ticket: u64, wake: &Arc<Notify>) -> bool {
+        let waiting = self.0.lock();
+        let place = queues.first().and_then(|id| waiting.lines.get(id)?.get(&ticket));
+        place.is_some_and(|place| Arc::ptr_eq(&place.wake, wake))
+    }
+
+    /// Removes a client from these queues, ends its query, and lets the next clients check the keys.
+    pub(crate) fn leave(&self, queues: &[WaitQueueId], ticket: u64) {
+        let mut waiting = self.0.lock();
+        for id in queues {
+            if let Some(line) = waiting.lines.get_mut(id)
+                && let Some(place) = line.remove(&ticket)
+            {
+                place.wake.notify_one();
+                wake_next(line);
+            }
+        }
     }
 
     /// Adds a client to these queues until `until`, and returns the signal that wakes it.
@@ -191,6 +211,26 @@ mod tests {
 
     fn poll(client: Pin<&mut impl Future<Output = bool>>) -> Poll<bool> {
         client.poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_leaves_passes_its_turn_on() {
+        let (queues, ids, until) = (WaitQueues::default(), [(1, 0)], Instant::now() + KEPT);
+        let is_filled = Cell::new(false);
+        let has_element = |_: usize| is_filled.get();
+        let mut first = pin!(queues.wait_for_turn(&ids, 1, until, until, has_element));
+        let mut second = pin!(queues.wait_for_turn(&ids, 2, until, until, has_element));
+        let mut third = pin!(queues.wait_for_turn(&ids, 3, until, until, has_element));
+        assert_eq!([poll(first.as_mut()), poll(second.as_mut()), poll(third.as_mut())], [Poll::Pending; 3]);
+
+        // The first client leaves before its wake-up, and the second one after it.
+        queues.leave(&ids, 1);
+        is_filled.set(true);
+        queues.changed([1].into_iter());
+        assert_eq!([poll(first), poll(second)], [Poll::Ready(false), Poll::Ready(true)]);
+        assert_eq!(poll(third.as_mut()), Poll::Pending);
+        queues.leave(&ids, 2);
+        assert_eq!(poll(third), Poll::Ready(true));
     }
 
     #[tokio::test(start_paused = true)]

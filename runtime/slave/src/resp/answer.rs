@@ -196,12 +196,12 @@ impl Resp {
         write_error(output.buffer(), error);
     }
 
-    /// Counts an error that Redis would not give. The clients of a Redis Cluster expect `CROSSSLOT`.
+    /// Counts an error that Redis would not give.
     fn count_refusal(&self, error: &str) {
-        match Reason::of(error) {
-            Some(Reason::CrossSlot) if self.service.emulation.is_cluster() => {}
-            Some(reason) => self.service.traffic.refusals.count(reason),
-            None => {}
+        let Some(reason) = Reason::of(error) else { return };
+        self.service.traffic.refusals.count(reason);
+        if reason == Reason::CrossSlot {
+            self.service.statistics.count_cross_slot(&self.namespace, error);
         }
     }
 

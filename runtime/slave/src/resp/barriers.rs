@@ -8,18 +8,15 @@ use bytes::Bytes;
 use dkc_kv::channels::Message;
 use dkc_kv::operation::{Act, OPERATIONS_MAX, ReplyAggregation, Script, gathered};
 use dkc_kv::{
-    Command, Fault, Key, OPERATIONS_MAX_BYTES, Operation, Operations, OverLimit, Reply, Value, Write,
-    channels,
+    Command, Key, OPERATIONS_MAX_BYTES, Operation, Operations, OverLimit, Reply, Value, Write, channels,
 };
 use dkc_resp::{Replies, matching};
 use dkc_router::RouteError;
+use dkc_tablet::transactions::spans_slots;
 
 use super::answer::value_of;
 use super::{Alone, Answer, Resp, is_mget};
 use crate::protocol::{CommandTarget, Commands, Outcome, ParseOutcome, Request};
-
-const SERVERS_TOO_OLD: &str = "CROSSSLOT Keys in request don't hash to the same slot. \
-    Transactions across slots need dkc 0.3.0 or later on all servers. Finish the upgrade (dkc upgrade).";
 
 /// How the slave builds the client's reply to a script, transaction or similar request from the answer of the
 /// tablet that executed it.
@@ -43,7 +40,7 @@ pub(crate) enum Form {
     /// slot. It appends the result to the tablet's answers.
     Message(Message),
     /// A transaction, with one form for each queued command. The tablet's answer is an array of results. Any
-    /// other answer, such as nil after a watched key has changed, goes through [`explain_refusal`].
+    /// other answer, such as nil after a watched key has changed, is the whole reply.
     Transaction(Arc<[Form]>),
 }
 
@@ -75,13 +72,12 @@ impl Form {
         matches!(self, Form::Transaction(forms) if forms.iter().any(|form| matches!(form, Form::Message(_))))
     }
 
-    /// Calls `visit` with the answer of each script in the tablet's answer. A transaction with a script has
-    /// no split commands, so each form has at most one answer.
+    /// Calls `visit` with the answer of each script in the tablet's answer.
     pub(super) fn each_script(&self, answer: &Value, visit: &dyn Fn(&Value)) {
         match (self, answer) {
             (Form::Script, answer) => visit(answer),
             (Form::Transaction(forms), Value::Array(answers)) => {
-                let forms = forms.iter().filter(|form| form.is_answered_by_tablet());
+                let forms = forms.iter().flat_map(|form| std::iter::repeat_n(form, form.answer_count()));
                 forms.zip(answers).for_each(|(form, answer)| form.each_script(answer, visit));
             }
             _ => {}
@@ -106,7 +102,6 @@ impl Form {
                 Value::Array(forms.iter().map(reply).collect())
             }
             (Form::Split(gather, _), Value::Array(answers)) => gathered(*gather, answers),
-            (Form::Transaction(_) | Form::Split(..), refusal) => explain_refusal(refusal),
             (_, answer) => answer,
         }
     }
@@ -123,9 +118,8 @@ impl Form {
             for form in forms.iter() {
                 if let Form::Message(message) = form {
                     messages.extend(result_places.next().map(|part| (part, message.clone())));
-                } else if form.is_answered_by_tablet()
-                    && let Some((part, answer)) = answers.next()
-                {
+                }
+                for (part, answer) in answers.by_ref().take(form.answer_count()) {
                     messages.extend(form.messages(answer).into_iter().map(|message| (part, message)));
                 }
             }
@@ -161,12 +155,6 @@ impl Form {
             _ => {}
         }
     }
-}
-
-/// Returns the reply to a transaction that has not run. The slave has already checked its slots, so
-/// `CrossSlot` means that a server is too old.
-pub(super) fn explain_refusal(answer: Value) -> Value {
-    if answer == Value::Fault(Fault::CrossSlot) { Value::error(SERVERS_TOO_OLD) } else { answer }
 }
 
 /// Returns the reply for a script or transaction whose writes succeeded but whose message has failed.
@@ -249,7 +237,7 @@ impl Resp {
     fn scripts_leave_messages(&self, command: &Command) -> bool {
         let Command::Write(Write::Operations(all)) = command else { return false };
         let scripts = &self.service.common.scripts;
-        !self.is_in_one_slot([&all.key.bytes, &channels::KEY].into_iter())
+        (!self.is_in_one_slot([&all.key.bytes, &channels::KEY].into_iter()) || spans_slots(command))
             && all.has(|act| matches!(act, Act::Script(script) if scripts.may_publish(script)))
     }
 }

@@ -1,15 +1,16 @@
 //! Implements blocking pops and blocking stream reads. A client that finds nothing joins a wait queue on the
-//! leader (`runtime/services/src/wait_queues.rs`). When the leader wakes it, the slave pops with one log
-//! entry. Of many clients with the same keys, only the earliest stay in that queue (see `waiters.rs`).
+//! leader (`runtime/services/src/wait_queues.rs`). When the leader wakes it, the slave sends the pop. Of
+//! many clients with the same keys, only the earliest stay in that queue (see `waiters.rs`). Keys in several
+//! slots can have several leaders (see `leader_queues.rs`).
 //!
 //! *Invariant:* a stopping pair cancels only the wait in the queue, never a pop.
 
 use std::time::Duration;
 
-use dkc_kv::channels::{LeaderQuery, LeaderQueryKind, Wait, WaitReply};
+use dkc_kv::channels::{Wait, WaitReply};
 use dkc_kv::operation::stream::StreamId;
 use dkc_kv::operation::{Act, CompoundAct, KeyAct, ListAct, StreamAct};
-use dkc_kv::{Command, Feature, Key, Operation, Operations, Read, Reply, Value};
+use dkc_kv::{Feature, Key, Operation, Operations, Reply, Value};
 use dkc_platform::clock;
 use dkc_resp::{BlockingCommand, write_error};
 use dkc_router::RouteError;
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 
 use super::Resp;
 use super::answer::unpack_reply;
+use super::leader_queues::LeaderQueues;
 use super::waiters::Waiter;
 use crate::output::Output;
 use crate::timeouts::WaitState;
@@ -83,9 +85,6 @@ impl Resp {
         wait_state: &WaitState,
         output: &mut Output,
     ) {
-        if !self.is_in_one_slot(blocking.operation.keys()) {
-            return self.write_counted_error(self.cross_slot(), output);
-        }
         let until = blocking.timeout_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
 
         let with_last_entries = wait_for_new_entries(&mut blocking.operation);
@@ -118,6 +117,7 @@ impl Resp {
         let (allowed_by, mut is_turn) =
             (rights(self), self.may_have_element(&blocking.operation, &checks).await);
         let mut waiter: Option<Waiter<'_>> = None;
+        let mut queues = LeaderQueues::new(service.clone());
         loop {
             if is_turn {
                 let outcome = self.write_through(pop.clone()).await;
@@ -144,7 +144,7 @@ impl Resp {
             let woken = tokio::select! {
                 biased;
                 is_error = &mut unblocked => Err(is_error == Ok(true)),
-                wait_reply = self.wait_in_queue(&blocking.operation, wait, waiter.as_ref()) => Ok(wait_reply),
+                turn = self.wait_in_queue(&mut queues, &blocking.operation, wait, waiter.as_ref()) => Ok(turn),
             };
             wait_state.set_idle(false);
             match woken {
@@ -166,6 +166,7 @@ impl Resp {
     /// at the front waits in the slave instead.
     async fn wait_in_queue(
         &self,
+        queues: &mut LeaderQueues,
         pop: &Operation,
         wait: Wait,
         waiter: Option<&Waiter<'_>>,
@@ -178,9 +179,7 @@ impl Resp {
             let _ = tokio::time::timeout(limit, waiter.until_at_front()).await;
             return Ok((wait.ticket, false));
         }
-        let key = Key { namespace: self.namespace.clone(), bytes: pop.key.clone() };
-        let inquiry = LeaderQuery { key, question: LeaderQueryKind::Wait(wait) };
-        match self.service.router.execute(Command::Read(Read::Channels(Box::new(inquiry)))).await {
+        match queues.wait(&self.namespace, wait).await {
             Ok(Reply::Value(Value::Text(wait_reply))) => {
                 let WaitReply { ticket, has_come } = unpack_reply(&wait_reply, "turn")?;
                 Ok((Some(ticket), has_come))
@@ -218,6 +217,8 @@ impl Resp {
     /// element may arrive right after the read.
     async fn may_have_element(&self, pop: &Operation, checks: &[Operation]) -> bool {
         match &pop.act {
+            // Such a pop needs no log entry if it changes nothing, and older servers must refuse it at once.
+            _ if !self.is_in_one_slot(pop.keys()) => return true,
             Act::Stream(StreamAct::ReadGroup { after, .. }) if after.iter().all(Option::is_none) => {}
             Act::Stream(_) => return true,
             _ => {}

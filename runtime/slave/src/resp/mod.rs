@@ -2,7 +2,8 @@
 //! outcomes to Redis's replies.
 //!
 //! *Invariant:* a command on keys of one slot is atomic, and a write takes effect in one log entry.
-//! `dkc_resp` defines which commands may span several slots.
+//! Across slots, commands such as `MSET` run key by key. Any other command goes unchanged to the tablet of
+//! its first key, whose leader runs it atomically.
 
 mod answer;
 mod barriers;
@@ -13,6 +14,7 @@ mod copy;
 mod flush;
 mod inbox;
 mod introspection;
+mod leader_queues;
 mod optimistic;
 mod pubsub;
 mod saved;
@@ -674,10 +676,7 @@ impl Resp {
             dkc_resp::Request::Known(value) => fixed_reply(value),
             dkc_resp::Request::Script { script, is_by_digest } => {
                 match self.script_operation(script, is_by_digest) {
-                    Ok(operation) if self.is_in_one_slot(operation.keys()) => {
-                        ParseOutcome::Alone(Alone::Script(operation))
-                    }
-                    Ok(_) => error(self.cross_slot()),
+                    Ok(operation) => ParseOutcome::Alone(Alone::Script(operation)),
                     Err(reason) => error(reason),
                 }
             }
@@ -743,12 +742,6 @@ impl Resp {
         self.client.shown.lock().database = number;
     }
 
-    /// Counts a `CROSSSLOT` error and returns its text.
-    fn cross_slot(&self) -> &'static str {
-        self.service.statistics.count_cross_slot(&self.namespace);
-        dkc_resp::CROSS_SLOT
-    }
-
     /// Returns whether all keys are in the same slot.
     fn is_in_one_slot<'k>(&self, mut keys: impl Iterator<Item = &'k Bytes>) -> bool {
         let Some(first) = keys.next() else { return true };
@@ -759,8 +752,10 @@ impl Resp {
     fn operation(&mut self, operation: Operation) -> ParseOutcome<Resp> {
         // A subscriber may react to a message by reading keys that the publisher wrote just before, on any
         // tablet. `PUBLISH` must therefore wait for all earlier commands, and is not treated as a single-key
-        // command.
-        let is_single = operation.keys().nth(1).is_none() && !matches!(operation.act, Act::Publish(_));
+        // command. Nor is a `SORT` with patterns, which reads keys that it does not name.
+        let is_single = operation.keys().nth(1).is_none()
+            && !matches!(operation.act, Act::Publish(_))
+            && !operation.act.has_patterns();
         if is_single {
             let is_read = !operation.act.is_write();
             let is_count = matches!(operation.act, Act::Key(KeyAct::Delete { .. }));
@@ -777,10 +772,12 @@ impl Resp {
             // commands.
             return ParseOutcome::Alone(Alone::Operation(operation));
         }
-        if let Some(sort) = self.as_sort_store(&operation) {
+        if let Some(sort) = SortStore::of(&operation) {
             return ParseOutcome::Alone(Alone::SortStore(Box::new(sort)));
         }
-        let Some((operations, gather)) = operation.split() else { return self.refuse(self.cross_slot()) };
+        let Some((operations, gather)) = operation.split() else {
+            return ParseOutcome::Alone(Alone::Operation(operation));
+        };
         if self.service.is_atomic {
             return self.atomic_request(operations, gather);
         }

@@ -1,4 +1,5 @@
-//! Implements `SORT … STORE` with a destination in another slot. The source's tablet sorts, and the slave
+//! Implements `SORT … STORE` with a destination in another slot. The servers normally run it like any command
+//! across slots. Beside servers of 0.3.0 and under `hold_formats`, the source's tablet sorts, and the slave
 //! stores the result in a transaction that watches the source (see `optimistic.rs`).
 //!
 //! *Invariant:* the destination changes only at a moment at which the source has the sorted elements.
@@ -25,24 +26,30 @@ pub(crate) struct SortStore {
     options: Sort,
 }
 
-impl Resp {
-    /// Returns `None` for any other command, and for a `SORT` that must keep to one slot: the slave cannot
-    /// watch the keys of a pattern, and clients of Redis Cluster expect `CROSSSLOT`.
-    pub(super) fn as_sort_store(&self, operation: &Operation) -> Option<SortStore> {
+impl SortStore {
+    /// Returns `None` for any other command, and for a `SORT` with patterns, whose keys cannot be watched.
+    pub(super) fn of(operation: &Operation) -> Option<SortStore> {
         let Act::Sort(sort) = &operation.act else { return None };
-        if operation.act.has_patterns() || self.service.emulation.is_cluster() {
+        if operation.act.has_patterns() {
             return None;
         }
         let mut options = Sort::clone(sort);
         let destination = options.into.take()?;
         Some(SortStore { source: operation.key.clone(), destination, options })
     }
+}
 
+impl Resp {
     pub(super) async fn sort_store(
         &self,
         sort: &SortStore,
         share: &Arc<MemoryShare>,
     ) -> Result<Value, RouteError> {
+        let act = Act::Sort(Box::new(Sort { into: Some(sort.destination.clone()), ..sort.options.clone() }));
+        let reply = self.run(Operation { key: sort.source.clone(), act }, share).await?;
+        if reply != Value::Fault(Fault::CrossSlot) {
+            return Ok(reply);
+        }
         self.retry_on_conflict(share, || self.attempt_sort(sort, share)).await
     }
 
@@ -59,11 +66,7 @@ impl Resp {
         let count = Value::count(elements.len());
         let (writes, watched) = (vec![store_act(elements)], vec![(sort.source.clone(), *version as u64)]);
         drop(sorted);
-        Ok(match self.run_on_key(&sort.destination, writes, watched, share).await? {
-            // A server is too old for transactions across slots.
-            Value::Fault(Fault::CrossSlot) => Value::error(self.cross_slot()),
-            reply => first_error_or(reply, count),
-        })
+        Ok(first_error_or(self.run_on_key(&sort.destination, writes, watched, share).await?, count))
     }
 }
 

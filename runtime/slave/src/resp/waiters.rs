@@ -15,6 +15,7 @@ use dkc_base::ids::Namespace;
 use dkc_kv::Operation;
 use dkc_kv::codec::pack;
 use dkc_kv::operation::{Act, StreamAct};
+use dkc_platform::{clock, random};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -26,9 +27,13 @@ const FRONT_CLIENTS: usize = 64;
 type Rank = (u64, u64);
 type Queue = BTreeMap<Rank, Arc<Notify>>;
 
-/// The blocked clients of a pair, by their encoded namespace and readiness checks.
+/// The blocked clients of a pair.
 #[derive(Default)]
-pub(super) struct Waiters(Mutex<BTreeMap<Bytes, Queue>>);
+pub(super) struct Waiters {
+    /// The clients by their encoded namespace and readiness checks.
+    queues: Mutex<BTreeMap<Bytes, Queue>>,
+    last_ticket: Mutex<u64>,
+}
 
 /// Keeps a client in its queue until it is dropped.
 pub(super) struct Waiter<'a> {
@@ -39,20 +44,31 @@ pub(super) struct Waiter<'a> {
 }
 
 impl Waiters {
+    /// Returns the ticket of a client that waits at several leaders. Like a leader's, it is the time in
+    /// microseconds. Its last digits are random, so that it rarely equals the ticket of another node.
+    pub fn new_ticket(&self) -> u64 {
+        let mut last = self.last_ticket.lock();
+        *last = (*last + 1).max(clock::now_ms().saturating_mul(1000) + 100 + random::unique_u64() % 800);
+        *last
+    }
+
     /// Adds a client. Returns `None` for `XREAD`, whose clients do not compete, because it consumes nothing.
     pub fn enter(&self, namespace: &Namespace, checks: &[Operation], rank: Rank) -> Option<Waiter<'_>> {
         if checks.iter().any(|check| matches!(check.act, Act::Stream(StreamAct::Read { .. }))) {
             return None;
         }
         let (queue_id, advanced) = (pack(&(namespace, checks)), Arc::new(Notify::new()));
-        self.0.lock().entry(queue_id.clone()).or_default().insert(rank, advanced.clone());
+        self.queues.lock().entry(queue_id.clone()).or_default().insert(rank, advanced.clone());
         Some(Waiter { all: self, queue_id, rank, advanced })
     }
 }
 
 impl Waiter<'_> {
     pub fn is_at_front(&self) -> bool {
-        self.all.0.lock()[&self.queue_id].keys().nth(FRONT_CLIENTS).is_none_or(|behind| self.rank < *behind)
+        self.all.queues.lock()[&self.queue_id]
+            .keys()
+            .nth(FRONT_CLIENTS)
+            .is_none_or(|behind| self.rank < *behind)
     }
 
     pub async fn until_at_front(&self) {
@@ -64,7 +80,7 @@ impl Waiter<'_> {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let mut queues = self.all.0.lock();
+        let mut queues = self.all.queues.lock();
         let Some(queue) = queues.get_mut(&self.queue_id) else { return };
         queue.remove(&self.rank);
         if queue.is_empty() {
@@ -99,7 +115,7 @@ mod tests {
         front.truncate(FRONT_CLIENTS - 2);
         assert_eq!(waits.map(|wait| wait.now_or_never().is_some()), [true, true, false]);
         drop((front, late));
-        assert!(waiters.0.lock().is_empty());
+        assert!(waiters.queues.lock().is_empty());
     }
 
     #[test]

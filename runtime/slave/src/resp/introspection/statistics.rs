@@ -64,11 +64,10 @@ impl Statistics {
         add(keyspace_misses, (keys - hits) as u64);
     }
 
-    /// Counts a `CROSSSLOT` error. The first one is logged with advice.
-    pub fn count_cross_slot(&self, namespace: &Namespace) {
+    /// Counts a `CROSSSLOT` error. The first one is logged, because its text has the remedy.
+    pub fn count_cross_slot(&self, namespace: &Namespace, error: &str) {
         if self.commands.errors_cross_slot.fetch_add(1, Ordering::Relaxed) == 0 {
-            let helps = "register pair --one-slot: a namespace whose keys are all in one slot";
-            tracing::warn!(%namespace, helps, "a client's command or transaction has keys in different slots: refused");
+            tracing::warn!(%namespace, error, "a client's command or transaction has keys in different slots: refused");
         }
     }
 

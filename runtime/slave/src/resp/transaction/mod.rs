@@ -14,7 +14,6 @@
 mod flush;
 mod other_databases;
 pub(super) mod saved;
-mod slots;
 pub(super) mod watch;
 
 use std::collections::HashSet;
@@ -34,11 +33,10 @@ use dkc_resp::slave::ScriptVerb;
 use dkc_router::RouteError;
 use dkc_tablet::ANSWER_MAX_BYTES;
 use flush::{MISPLACED_FLUSH, is_ordered};
-use slots::{NEEDS_ONE_SLOT, UsedSlots};
 use tokio::time::Instant;
 
 use super::answer::{error_message, value_of};
-use super::barriers::{Form, explain_refusal};
+use super::barriers::Form;
 use super::flush::FLUSH_ALL;
 use super::{Alone, NO_ROOM, Resp, fixed_reply};
 use crate::memory::{Memory, MemoryShare};
@@ -56,8 +54,6 @@ pub(super) struct Transaction {
     /// The first error that has refused a command which Redis would have queued. The error of `EXEC` includes
     /// it, because some clients show only the error of `EXEC`.
     cause: Option<Arc<str>>,
-    /// `None` before the first command on keys.
-    slots: Option<UsedSlots>,
     /// The number of queued operations. A split command has one for each key.
     operation_count: usize,
     /// True once `SELECT` or a command on several slots, such as `KEYS`, has been queued after a `WATCH` or a
@@ -395,10 +391,7 @@ impl Resp {
                      must come before or after all commands on keys. After WATCH, send them before MULTI",
                 );
             }
-            if let Err(reason) = self.fit_into_slots(&mut queued) {
-                self.service.statistics.count_cross_slot(&self.namespace);
-                return self.refuse(reason);
-            }
+            self.split_by_key(&mut queued);
             let all = queued.operations().to_vec();
             self.transaction.operation_count += all.len();
             if self.transaction.operation_count > count_max {
@@ -422,22 +415,16 @@ impl Resp {
         fixed_reply(QUEUED)
     }
 
-    /// Splits a command whose keys are in different slots, and records its slots. Returns the `CROSSSLOT`
-    /// error if the command cannot be part of this transaction.
-    fn fit_into_slots(&mut self, queued: &mut QueuedCommand) -> Result<(), &'static str> {
-        if self.namespace.tag().is_some() {
-            return Ok(());
-        }
-        if let [operation] = queued.operations()
+    /// Splits a command such as `MSET` if its keys are in different slots. The servers can then commit it
+    /// without an evaluation.
+    fn split_by_key(&self, queued: &mut QueuedCommand) {
+        if self.namespace.tag().is_none()
+            && let [operation] = queued.operations()
             && !self.is_in_one_slot(operation.keys())
+            && let Some((operations, gather)) = operation.split()
         {
-            let (operations, gather) = operation.split().ok_or(dkc_resp::CROSS_SLOT)?;
             *queued = QueuedCommand::Split(operations, gather);
         }
-        let Transaction { slots, watched, .. } = &mut self.transaction;
-        let slots = slots.get_or_insert_with(|| UsedSlots::of_watched(&self.namespace, watched));
-        *slots = slots.with(&self.namespace, queued.operations()).ok_or(NEEDS_ONE_SLOT)?;
-        Ok(())
     }
 
     pub(super) async fn exec(&mut self, share: &Arc<MemoryShare>, replies: &mut Output) {
@@ -487,7 +474,7 @@ impl Resp {
             let mut selected = transaction.selected(&self.namespace);
             let Some(joined) = selected.take_if(|_| is_joined) else {
                 let checks = std::mem::take(&mut transaction.watched_elsewhere);
-                break self.run_with_checks(selected, checks, share).await.map(explain_refusal);
+                break self.run_with_checks(selected, checks, share).await;
             };
             let outcome = self.execute_with_reply_memory(joined.on_all_tablets().into_command(), share).await;
             if !lacks_atomic_flush(&outcome) {
