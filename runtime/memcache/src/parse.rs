@@ -83,6 +83,12 @@ impl Parser {
         }
     }
 
+    /// Changes the namespace of the keys in later requests.
+    #[doc(hidden)]
+    pub fn set_namespace(&mut self, namespace: Namespace) {
+        self.namespace = namespace;
+    }
+
     /// Returns whether a new parser could continue with the unconsumed input.
     pub fn is_replaceable(&self) -> bool {
         self.swallow_bytes == 0 && !self.is_over

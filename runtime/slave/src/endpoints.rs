@@ -1,9 +1,10 @@
 //! Opens a pair with its configured protocol. This is the only module that knows all protocols.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Instant;
 
+use dkc_base::ids::Namespace;
 use dkc_cluster::config;
 use dkc_cluster::config::Pair;
 use dkc_net::Tls;
@@ -51,6 +52,9 @@ pub(super) struct SharedResources {
 /// An open pair.
 pub(super) struct Endpoint {
     pub pair: Pair,
+    /// The first name of the pair's namespace. A reload may have renamed `pair` to its twin since.
+    pub opened_as: Namespace,
+    pub is_atomic: Arc<AtomicBool>,
     pub credentials: Arc<Credentials>,
     pub activity: Arc<PairActivity>,
     pub emulation: Arc<PairEmulation>,
@@ -62,6 +66,12 @@ pub(super) struct Endpoint {
     pub statistics: Arc<dyn Counters>,
     pub upstream: Option<Arc<Upstream>>,
     pub console_handler: ConsoleHandler,
+}
+
+/// Returns whether commands such as `MSET` must be atomic across slots. A pair that names a one-slot
+/// namespace keeps that promise when the namespace is spread.
+pub(super) fn needs_atomic_commands(pair: &Pair) -> bool {
+    pair.is_atomic() || pair.namespace.tag().is_some()
 }
 
 /// Opens a pair on a bound socket. The returned future serves connections until the pair is stopped.
@@ -98,6 +108,7 @@ fn listen<P: Protocol<Statistics: Default>>(
     let upstream = pair.upstream.clone().map(|configured| {
         Arc::new(Upstream::new(pair, configured, P::UPSTREAM, shared.router.clone(), &shared.workers))
     });
+    let is_atomic = Arc::new(AtomicBool::new(needs_atomic_commands(pair)));
     let service = Arc::new(Service::<P> {
         listen: pair.listen.clone(),
         router: shared.router.clone(),
@@ -105,7 +116,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         credentials: credentials.clone(),
         activity: activity.clone(),
         emulation: emulation.clone(),
-        is_atomic: pair.is_atomic(),
+        is_atomic: needs_atomic_commands(pair),
         upstream: upstream.clone(),
         read_cache: ReadCache::for_pair(pair, &shared.own),
         value_max_bytes: match pair.protocol {
@@ -134,6 +145,8 @@ fn listen<P: Protocol<Statistics: Default>>(
     let (console_handler, pair) = (listener.console_handler(), pair.clone());
     let (stop, stopped) = watch::channel(false);
     let endpoint = Endpoint {
+        opened_as: pair.namespace.clone(),
+        is_atomic,
         pair,
         credentials,
         activity,

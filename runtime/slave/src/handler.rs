@@ -116,6 +116,7 @@ impl Slave {
         let sockets = self.pairs.bind(&pairs).await;
         let sockets = sockets.map_err(|error| ReloadError::Refused(error.to_string()))?;
         if reload.change.reloads_pairs() {
+            self.pairs.ask_for_twins(&pairs).await;
             // The new pairs may need a new certificate, which `dkc deploy` installs before the reload.
             self.certificates.reload().map_err(|error| ReloadError::Refused(error.to_string()))?;
         }

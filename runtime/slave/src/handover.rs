@@ -65,6 +65,9 @@ pub(crate) struct SavedPair {
     pub listen: String,
     pub protocol: Protocol,
     pub namespace: Namespace,
+    /// The namespace's other name, if it has changed its layout. Release 0.3.0 omits and ignores it.
+    #[serde(default)]
+    pub twin: Option<Namespace>,
     /// The result of `Protocol::save_shared`.
     pub shared: serde_json::Value,
     pub connections: Vec<SavedConnection>,
@@ -73,7 +76,9 @@ pub(crate) struct SavedPair {
 impl SavedPair {
     /// Returns whether the connections may continue on this pair. Each of them also checks its passwords.
     pub fn continues_as(&self, pair: &Pair) -> bool {
-        self.listen == pair.listen && self.protocol == pair.protocol && self.namespace == pair.namespace
+        self.listen == pair.listen
+            && self.protocol == pair.protocol
+            && (self.namespace == pair.namespace || self.twin.as_ref() == Some(&pair.namespace))
     }
 }
 

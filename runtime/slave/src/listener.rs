@@ -166,6 +166,7 @@ impl<P: Protocol> Listener<P> {
                 listen: service.listen.clone(),
                 protocol: self.protocol,
                 namespace: service.namespace.clone(),
+                twin: service.router.twin_of(&service.namespace),
                 shared: P::save_shared(service),
                 connections: saved,
             };

@@ -8,17 +8,18 @@
 //! with a password that is no longer valid. A pair also counts as changed if one of its databases is no
 //! longer served by another pair, or starts to need a password. It counts as unchanged if only its `announce`
 //! list differs, or if its passwords change and one of them stays valid, as in a rotation (see
-//! `credentials.rs`).
+//! `credentials.rs`). A pair that is renamed to the twin of its namespace also stays open.
 
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::{Namespace, SlaveId};
 use dkc_cluster::config::{Pair, Protocol};
 use dkc_cluster::control::{Activity, UpstreamStatus};
-use futures::future::{BoxFuture, Shared as SharedFuture};
+use futures::future::{BoxFuture, Shared as SharedFuture, join_all};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -29,6 +30,9 @@ use crate::endpoints::{Endpoint, SharedResources};
 use crate::listener::Socket;
 use crate::statistics::{counts, sum_by_name};
 use crate::{SlaveError, endpoints, second_sentinel};
+
+/// How long a reload waits for the servers to confirm twins. Without an answer, it reopens a renamed pair.
+const TWINS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// New pairs start accepting connections only after this future has completed.
 pub(super) type ReadyFuture = SharedFuture<BoxFuture<'static, ()>>;
@@ -84,6 +88,40 @@ impl Pairs {
         Ok(sockets)
     }
 
+    /// Lets the router learn whether the pairs that get another namespace are only renamed to their twins.
+    pub async fn ask_for_twins(&self, wanted: &[Pair]) {
+        let changes_layout = |pair: &&Pair| {
+            let is_spread = pair.namespace.tag().is_none();
+            wanted.iter().any(|new| new.listen == pair.listen && new.namespace.tag().is_none() != is_spread)
+        };
+        let open: Vec<Pair> = self.state.lock().open.iter().map(|endpoint| endpoint.pair.clone()).collect();
+        let mut queries = Vec::new();
+        for pair in open.iter().filter(changes_layout) {
+            queries.push(self.shared.router.serving_name(&pair.namespace));
+        }
+        let _ = tokio::time::timeout(TWINS_TIMEOUT, join_all(queries)).await;
+    }
+
+    fn can_stay_open(&self, endpoint: &Endpoint, pair: &Pair, all: &[Pair]) -> bool {
+        let mut own = endpoint.pair.clone();
+        if own.namespace != pair.namespace && own.follower_staleness_ms() == pair.follower_staleness_ms() {
+            // The option `atomic` may change together with the layout.
+            (own.namespace, own.staleness_max_ms) = (pair.namespace.clone(), pair.staleness_max_ms);
+        }
+        own.stays_open_as(pair)
+            && self.shared.router.in_family_of(&endpoint.opened_as, &pair.namespace) == endpoint.opened_as
+            && endpoint.credentials.can_become(&self.databases(&endpoint.opened_as, pair, all))
+    }
+
+    /// Returns the databases of a pair under the names that its connections use for passwords.
+    fn databases(&self, opened_as: &Namespace, pair: &Pair, all: &[Pair]) -> Databases {
+        let renamed = |pair: &Pair| Pair {
+            namespace: self.shared.router.in_family_of(opened_as, &pair.namespace),
+            ..pair.clone()
+        };
+        Databases::for_pair(&renamed(pair), &Vec::from_iter(all.iter().map(renamed)))
+    }
+
     /// Provides sockets for the next [`Self::bind`] and [`Self::replace`], which closes the unused ones.
     pub fn offer(&self, sockets: HashMap<String, Arc<Socket>>) {
         self.state.lock().offered = sockets;
@@ -106,7 +144,10 @@ impl Pairs {
 
     /// Returns the entrance of the first Redis pair that serves the namespace.
     pub fn redis_console_handler(&self, namespace: &Namespace) -> Option<ConsoleHandler> {
-        let serves = |pair: &Pair| pair.protocol == Protocol::Redis && pair.namespace == *namespace;
+        let serves = |pair: &Pair| {
+            pair.protocol == Protocol::Redis
+                && self.shared.router.in_family_of(namespace, &pair.namespace) == *namespace
+        };
         self.state.lock().open.iter().find(|item| serves(&item.pair)).map(|item| item.console_handler.clone())
     }
 
@@ -129,10 +170,9 @@ impl Pairs {
     ) -> ClosingPairs {
         let mut state = self.state.lock();
         while state.tasks.try_join_next().is_some() {}
-        let is_wanted = |endpoint: &Endpoint| {
-            let successor = wanted.iter().find(|pair| endpoint.pair.stays_open_as(pair));
-            successor.is_some_and(|pair| endpoint.credentials.can_become(&Databases::for_pair(pair, wanted)))
-        };
+        self.shared.router.set_configured_names(wanted.iter().map(|pair| pair.namespace.clone()).collect());
+        let is_wanted =
+            |endpoint: &Endpoint| wanted.iter().any(|pair| self.can_stay_open(endpoint, pair, wanted));
         let (mut kept, mut closed): (Vec<Endpoint>, Vec<Endpoint>) =
             std::mem::take(&mut state.open).into_iter().partition(is_wanted);
         for endpoint in &closed {
@@ -149,7 +189,8 @@ impl Pairs {
             let endpoint = match kept.iter().position(|endpoint| endpoint.pair.listen == pair.listen) {
                 Some(at) => {
                     let endpoint = kept.swap_remove(at);
-                    endpoint.credentials.replace(pair, Databases::for_pair(pair, wanted));
+                    endpoint.credentials.replace(pair, self.databases(&endpoint.opened_as, pair, wanted));
+                    endpoint.is_atomic.store(endpoints::needs_atomic_commands(pair), Ordering::Relaxed);
                     endpoint.emulation.announce(pair);
                     Endpoint { pair: pair.clone(), ..endpoint }
                 }
@@ -166,7 +207,7 @@ impl Pairs {
                     });
                     let (endpoint, run) = endpoints::open(
                         pair,
-                        Databases::for_pair(pair, wanted),
+                        self.databases(&pair.namespace, pair, wanted),
                         socket,
                         second,
                         &self.shared,

@@ -10,7 +10,8 @@ use std::sync::atomic::AtomicU32;
 use std::time::Instant;
 
 use bytes::BytesMut;
-use dkc_base::ids::Namespace;
+use dkc_base::ids::{Namespace, TabletId};
+use dkc_cluster::ring::slot_of;
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::operation::terms::NO_ATOMIC_FLUSH;
 use dkc_kv::operation::{Act, NamespaceAct};
@@ -18,7 +19,7 @@ use dkc_kv::{Command, Fault, NOT_EVERYWHERE, Operation, Operations, Reply, Value
 use dkc_platform::worker::Workers;
 /// The outcome of one command.
 pub(crate) use dkc_router::Outcome;
-use dkc_router::{RouteError, Router};
+use dkc_router::{MOVES_MAX, RouteError, Router};
 use futures::future::BoxFuture;
 
 use crate::activity::{Meter, PairActivity};
@@ -73,6 +74,12 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// accept only logins and must reject large requests, so that an unauthenticated client costs little
     /// memory.
     fn parse(&mut self, input: &mut BytesMut) -> ParseOutcome<Self>;
+
+    /// Makes later commands use the name under which the namespace serves now. Returns false if that must
+    /// wait. The router renames the commands meanwhile.
+    fn adopt_serving_name(&mut self) -> bool {
+        true
+    }
 
     /// Returns a request that [`Self::parse`] has held back to see which request follows it, such as a Redis
     /// `WATCH`. The connection calls this when the input has no further complete request, and runs the
@@ -325,6 +332,8 @@ pub(crate) enum Flow {
 pub(crate) struct Service<P: Protocol> {
     pub router: Router,
     pub listen: String,
+    /// The name with which the pair was opened. Passwords and shared tasks keep it after a change of layout,
+    /// while commands use [`Service::serving_name`].
     pub namespace: Namespace,
     /// The passwords of the pair and of its other databases.
     pub credentials: Arc<Credentials>,
@@ -352,6 +361,15 @@ pub(crate) struct Service<P: Protocol> {
 }
 
 impl<P: Protocol> Service<P> {
+    pub fn serving_name(&self) -> Namespace {
+        self.router.resolve(&self.namespace)
+    }
+
+    /// Returns the name that a database of this pair had when the pair was opened.
+    pub fn name_in_pair(&self, database: &Namespace) -> Namespace {
+        self.router.in_family_of(&self.namespace, database)
+    }
+
     /// Returns the pair's access to the cache and to follower reads, or `None` if no pair of the slave has
     /// ever enabled either. A pair that enables neither needs it too, to record its writes for the other
     /// pairs.
@@ -371,6 +389,17 @@ impl<P: Protocol> Service<P> {
         if let Some(upstream) = &self.upstream {
             upstream.flush(namespace).await?;
         }
+        let mut moves = 0;
+        loop {
+            match self.flush_tablets(&self.router.resolve(namespace), after_ms).await {
+                Err(error) if error.moved().is_some() && moves < MOVES_MAX => moves += 1,
+                Err(error) if moves > 0 || self.upstream.is_some() => return Err(partly_done(error)),
+                result => return result,
+            }
+        }
+    }
+
+    async fn flush_tablets(&self, namespace: &Namespace, after_ms: u64) -> Result<(), RouteError> {
         let flush = Command::Write(Write::Flush { namespace: namespace.clone(), after_ms });
         if after_ms == 0 && namespace.tag().is_none() {
             let all = Operations {
@@ -379,17 +408,30 @@ impl<P: Protocol> Service<P> {
             };
             let outcome = self.router.execute(all.on_all_tablets().into_command()).await;
             self.note_write(&flush);
-            let has_begun = self.upstream.is_some();
             match outcome {
                 Ok(Reply::Value(Value::Array(_))) => return Ok(()),
                 _ if lacks_atomic_flush(&outcome) => {}
                 Ok(other) => return Err(RouteError::Refused(format!("unexpected reply: {other:?}"))),
-                Err(error) => return Err(if has_begun { partly_done(error) } else { error }),
+                Err(error) => return Err(error),
             }
         }
-        let outcomes = self.router.execute_everywhere(flush.clone()).await.map_err(partly_done);
+        let outcomes = self.router.execute_on_each_tablet(flush.clone()).await.map_err(partly_done);
         self.note_write(&flush);
-        outcomes?.into_iter().try_for_each(|outcome| outcome.map(drop)).map_err(partly_done)
+        for (tablet, outcome) in (0..).map(TabletId).zip(outcomes?) {
+            match outcome {
+                Err(error) if error.moved().is_none() => return Err(partly_done(error)),
+                // A second flush would remove newer keys, so it needs a tablet whose keys have escaped.
+                Err(moved) if self.may_hold_keys(tablet, namespace) => return Err(moved),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn may_hold_keys(&self, tablet: TabletId, namespace: &Namespace) -> bool {
+        let ring = self.router.ring().borrow().clone();
+        namespace.tag().is_none()
+            || ring.is_none_or(|ring| ring.tablet_of_slot(slot_of(namespace, b"")) == tablet)
     }
 }
 

@@ -241,6 +241,11 @@ impl CachedReads for RecentWrites {
         self.tracked.invalidate_all();
     }
 
+    fn note_renamed(&self) {
+        self.note_unknown_writes();
+        self.tracked.invalidate_all();
+    }
+
     fn note_untracked(&self) {
         self.tracked.invalidate_all();
         self.untracked.fetch_max(self.now_ms(), Ordering::SeqCst);

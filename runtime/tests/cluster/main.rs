@@ -20,6 +20,7 @@ mod formats;
 mod hibernation;
 mod lab;
 mod large_elements;
+mod layout_switch;
 #[cfg(not(feature = "simulation"))]
 mod log;
 mod membership;

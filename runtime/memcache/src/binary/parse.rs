@@ -79,6 +79,12 @@ impl BinaryParser {
         BinaryParser { namespace, value_max_bytes, swallow_bytes: 0, is_over: false }
     }
 
+    /// Changes the namespace of the keys in later requests.
+    #[doc(hidden)]
+    pub fn set_namespace(&mut self, namespace: Namespace) {
+        self.namespace = namespace;
+    }
+
     /// Returns whether a new parser could continue with the unconsumed input.
     pub fn is_replaceable(&self) -> bool {
         self.swallow_bytes == 0 && !self.is_over

@@ -90,6 +90,7 @@ pub(super) async fn serve<P: Protocol>(
         failed_multi_get: None,
         window: Window::default(),
         skipped: None,
+        names_generation: 0,
     };
     if let Some(saved) = saved {
         Box::pin(connection.restore(*saved)).await?;
@@ -153,6 +154,8 @@ pub(super) struct Connection<'a, P: Protocol> {
     /// The number of errors that the client must still receive for skipped requests. Set once the pipeline
     /// was too long to buffer (see `sending.rs`).
     skipped: Option<usize>,
+    /// The router's `names_generation` when the protocol last adopted the serving name.
+    names_generation: u64,
 }
 
 /// The next action after a batch.
@@ -189,6 +192,11 @@ impl<P: Protocol> Connection<'_, P> {
     /// Executes and answers one batch, then reads more input if needed. Returns false when the connection
     /// must end.
     async fn step(&mut self) -> io::Result<bool> {
+        // A batch must not mix the names of twins, because it orders commands by their keys.
+        let generation = self.service.router.names_generation();
+        if generation != self.names_generation && self.held.is_none() && self.protocol.adopt_serving_name() {
+            self.names_generation = generation;
+        }
         let mut batch = PipelineBatch::new(self.window.calls_max(), self.window.calls_with_writes_max());
         let (mut next, mut read_ahead) = (self.fill(&mut batch), ReadAhead::default());
         while let Next::Read(bytes_min) = next

@@ -3,6 +3,7 @@
 //! memory.
 
 use bytes::Bytes;
+use dkc_base::ids::Namespace;
 use dkc_kv::operation::{Act, KeyAct, StringAct};
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
 use dkc_memcache::{KEY_MAX_BYTES, ListedKey, Listing, write_end, write_listed};
@@ -22,12 +23,14 @@ pub(crate) struct ListingProgress {
     listing: Listing,
     /// The scan position after which the listing continues. It begins with the slot.
     after: Bytes,
+    /// The name to which `after` belongs. The listing starts over if the namespace changes its layout.
+    namespace: Option<Namespace>,
     written_keys: u64,
 }
 
 impl ListingProgress {
     pub fn new(listing: Listing) -> ListingProgress {
-        ListingProgress { listing, after: Bytes::new(), written_keys: 0 }
+        ListingProgress { listing, after: Bytes::new(), namespace: None, written_keys: 0 }
     }
 
     fn is_full(&self) -> bool {
@@ -46,6 +49,7 @@ pub(super) async fn advance(
 ) -> Option<ListingProgress> {
     match write_page(service, &mut walk, output).await {
         Ok(true) => return Some(walk),
+        Err(error) if error.moved().is_some() => return Some(walk),
         Ok(false) => write_end(output.buffer()),
         Err(error) => answer_error(&error, &service.traffic, output),
     }
@@ -58,7 +62,11 @@ async fn write_page(
     walk: &mut ListingProgress,
     output: &mut Output,
 ) -> Result<bool, RouteError> {
-    let (mut keys, next) = service.keys_behind(&service.namespace, walk.after.clone(), PAGE_KEYS).await?;
+    let namespace = service.serving_name();
+    if walk.namespace.replace(namespace.clone()).is_some_and(|before| before != namespace) {
+        walk.after.clear();
+    }
+    let (mut keys, next) = service.keys_behind(&namespace, walk.after.clone(), PAGE_KEYS).await?;
     // Skip keys that are too long for memcached, and the internal keys of a migration.
     keys.retain(|key| key.len() <= KEY_MAX_BYTES && !service.is_hidden(key));
     let outcomes =
@@ -84,7 +92,7 @@ fn metadata_command(service: &Service<Memcache>, key: &Bytes) -> Command {
         Act::String(StringAct::Length),
     ];
     let all = acts.map(|act| Operation { key: key.clone(), act }).into();
-    let key = Key { namespace: service.namespace.clone(), bytes: key.clone() };
+    let key = Key { namespace: service.serving_name(), bytes: key.clone() };
     // Send a transaction, so that each operation gets its own reply.
     Command::Read(Read::Operations(Box::new(Operations { key, watched: Some(Vec::new()), all })))
 }

@@ -203,10 +203,19 @@ impl Protocol for Memcache {
         })
     }
 
+    fn adopt_serving_name(&mut self) -> bool {
+        if self.refused.is_some() || self.refused_packet.is_some() {
+            return false;
+        }
+        self.parser.set_namespace(self.service.serving_name());
+        self.binary.iter_mut().for_each(|parser| parser.set_namespace(self.service.serving_name()));
+        true
+    }
+
     fn parse(&mut self, input: &mut BytesMut) -> ParseOutcome<Memcache> {
         if let (false, Some(first)) = (self.has_started, input.first()) {
             self.has_started = true;
-            let parser = || BinaryParser::new(self.service.namespace.clone(), self.service.value_max_bytes);
+            let parser = || BinaryParser::new(self.service.serving_name(), self.service.value_max_bytes);
             self.binary = (*first == BINARY_REQUEST).then(parser);
         }
         if let Some(parser) = &mut self.binary {

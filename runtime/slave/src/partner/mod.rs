@@ -90,6 +90,7 @@ impl Follower {
             ..RouterOptions::for_slave(tls.clone(), saved.servers.clone(), self.deadline())
         };
         let router = Router::with_workers(options, &self.slave.shared.workers, "partner-");
+        router.share_names_of(&self.slave.router);
         let ring = router.own_ring();
         let signers = move || {
             let ring = ring.borrow();

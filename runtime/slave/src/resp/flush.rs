@@ -30,8 +30,9 @@ impl Resp {
     /// Completes a `FLUSHALL` that has already emptied the selected database.
     pub(super) async fn flush_other_databases(&self) -> Result<Value, RouteError> {
         let others: Vec<Namespace> = (0..DATABASES)
+            .filter(|number| *number != self.database)
             .filter_map(|number| namespace_of(&self.service.namespace, number).ok())
-            .filter(|namespace| *namespace != self.namespace && self.admission.may_open(namespace))
+            .filter(|namespace| self.admission.may_open(namespace))
             .collect();
         let flushed = join_all(others.into_iter().map(|namespace| self.flush_if_allowed(namespace))).await;
         self.service.common.clients.announce_flush();

@@ -118,7 +118,7 @@ impl<T: Setting> Settings<T> {
         version: Option<u64>,
         acts: Vec<Act>,
     ) -> Result<Vec<Value>, String> {
-        let key = Key { namespace: service.namespace.settings(), bytes: T::KEY.into() };
+        let key = Key { namespace: service.serving_name().settings(), bytes: T::KEY.into() };
         let watched = Some(version.map(|version| (key.bytes.clone(), version)).into_iter().collect());
         let all = acts.into_iter().map(|act| Operation { key: key.bytes.clone(), act }).collect();
         match value_of(service.router.execute(Operations { key, watched, all }.into_command()).await) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_kv::{Command, Operation, Operations, Value};
 use dkc_resp::{KeyTransfer, Request, write_error};
-use dkc_router::RouteError;
+use dkc_router::{MOVES_MAX, RouteError};
 
 use super::answer::value_of;
 use super::pubsub::hub::inquire;
@@ -59,9 +59,7 @@ impl Resp {
         }
         match request {
             Request::Channels(question) => inquire(&self.service.router, &self.namespace, question).await,
-            Request::Scan(scan) => self.scan(scan).await,
-            Request::Keys { pattern } => self.keys(&pattern).await,
-            Request::RandomKey => self.random_key().await,
+            Request::Scan(_) | Request::Keys { .. } | Request::RandomKey => self.list(&request).await,
             Request::Count => {
                 let counted = self.service.count(&self.namespace).await;
                 counted.map(|(records, _)| Value::Integer(records as i64))
@@ -72,6 +70,23 @@ impl Resp {
                 Ok(Box::pin(self.connection(command, share)).await.unwrap_or_else(Value::error))
             }
             other => unreachable!("{other:?} was mistaken for a server command"),
+        }
+    }
+
+    /// Executes `SCAN`, `KEYS` or `RANDOMKEY`, and starts over if the namespace changes its layout.
+    async fn list(&mut self, request: &Request) -> Result<Value, RouteError> {
+        let mut moves = 0;
+        loop {
+            let listed = match request {
+                Request::Scan(scan) => self.scan(scan.clone()).await,
+                Request::Keys { pattern } => self.keys(pattern).await,
+                _ => self.random_key().await,
+            };
+            match listed {
+                Err(error) if error.moved().is_some() && moves < MOVES_MAX => moves += 1,
+                listed => return listed,
+            }
+            self.follow_move();
         }
     }
 

@@ -217,7 +217,7 @@ impl Resp {
         if self.databases_allowed & 1 << number == 0 {
             self.check_allowed(&namespace, number).await?;
         }
-        Ok(namespace)
+        Ok(self.service.router.resolve(&namespace))
     }
 
     /// Checks that the slave's certificate allows the namespace. If no server answers, the check passes, and

@@ -43,7 +43,8 @@ fn histogram(time: &CommandTime) -> [Value; 2] {
 impl Resp {
     /// Answers `SLOWLOG`. A client sees and resets only the entries of the databases that it may select.
     pub(crate) fn slow_log(&self, verb: SlowLogVerb, args: &[Bytes]) -> CommandResult {
-        let is_visible = |entry: &SlowEntry| self.admission.may_open(&entry.namespace);
+        let is_visible =
+            |entry: &SlowEntry| self.admission.may_open(&self.service.name_in_pair(&entry.namespace));
         let mut log = self.service.activity.slow_log();
         let count = match (verb, args) {
             (SlowLogVerb::Len, _) => {

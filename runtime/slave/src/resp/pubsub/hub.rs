@@ -19,6 +19,7 @@ use std::time::Duration;
 use dkc_base::ids::Namespace;
 use dkc_kv::channels::{Delivery, LeaderQuery, LeaderQueryKind, Listen, Message, Topic, TopicKind};
 use dkc_kv::glob::topics_of;
+use dkc_kv::layout::SINCE_SWITCH;
 use dkc_kv::{Command, Read, Value};
 use dkc_platform::retry::backoff;
 use dkc_platform::{random, worker};
@@ -135,12 +136,17 @@ async fn listen(router: &Router, namespace: &Namespace, listen: Listen) -> Resul
     }
 }
 
-async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedReceiver<Change>) {
+async fn run(router: Router, mut namespace: Namespace, mut changes: mpsc::UnboundedReceiver<Change>) {
     let mut hub = Hub { listener: random::unique_u64(), ..Hub::default() };
     let mut incarnation = router.incarnation();
     loop {
         while let Ok(change) = changes.try_recv() {
             hub.take(change);
+        }
+        // A hub with a position must first fetch the last messages of the old twin.
+        if hub.reached.is_none() && router.resolve(&namespace) != namespace {
+            namespace = router.resolve(&namespace);
+            hub.continue_in_twin();
         }
         let delivery = if hub.has_changes() {
             listen(&router, &namespace, hub.next_request()).await
@@ -171,7 +177,9 @@ async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedR
             // A cluster that was created again does not know the hub, and numbers messages from the start.
             // Servers before 0.4.0 name no incarnation, so only a lower position reveals them.
             Ok(Delivery::Messages { now, .. })
-                if hub.reached.is_some_and(|reached| is_new_cluster || (hub.known == 0 && now < reached)) =>
+                if hub.reached.is_some_and(|reached| {
+                    is_new_cluster || (hub.known == 0 && now < reached && reached != SINCE_SWITCH)
+                }) =>
             {
                 hub.fail(&namespace, RouteError::Refused("the cluster was replaced".into()))
             }
@@ -180,7 +188,13 @@ async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedR
             Ok(Delivery::Gap) => {
                 hub.fail(&namespace, RouteError::Refused("messages are no longer kept".into()))
             }
-            Err(error) => hub.fail(&namespace, error),
+            Err(error) => match error.moved().and_then(|moved| moved.rename(&namespace)) {
+                Some(twin) => {
+                    namespace = twin;
+                    hub.continue_in_twin();
+                }
+                None => hub.fail(&namespace, error),
+            },
         }
     }
 }
@@ -291,6 +305,14 @@ impl Hub {
             }
         }
         self.pending.push(change);
+    }
+
+    /// Drops all positions, because the tablet of the twin numbers its messages differently.
+    fn continue_in_twin(&mut self) {
+        (self.known, self.reached) = (0, self.reached.map(|_| SINCE_SWITCH));
+        let members = self.topics.values_mut().flat_map(HashMap::values_mut);
+        members.filter(|member| member.since != u64::MAX).for_each(|member| member.since = 0);
+        self.pending.extend(self.draining.drain(..).map(|(_, change)| change));
     }
 
     fn next_request(&mut self) -> Listen {
@@ -445,6 +467,17 @@ mod tests {
         assert_eq!(waiting(&inbox), Some(1));
         fail(&mut hub);
         assert_eq!((waiting(&inbox), hub.topics_bytes), (None, 0));
+    }
+
+    #[test]
+    fn a_subscriber_gets_the_messages_of_a_twin_with_lower_positions() {
+        let (mut hub, inbox) = hub_with_guest();
+        hub.deliver(90, 90, Vec::new());
+        hub.continue_in_twin();
+        let poll = hub.next_request();
+        assert_eq!((poll.base, poll.changes.len(), poll.after), (0, 1, Some(SINCE_SWITCH)));
+        publish(&mut hub, 5);
+        assert_eq!(waiting(&inbox), Some(1));
     }
 
     #[test]

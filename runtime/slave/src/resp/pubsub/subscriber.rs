@@ -167,23 +167,24 @@ impl Resp {
 
     /// Returns the other databases that share their channels with the selected one.
     async fn sharing_databases(&self) -> Vec<Namespace> {
-        let service = &self.service;
-        if !service.credentials.shares_channels(&self.namespace) {
+        let (service, own) = (&self.service, self.service.name_in_pair(&self.namespace));
+        if !service.credentials.shares_channels(&own) {
             return Vec::new();
         }
         let mut all = service.common.hubs.allowed_databases(&service.router, &service.namespace).await;
-        all.retain(|other| *other != self.namespace && service.credentials.shares_channels(other));
+        all.retain(|other| *other != own && service.credentials.shares_channels(other));
         all
     }
 
     fn new_subscriber(&self, others: &[Namespace], sharing: watch::Receiver<()>) -> Subscriber {
         let inbox = Arc::new(Inbox::new(self.service.memory.share()));
-        let all = std::iter::once(&self.namespace).chain(others);
+        let own = self.service.name_in_pair(&self.namespace);
+        let all = std::iter::once(&own).chain(others);
         Subscriber {
             hubs: all
                 .map(|namespace| {
                     let hub = self.service.common.hubs.for_namespace(namespace, &self.service);
-                    (hub, Arc::new(AtomicBool::new(*namespace == self.namespace)))
+                    (hub, Arc::new(AtomicBool::new(*namespace == own)))
                 })
                 .collect(),
             has_late_hub: false,

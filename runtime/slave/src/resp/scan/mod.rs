@@ -2,6 +2,7 @@
 //!
 //! *Invariant:* a scan returns every key that exists from its first to its last step, regardless of
 //! concurrent writes and of which slaves serve the steps. A scan terminates however many keys a slot has.
+//! It starts over if the namespace changes its layout, because that changes the order of the keys.
 
 pub(super) mod positions;
 
@@ -32,9 +33,13 @@ const KEYS_SOFT_MAX: usize = 100_000;
 /// The overhead of a key in the reply to `KEYS`, in addition to its bytes.
 const KEY_OVERHEAD_BYTES: usize = 16;
 
+/// The cursors of a one-slot namespace are odd numbers below this limit. In a spread namespace,
+/// [`Cursor::of`] reads them as the start of the first slot.
+const ONE_SLOT_CURSORS_END: u64 = 1 << 49;
+
 impl Resp {
     pub(super) async fn scan(&self, scan: Scan) -> Result<Value, RouteError> {
-        let (keys, next) = self.step(Cursor::of(scan.cursor), scan.count.min(COUNT_MAX)).await?;
+        let (keys, next) = self.step(self.parse_cursor(scan.cursor), scan.count.min(COUNT_MAX)).await?;
         let mut keys: Vec<Bytes> = keys
             .into_iter()
             .filter(|key| scan.pattern.as_ref().is_none_or(|pattern| matches(pattern, key)))
@@ -43,8 +48,20 @@ impl Resp {
         if let Some(kind) = &scan.kind {
             keys = self.of_kind(keys, kind).await?;
         }
-        let next = next.map_or(0, Cursor::number).to_string();
+        let mark = u64::from(self.namespace.tag().is_some());
+        let next = next.map_or(0, |cursor| cursor.number() | mark).to_string();
         Ok(Value::Array(vec![Value::Text(next.into()), Value::texts(keys)]))
+    }
+
+    fn parse_cursor(&self, number: u64) -> Cursor {
+        let cursor = Cursor::of(number);
+        if self.namespace.tag().is_none() || cursor.slot >= SLOTS {
+            cursor
+        } else if number % 2 == 1 && number < ONE_SLOT_CURSORS_END {
+            Cursor::of(number - 1)
+        } else {
+            self.slot_start(cursor)
+        }
     }
 
     async fn of_kind(&self, keys: Vec<Bytes>, kind: &Bytes) -> Result<Vec<Bytes>, RouteError> {
@@ -114,7 +131,8 @@ impl Resp {
             let left = count - found.len() as u32;
             let (keys, next) = self.service.keys_behind(&self.namespace, after, left).await?;
             found.extend(keys);
-            match next {
+            let last_slot = self.namespace.tag().map(|_| self.slot(&Bytes::new()));
+            match next.filter(|row| last_slot.is_none_or(|last| slot_of_row(row) <= last)) {
                 Some(row) => after = row,
                 None => return Ok((found, None)),
             }

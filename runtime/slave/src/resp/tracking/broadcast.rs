@@ -15,8 +15,8 @@ use dkc_kv::channels::{ChangePosition, ChangedKeys, LeaderQuery, LeaderQueryKind
 use dkc_kv::{Command, Key, Read, Reply, Value};
 use dkc_platform::retry::Retry;
 use dkc_platform::worker;
-use dkc_router::{RouteError, Router};
-use futures::future::{join_all, try_join_all};
+use dkc_router::{MOVES_MAX, RouteError, Router};
+use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
@@ -118,6 +118,16 @@ async fn poll(router: &Router, key: &Key, since: Option<ChangePosition>) -> Resu
 /// Sends a first poll to each tablet of the namespace, which makes its leader start recording changed keys.
 /// Returns the positions from which to continue polling.
 async fn start(router: &Router, namespace: &Namespace) -> Result<Positions, RouteError> {
+    let mut moves = 0;
+    loop {
+        match first_polls(router, &router.resolve(namespace)).await {
+            Err(error) if error.moved().is_some() && moves < MOVES_MAX => moves += 1,
+            started => return started,
+        }
+    }
+}
+
+async fn first_polls(router: &Router, namespace: &Namespace) -> Result<Positions, RouteError> {
     router.tablets().await?;
     let ring = router.ring().borrow().clone();
     let keys = ring.iter().flat_map(|ring| routing_keys(ring, namespace));
@@ -129,15 +139,16 @@ async fn follow(router: Router, namespace: Namespace, mut positions: Positions, 
     let mut ring = router.ring();
     loop {
         let count = positions.len();
+        let is_spread = positions.iter().any(|(key, _)| key.namespace.tag().is_none());
         let tablets =
-            join_all(positions.iter().map(|(key, at)| follow_tablet(&router, key, *at, &receivers)));
+            try_join_all(positions.iter().map(|(key, at)| follow_tablet(&router, key, *at, &receivers)));
         // After a tablet split, the slave restarts polling, so that the new tablet is polled too. A namespace
         // whose keys are all in one slot needs no restart, because its only poll is routed by that slot.
         let has_split = |ring: &Option<Arc<RingMap>>| {
-            namespace.tag().is_none() && ring.as_ref().is_some_and(|ring| ring.tablets.len() != count)
+            is_spread && ring.as_ref().is_some_and(|ring| ring.tablets.len() != count)
         };
         tokio::select! {
-            _ = tablets => return,
+            ended = tablets => if ended.is_ok() { return },
             is_stopping = async { ring.wait_for(has_split).await.is_err() } => if is_stopping { return },
         }
         positions = loop {
@@ -152,14 +163,21 @@ async fn follow(router: Router, namespace: Namespace, mut positions: Positions, 
     }
 }
 
-async fn follow_tablet(router: &Router, key: &Key, mut position: ChangePosition, receivers: &Receivers) {
+/// Polls one tablet. Fails when the namespace serves under another name.
+async fn follow_tablet(
+    router: &Router,
+    key: &Key,
+    mut position: ChangePosition,
+    receivers: &Receivers,
+) -> Result<(), ()> {
     let mut retry = Retry::unlimited(RETRY_PAUSE);
-    loop {
+    while router.resolve(&key.namespace) == key.namespace {
         match worker::idle(poll(router, key, Some(position))).await {
             Ok(ChangedKeys { next, keys }) => {
                 position = next;
                 receivers.invalidate(keys.as_deref());
             }
+            Err(error) if error.moved().is_some() => break,
             Err(error) => {
                 worker::record_error(error);
                 receivers.invalidate(None);
@@ -167,4 +185,5 @@ async fn follow_tablet(router: &Router, key: &Key, mut position: ChangePosition,
             }
         }
     }
+    Err(())
 }

@@ -85,7 +85,7 @@ async fn add_source(
     prefixes: &[Bytes],
     sink: &Arc<dyn InvalidationSink>,
 ) -> Result<(), String> {
-    if let Entry::Vacant(entry) = sources.entry(namespace) {
+    if let Entry::Vacant(entry) = sources.entry(service.name_in_pair(&namespace)) {
         let joined = service.common.broadcasts.join(service, entry.key(), prefixes.to_vec(), sink);
         let broadcast = joined.await.map_err(|error| error_message(&error))?;
         entry.insert(broadcast);

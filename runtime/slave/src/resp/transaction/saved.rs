@@ -80,11 +80,13 @@ impl Resp {
     /// Call this after the user and the database are restored.
     pub(crate) async fn restore_transaction(&mut self, saved: SavedTransaction) {
         let mut transaction = Transaction { is_watch_lost: saved.is_watch_lost, ..Transaction::default() };
+        let is_renamed = saved.watched.first().is_some_and(|(selected, _)| *selected != self.namespace);
         // The selected database is the first, and must be restored last.
         for (namespace, versions) in saved.watched.into_iter().rev() {
             transaction.watched = versions.into_iter().map(|(key, version)| (key.0, version)).collect();
             transaction.switch_database(&namespace, &self.namespace);
         }
+        transaction.is_watch_lost |= is_renamed && transaction.is_watching();
         if transaction.is_watching() && !transaction.is_watch_lost {
             // Only the connection matters, not the answer.
             let probe = self.service.router.execute(permission_probe(&self.namespace));

@@ -135,6 +135,16 @@ impl Resp {
         self.transaction.watched.push((key, version));
     }
 
+    /// Continues under the name that serves now. A change of the name counts as a change of all watched keys.
+    pub(crate) fn follow_move(&mut self) {
+        let serving = self.service.router.resolve(&self.namespace);
+        if serving != self.namespace {
+            self.transaction.is_watch_lost |= self.transaction.is_watching();
+            self.meter.namespace = serving.clone();
+            self.namespace = serving;
+        }
+    }
+
     /// Ends the watch if the slave has lost all its connections since `WATCH`. The cluster may have been
     /// created again meanwhile, and would then use the same versions for other values.
     pub(super) fn check_watch_continuity(&mut self) {

@@ -1,0 +1,213 @@
+//! Tests that applications keep their connections while their namespace is spread and brought back.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use dkc_base::ids::Namespace;
+use dkc_cluster::config::{Pair, PairCache, PasswordHash, Protocol, Role};
+use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
+use dkc_cluster::layout::{LayoutRequest, Phase, reply_of_control};
+use dkc_kv::{Command, Key, Read, Reply};
+
+use crate::lab::{Lab, Server, wait_for};
+use crate::shared::free_port;
+use crate::slave::Application;
+
+const ONE_SLOT: &str = "{app}";
+const SPREAD: &str = "wide";
+const KEYS: usize = 200;
+
+fn name(text: &str) -> Namespace {
+    text.parse().expect("a valid name")
+}
+
+/// Semicolons separate pipelined commands, and spaces separate the lines of the replies.
+fn check(client: &mut Application, commands: &str, want: &str) {
+    let lines = |text: &str, separator: char| -> String {
+        text.split_terminator(separator).flat_map(|line| [line, "\r\n"]).collect()
+    };
+    client.check(&lines(commands, ';'), &lines(want, ' '));
+}
+
+fn connect(listen: &str, commands: &str, want: &str) -> Application {
+    let mut client = Application::connect(listen);
+    check(&mut client, commands, want);
+    client
+}
+
+/// Skips the lines before this one.
+fn read_until(client: &mut Application, want: &str) {
+    loop {
+        let line = client.line("");
+        assert!(!line.is_empty() && !line.starts_with('-'), "{line:?} before {want}");
+        if line.trim_end() == want {
+            return;
+        }
+    }
+}
+
+fn edit_pairs(slave: &Server, edit: impl FnOnce(&mut Vec<Pair>)) {
+    slave.rewrite(|config| {
+        let Role::Slave(role) = &mut config.role else { panic!("it is a slave") };
+        edit(&mut role.pairs);
+    });
+}
+
+fn switch(lab: &Lab, from: &str, to: &str) {
+    let ask = |request: LayoutRequest| reply_of_control(lab.servers[0].ask(&request.to_control()));
+    wait_for("the change starts", || ask(LayoutRequest::Start(name(from), name(to))).is_ok());
+    wait_for("the change is done", || {
+        let change = ask(LayoutRequest::Status).ok().and_then(|record| record.change);
+        change.is_some_and(|change| change.phase == Phase::Done && change.to == name(to))
+    });
+}
+
+#[test]
+fn connections_survive_a_change_of_layout_in_both_directions() {
+    let lab = Lab::bootstrapped(3, 4, |_| {});
+    lab.wait_for_leaders();
+    let (mut slave, redis) =
+        lab.slave_in(name(ONE_SLOT), Protocol::Redis, |all| all.request_deadline_ms = 30_000, None);
+    let [memcached, protected] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let databases = ["{app}", "{app}-1", "{app}-2"].map(name);
+    edit_pairs(&slave, |pairs| {
+        let cache = Some(PairCache { bytes: 1 << 20, ttl_ms: 3_600_000 });
+        pairs.push(Pair { cache, ..Pair::new(memcached.clone(), Protocol::Memcache, name(ONE_SLOT)) });
+        let password_sha256 = Some(PasswordHash::of(b"secret"));
+        pairs.push(Pair { password_sha256, ..Pair::new(protected, Protocol::Redis, name("{app}-2")) });
+    });
+    lab.restart_with_namespaces(&mut slave, &databases);
+    let mut client = Application::connect(&redis);
+    wait_for("the servers know each other's versions", || {
+        client.line("ACL SETUSER ann on >word +@all ~* &*\r\n").starts_with('+')
+    });
+    let library = r##""#!lua name=lib\nredis.register_function('seven', function() return 7 end)""##;
+    check(
+        &mut client,
+        &format!("FUNCTION LOAD {library};CONFIG SET notify-keyspace-events Eh"),
+        "$3 lib +OK",
+    );
+    let pairs: Vec<String> = (0..KEYS).map(|number| format!("key{number} v")).collect();
+    check(&mut client, &format!("MSET {}", pairs.join(" ")), "+OK");
+
+    let with_clients = |change: &dyn Fn()| {
+        with_idle_clients(&redis, || with_busy_clients(&redis, &memcached, change));
+    };
+    with_clients(&|| switch(&lab, ONE_SLOT, SPREAD));
+    let key = Key { namespace: name(ONE_SLOT), bytes: "key1".into() };
+    let reply = lab.servers[1].data(DataRequest::Command(Command::Read(Read::Get { key })));
+    assert!(matches!(reply, ControlReply::Data(Reply::Record(_))), "{reply:?}");
+
+    // The slave starts with the old name, and its first command has another form in the new layout.
+    lab.restart_with_namespaces(&mut slave, &databases);
+    let mut client =
+        connect(&redis, "MULTI;GET key1;KEYS key7;EXEC", "+OK +QUEUED +QUEUED *2 $1 v *1 $4 key7");
+    with_clients(&|| {
+        edit_pairs(&slave, |pairs| {
+            for pair in pairs.iter_mut() {
+                pair.namespace = name(&pair.namespace.as_str().replace(ONE_SLOT, SPREAD));
+            }
+            pairs[0].set_consistency(None, true).expect("a Redis pair");
+        });
+        let reply = slave.ask(&ControlRequest::Reload);
+        assert!(matches!(reply, ControlReply::Reloaded { .. }), "{reply:?}");
+        switch(&lab, SPREAD, ONE_SLOT);
+    });
+    check(&mut client, "FLUSHALL;DBSIZE", "+OK :0");
+}
+
+/// Runs one step of a scan, and returns the next cursor.
+fn scan(client: &mut Application, cursor: &str, found: &mut BTreeSet<String>) -> String {
+    check(client, &format!("SCAN {cursor} MATCH key* COUNT 90"), "*2");
+    let mut line = || client.line("").trim_end().to_owned();
+    let (_, next, count) = (line(), line(), line());
+    found.extend((0..count[1..].parse::<usize>().expect("a length")).map(|_| (line(), line()).1));
+    next
+}
+
+fn with_idle_clients(redis: &str, change: impl FnOnce()) {
+    let client = &mut connect(redis, "AUTH ann word", "+OK");
+    let selected = &mut connect(redis, "SELECT 1;SET traveller v", "+OK +OK");
+    let queued =
+        &mut connect(redis, "MULTI;MSET a 1 b 2;PUBLISH done m;RENAME a c", "+OK +QUEUED +QUEUED +QUEUED");
+    let flushing =
+        &mut connect(redis, "SELECT 1;MULTI;FLUSHDB;MSET a 1 b 2;DBSIZE", "+OK +OK +QUEUED +QUEUED +QUEUED");
+    let watching = &mut connect(redis, "WATCH absent", "+OK");
+    let guarded = &mut connect(redis, "WATCH key1;MULTI;SET key1 lost", "+OK +OK +QUEUED");
+    let blocked = &mut connect(redis, "BLPOP q1 q2 q3 0", "");
+    let events = &mut connect(redis, "SUBSCRIBE __keyevent@0__:hset done", "");
+    read_until(events, ":2");
+    let tracking = &mut connect(redis, "HELLO 3;CLIENT TRACKING ON;GET key2", "");
+    read_until(tracking, "v");
+    let broadcast = &mut connect(redis, "HELLO 3;CLIENT TRACKING ON BCAST PREFIX key", "");
+    read_until(broadcast, "+OK");
+    let mut found = BTreeSet::new();
+    let mut cursor = scan(client, "0", &mut found);
+
+    change();
+
+    while cursor != "0" {
+        cursor = scan(client, &cursor, &mut found);
+    }
+    assert_eq!(found.len(), KEYS);
+    check(selected, "MOVE traveller 0;MSET x 1 y 2 z 3", ":1 +OK");
+    assert!(selected.line("SELECT 2\r\n").starts_with("-NOAUTH"));
+    check(selected, "AUTH secret;SELECT 2", "+OK +OK");
+    check(flushing, "EXEC", "*3 +OK +OK :2");
+    check(client, "FCALL seven 0;RPUSH q3 job;HSET hash f v;DEL hash traveller", ":7 :1 :1 :2");
+    check(blocked, "", "*2 $2 q3 $3 job");
+    check(events, "", "*3 $7 message $19 __keyevent@0__:hset $4 hash");
+    check(queued, "EXEC;MGET b c", "*3 +OK");
+    assert!(queued.line("").starts_with(':'));
+    check(queued, "", "+OK *2 $1 2 $1 1");
+    check(events, "", "*3 $7 message $4 done $1 m");
+    check(watching, "MULTI;SET absent lost;EXEC", "+OK +QUEUED *-1");
+    check(guarded, "EXEC", "*-1");
+    read_until(tracking, "invalidate");
+    // Until the slave polls the new tablets, it invalidates all keys instead of naming one.
+    wait_for("a broadcast names the key", || {
+        check(client, "SET key3 v", "+OK");
+        read_until(broadcast, "invalidate");
+        broadcast.line("") == "*1\r\n"
+    });
+}
+
+/// Sends pipelines before, during and after the change, whose replies show any loss, repeat or reordering.
+fn with_busy_clients(redis: &str, memcached: &str, change: &dyn Fn()) {
+    let mut client = connect(redis, "MSET n 0 m 0 cached 1000000", "+OK");
+    let mut subscriber = connect(redis, "SUBSCRIBE news", "*3 $9 subscribe $4 news :1");
+    let mut publisher = Application::connect(redis);
+    let mut cache = Application::connect(memcached);
+    let mut count = |round: usize| {
+        let want = format!(":{} :{round} :{} +OK *2 $7 {round:07} $7 {round:07}", 2 * round - 1, 2 * round);
+        check(&mut client, &format!("INCR n;INCR m;INCR n;MSET p {round:07} q {round:07};MGET p q"), &want);
+    };
+    let mut publish = |round: usize| {
+        assert!(publisher.line(&format!("PUBLISH news {round:07}\r\n")).starts_with(':'));
+        check(&mut subscriber, "", &format!("*3 $7 message $4 news $7 {round:07}"));
+    };
+    let mut read_own_write = |round: usize| {
+        let value = (1_000_000 + round).to_string();
+        check(&mut cache, "incr cached 1", &value);
+        (0..2).for_each(|_| assert_eq!(cache.get("cached").as_ref(), Some(&value)));
+    };
+    let loads: [&mut (dyn FnMut(usize) + Send); 3] = [&mut count, &mut publish, &mut read_own_write];
+    // The loads also end if the change panics, because that drops the reference.
+    let changing = Arc::new(());
+    std::thread::scope(|scope| {
+        for load in loads {
+            let changing = Arc::downgrade(&changing);
+            load(1);
+            scope.spawn(move || {
+                let mut round = 2;
+                while changing.strong_count() > 0 {
+                    load(round);
+                    round += 1;
+                }
+                load(round);
+            });
+        }
+        change();
+        drop(changing);
+    });
+}
