@@ -22,6 +22,8 @@ mod lab;
 mod large_elements;
 mod layout_switch;
 #[cfg(not(feature = "simulation"))]
+mod layouts;
+#[cfg(not(feature = "simulation"))]
 mod log;
 mod membership;
 mod metrics;

@@ -11,7 +11,7 @@ use crate::lab::{Lab, Server, wait_for};
 use crate::membership::{service_in, while_writing};
 
 /// Splits the tablet with the most slots, and waits for the new one.
-fn split_widest(lab: &Lab, at: usize) -> TabletId {
+pub fn split_widest(lab: &Lab, at: usize) -> TabletId {
     let ring = lab.servers[at].meta().ring;
     let widest = ring.tablets.iter().max_by_key(|place| place.last_slot.0 - place.first_slot.0).unwrap();
     let child = ring.next_tablet(0);

@@ -104,7 +104,7 @@ fn the_staging_namespace_is_reserved_by_the_first_pairing_and_only_if_it_is_empt
 }
 
 /// Returns a primary, and makes `standby` follow it.
-fn primary_of(standby: &Lab) -> Lab {
+pub fn primary_of(standby: &Lab) -> Lab {
     let primary = Lab::bootstrapped(1, 2, |_| {});
     primary.wait_for_leaders();
     let [to_primary, to_standby] = [&primary, standby].map(|lab| {
