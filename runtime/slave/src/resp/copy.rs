@@ -1,5 +1,8 @@
-//! Implements `MOVE` and `COPY … DB`. The slave reads the source with `DUMP`, and sends one transaction that
-//! restores it in the other namespace. It starts again if the source's version has changed in between.
+//! Implements `MOVE` and `COPY … DB`, which the servers run like any command across slots.
+//!
+//! Servers of 0.3.0 cannot do that, and `hold_formats` prevents it. The slave then reads the source with
+//! `DUMP`, and sends one transaction that restores it in the other namespace. It starts again if the source's
+//! version has changed in between.
 //!
 //! Every Redis write changes the version, also one to an expiry or a consumer group. Memcached's `touch`
 //! does not, so the target can miss a concurrent one. A dump has no memcached flags.
@@ -54,6 +57,16 @@ impl Resp {
             Ok(namespace) => Key { namespace, bytes: transfer.target.clone() },
             Err(reason) => return Ok(Value::error(reason)),
         };
+        let source = Key { namespace: self.namespace.clone(), bytes: transfer.source.clone() };
+        let request = if transfer.deletes_source {
+            Operations::move_to(source, target.namespace.clone())
+        } else {
+            Operations::copy_to(source, target.clone(), transfer.replaces)
+        };
+        let reply = self.write_across_databases(request, &target).await?;
+        if reply != Value::Fault(Fault::CrossSlot) {
+            return Ok(reply);
+        }
         self.retry_on_conflict(share, || self.attempt_transfer(&transfer, &target, share)).await
     }
 
@@ -91,7 +104,11 @@ impl Resp {
         must_be_absent: bool,
     ) -> Result<Value, RouteError> {
         let step = TransactionStep::InNamespace { namespace: target.namespace.clone(), must_be_absent };
-        let outcome = self.write_through(transaction.with_step(step).into_command()).await;
+        self.write_across_databases(transaction.with_step(step), target).await
+    }
+
+    async fn write_across_databases(&self, request: Operations, target: &Key) -> Result<Value, RouteError> {
+        let outcome = self.write_through(request.into_command()).await;
         // `write_through` evicts only the keys of the transaction's own namespace from the cache.
         self.service.note_write(&Command::Write(Write::Delete { key: target.clone(), version: None }));
         value_of(outcome)
