@@ -54,7 +54,7 @@ fn scripts_messages_and_streams_answer_as_in_redis() {
     runs(PYTHON, &["tests/clients/redis_7_4.py", &one, &other]);
 
     runs(PYTHON, &["tests/clients/connections.py", &one, &other, &plain]);
-    assert!(ask(&plain, "rename a b").starts_with("CROSSSLOT"));
+    assert!(ask(&plain, "eval return(redis.call(ARGV[1],ARGV[2])) 1 a get b").starts_with("CROSSSLOT"));
     assert!(loopback.ok("status slave --id 2").contains("--one-slot"));
     assert!(loopback.ok("logs --id 2").contains("--one-slot"));
 }

@@ -205,17 +205,11 @@ fn a_script_registers_its_own_redis_pair_on_the_port_of_the_playground() {
     );
     run("(dkc) ", "deploy --yes");
 
-    // The new pair spreads its keys, and both of its errors name the remedy.
-    let replies = run("$ ", r"printf 'multi\nset a 1\nrename a b\nexec\n' | redis-cli -p 6379");
-    for start in [
-        "(error) CROSSSLOT Keys in request don't hash to the same slot",
-        "(error) EXECABORT Transaction discarded because of previous errors.",
-    ] {
-        let names_remedy = |line: &str| line.starts_with(start) && line.contains("--one-slot");
-        assert!(replies.lines().any(names_remedy), "{replies}");
-    }
-    let sorted = run("$ ", r"printf 'rpush a 1\nsort a get b*\n' | redis-cli -p 6379");
-    assert!(sorted.contains("CROSSSLOT") && sorted.contains("--one-slot"), "{sorted}");
+    // The new pair spreads its keys. Only an undeclared key is refused, and that error names the remedy.
+    let replies = run("$ ", r"printf 'multi\nset a moved\nrename a b\nexec\nget b\n' | redis-cli -p 6379");
+    assert!(replies.ends_with("\"moved\"\n"), "{replies}");
+    let refusal = run("$ ", r"printf 'eval redis.call(ARGV[1],ARGV[2]) 1 a get b\n' | redis-cli -p 6379");
+    assert!(refusal.contains("CROSSSLOT") && refusal.contains("--one-slot"), "{refusal}");
     // An abort for another reason keeps Redis's text.
     let replies = run("$ ", r"printf 'multi\nset a\nexec\n' | redis-cli -p 6379");
     assert!(replies.ends_with("EXECABORT Transaction discarded because of previous errors.\n"), "{replies}");

@@ -286,7 +286,7 @@ impl Follower {
         let is_in_one_slot = operation.keys().skip(1).all(|key| slot_of(&namespace, key) == slot);
         if !is_in_one_slot && !std::mem::replace(&mut self.has_warned_of_slots, true) {
             migration.shell.warn(&format!(
-                "an application uses {name} on keys in different slots. That can fail with CROSSSLOT in namespace \
+                "an application uses {name} on keys in different slots. That is slower in namespace \
                  {namespace}; we recommend the one-slot namespace {{{namespace}}} instead"
             ));
         }

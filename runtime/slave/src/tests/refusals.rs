@@ -75,7 +75,8 @@ async fn the_metrics_count_each_refusal_once_and_no_other_error() {
     let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
     let mut client = Client::of(&slave).await;
     client.ask("setrange k 2000000 v; multi; setrange k 2000000 v; exec").await;
-    client.ask("rename a b; multi; rename a b; exec; brpoplpush a b 1").await;
+    let undeclared = "eval redis.call('get','c')";
+    client.ask(&format!("{undeclared} 1 a; multi; {undeclared} 1 a; exec; {undeclared} 2 a b")).await;
     client.ask("set k v; lpop k; incr k; nonsense").await;
     let reply = super::pairs::ask(&slave, &dkc_cluster::control::ControlRequest::Metrics).await;
     let ControlReply::Text(text) = reply else { panic!("{reply:?}") };

@@ -15,6 +15,7 @@ use dkc_kv::{Command, Feature, Key, Operation, Operations, Reply, VALUE_MAX_BYTE
 use dkc_router::testing::Act;
 use dkc_script::Interpreter;
 use dkc_storage::{Storage, StorageOptions, TabletStore};
+use dkc_tablet::across::{self, Call, DraftChanges, Drafts};
 use dkc_tablet::evaluation::{Evaluation, Host, Leader, ScriptAbort, Shortage};
 use dkc_tablet::rows::{KIND_EXPIRY, NAMESPACE_PREFIX};
 use dkc_tablet::transactions::spans_slots;
@@ -185,12 +186,13 @@ impl Store {
             run(namespace, &command.key, None, vec![command.clone()])
         };
         let (own, mut commands) = (&transaction.key.namespace, transaction.commands());
-        assert!(
-            commands.iter().all(|command| command.act.may_span_slots() || command.act.is_flush()),
-            "{transaction:?}"
-        );
         if transaction.watched.iter().flatten().any(|watch| has_changed(own, watch)) {
             return Value::NilArray;
+        }
+        if across::needs_evaluation(transaction) {
+            let mut drafts = DirectDrafts { execute: &execute, now_ms: self.now_ms() };
+            return across::evaluate(transaction, &mut drafts, self)
+                .unwrap_or_else(|abort| Value::error(abort.0));
         }
         // The command for another namespace runs first, so that a `MOVE` that fails keeps its source.
         let mut last_answer = None;
@@ -285,6 +287,30 @@ impl Store {
                 drop(directory);
             });
         }
+    }
+}
+
+/// Applies the calls of an evaluation at once.
+struct DirectDrafts<'e> {
+    execute: &'e dyn Fn(&Namespace, &Operation) -> Value,
+    now_ms: u64,
+}
+
+impl Drafts for DirectDrafts<'_> {
+    fn run(&mut self, namespace: &Namespace, calls: Vec<Call>) -> Result<Vec<Value>, ScriptAbort> {
+        Ok(calls.iter().map(|call| (self.execute)(namespace, &call.operation)).collect())
+    }
+
+    fn forget(&mut self, _: usize) {}
+
+    fn require_space(&mut self) {}
+
+    fn now_ms(&self) -> u64 {
+        self.now_ms
+    }
+
+    fn changes(&self) -> DraftChanges {
+        DraftChanges::default()
     }
 }
 

@@ -55,6 +55,10 @@ async fn pipelined_transactions_across_slots_are_answered_as_redis_answers_them(
         "watch a b; incr b; multi; exec",
         "multi; mset a 1 b 2; mget b a; incr c; client getname; exec",
         "multi; select 1; mset a 4 b 5; mget a b c; exec",
+        "multi; set a 1; rename a b; msetnx a 1 b 2; sort l alpha store c; exec; get b; rename b a; get b",
+        "multi; mset a 1 b 2; eval return(redis.call('incr',KEYS[2])) 2 a b; mget a b; exec; get b",
+        "rpush q 1 2; mset w1 5 w2 4; sort q by w*; set w2 6; watch a b; multi; sort q by w* get w*; exec",
+        "lmove q r left right; llen r; blpop none r q 0; brpoplpush q r 0; lmpop 2 q r left",
         // The reply exceeds the size that a server sends without a reservation.
         "setrange big 600000 x",
         "multi; mget a big; get b; exec",
@@ -64,22 +68,9 @@ async fn pipelined_transactions_across_slots_are_answered_as_redis_answers_them(
 }
 
 #[tokio::test]
-async fn commands_that_cannot_span_slots_are_refused_when_they_are_queued() {
-    const SCRIPT: &str = "-CROSSSLOT A transaction with a script or a SORT pattern";
+async fn a_transaction_with_too_many_keys_is_refused_when_they_are_queued() {
     let (slave, sent) = start(|_| {}).await;
     let mut client = Client::of(&slave).await;
-    for (line, want) in [
-        ("multi; set a 1; rename a b", "-CROSSSLOT Keys in request"),
-        ("multi; msetnx a 1 b 2", "-CROSSSLOT Keys in request"),
-        ("multi; sort a store b", "-CROSSSLOT Keys in request"),
-        ("multi; set a 1; eval return 1 b", SCRIPT),
-        ("multi; eval return 1 a; mset a 1 b 2", SCRIPT),
-        ("watch a b; multi; sort a by w*", SCRIPT),
-    ] {
-        let (refusal, abort) = (client.ask(line).await, client.ask("exec").await);
-        assert!(refusal.starts_with(want), "{line}: {refusal}");
-        assert!(abort.starts_with("-EXECABORT") && abort.ends_with(&refusal[1..]), "{line}: {abort}");
-    }
     assert_eq!(client.ask(&format!("multi; del {}", numbered_keys(OPERATIONS_MAX))).await, "+QUEUED");
     assert!(client.ask("get a").await.contains("counts once for each key"));
     assert!(client.ask("exec").await.starts_with("-EXECABORT"));
@@ -104,7 +95,14 @@ async fn start_answering(answer: Value) -> TestSlave {
 async fn a_crossslot_error_from_old_servers_advises_an_upgrade() {
     let slave = start_answering(Value::Fault(Fault::CrossSlot)).await;
     let mut client = Client::of(&slave).await;
-    for line in ["multi; mset a 1 b 2; exec", "multi; get a; get b; client getname; exec"] {
+    for line in [
+        "rename a b",
+        "blpop a b 0",
+        "eval return 2 a b",
+        "sort a store b",
+        "multi; mset a 1 b 2; exec",
+        "multi; get a; get b; client getname; exec",
+    ] {
         let reply = client.ask(line).await;
         assert!(reply.starts_with("-CROSSSLOT") && reply.contains("dkc upgrade"), "{line}: {reply}");
     }
@@ -174,9 +172,12 @@ async fn sort_stores_in_another_slot_as_redis_does() {
 }
 
 #[tokio::test]
-async fn sort_starts_again_if_its_source_changes_before_the_commit() {
+async fn beside_old_servers_sort_starts_again_if_its_source_changes_before_the_commit() {
     let (store, commits) = (Store::default(), AtomicUsize::new(0));
     let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+        if request.command.operations().is_some_and(dkc_tablet::across::needs_evaluation) {
+            return Act::Answer(Answer::Reply(Reply::Value(Value::Fault(Fault::CrossSlot))));
+        }
         if spans_slots(&request.command) && commits.fetch_add(1, Ordering::SeqCst) == 0 {
             let push = dkc_resp::request(&dkc_resp::testing::words_of("rpush a 1"), 0).unwrap();
             let push =
@@ -190,19 +191,15 @@ async fn sort_starts_again_if_its_source_changes_before_the_commit() {
 }
 
 #[tokio::test]
-async fn sort_across_slots_is_refused_with_patterns_cluster_emulation_or_old_servers() {
-    for (slave, line) in [
-        (start(|_| {}).await.0, "sort a by {a}* store b"),
-        (start(|pair| pair.emulate = Some(Emulation::Cluster)).await.0, "sort a store b"),
-        (start_answering(Value::Fault(Fault::CrossSlot)).await, "sort a store b"),
-    ] {
-        assert_eq!(Client::of(&slave).await.ask(line).await, format!("-{}", dkc_resp::CROSS_SLOT));
-    }
+async fn sort_crosses_slots_with_patterns_and_in_cluster_emulation() {
+    let (slave, _) = start(|pair| pair.emulate = Some(Emulation::Cluster)).await;
+    let line = "rpush a 1 2; mset w1 9 w2 8; sort a by w* store b; lrange b 0 -1";
+    assert_eq!(Client::of(&slave).await.ask(line).await, "[2 1]");
 }
 
 #[tokio::test]
-async fn a_sort_that_is_too_large_for_another_slot_advises_a_hash_tag() {
-    let (slave, _) = start(|_| {}).await;
+async fn beside_old_servers_a_sort_that_is_too_large_advises_a_hash_tag() {
+    let slave = start_answering(Value::Fault(Fault::CrossSlot)).await;
     // Each `GET #` repeats the element, so the result has 35 MB.
     let line = format!("rpush a {}; sort a alpha {}store b", "v".repeat(500_000), "get # ".repeat(70));
     let reply = Client::of(&slave).await.ask(&line).await;

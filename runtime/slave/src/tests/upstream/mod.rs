@@ -166,10 +166,7 @@ async fn a_slow_redis_upstream_causes_no_data_loss() {
             |reply: &str| reply.starts_with(&format!("-ERR only the upstream {address} may have this key"));
         for line in REFUSED {
             let reply = redis(&mut client, line).await;
-            assert!(
-                refused(&reply) || line.starts_with("RENAME") && reply.starts_with("-CROSSSLOT"),
-                "{line}: {reply}"
-            );
+            assert!(refused(&reply), "{line}: {reply}");
         }
         // The same holds in transactions and pipelines. Commands that need no old value still succeed.
         for (line, want) in [
