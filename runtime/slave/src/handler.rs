@@ -6,6 +6,7 @@ use std::time::Duration;
 use dkc_base::ids::RingVersion;
 use dkc_cluster::backup_node::{REPORT_WORD, START_OVER_WORD};
 use dkc_cluster::config::{ConfigChange, Parameters};
+use dkc_cluster::control::crossings::CROSSINGS_WORD;
 use dkc_cluster::control::{
     ControlReply, ControlRequest, NodeStatus, RestartProgress, RoleStatus, SlaveStatus,
 };
@@ -199,6 +200,10 @@ impl Slave {
                 ControlReply::Text(format!("{}\n", self.shared.handover.progress()))
             }
             RestartProgress::QUERY => ControlReply::Text(format!("{}\n", self.shared.handover.progress())),
+            CROSSINGS_WORD => {
+                let report = serde_json::to_string(&self.pairs.crossings()).expect("it is plain data");
+                ControlReply::Text(report + "\n")
+            }
             REPORT_WORD => self.backup_service.answer_report().await,
             START_OVER_WORD => self.backup_service.start_over().await,
             word => ControlReply::refusal(format!(

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{Namespace, SlaveId};
 use dkc_cluster::config::{Pair, Protocol};
+use dkc_cluster::control::crossings::PairCrossings;
 use dkc_cluster::control::{Activity, UpstreamStatus};
 use futures::future::{BoxFuture, Shared as SharedFuture, join_all};
 use parking_lot::Mutex;
@@ -257,6 +258,16 @@ impl Pairs {
             .filter(has_refused)
             .map(|endpoint| endpoint.pair.listen.clone())
             .collect()
+    }
+
+    /// Returns the commands of each Redis pair that would cross slots if its namespace were spread.
+    pub fn crossings(&self) -> Vec<PairCrossings> {
+        let report = |endpoint: &Endpoint| {
+            let mut counts = counts(&*endpoint.statistics).into_iter();
+            let (_, commands) = counts.find(|(name, _)| *name == "total_commands_processed")?;
+            Some(endpoint.activity.crossings().report(endpoint.pair.namespace.clone(), commands))
+        };
+        self.state.lock().open.iter().filter_map(report).collect()
     }
 
     /// Returns the slow commands, hot keys, big keys and busy clients of all open pairs.

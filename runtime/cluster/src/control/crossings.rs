@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The text command that a slave answers with a JSON array of [`PairCrossings`]. Slaves of 0.3.0 refuse it.
 pub const CROSSINGS_WORD: &str = "CROSSINGS";
 
-/// The counts of one Redis pair with a one-slot namespace, for all its databases together.
+/// The counts of one Redis pair, for all its databases together. They grow only while it uses one slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairCrossings {
     /// The namespace in the pair's configuration.

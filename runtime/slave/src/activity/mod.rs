@@ -7,6 +7,7 @@
 //! copied so that they do not keep a connection's input buffer alive.
 
 mod command_times;
+mod crossings;
 mod meter;
 mod recent;
 mod slow_log;
@@ -17,6 +18,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 pub(crate) use command_times::{CommandTime, CommandTimes};
+use crossings::CrossingCounts;
 use dkc_base::ids::{Namespace, SlaveId};
 use dkc_base::text::in_one_line;
 use dkc_cluster::control::{Activity, SlowCommand};
@@ -42,6 +44,7 @@ struct State {
     times: CommandTimes,
     slow: SlowLog,
     recent: RecentLoad,
+    crossings: CrossingCounts,
 }
 
 /// A key and its namespace.
@@ -144,6 +147,10 @@ impl PairActivity {
 
     pub fn slow_log(&self) -> MappedMutexGuard<'_, SlowLog> {
         MutexGuard::map(self.0.lock(), |state| &mut state.slow)
+    }
+
+    pub fn crossings(&self) -> MappedMutexGuard<'_, CrossingCounts> {
+        MutexGuard::map(self.0.lock(), |state| &mut state.crossings)
     }
 
     pub fn command_times(&self) -> MappedMutexGuard<'_, CommandTimes> {

@@ -18,6 +18,13 @@ use crate::protocol::{Flow, Outcome, Part, partly_done};
 
 impl Resp {
     pub(super) fn write_answer(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
+        if let Answer::Barrier { form, .. } = answer
+            && let Some(Ok(Reply::Value(value))) = part.outcomes.first()
+        {
+            form.each_script(value, &|answer| {
+                self.count_undeclared_keys(answer, part.touched[0].key.as_ref())
+            });
+        }
         match answer {
             Answer::Known(value) => self.write(value, output),
             Answer::Error(reason) => self.write_counted_error(reason, output),

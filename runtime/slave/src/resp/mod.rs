@@ -11,6 +11,7 @@ mod blocking;
 mod clients;
 mod connection;
 mod copy;
+mod crossings;
 mod flush;
 mod inbox;
 mod introspection;
@@ -636,6 +637,7 @@ impl Resp {
         let name = dkc_resp::whole_name(&args);
         self.command = name;
         self.meter.count_call(name);
+        self.count_crossing(&request);
         self.feed_monitors(name, &args);
         if self.tracking.is_some() {
             self.note_own_writes(&request);

@@ -8,6 +8,7 @@ mod budget;
 mod channels;
 mod cost;
 mod counting_store;
+mod crossings;
 mod differential;
 mod discovery;
 mod examples;

@@ -153,6 +153,7 @@ impl Resp {
     /// because the channels are in another slot. Returns an error instead if one of them fails.
     pub(crate) async fn end_script(&self, answer: Value, share: &Arc<MemoryShare>) -> Value {
         self.feed_monitors_script(&answer);
+        self.count_undeclared_keys(&answer, None);
         let (returned, unpublished) = Script::unpack(answer);
         for message in unpublished {
             if let failed @ Value::Error(_) = self.publish_deferred(message, share).await {
