@@ -46,12 +46,10 @@
 //!   The slave's certificate must allow that namespace. If another pair serves it with its own password, the
 //!   client must first send that password with `AUTH`.
 //! - If the keys of `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS` or `TOUCH` are in different slots, the slave
-//!   runs the command for each key in parallel, as a proxy does. The command is then not atomic. Any other
-//!   command that spans slots is refused with `CROSSSLOT`. If the keys share a `{tag}`, all commands are
-//!   atomic. A pair with `--atomic` runs the commands above as transactions.
-//! - As an exception, `SORT` without patterns may `STORE` in another slot outside a transaction.
-//! - A transaction may span slots, unless it has a script or a `SORT` with patterns. A namespace that begins
-//!   with a `{tag}` has all its keys in one slot, and none of these limits.
+//!   runs the command for each key in parallel, as a proxy does. The command is then not atomic. A pair with
+//!   `--atomic` runs them as transactions. All other commands across slots are atomic.
+//! - A script may use only the slots of its declared keys. A namespace that begins with a `{tag}` has all its
+//!   keys in one slot, and neither of these limits.
 //! - Sets and large hashes are returned in byte order. The `COUNT` of a scan is a lower bound.
 //! - Modules are not supported. The manual (`docs/src/compatibility.md`) lists the differences for scripts,
 //!   channels, streams, users and clients.

@@ -35,8 +35,8 @@ const NO_TRANSFER: &str = "ERR MOVE and COPY with DB are not supported in a scri
     commands, or omit DB to copy within the selected database";
 const UNDECLARED: &str = "ERR on a pair with an upstream a script may use only the keys that it declares";
 const OTHER_SLOT: &str = "CROSSSLOT the script uses a key outside the slots of its declared keys. \
-    Declare the key, use a one-slot pair (dkc register pair --protocol redis --one-slot), or give the keys \
-    the same {tag}.";
+    Declare the key, give the keys the same {tag}, or keep the namespace in one slot \
+    (dkc modify namespace NAME --one-slot).";
 
 /// Runs the operations of a script.
 pub trait Executor {
