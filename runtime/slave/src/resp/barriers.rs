@@ -135,7 +135,11 @@ impl Form {
 
     fn messages(&self, answer: &Value) -> Vec<Message> {
         match (self, answer) {
-            (Form::Script, Value::Array(parts)) if parts.len() > 1 => Script::unpack(answer.clone()).1,
+            (Form::Script, Value::Array(parts))
+                if parts.len() > 1 + usize::from(Script::needs_one_slot(answer)) =>
+            {
+                Script::unpack(answer.clone()).1
+            }
             _ => Vec::new(),
         }
     }
