@@ -1,5 +1,7 @@
 //! Finds the commands of a one-slot namespace that would fail or become slower if it were spread.
 
+use std::cell::LazyCell;
+
 use bytes::Bytes;
 use dkc_cluster::control::crossings::CrossingEffect;
 use dkc_cluster::ring::routing_part;
@@ -61,8 +63,11 @@ fn of_transaction<'k, I: Iterator<Item = &'k Operation>>(
     let on_keys = || operations().filter(is_on_keys);
     // The slave runs such a command before or after the commands on keys. Only a flush can join them.
     let mut atomic = operations().skip_while(|operation| watched.is_empty() && !is_on_keys(operation));
-    let joins_flushes = on_keys().all(|operation| operation.act.may_span_slots());
-    let is_separate = |act: &Act| matches!(act, Act::Namespace(_)) && !(joins_flushes && act.is_flush());
+    let is_divisible = |operation: &Operation| {
+        operation.act.may_span_slots() && (of_keys(operation.keys()).is_none() || operation.split().is_some())
+    };
+    let joins_flushes = LazyCell::new(|| on_keys().all(is_divisible));
+    let is_separate = |act: &Act| matches!(act, Act::Namespace(_)) && !(act.is_flush() && *joins_flushes);
     if atomic.any(|operation| is_separate(&operation.act))
         && let Some(later) = atomic.find(is_on_keys)
     {

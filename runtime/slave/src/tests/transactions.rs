@@ -246,6 +246,7 @@ async fn a_flush_is_sent_with_its_transaction() {
         ("watch a; incr a; multi; flushdb; exec; exists a", ":1", 1),
         ("multi; select 1; flushdb; select 0; incr a; flushdb; dbsize; exec", "[+OK +OK +OK :3 +OK :0]", 2),
         ("set a 1; multi; flushdb; eval return 1 a; incr a; exec", "[+OK $-1 :1]", 1),
+        ("multi; flushdb; incr a; rename a b; exec", "[+OK :1 +OK]", 2),
     ] {
         assert_eq!(client.ask(line).await, want, "{line}");
         assert_eq!(sent.swap(0, Ordering::SeqCst), count, "{line}");

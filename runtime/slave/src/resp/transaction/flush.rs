@@ -3,14 +3,17 @@
 //! A flush is queued as a command of the slave. `EXEC` turns it into an operation if the servers can commit
 //! it with the rest. Otherwise the slave runs it before or after the commands on keys.
 
+use dkc_base::ids::Namespace;
+use dkc_cluster::ring::slot_of;
+use dkc_kv::Operation;
 use dkc_resp::Request;
 
 use super::{QueuedCommand, Transaction};
 use crate::protocol::flush_operation;
 
 pub(super) const MISPLACED_FLUSH: &str = "EXECABORT Transaction discarded because its flush cannot be atomic \
-    with a script, a SORT pattern, a WATCH in another database, servers older than dkc 0.4.0, or \
-    hold_formats. Send the flush before MULTI or after all commands on keys.";
+    with a script, a SORT pattern, a command such as RENAME across slots, a WATCH in another database, \
+    servers older than dkc 0.4.0, or hold_formats. Send the flush before MULTI or after all commands on keys.";
 
 /// Returns whether a command of the slave must keep its place relative to the commands on keys.
 pub(super) fn is_ordered(request: &Request) -> bool {
@@ -35,9 +38,12 @@ impl Transaction {
 
     /// Turns flushes into operations, unless a command such as `SELECT` separates them from the commands on
     /// keys. Returns whether it has changed any.
-    pub(super) fn join_flushes(&mut self) -> bool {
-        let may_join = self.watched_elsewhere.is_empty()
-            && self.operations().all(|operation| operation.act.may_span_slots());
+    pub(super) fn join_flushes(&mut self, namespace: &Namespace) -> bool {
+        let is_divisible = |operation: &Operation| {
+            let slot = slot_of(namespace, &operation.key);
+            operation.act.may_span_slots() && operation.keys().all(|key| slot_of(namespace, key) == slot)
+        };
+        let may_join = self.watched_elsewhere.is_empty() && self.operations().all(is_divisible);
         let Some(first) = self.atomic_from().filter(|_| may_join) else { return false };
         let is_border = |queued: &QueuedCommand| {
             !queued.is_separate_flush()

@@ -462,7 +462,7 @@ impl Resp {
         answers: &mut Vec<Value>,
         share: &Arc<MemoryShare>,
     ) -> Result<Value, RouteError> {
-        let mut is_joined = self.may_join_flushes() && transaction.join_flushes();
+        let mut is_joined = self.may_join_flushes() && transaction.join_flushes(&self.namespace);
         let mut has_flushed = false;
         let result = loop {
             if transaction.has_misplaced_flush() {
