@@ -4,13 +4,15 @@
 //!
 //! The faults repeat until `JOBS` jobs have run. With `RELEASED_DKC`, that program creates the cluster, and
 //! the run begins with its upgrade.
+//!
+//! A second test runs Sidekiq, RQ, Celery and Laravel on a spread namespace during a `grow`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use dkc_cluster::control::{NodeStatus, RoleStatus};
 
-use crate::applications::LIMIT;
+use crate::applications::{LIMIT, slaves};
 use crate::clients::{LIBRARIES, PYTHON};
 use crate::loopback::Loopback;
 use crate::support::shared::free_port;
@@ -19,6 +21,10 @@ use crate::upgrade::{newer, variant};
 
 /// The first round of faults always runs more jobs than this.
 const JOBS_DEFAULT: u64 = 100;
+/// RQ is left out, because its worker subscribes to a channel, and a restart disconnects subscribers.
+const ONE_SLOT_DRIVERS: [&str; 4] = ["sidekiq.rb", "celery_jobs.py", "bullmq.js", "laravel.php"];
+/// BullMQ is left out, because its scripts use keys that they do not declare.
+const SPREAD_DRIVERS: [&str; 4] = ["sidekiq.rb", "celery_jobs.py", "rq_jobs.py", "laravel.php"];
 
 /// The producers and workers of all frameworks. They keep running jobs between calls.
 struct Applications {
@@ -29,9 +35,9 @@ struct Applications {
 impl Applications {
     /// Returns when every framework has run its first jobs.
     #[track_caller]
-    fn start(port: u16, sizes: &str) -> Applications {
+    fn start(port: u16, sizes: &str, drivers: &[&str]) -> Applications {
         let mut command = Command::new(PYTHON);
-        command.args(["tests/clients/jobs/run.py", &port.to_string(), sizes]).envs(LIBRARIES);
+        command.args(["tests/clients/jobs/run.py", &port.to_string(), sizes]).args(drivers).envs(LIBRARIES);
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect(PYTHON);
         let answers = BufReader::new(process.stdout.take().expect("a pipe"));
         let mut applications = Applications { process, answers };
@@ -86,7 +92,7 @@ fn create(loopback: &Loopback, released: Option<&str>) -> u16 {
 /// all connections in an upgrade. So only the servers are upgraded and rolled back under load, and the jobs
 /// are small.
 fn upgrade_from_release(loopback: &Loopback, port: u16) {
-    let mut applications = Applications::start(port, "small");
+    let mut applications = Applications::start(port, "small", &ONE_SLOT_DRIVERS);
     for options in ["--hold-formats", "--rollback", ""] {
         loopback.ok(&format!("upgrade -n c0 --without-slaves {options} --yes"));
         applications.ask("step");
@@ -124,7 +130,7 @@ fn every_job_runs_once_while_leaders_die_the_slave_restarts_and_the_cluster_is_u
     let (from, to) = newer();
     let upgrade = format!("--to {}", variant(&loopback, "newer", (from, &to)).display());
 
-    let mut applications = Applications::start(port, "all");
+    let mut applications = Applications::start(port, "all", &ONE_SLOT_DRIVERS);
     for target in [upgrade.as_str(), "--rollback"].into_iter().cycle() {
         let leader = wait_for("a leader", LIMIT, || leader_of_jobs(&loopback));
         loopback.crash(&format!("c0-{leader}"));
@@ -140,5 +146,21 @@ fn every_job_runs_once_while_leaders_die_the_slave_restarts_and_the_cluster_is_u
             break;
         }
     }
+    println!("{} jobs have run", applications.ask("end"));
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn jobs_in_a_spread_namespace_run_once_while_the_cluster_grows() {
+    let loopback = Loopback::bare(2);
+    loopback.ok(&format!("register cluster -n c0 --replicas 1 --tablets 8 127.0.0.1:{}", loopback.port(0)));
+    let [port] = slaves(&loopback, [("c0", "jobs")]);
+    let mut applications = Applications::start(port.parse().expect("a port"), "all", &SPREAD_DRIVERS);
+
+    loopback.ok(&format!("grow -n c0 127.0.0.1:{} --yes", loopback.port(1)));
+    let status = loopback.ask(1, r#"{"do":"status"}"#)["status"].take();
+    let NodeStatus { role, .. } = serde_json::from_value(status).expect("a status");
+    assert!(matches!(role, RoleStatus::Server(server) if !server.tablets.is_empty()), "no tablet has moved");
+    applications.ask("step");
     println!("{} jobs have run", applications.ask("end"));
 }

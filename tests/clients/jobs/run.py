@@ -1,7 +1,7 @@
-"""Runs jobs through Sidekiq, Celery, BullMQ and Laravel until it is asked to end. Exits with 0 if every job has
+"""Runs jobs through the workers of several frameworks until it is asked to end. Exits with 0 if every job has
 run exactly once with its payload intact, and no client has seen an error or lost a connection.
 
-    run.py PORT SIZES     a one-slot pair, and `all` or `small`
+    run.py PORT SIZES DRIVER…     a Redis pair, `all` or `small`, and files of this directory
 
 It reads commands on standard input, and answers each with the number of jobs that have run:
 
@@ -26,7 +26,7 @@ import time
 
 import redis
 
-DRIVERS = [("ruby", "sidekiq.rb"), (sys.executable, "celery_jobs.py"), ("node", "bullmq.js"), ("php", "laravel.php")]
+INTERPRETERS = {".rb": "ruby", ".py": sys.executable, ".js": "node", ".php": "php"}
 TIMEOUT_S = 180
 PAUSE_S = 0.1
 STEP_JOBS = 10
@@ -37,7 +37,7 @@ CALLS = ([1] * 10 + [11]) * 50 + [500]
 # One job in a hundred has one of these sizes.
 LARGE_BYTES = [5_000_000, 200_000, 1_100_000, 500_000, 2_000_000]
 
-port, sizes = sys.argv[1:]
+port, sizes, *drivers = sys.argv[1:]
 errors = []
 is_ending = threading.Event()
 
@@ -55,11 +55,12 @@ def make_job(number):
 
 
 class Framework:
-    def __init__(self, program, driver):
+    def __init__(self, driver):
         self.name = driver
         # For each unfinished job, the lines that the worker has yet to print, and whether each is the first.
         self.expected = {}
         self.queued = self.sent = self.calls = self.attempted = self.ran = 0
+        program = INTERPRETERS[os.path.splitext(driver)[1]]
         path = os.path.join(os.path.dirname(__file__), driver)
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
         self.producer, self.worker = (
@@ -131,7 +132,7 @@ observer = redis.Redis("127.0.0.1", int(port), socket_timeout=TIMEOUT_S)
 seen = connections()
 frameworks = []
 try:
-    frameworks.extend(Framework(*driver) for driver in DRIVERS)
+    frameworks.extend(map(Framework, drivers))
     while (command := input()) == "step":
         goals = [(it, it.ran + STEP_JOBS) for it in frameworks]
         wait_for(lambda: all(it.ran >= goal for it, goal in goals))

@@ -1,8 +1,9 @@
-# The Sidekiq driver of run.py.
+# The Sidekiq driver of run.py. Its worker waits on three queues.
 require "digest/sha1"
 require "json"
 
 ROLE, PORT, QUEUE = ARGV
+QUEUES = %w[critical default low].map { |priority| "#{QUEUE}-#{priority}" }
 $stdout.sync = true
 require "sidekiq"
 Redis.silence_deprecations = true if defined?(Redis)
@@ -15,7 +16,6 @@ class Planned < StandardError; end
 
 class Check
   include Sidekiq::Worker
-  sidekiq_options queue: QUEUE
 
   def perform(job)
     fails = job["flaky"] && !Thread.current[:is_retry]
@@ -45,13 +45,18 @@ if ROLE == "worker"
   # Sidekiq adds up to nine random seconds to any configured delay.
   Sidekiq::JobRetry.prepend(Module.new { def delay_for(*) = 1 }) if Sidekiq::VERSION < "7"
   options = Sidekiq.respond_to?(:default_configuration) ? Sidekiq.default_configuration : Sidekiq.options
-  options.merge!(queues: [QUEUE], concurrency: 2, poll_interval_average: 0.5)
+  options.merge!(queues: QUEUES, concurrency: 2, poll_interval_average: 0.5)
   Sidekiq::Launcher.new(options).run
   sleep
 end
 
 $stdin.each_line do |line|
   jobs = JSON.parse(line)
-  jobs.one? ? Check.perform_async(jobs[0]) : Sidekiq::Client.push_bulk("class" => Check, "args" => jobs.zip)
+  queue = QUEUES[jobs[0]["id"] % QUEUES.size]
+  if jobs.one?
+    Check.set(queue: queue).perform_async(jobs[0])
+  else
+    Sidekiq::Client.push_bulk("class" => Check, "queue" => queue, "args" => jobs.zip)
+  end
   puts "sent"
 end
