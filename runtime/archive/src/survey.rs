@@ -22,7 +22,7 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Reads and checks a chunk as [`Backup::read`] does. `target` is the namespace that will get its records.
+    /// Reads and checks a chunk as [`Backup::read`] does. `target` is the namespace that gets its records.
     pub fn of(
         backup: &Backup,
         chunk: &Chunk,

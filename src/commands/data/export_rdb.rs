@@ -59,7 +59,8 @@ pub async fn run(
     let copied = async {
         if server.serving_namespace().await? != namespace {
             let message = format!("namespace {namespace} has just changed its layout");
-            return Err(CommandError::unchanged(&codes::DATA_REFUSED, message).next("run the export again"));
+            return Err(CommandError::unchanged(&codes::DATA_REFUSED, message)
+                .next(remedy::repeat("run the export again")));
         }
         let mut settings = Vec::new();
         snapshot
