@@ -15,6 +15,9 @@ pub const SPARES: [&str; 2] = ["h8", "h9"];
 /// The path of a slave's socket on its own host.
 const SOCKET: &str = "/tmp/c0.sock";
 const REDIS_SOCKET: &str = "/tmp/c0-redis.sock";
+const MOVING_SOCKET: &str = "/tmp/c0-moving.sock";
+/// The namespace whose layout the operator changes. It starts spread.
+pub const MOVING_NAMESPACE: &str = "moving";
 /// The disk has room for the program and one or two log segments, so filling the rest is quick.
 const DISK: &str = "1G";
 /// The time that the cluster gets to become healthy after the last fault. Most of it goes into restarting
@@ -53,6 +56,8 @@ impl Cluster {
             lab.dkc(&format!("register slave --cluster c0 --host {}", address(host))).ok();
             lab.dkc(&format!("register pair --id {id} --listen {SOCKET}")).ok();
             lab.dkc(&format!("register pair --id {id} --protocol redis --listen {REDIS_SOCKET}")).ok();
+            let moving = format!("--namespace {MOVING_NAMESPACE} --listen {MOVING_SOCKET}");
+            lab.dkc(&format!("register pair --id {id} --protocol redis {moving}")).ok();
         }
         // Use a long timeout, because nine hosts start at once on one machine, which may be busy.
         lab.dkc("deploy --yes --timeout 30s").ok();
@@ -79,6 +84,11 @@ impl Cluster {
     /// Like `socket`, but for the slave's Redis pair.
     pub fn redis_socket(&self, slave: &str) -> PathBuf {
         self.lab.path_on(slave, REDIS_SOCKET)
+    }
+
+    /// Like `socket`, but for the Redis pair of [`MOVING_NAMESPACE`].
+    pub fn moving_socket(&self, slave: &str) -> PathBuf {
+        self.lab.path_on(slave, MOVING_SOCKET)
     }
 
     /// Starts the nodes that are down, until the shell reports that the whole cluster is running.

@@ -3,13 +3,15 @@
 //! It deploys five servers, two slaves and two spare hosts in the lab, and connects 64 clients to the slaves.
 //! It injects one or two faults at a time. Meanwhile it runs membership operations, and interrupts some of
 //! them. At the end it heals the cluster, reads the data back, and checks that all replies are linearizable.
-//! A few Redis clients also send pipelines (`pipelines.rs`) and transactions (`transactions.rs`).
+//! A few Redis clients also send pipelines (`pipelines.rs`) and transactions (`transactions.rs`). Others send
+//! moves, scripts and flushes to a namespace whose layout changes (`commands.rs`).
 //!
 //! A run also fails if an operation or the cluster's recovery does not finish, or if it proves too little:
 //! fewer than 6,000 operations for each planned minute, or more than 5 % unknown outcomes.
 
 mod application;
 mod cluster;
+mod commands;
 mod faults;
 mod keys;
 mod load;
@@ -70,6 +72,7 @@ fn run(options: &Options) -> ExitCode {
     let load = load::Load::start(&cluster, options.seed, epoch);
     let pipelines = pipelines::Pipelines::start(&cluster);
     let transactions = transactions::Transactions::start(&cluster, options.seed, epoch);
+    let commands = commands::Commands::start(&cluster, options.seed, epoch);
     let operations_min = options.duration.as_secs() as usize * OPERATIONS_PER_PLANNED_S;
     let keep_on = || {
         let is_short = load.operations() < operations_min;
@@ -92,6 +95,7 @@ fn run(options: &Options) -> ExitCode {
     };
     let collections = pipelines.check(&cluster);
     let serializable = transactions.check(&cluster);
+    let moved = commands.check(&cluster);
     let run = report::Run {
         seed: options.seed,
         duration,
@@ -100,7 +104,7 @@ fn run(options: &Options) -> ExitCode {
         faults,
         operations,
         heal_time,
-        problems: [healed, read, collections, serializable].into_iter().filter_map(Result::err).collect(),
+        problems: [healed, read, collections, serializable, moved].into_iter().filter_map(Result::err).collect(),
         is_interrupted: is_interrupted.load(Ordering::Relaxed),
     };
     report::conclude(&cluster, run)
