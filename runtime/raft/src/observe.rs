@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use dkc_base::ids::GroupId;
 use dkc_kv::operation::transaction::TransactionStep;
-use dkc_kv::{Key, Reply};
+use dkc_kv::{Key, Reply, Write};
 use dkc_tablet::{Batch, Outcome};
 
 /// A batch with writes, as one replica applied it.
@@ -21,7 +21,11 @@ pub struct ObservedBatch {
 /// runs under the lock of the replica's state, so it must not read that state.
 pub type StepObserver = Box<dyn FnMut(&Key, &TransactionStep, &Reply)>;
 
+/// Like [`StepObserver`], for every applied write.
+pub type WriteObserver = Box<dyn FnMut(&Write, &Reply)>;
+
 thread_local! {
+    static WRITE_OBSERVER: RefCell<Option<WriteObserver>> = const { RefCell::new(None) };
     static STEP_OBSERVER: RefCell<Option<StepObserver>> = const { RefCell::new(None) };
     static APPLIED: RefCell<Vec<ObservedBatch>> = const { RefCell::new(Vec::new()) };
 }
@@ -38,9 +42,19 @@ pub fn set_step_observer(observer: Option<StepObserver>) {
     STEP_OBSERVER.set(observer);
 }
 
-/// Logs the steps of transactions in an applied batch, and passes them to the observer.
+/// Like [`set_step_observer`]. Both observers can be set at the same time.
+pub fn set_write_observer(observer: Option<WriteObserver>) {
+    WRITE_OBSERVER.set(observer);
+}
+
+/// Logs the steps of transactions in an applied batch, and calls the observers.
 pub(crate) fn steps(group: GroupId, index: u64, batch: &Batch, outcomes: &[Outcome]) {
     for (item, outcome) in batch.items.iter().zip(outcomes) {
+        WRITE_OBSERVER.with_borrow_mut(|observer| {
+            if let (Some(observer), Outcome::Reply(reply)) = (observer, outcome) {
+                observer(&item.write, reply);
+            }
+        });
         let (Some(key), Some(step)) = (item.write.key(), item.write.step()) else { continue };
         tracing::debug!(%group, index, key = ?key.bytes, ?step, ?outcome, "step applied");
         STEP_OBSERVER.with_borrow_mut(|observer| {

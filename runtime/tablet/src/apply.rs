@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_base::mutant;
-use dkc_base::mutant::Mutant;
+use dkc_base::mutant::{AnyMutant, Mutant};
 use dkc_cluster::ring::slot_of;
 use dkc_kv::layout::Serving;
 use dkc_kv::number::{CounterError, CounterUpdate};
@@ -124,6 +124,12 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             && is_large(outcome)
         {
             self.answer_bytes += reply.value_bytes();
+        }
+        if AnyMutant::MovedCheckedBeforeSession.is_active()
+            && item.write.needs_primary()
+            && let Some(moved) = self.tablet.moved(item.write.namespace())
+        {
+            return Ok(Verdict::Answer(Outcome::Reply(moved.to_reply())));
         }
         Ok(match (verdict, self.tablet.mode()) {
             (Verdict::Apply, mode) if mode != Mode::Primary && item.write.needs_primary() => {

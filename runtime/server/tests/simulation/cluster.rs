@@ -12,6 +12,7 @@ use dkc_cluster::config::{
 };
 use dkc_cluster::control::ControlReply;
 use dkc_cluster::meta::{MemberChange, OperationId};
+use dkc_kv::Key;
 use dkc_platform::simulation::process::{CrashKind, Process};
 use dkc_platform::simulation::task::spawn_in;
 use dkc_platform::simulation::world;
@@ -271,6 +272,14 @@ impl Member {
     pub fn server(&self) -> Option<Arc<Server>> {
         self.process()?;
         self.node.borrow().as_ref().map(|node| node.server.clone())
+    }
+
+    /// Returns whether the server believes that it leads the key's tablet.
+    pub fn leads(&self, key: &Key) -> bool {
+        let Some(server) = self.server() else { return false };
+        let group =
+            server.ring().map().and_then(|ring| server.replicas().get(ring.route(key).tablet.group()));
+        group.is_some_and(|group| group.is_leader())
     }
 
     /// Returns the router that the server's control socket uses.

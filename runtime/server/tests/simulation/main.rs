@@ -13,10 +13,12 @@ mod checkers;
 mod clients;
 mod clocks;
 mod cluster;
+mod commands;
 mod disk_rollback;
 mod faults;
 mod feed;
 mod healing;
+mod layouts;
 mod leases;
 mod mutants;
 mod namespace_commands;
@@ -110,6 +112,19 @@ struct Totals {
     failures: Vec<Run>,
 }
 
+impl Totals {
+    /// Asserts that each event has occurred, unless fewer seeds have run.
+    fn expect(&self, seeds: u64, events: impl IntoIterator<Item = &'static str>) {
+        for event in events {
+            assert!(
+                self.runs < seeds || self.counts.contains_key(event),
+                "{} seeds had no {event}",
+                self.runs
+            );
+        }
+    }
+}
+
 /// Runs the seeds that `SEED`, or `SEEDS` and `FIRST`, select, and fails if any has a violation. `test` is
 /// the word that selects the calling test.
 fn check_seeds(test: &str, default_seeds: u64, run: impl Fn(u64) -> Run + Sync) -> Totals {
@@ -147,7 +162,7 @@ fn check_seeds(test: &str, default_seeds: u64, run: impl Fn(u64) -> Run + Sync) 
 
 #[test]
 fn every_seed_runs_without_violating_an_invariant() {
-    check_seeds("every_seed", SEEDS, |seed| scenario::run(seed, None));
+    check_seeds("every_seed", SEEDS, |seed| scenario::run(seed, None)).expect(SEEDS, layouts::OUTCOMES);
 }
 
 #[test]

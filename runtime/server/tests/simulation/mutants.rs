@@ -7,6 +7,7 @@ use dkc_base::mutant::AnyMutant;
 use dkc_platform::simulation::Mutant;
 use parking_lot::Mutex;
 
+use crate::across_tablets::evaluated::{play_commands, play_layouts};
 use crate::run_all;
 use crate::scenario::{self, Run};
 
@@ -64,18 +65,44 @@ const PLAYED: [Mutant; 21] = [
 const IN_THE_SLAVE: [AnyMutant; 1] = [AnyMutant::RefusalFailsLaterStores];
 
 /// The mutants that the tests in `across_tablets::schedules` detect.
-const IN_THE_COMMIT_PROTOCOL: [AnyMutant; 6] = [
+const IN_THE_COMMIT_PROTOCOL: [AnyMutant; 8] = [
     AnyMutant::ReadIgnoresLock,
     AnyMutant::TimeoutUnlocks,
     AnyMutant::WatchedKeyNotLocked,
     AnyMutant::DecisionIgnoresAbort,
     AnyMutant::MarkerIgnoresCommit,
     AnyMutant::ResolveUsesCurrentClock,
+    AnyMutant::MovedCheckedBeforeSession,
+    AnyMutant::FenceIgnoresPreparedParts,
 ];
 
+/// The mutants that the two scenarios of `across_tablets::evaluated` detect.
+const IN_COMMANDS: [AnyMutant; 4] = [
+    AnyMutant::FlushLocksNoNamespace,
+    AnyMutant::AnswersNotCompared,
+    AnyMutant::DecisionIgnoresAnswers,
+    AnyMutant::EvaluatedReadNotConfirmed,
+];
+const IN_LAYOUTS: [AnyMutant; 2] = [AnyMutant::LastCopyRoundSkipped, AnyMutant::MovedTwinServesReads];
+
+/// Runs the scenario that detects the mutant, with or without the mutant.
+fn run_for(mutant: AnyMutant, seed: u64, is_active: bool) -> Run {
+    let active = is_active.then_some(mutant);
+    let mut run = if IN_COMMANDS.contains(&mutant) {
+        scenario::run_and_check(seed, active, play_commands)
+    } else if IN_LAYOUTS.contains(&mutant) {
+        scenario::run_and_check(seed, active, play_layouts)
+    } else {
+        return scenario::run(seed, active);
+    };
+    // The checker of the clients' history must notice these mutants without help from the servers.
+    run.violations.retain(|violation| !is_active || violation.starts_with("N1: in group"));
+    run
+}
+
 /// Returns the violations of a run, unless its seed also fails without the mutant.
-fn detection(run: &Run) -> Option<(u64, String)> {
-    let is_detected = !run.violations.is_empty() && scenario::run(run.seed, None).violations.is_empty();
+fn detection(mutant: AnyMutant, run: &Run) -> Option<(u64, String)> {
+    let is_detected = !run.violations.is_empty() && run_for(mutant, run.seed, false).violations.is_empty();
     is_detected.then(|| (run.seed, run.violations.join("; ").replace('\n', " ")))
 }
 
@@ -88,9 +115,9 @@ fn name_of(mutant: AnyMutant) -> String {
 
 fn search(mutant: AnyMutant) -> Option<(u64, String)> {
     let caught = Mutex::new(None);
-    let run_seed = |seed| scenario::run(seed, Some(mutant));
+    let run_seed = |seed| run_for(mutant, seed, true);
     run_all(1..SEEDS_MAX + 1, run_seed, |run| {
-        let found = detection(&run);
+        let found = detection(mutant, &run);
         let mut caught = caught.lock();
         *caught = caught.take().or(found);
         caught.is_none()
@@ -102,7 +129,7 @@ fn search(mutant: AnyMutant) -> Option<(u64, String)> {
 fn check(mutant: AnyMutant, known: Option<u64>) -> u64 {
     let name = name_of(mutant);
     let known = known.filter(|seed| *seed <= SEEDS_MAX);
-    let found = known.and_then(|seed| detection(&scenario::run(seed, Some(mutant))));
+    let found = known.and_then(|seed| detection(mutant, &run_for(mutant, seed, true)));
     let Some((seed, text)) = found.or_else(|| search(mutant)) else {
         panic!("{name} was not noticed in {SEEDS_MAX} seeds")
     };

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_history::Operation;
+use dkc_history::commands::History;
 use dkc_history::transactions::Transaction;
 use dkc_kv::operation::transaction::AttemptId;
 use dkc_platform::simulation::world;
@@ -23,6 +24,7 @@ pub struct Record {
     pub journal: RefCell<Journal>,
     pub pipelines: RefCell<Pipelines>,
     pub transactions: RefCell<Vec<Transaction>>,
+    pub commands: RefCell<History>,
     /// The parts and commit records that remained after healing.
     pub unfinished: RefCell<Vec<UnfinishedTransactions>>,
     /// The first violation that a workload has found by itself. It starts with the label of its guarantee.

@@ -17,10 +17,10 @@ use dkc_raft::observe;
 use dkc_storage::has_position_of;
 use tokio::time::Instant;
 
-use crate::clients::{CLIENTS, Client, Clients};
+use crate::clients::{CLIENTS, Client, Clients, pause};
 use crate::cluster::Cluster;
 use crate::record::{NewVoter, Record};
-use crate::{disk_rollback, faults, healing, operators};
+use crate::{commands, disk_rollback, faults, healing, layouts, operators};
 
 /// The minimum length of the safety phase, in simulated milliseconds. The seed adds up to `SAFETY_MORE_MS`.
 const SAFETY_MIN_MS: u64 = 5_000;
@@ -35,9 +35,11 @@ const REGIONS_EVERY: u64 = 8;
 const SCRIPTS_EVERY: u64 = 3;
 /// One in this many seeds also uses pipelines.
 const PIPELINES_EVERY: u64 = 4;
-/// Three in this many seeds also use transactions, or all if `TRANSACTIONS` is set. The number is prime, so
-/// they meet every other option.
+/// Two in this many seeds also use transactions, or all if `TRANSACTIONS` is set. A third sends commands
+/// across slots and changes their layout. The number is prime, so they meet every other option.
 const TRANSACTIONS_PERIOD: u64 = 11;
+const COMMAND_PAUSE_MAX_MS: u64 = 150;
+const LAYOUT_PAUSE_MAX_MS: u64 = 3_000;
 /// In one of this many seeds, the first servers prefetch rows, as they do from a slow disk.
 const SLOW_READS_EVERY: u64 = 5;
 const FARTHEST_MS: u64 = 200;
@@ -84,7 +86,7 @@ fn digest(record: &Record) -> u64 {
     use std::hash::{DefaultHasher, Hash, Hasher};
     let mut hasher = DefaultHasher::new();
     format!("{:?}{:?}", record.history.borrow(), record.last.borrow()).hash(&mut hasher);
-    format!("{:?}", record.transactions.borrow()).hash(&mut hasher);
+    format!("{:?}{:?}", record.transactions.borrow(), record.commands.borrow()).hash(&mut hasher);
     record.applied.borrow().len().hash(&mut hasher);
     hasher.finish()
 }
@@ -125,9 +127,29 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
     let pipelines = futures::future::join_all(senders.map(|client| work.send_pipelines(client)));
     // The test of determinism runs seed 7.
     let has_transactions =
-        (7..10).contains(&(seed % TRANSACTIONS_PERIOD)) || std::env::var_os("TRANSACTIONS").is_some();
+        (7..9).contains(&(seed % TRANSACTIONS_PERIOD)) || std::env::var_os("TRANSACTIONS").is_some();
     let senders = clients.iter().filter(|_| has_transactions);
     let transactions = futures::future::join_all(senders.map(|client| work.send_transactions(client)));
+    let has_commands = seed % TRANSACTIONS_PERIOD == 9;
+    let moving = commands::namespace(seed % 4 != 3);
+    let senders = clients.iter().filter(|_| has_commands);
+    let moves = futures::future::join_all(senders.map(|client| {
+        let (work, moving) = (&work, &moving);
+        async move {
+            while !work.is_over.get() {
+                commands::send_random(client, record, moving).await;
+                pause(COMMAND_PAUSE_MAX_MS).await;
+            }
+        }
+    }));
+    let layout_changes = async {
+        // Between distant regions, the last round of a copy does not fit into a pause.
+        while has_commands && round_trip_ms == 0 && !work.is_over.get() {
+            pause(LAYOUT_PAUSE_MAX_MS).await;
+            layouts::change_or_abort(&cluster, record, &moving).await?;
+        }
+        Ok::<(), String>(())
+    };
     let fault_phase = async {
         let ended = run_faults(&cluster, record).await;
         work.is_over.set(true);
@@ -135,11 +157,15 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
         ended
     };
     let observer = observe(&cluster, record, &is_observed);
-    let (.., ended) = tokio::join!(biased; working, scripts, pipelines, transactions, observer, fault_phase);
-    ended?;
+    let (.., changed, ended) = tokio::join!(
+        biased;
+        working, scripts, pipelines, transactions, moves, observer, layout_changes, fault_phase
+    );
+    ended.and(changed)?;
     finish(&cluster, record, &work, &clients[0]).await?;
     work.read_pipelines(&clients[0]).await?;
     work.read_transaction_lists(&clients[0]).await?;
+    commands::read_all(&clients[0], record, &moving).await?;
     if has_scripts { work.read_journal(&clients[0]).await } else { Ok(()) }
 }
 

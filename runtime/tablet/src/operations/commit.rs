@@ -232,7 +232,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let transactions = Arc::make_mut(&mut self.tablet.transactions);
         transactions.remove_part(id, &mut self.changes);
         transactions.add_part(id, prepared, &mut self.changes);
-        if terms.is_some_and(|terms| terms.slots.is_some()) {
+        if terms.is_some_and(|terms| terms.slots.is_some()) && !AnyMutant::FlushLocksNoNamespace.is_active() {
             transactions.lock_namespace(id, &part.key.namespace, &mut self.changes);
         }
         answers.extend(terms.map(|terms| Value::Text(pack(&terms.timing))));

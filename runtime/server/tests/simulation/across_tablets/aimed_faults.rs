@@ -1,20 +1,23 @@
-//! Strikes a leader at the moment at which the first replica applies a step of its transaction.
+//! Strikes a leader at the moment at which the first replica applies a step of its transaction, or a write
+//! of a layout change.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use dkc_kv::codec::unpack;
+use dkc_kv::layout::{LayoutAction, LayoutWrite, Serving};
 use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
-use dkc_kv::{Key, Reply, Value};
+use dkc_kv::{Key, Reply, Value, Write};
 use dkc_platform::simulation::process::CrashKind;
 use dkc_platform::simulation::world;
-use dkc_raft::observe::set_step_observer;
+use dkc_raft::observe::{set_step_observer, set_write_observer};
 use tokio::sync::oneshot;
 
 use crate::clients::pause;
-use crate::cluster::{Cluster, Member};
+use crate::cluster::{Cluster, Member, pick};
 use crate::record::Record;
-use crate::{faults, healing};
+use crate::{faults, healing, layouts};
 
 /// How long a fault waits for its step.
 const AIM_MAX: Duration = Duration::from_millis(700);
@@ -49,6 +52,13 @@ const AIMS: [(Step, Role, &str); 8] = [
     (Step::Forget, Role::Participant, "participant crashes after forget"),
 ];
 
+/// The moments of a layout change, by the names under which their faults are counted.
+pub const LAYOUT_MOMENTS: [&str; 4] =
+    ["faults in a copy", "faults in a pause", "faults before a switch", "faults after a switch"];
+const LAYOUT_AIM_MAX: Duration = Duration::from_secs(2);
+/// The share of those faults that strike the driver instead of a random server.
+const DRIVER_PERCENT: u64 = 50;
+
 pub fn crash_events() -> [&'static str; AIMS.len()] {
     AIMS.map(|(.., event)| event)
 }
@@ -65,12 +75,6 @@ fn progress(step: &TransactionStep, reply: &Reply) -> Option<(Step, AttemptId)> 
     }
 }
 
-fn leads(member: &Member, key: &Key) -> bool {
-    let Some(server) = member.server() else { return false };
-    let group = server.ring().map().and_then(|ring| server.replicas().get(ring.route(key).tablet.group()));
-    group.is_some_and(|group| group.is_leader())
-}
-
 /// Waits for the step, and returns the leader with this role. Its process is paused while the step is
 /// applied, so none of its other tasks has reacted.
 async fn pause_leader_after(cluster: &Cluster, wanted: Step, role: Role) -> Option<Rc<Member>> {
@@ -85,7 +89,7 @@ async fn pause_leader_after(cluster: &Cluster, wanted: Step, role: Role) -> Opti
         }
         if kind == wanted
             && let Some(target) = targets.get(&id)
-            && let Some(member) = members.iter().find(|member| leads(member, target))
+            && let Some(member) = members.iter().find(|member| member.leads(target))
             && let Some(process) = member.process()
             && let Some(sender) = sender.take()
         {
@@ -104,6 +108,46 @@ pub async fn strike(cluster: &Cluster, record: &Record) {
     let Some(member) = pause_leader_after(cluster, step, role).await else {
         return record.count("rounds without a fault");
     };
+    tracing::info!(?role, ?step, "fault aimed");
+    inject(cluster, record, member, crash_event).await;
+}
+
+/// Injects one random fault after a random write of a layout change, and repairs it.
+pub async fn strike_layout_change(cluster: &Cluster, record: &Record) {
+    let wanted = LAYOUT_MOMENTS[world().draw(LAYOUT_MOMENTS.len() as u64) as usize];
+    let (members, (sender, victim)) = (cluster.running(), oneshot::channel::<Rc<Member>>());
+    let random_server = pick(&members).filter(|_| !world().chance(DRIVER_PERCENT));
+    let (mut sender, mut is_copied) = (Some(sender), false);
+    set_write_observer(Some(Box::new(move |write: &Write, _: &Reply| {
+        let Some(packed) = write.layout() else { return };
+        let [copying, pausing, committing, opening] = LAYOUT_MOMENTS;
+        let moment = match unpack::<LayoutWrite>(packed, "layout write").expect("a valid write").action {
+            LayoutAction::Apply(_) => copying,
+            LayoutAction::Set(Serving::Neither) => pausing,
+            LayoutAction::Configure(..) => committing,
+            LayoutAction::Set(_) if is_copied => opening,
+            _ => return,
+        };
+        is_copied |= moment == committing;
+        if moment == wanted
+            && let Some(member) = random_server.clone().or_else(|| layouts::driver(&members))
+            && let Some(process) = member.process()
+            && let Some(sender) = sender.take()
+        {
+            process.pause();
+            drop(sender.send(member));
+        }
+    })));
+    let victim = tokio::time::timeout(LAYOUT_AIM_MAX, victim).await;
+    set_write_observer(None);
+    let Ok(Ok(member)) = victim else { return record.count("rounds without a fault") };
+    tracing::info!(wanted, "fault aimed");
+    record.count(wanted);
+    inject(cluster, record, member, "crashes in a layout change").await;
+}
+
+/// Turns the pause of a server into a random fault, and repairs it after a while.
+async fn inject(cluster: &Cluster, record: &Record, member: Rc<Member>, crash_event: &'static str) {
     let resume = || member.process().iter().for_each(|process| process.resume());
     let event = match world().draw(100) {
         0..=54 => {
@@ -131,7 +175,7 @@ pub async fn strike(cluster: &Cluster, record: &Record) {
             "slow links"
         }
     };
-    tracing::info!(host = member.host(), ?role, ?step, event, "fault begins");
+    tracing::info!(host = member.host(), event, "fault begins");
     record.count(event);
     pause(if world().chance(LONG_FAULT_PERCENT) { LONG_FAULT_MAX_MS } else { SHORT_FAULT_MAX_MS }).await;
     tracing::info!("fault ends");

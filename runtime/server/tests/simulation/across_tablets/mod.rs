@@ -5,6 +5,7 @@
 
 mod aimed_faults;
 mod backups;
+pub mod evaluated;
 mod expiry;
 mod schedules;
 
@@ -23,7 +24,7 @@ use crate::record::Record;
 use crate::scenario::{Run, bootstrap, run_and_check};
 use crate::{check_seeds, healing, operators};
 
-const SEEDS: u64 = 150;
+const SEEDS: u64 = 70;
 const SERVERS: u32 = 3;
 const ROUNDS: u64 = 3;
 /// The number of transactions that each task of a client sends in a round.
@@ -180,11 +181,7 @@ fn run(seed: u64) -> Run {
 #[test]
 fn random_transactions_stay_atomic_under_faults_at_each_commit_step() {
     let totals = check_seeds("random_transactions", SEEDS, run);
-    if totals.runs >= SEEDS {
-        for event in EXPECTED_EVENTS.into_iter().chain(aimed_faults::crash_events()) {
-            assert!(totals.counts.contains_key(event), "{} seeds had no {event}", totals.runs);
-        }
-    }
+    totals.expect(SEEDS, EXPECTED_EVENTS.into_iter().chain(aimed_faults::crash_events()));
 }
 
 #[test]

@@ -11,18 +11,20 @@ use dkc_base::mutant::AnyMutant;
 use dkc_kv::operation::StringAct;
 use dkc_kv::operation::transaction::{AttemptId, Decision, RESTART, TransactionStep};
 use dkc_kv::{Key, Operations, Reply, Value};
+use dkc_platform::simulation::process::CrashKind;
+use dkc_platform::simulation::world;
 use dkc_raft::observe::set_step_observer;
 use tokio::time::sleep;
 
 use super::backups::{FeedReader, check_snapshot};
 use super::expiry;
 use crate::accounts::{ACCOUNTS, Accounts, account, balance, increment, key_beside, operation, transaction};
-use crate::clients::Client;
+use crate::clients::{Client, client_host};
 use crate::cluster::Cluster;
-use crate::healing;
 use crate::record::Record;
 use crate::scenario::{bootstrap, run_and_check};
 use crate::transactions::{send, watch};
+use crate::{accounts, healing, layouts};
 
 const SEEDS: u64 = 3;
 /// An account of the deciding tablet, and one of the other tablet.
@@ -218,6 +220,49 @@ fn a_transaction_applied_late_sets_the_expiry_that_the_client_was_told() {
         expiry::compare(&stage.client, &stage.record, &key, &answers)
             .await
             .ok_or("the key cannot be read")?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_layout_switches_only_after_a_committed_transaction_is_applied() {
+    check(&[(AnyMutant::FenceIgnoresPreparedParts, "N1")], async |stage: &Stage| {
+        stage.prepare_credit().await?;
+        stage.commit(&[PARTICIPATING]).await?;
+        layouts::change(&stage.cluster, &stage.record, &accounts::namespace(), false).await?;
+        Accounts::new(&stage.record).read_sum(&stage.client).await.ok_or("the accounts cannot be read")?;
+        Ok(())
+    });
+}
+
+/// The client hears nothing from before its writes until after the switch. A power cut destroys the replies.
+#[test]
+fn a_write_that_is_retried_after_a_layout_switch_is_applied_once() {
+    check(&[(AnyMutant::MovedCheckedBeforeSession, "X1")], async |stage: &Stage| {
+        let (cluster, client, record) = (&stage.cluster, &stage.client, &*stage.record);
+        let write_both = async || {
+            let transfer =
+                [increment(&account(DECIDING), -AMOUNT), increment(&account(PARTICIPATING), AMOUNT)];
+            let writes = [credit(), transaction(transfer.into())].map(|write| send(client, record, write));
+            futures::future::try_join_all(writes).await.map_err(|status| format!("a write is {status:?}"))
+        };
+        write_both().await?;
+        for member in cluster.all() {
+            world().network().cut(member.host(), &client_host(1));
+        }
+        let switch = async {
+            sleep(SHORT_DELAY).await;
+            let changed = layouts::change(cluster, record, &accounts::namespace(), false).await;
+            cluster.all().iter().for_each(|member| member.end(CrashKind::PowerCut));
+            healing::repair(cluster).await;
+            changed
+        };
+        let (written, changed) = tokio::join!(biased; write_both(), switch);
+        changed.and(written)?;
+        let found = stage.balance(PARTICIPATING).await?;
+        if found != 4 * AMOUNT {
+            record.violate(format!("X1: four credits of {AMOUNT} have left the balance {found}"));
+        }
         Ok(())
     });
 }
