@@ -84,7 +84,9 @@ impl Shared {
         let mut connection = None;
         while !self.is_over.load(Ordering::Relaxed) {
             std::thread::sleep(Duration::from_millis(chance.below(PAUSE_MAX_MS)));
-            let Some(mut redis) = connection.take().or_else(|| Connection::open(socket).ok()) else { continue };
+            let Some(mut redis) = connection.take().or_else(|| Connection::open(socket).ok()) else {
+                continue;
+            };
             let request = self.record.lock().history.next_request(&mut |bound| chance.below(bound));
             match self.execute(&mut redis, request) {
                 Ok(()) => connection = Some(redis),
@@ -106,6 +108,9 @@ impl Shared {
 
 impl Commands {
     pub fn start(cluster: &Cluster, seed: u64, epoch: Instant) -> Commands {
+        // The first flush is atomic only if every replica's version is known, so it precedes the faults.
+        let socket = cluster.moving_socket(SLAVES[0]);
+        Connection::open(&socket).and_then(|mut redis| redis.call("flushdb")).expect("the first flush");
         let shared = Arc::new(Shared { epoch, is_over: AtomicBool::new(false), record: Mutex::default() });
         let start = |client: usize| {
             let (socket, shared) = (cluster.moving_socket(SLAVES[client % SLAVES.len()]), shared.clone());
@@ -123,7 +128,8 @@ impl Commands {
         }
         let read = self.shared.read_everything(&cluster.moving_socket(SLAVES[0]));
         let record = self.shared.record.lock();
-        let counts: Vec<String> = record.counts.iter().map(|(name, count)| format!("{count} {name}")).collect();
+        let counts: Vec<String> =
+            record.counts.iter().map(|(name, count)| format!("{count} {name}")).collect();
         println!("commands:    {}", counts.join(", "));
         let undecided = record.history.check().map_err(|reason| format!("commands: {reason}"))?;
         println!("             {undecided} groups of keys undecided");

@@ -96,6 +96,7 @@ fn run(options: &Options) -> ExitCode {
     let collections = pipelines.check(&cluster);
     let serializable = transactions.check(&cluster);
     let moved = commands.check(&cluster);
+    let layouts = if options.has_membership { operator::check_layout_changes(&operations) } else { Ok(()) };
     let run = report::Run {
         seed: options.seed,
         duration,
@@ -104,7 +105,10 @@ fn run(options: &Options) -> ExitCode {
         faults,
         operations,
         heal_time,
-        problems: [healed, read, collections, serializable, moved].into_iter().filter_map(Result::err).collect(),
+        problems: [healed, read, collections, serializable, moved, layouts]
+            .into_iter()
+            .filter_map(Result::err)
+            .collect(),
         is_interrupted: is_interrupted.load(Ordering::Relaxed),
     };
     report::conclude(&cluster, run)

@@ -1,10 +1,12 @@
 //! Simulates the operator, who changes the members of the ring through the shell while faults occur and
 //! applications write. Some operations are interrupted, as if by Ctrl-C or by a crash of the operator's
 //! machine. Each operation is resumed until it is done or refused.
+//!
+//! The operator also brings a namespace into one slot and spreads it again. Every run starts with that.
 
 use std::time::{Duration, Instant};
 
-use crate::cluster::{Cluster, SERVERS, SPARES, address};
+use crate::cluster::{Cluster, MOVING_NAMESPACE, SERVERS, SPARES, address};
 use crate::options::Options;
 use crate::random::Chance;
 use crate::{pause, since};
@@ -56,7 +58,8 @@ pub fn operate(
     while options.has_membership && keep_on() {
         let rest = operator.chance.below(REST_MAX_MS);
         pause(Duration::from_millis(rest), keep_on);
-        for line in operator.draw() {
+        let lines = if all.is_empty() { layout_changes() } else { operator.draw() };
+        for line in lines {
             let changed = operator.carry_out(line);
             let is_done = changed.status == 0;
             all.push(changed);
@@ -66,6 +69,22 @@ pub fn operate(
         }
     }
     all
+}
+
+fn layout_changes() -> Vec<String> {
+    let line = |layout| format!("modify namespace {MOVING_NAMESPACE} -n c0 {layout} --allow-silent");
+    vec![line("--one-slot"), line("--spread")]
+}
+
+/// Fails unless the shell has reported both layouts as the result of a change.
+pub fn check_layout_changes(all: &[MembershipChange]) -> Result<(), String> {
+    for result in [format!("{{{MOVING_NAMESPACE}}} is in one slot"), format!("{MOVING_NAMESPACE} is spread")]
+    {
+        if !all.iter().any(|change| change.status == 0 && change.output.contains(&result)) {
+            return Err(format!("no change of layout has ended with \"{result}\""));
+        }
+    }
+    Ok(())
 }
 
 struct Operator<'a> {
@@ -88,7 +107,8 @@ impl Operator<'_> {
         self.chance.shuffle(&mut spares);
         let victim = self.chance.pick(&members).number;
         let is_large = members.len() > SERVERS.len();
-        match (self.chance.below(6), spares.first()) {
+        match (self.chance.below(7), spares.first()) {
+            (6, _) => layout_changes(),
             (4 | 5, _) => vec!["ring split -n c0".into()],
             (0, _) => vec![
                 format!("ring serviceout -n c0 --no {victim}"),
@@ -113,8 +133,9 @@ impl Operator<'_> {
         let mut attempts = 1;
         let mut until = None;
         // Putting a member back into service and splitting a tablet succeed once the previous merge has
-        // ended, so retry them even if they are refused.
-        let waits = line.starts_with("ring servicein") || line.starts_with("ring split");
+        // ended, so retry them even if they are refused. A change of layout succeeds once a fault has ended.
+        let waits =
+            ["ring servicein", "ring split", "modify namespace"].iter().any(|it| line.starts_with(it));
         while status != 0 && (status != REFUSED || waits || attempts > 1) {
             if !(self.keep_on)() && Instant::now() > *until.get_or_insert_with(|| Instant::now() + END_MAX) {
                 break;
