@@ -235,26 +235,25 @@ fn a_layout_switches_only_after_a_committed_transaction_is_applied() {
     });
 }
 
-/// The client hears nothing from before its writes until after the switch. A power cut destroys the replies.
+/// The first leader's replies never reach the client, which retries with the next leader after the switch.
 #[test]
 fn a_write_that_is_retried_after_a_layout_switch_is_applied_once() {
     check(&[(AnyMutant::MovedCheckedBeforeSession, "X1")], async |stage: &Stage| {
         let (cluster, client, record) = (&stage.cluster, &stage.client, &*stage.record);
         let write_both = async || {
             let transfer =
-                [increment(&account(DECIDING), -AMOUNT), increment(&account(PARTICIPATING), AMOUNT)];
+                [increment(&account(PARTICIPATING), AMOUNT), increment(&account(DECIDING), -AMOUNT)];
             let writes = [credit(), transaction(transfer.into())].map(|write| send(client, record, write));
             futures::future::try_join_all(writes).await.map_err(|status| format!("a write is {status:?}"))
         };
         write_both().await?;
-        for member in cluster.all() {
-            world().network().cut(member.host(), &client_host(1));
-        }
+        let leader = cluster.all().into_iter().find(|member| member.leads(&account(PARTICIPATING)));
+        let leader = leader.ok_or("the tablet has no leader")?;
+        world().network().cut(leader.host(), &client_host(1));
         let switch = async {
             sleep(SHORT_DELAY).await;
             let changed = layouts::change(cluster, record, &accounts::namespace(), false).await;
-            cluster.all().iter().for_each(|member| member.end(CrashKind::PowerCut));
-            healing::repair(cluster).await;
+            leader.end(CrashKind::Kill);
             changed
         };
         let (written, changed) = tokio::join!(biased; write_both(), switch);
