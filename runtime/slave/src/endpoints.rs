@@ -116,7 +116,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         credentials: credentials.clone(),
         activity: activity.clone(),
         emulation: emulation.clone(),
-        is_atomic: needs_atomic_commands(pair),
+        is_atomic: is_atomic.clone(),
         upstream: upstream.clone(),
         read_cache: ReadCache::for_pair(pair, &shared.own),
         value_max_bytes: match pair.protocol {

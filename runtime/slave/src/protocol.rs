@@ -6,7 +6,7 @@
 //! `endpoints.rs`, and add its name and default address in `dkc_cluster::config`.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Instant;
 
 use bytes::BytesMut;
@@ -77,9 +77,7 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
 
     /// Makes later commands use the name under which the namespace serves now. Returns false if that must
     /// wait. The router renames the commands meanwhile.
-    fn adopt_serving_name(&mut self) -> bool {
-        true
-    }
+    fn adopt_serving_name(&mut self) -> bool;
 
     /// Returns a request that [`Self::parse`] has held back to see which request follows it, such as a Redis
     /// `WATCH`. The connection calls this when the input has no further complete request, and runs the
@@ -340,7 +338,7 @@ pub(crate) struct Service<P: Protocol> {
     pub activity: Arc<PairActivity>,
     pub emulation: Arc<PairEmulation>,
     /// Whether commands such as `MSET` run as a transaction if their keys are in different slots.
-    pub is_atomic: bool,
+    pub is_atomic: Arc<AtomicBool>,
     /// The store from which applications are migrating, if any.
     pub upstream: Option<Arc<Upstream>>,
     /// The pair's access to the read cache and to follower reads.

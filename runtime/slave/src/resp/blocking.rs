@@ -102,7 +102,6 @@ impl Resp {
         if let Some((_, progress)) = self.blocked.as_deref_mut() {
             *progress = WaitProgress::of(&blocking.operation, until);
         }
-        let pop = Operations::one(self.namespace.clone(), blocking.operation.clone()).into_command();
         if let Some(read) = with_last_entries {
             let outcome =
                 self.write_through(Operations::one(self.namespace.clone(), read).into_command()).await;
@@ -119,8 +118,10 @@ impl Resp {
         let mut waiter: Option<Waiter<'_>> = None;
         let mut queues = LeaderQueues::new(service.clone());
         loop {
+            self.follow_move();
             if is_turn {
-                let outcome = self.write_through(pop.clone()).await;
+                let pop = Operations::one(self.namespace.clone(), blocking.operation.clone());
+                let outcome = self.write_through(pop.into_command()).await;
                 if !matches!(&outcome, Ok(Reply::Value(value)) if is_empty_reply(value)) {
                     return self.write_command_outcome(outcome, output);
                 }
@@ -179,11 +180,13 @@ impl Resp {
             let _ = tokio::time::timeout(limit, waiter.until_at_front()).await;
             return Ok((wait.ticket, false));
         }
+        let ticket = wait.ticket;
         match queues.wait(&self.namespace, wait).await {
             Ok(Reply::Value(Value::Text(wait_reply))) => {
                 let WaitReply { ticket, has_come } = unpack_reply(&wait_reply, "turn")?;
                 Ok((Some(ticket), has_come))
             }
+            Err(error) if error.moved().is_some() => Ok((ticket, false)),
             Ok(_) | Err(RouteError::Refused(_)) => {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 Ok((None, self.may_have_element(pop, &readiness_checks(pop)).await))

@@ -118,6 +118,7 @@ pub(super) struct Resp {
     command: &'static str,
     parser: Parser,
     version: Version,
+    /// The name under which the selected database serves. Passwords need [`Service::name_in_pair`].
     namespace: Namespace,
     /// The selected database.
     database: u32,
@@ -311,6 +312,14 @@ impl Protocol for Resp {
                 return self.as_barrier(parsed);
             }
         }
+    }
+
+    fn adopt_serving_name(&mut self) -> bool {
+        let is_ready = self.postponed.is_none() && !self.transaction.is_open();
+        if is_ready {
+            self.follow_move();
+        }
+        is_ready
     }
 
     fn take_deferred(&mut self) -> Option<Alone> {
@@ -723,7 +732,9 @@ impl Resp {
         self.transaction = Transaction::default();
         self.unanswered.reset();
         self.version = Version::Two;
-        self.use_database(0, self.service.namespace.clone());
+        if self.database != 0 {
+            self.use_database(0, self.service.serving_name());
+        }
         self.meter.set_name(b"");
         (self.user, self.tracking) = (None, None);
         self.service.common.clients.end_monitor(self.client.id);
@@ -780,7 +791,7 @@ impl Resp {
         let Some((operations, gather)) = operation.split() else {
             return ParseOutcome::Alone(Alone::Operation(operation));
         };
-        if self.service.is_atomic {
+        if self.service.is_atomic.load(Ordering::Relaxed) {
             return self.atomic_request(operations, gather);
         }
         let commands: Vec<Command> =

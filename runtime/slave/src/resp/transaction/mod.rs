@@ -12,6 +12,7 @@
 //! all.
 
 mod flush;
+mod moved;
 mod other_databases;
 pub(super) mod saved;
 pub(super) mod watch;
@@ -30,9 +31,10 @@ use dkc_kv::{
 use dkc_resp::Replies;
 use dkc_resp::refusal::Reason;
 use dkc_resp::slave::ScriptVerb;
-use dkc_router::RouteError;
+use dkc_router::{MOVES_MAX, RouteError};
 use dkc_tablet::ANSWER_MAX_BYTES;
 use flush::{MISPLACED_FLUSH, is_ordered};
+use moved::MISPLACED_LISTING;
 use tokio::time::Instant;
 
 use super::answer::{error_message, value_of};
@@ -62,8 +64,8 @@ pub(super) struct Transaction {
     is_sealed: bool,
     has_select: bool,
     queue: Vec<QueuedCommand>,
-    /// The first command, if it is a `SCAN` that was queued as an operation.
-    first_scan: Option<Box<dkc_resp::Request>>,
+    /// The `SCAN`, `KEYS` and `DBSIZE` commands that were queued as operations.
+    listings: Vec<dkc_resp::Request>,
     /// The size of the queued commands.
     queued_bytes: usize,
     /// The memory for the bytes beyond `UNRESERVED_MAX_BYTES`. It is held until `EXEC` has its reply, so such
@@ -156,11 +158,11 @@ impl Transaction {
     /// Lets the slave run a `SCAN` that has nothing to be atomic with. As an operation, it would ignore its
     /// cursor and `COUNT`, and return all keys.
     fn release_lone_scan(&mut self) {
-        if let Some(scan) = self.first_scan.take()
+        if matches!(self.listings[..], [dkc_resp::Request::Scan(_)])
             && self.queue.len() == 1
             && !self.is_watching()
         {
-            self.queue[0] = QueuedCommand::Server(*scan);
+            self.queue[0] = QueuedCommand::Server(self.listings.remove(0));
         }
     }
 
@@ -208,6 +210,7 @@ impl Transaction {
             && !self.is_watch_lost
             && !may_cancel_mode
             && self.reserved.is_none()
+            && self.listings.is_empty()
             && self.watched_elsewhere.is_empty()
             && self.queue.iter().any(is_for_tablet)
             && !self.queue.iter().any(QueuedCommand::is_for_slave)
@@ -287,8 +290,8 @@ impl Resp {
             self.namespace.tag().is_some() && self.service.upstream.is_none() && !self.transaction.is_sealed;
         let request = match request.on_namespace().filter(|_| is_in_one_slot) {
             Some(operation) => {
-                if self.transaction.queue.is_empty() && matches!(request, dkc_resp::Request::Scan(_)) {
-                    self.transaction.first_scan = Some(Box::new(request));
+                if !operation.act.is_flush() && !self.transaction.is_spoiled {
+                    self.transaction.listings.push(request);
                 }
                 dkc_resp::Request::Operation(operation)
             }
@@ -463,7 +466,8 @@ impl Resp {
         share: &Arc<MemoryShare>,
     ) -> Result<Value, RouteError> {
         let mut is_joined = self.may_join_flushes() && transaction.join_flushes(&self.namespace);
-        let mut has_flushed = false;
+        let (mut has_flushed, mut moves) = (false, 0);
+        let mut is_spread = self.namespace.tag().is_none();
         let result = loop {
             if transaction.has_misplaced_flush() {
                 break Ok(Value::error(MISPLACED_FLUSH));
@@ -471,17 +475,37 @@ impl Resp {
             let leading = transaction.take_leading();
             has_flushed |= leading.iter().any(QueuedCommand::is_separate_flush);
             answers.extend(self.answers(leading, Vec::new(), share).await);
-            let mut selected = transaction.selected(&self.namespace);
-            let Some(joined) = selected.take_if(|_| is_joined) else {
-                let checks = std::mem::take(&mut transaction.watched_elsewhere);
-                break self.run_with_checks(selected, checks, share).await;
-            };
-            let outcome = self.execute_with_reply_memory(joined.on_all_tablets().into_command(), share).await;
-            if !lacks_atomic_flush(&outcome) {
-                break value_of(outcome);
+            // A leading command, such as `SELECT`, can also reveal a change of the layout.
+            if is_spread != self.namespace.tag().is_none() {
+                is_spread = !is_spread;
+                if is_spread && !transaction.convert_for_spread_namespace() {
+                    break Ok(Value::error(MISPLACED_LISTING));
+                }
+                transaction.queue.iter_mut().for_each(|queued| self.split_by_key(queued));
+                is_joined = self.may_join_flushes() && transaction.join_flushes(&self.namespace);
+                continue;
             }
-            transaction.separate_flushes();
-            is_joined = false;
+            let mut selected = transaction.selected(&self.namespace);
+            let result = if let Some(joined) = selected.take_if(|_| is_joined) {
+                let outcome =
+                    self.execute_with_reply_memory(joined.on_all_tablets().into_command(), share).await;
+                if lacks_atomic_flush(&outcome) {
+                    transaction.separate_flushes();
+                    is_joined = false;
+                    continue;
+                }
+                value_of(outcome)
+            } else {
+                self.run_with_checks(selected, transaction.watched_elsewhere.clone(), share).await
+            };
+            match result {
+                Err(error) if error.moved().is_some() && moves < MOVES_MAX => moves += 1,
+                result => break result,
+            }
+            if transaction.is_watching() {
+                break Ok(Value::NilArray);
+            }
+            self.follow_move();
         };
         if !has_flushed {
             return result;
