@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use dkc_base::ids::NodeUuid;
+use dkc_base::ids::{Namespace, NodeUuid};
 use dkc_cluster::wire::Refusal;
 use parking_lot::Mutex;
 
@@ -68,7 +68,17 @@ impl ConnectedSlaves {
     /// Returns the access id in each slave's certificate, if it has one, and the second from which that
     /// certificate is valid.
     pub fn access_ids(&self) -> BTreeMap<NodeUuid, Option<(NodeUuid, i64)>> {
-        self.0.slaves(|taker| taker.access)
+        self.0.slaves(|taker| Some((taker.certified.access?, taker.certified.validity.from_s)))
+    }
+
+    /// Returns the address of a slave below this wire version that may use one of these namespaces.
+    #[doc(hidden)]
+    pub fn older_than(&self, wire_version: u8, namespaces: &[Namespace]) -> Option<IpAddr> {
+        let found = self.0.slaves(|taker| {
+            let has_access = namespaces.iter().any(|namespace| taker.certified.may_use(namespace));
+            (has_access && taker.sender.wire_version() < wire_version).then_some(taker.source)
+        });
+        found.into_values().flatten().next()
     }
 
     /// Records that a connected slave has received a certificate that expires at `until_s`.
@@ -85,8 +95,8 @@ struct SlotHolder {
     sender: Sender,
     source: IpAddr,
     until_s: i64,
-    /// The access id of the certificate, and the start of its validity.
-    access: Option<(NodeUuid, i64)>,
+    /// The certificate of the handshake.
+    certified: Peer,
 }
 
 impl ConnectionSlots {
@@ -124,7 +134,7 @@ impl ConnectionSlots {
         source: IpAddr,
         sender: &Sender,
     ) -> Result<ConnectionSlot, Refusal> {
-        let access = peer.access.map(|access| (access, peer.validity.from_s));
+        let certified = peer.clone();
         let (source, until_s, peer) = (source.to_canonical(), peer.validity.until_s, peer.identity);
         let mut taken = self.0.taken.lock();
         let connections_max = self.0.connections_max.load(Ordering::Relaxed);
@@ -153,7 +163,7 @@ impl ConnectionSlots {
         if same.len() >= CONNECTIONS_PER_IDENTITY_MAX {
             same.remove(0).sender.close("evicted by newer connections of the same node");
         }
-        same.push(SlotHolder { number, sender: sender.clone(), source, until_s, access });
+        same.push(SlotHolder { number, sender: sender.clone(), source, until_s, certified });
         self.0.count.fetch_add(1, Ordering::Relaxed);
         drop(taken);
         Ok(ConnectionSlot { number: Some(number), peer, alpn, source, slots: self.clone() })

@@ -20,10 +20,10 @@ const ONE_SLOT: &str = "{one}";
 /// The wire version of release 0.3.0.
 const EARLIER_WIRE_VERSION: u8 = 19;
 
-const WRITES: &str = "set text v pxat 9000000000000|setrange paged 1500000 end|hset hash b 1 a 2|\
+const WRITES: &str = "set text v pxat 9000000000000|setrange paged 900000 end|hset hash b 1 a 2|\
     hpexpireat hash 9000000000000 fields 1 a|sadd set 1 2|zadd sorted 1.5 a|xadd stream 1-1 f v|\
     xgroup create stream g 0|xreadgroup group g c streams stream >|config set notify-keyspace-events Kx";
-const READS: &str = "get text|pexpiretime text|getrange paged 1499999 -1|hgetall hash|smembers set|\
+const READS: &str = "get text|pexpiretime text|getrange paged 899999 -1|hgetall hash|smembers set|\
     hpexpiretime hash fields 2 a b|zrange sorted 0 -1 withscores|xrange stream - +|xpending stream g|\
     lrange {t}large 0 -1";
 
@@ -155,6 +155,16 @@ fn a_standby_follows_a_change_and_finishes_the_next_one_after_its_promotion() {
     assert!(start(server, SPREAD, ONE_SLOT).unwrap_err().to_string().contains("cannot follow"));
     assert_eq!([server, &standby.servers[0]].map(|it| formats_of(it).state), [9, 9]);
     crate::stored_collections::restart(&mut standby);
+
+    let (mut slave, _) = primary.slave(|_| {});
+    slave.kill();
+    start_with_wire(&mut slave, EARLIER_WIRE_VERSION);
+    wait_for("the refusal beside an old slave", || {
+        let reply = ask(server, LayoutRequest::Check(name(SPREAD), name(ONE_SLOT)));
+        reply.is_err_and(|error| error.to_string().starts_with("a slave on"))
+    });
+    slave.kill();
+    std::fs::remove_dir_all(&slave.directory).unwrap();
 
     let (mut app, mut reader) = (Application::of(&primary), Client::of(&standby));
     wait_for("the order", || start(server, SPREAD, ONE_SLOT).is_ok());

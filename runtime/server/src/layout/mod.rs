@@ -26,6 +26,7 @@ use dkc_cluster::ring::SlotId;
 use dkc_kv::layout::{NEEDS_UPGRADE, Report};
 use dkc_kv::standby::Mode;
 use dkc_kv::{Capability, Read, Reply};
+use dkc_net::ConnectedSlaves;
 use dkc_platform::retry::backoff;
 use dkc_platform::worker;
 use dkc_raft::Group;
@@ -54,6 +55,7 @@ pub trait Partner: Send + Sync {
 pub struct Layouts {
     feed: Arc<Feed>,
     partner: Arc<dyn Partner>,
+    slaves: ConnectedSlaves,
     router: OnceLock<Router>,
     has_order: Notify,
 }
@@ -84,8 +86,8 @@ async fn local_record(group: &Group) -> Option<LayoutRecord> {
 }
 
 impl Layouts {
-    pub(crate) fn new(feed: Arc<Feed>, partner: Arc<dyn Partner>) -> Layouts {
-        Layouts { feed, partner, router: OnceLock::new(), has_order: Notify::new() }
+    pub(crate) fn new(feed: Arc<Feed>, partner: Arc<dyn Partner>, slaves: ConnectedSlaves) -> Layouts {
+        Layouts { feed, partner, slaves, router: OnceLock::new(), has_order: Notify::new() }
     }
 
     fn replica_of(&self, slot: SlotId) -> Option<Arc<Group>> {

@@ -11,7 +11,7 @@ use dkc_router::{RouteError, Router};
 
 use super::record::{Stored, twins_of};
 use super::snapshots::Snapshots;
-use super::{Layouts, check, check_servers};
+use super::{Layouts, WIRE_VERSION, check, check_servers};
 
 /// How long an order competes with the driver's writes, or waits for the end of an adoption.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,12 +59,22 @@ impl Layouts {
     async fn check_start(&self, change: &LayoutChange) -> Result<(), LayoutError> {
         check_servers(&self.feed).map_err(LayoutError::Refused)?;
         self.partner.check_twins().await.map_err(LayoutError::Refused)?;
+        // The shell does not know the releases of joined slaves and sidecars.
+        let twins = twins_of(&change.from, &change.to);
+        if change.phase == Phase::Linking
+            && let Some(host) = self.slaves.older_than(WIRE_VERSION, &twins.family(Serving::of(&change.from)))
+        {
+            return Err(LayoutError::Refused(format!(
+                "a slave on {host} runs a release that cannot follow namespace {}; upgrade it",
+                change.from
+            )));
+        }
         if !change.is_first {
             return Ok(());
         }
         let hidden = if change.phase == Phase::CleaningUp { &change.from } else { &change.to };
         let snapshots = Snapshots::new(self.feed.clone());
-        let occupied = check::occupied(&snapshots, &twins_of(&change.from, &change.to), hidden).await;
+        let occupied = check::occupied(&snapshots, &twins, hidden).await;
         snapshots.close_except(&[]);
         occupied.map_err(LayoutError::Unavailable)?.map_or(Ok(()), |reason| Err(LayoutError::Refused(reason)))
     }

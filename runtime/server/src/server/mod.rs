@@ -211,7 +211,7 @@ impl Server {
         });
         let standby =
             Arc::new(Standby::new(local.config().cluster.clone(), feed.clone(), certificates.clone()));
-        let layouts = Arc::new(Layouts::new(feed.clone(), standby.clone()));
+        let layouts = Arc::new(Layouts::new(feed.clone(), standby.clone(), listener.connected_slaves()));
         let loads = Arc::new(ServerLoads::new(local.id(), transport.clone(), liveness.clone()));
         let gossip = Arc::new(Gossip::new(local.id(), liveness.clone(), loads.clone(), transport.clone()));
         let program = Arc::new(OwnProgram::new(meta.clone(), &directory));

@@ -165,7 +165,7 @@ impl Standby {
     /// Decodes and answers a request at the node port, from a peer with this wire version.
     pub(crate) async fn serve_frame(&self, peer: &Peer, wire_version: u8, body: &[u8]) -> FeedReply {
         let feed = &self.context.feed;
-        if body == link::TWINS_QUESTION {
+        if body == link::TWINS_QUESTION && wire_version >= layout::WIRE_VERSION {
             return layout::check_servers(feed).map_or_else(FeedReply::Refused, |()| FeedReply::Done);
         }
         match unpack(body, "request for the change feed") {
