@@ -215,7 +215,9 @@ impl RunningServer {
             futures::future::join3(evicting, publishing, recovering).await;
         }));
         server.workers().spawn(&mut tasks, "standby", server.standby().clone().run(router.clone()));
-        server.workers().spawn(&mut tasks, "layouts", server.layouts().clone().run(router.clone()));
+        let round_trip = std::time::Duration::from_millis(server.local().parameters().round_trip_ms);
+        let changing = server.layouts().clone().run(router.clone(), round_trip);
+        server.workers().spawn(&mut tasks, "layouts", changing);
         Ok(RunningServer { server, router, tasks })
     }
 }

@@ -35,6 +35,10 @@ const COUNT_MAX: Duration = Duration::from_millis(300);
 /// The source reopens unless the commit can be sent within this time. The rest of a second remains for the
 /// commit, the opening and the slaves' retries.
 const PAUSE_MAX: Duration = Duration::from_millis(650);
+/// Between distant regions, the limit of a pause grows by this many round trips, up to `EXTRA_MAX`. The limit
+/// of a rehearsal grows by two thirds of that.
+const PAUSE_ROUND_TRIPS: u32 = 24;
+const EXTRA_MAX: Duration = Duration::from_secs(4);
 /// The bounds on the time between two pauses, which doubles.
 const PAUSE_SPACING_MIN: Duration = Duration::from_secs(2);
 const PAUSE_SPACING_MAX: Duration = Duration::from_secs(30);
@@ -45,12 +49,31 @@ const GAP: &str = "the copy has started again, because the servers no longer had
                    this recurs, raise feed_buffer_bytes";
 
 /// This server's pauses for the running change.
-#[derive(Default)]
 pub struct Pauses {
+    /// The additional time for a pause between distant regions.
+    extra: Duration,
     count: u32,
     next_at: Option<Instant>,
     /// Whether tablets may still be paused, so that the next attempt must not wait.
     pub is_unfinished: bool,
+}
+
+impl Pauses {
+    pub fn new(round_trip: Duration) -> Pauses {
+        let extra = (round_trip * PAUSE_ROUND_TRIPS).min(EXTRA_MAX);
+        Pauses { extra, count: 0, next_at: None, is_unfinished: false }
+    }
+
+    /// Returns the obstacle if a rehearsal has taken too long.
+    fn too_slow(&self, elapsed: Duration) -> Option<String> {
+        (elapsed > REHEARSAL_MAX + self.extra * 2 / 3).then(|| {
+            format!(
+                "copying the latest changes takes {} ms, which is too long for a pause; wait, reduce the \
+                 writes, or set round_trip_ms if the servers are far apart",
+                elapsed.as_millis()
+            )
+        })
+    }
 }
 
 struct Driver<'d> {
@@ -218,7 +241,7 @@ impl Driver<'_> {
                 is_compared = true;
             }
             if rehearses {
-                self.change.obstacle = settings_of(&copier).err().or_else(|| too_slow(elapsed));
+                self.change.obstacle = settings_of(&copier).err().or_else(|| self.pauses.too_slow(elapsed));
             }
             let total = copier.total_keys();
             self.change.total_keys = total;
@@ -241,7 +264,8 @@ impl Driver<'_> {
             Some(started + backoff(PAUSE_SPACING_MIN, self.pauses.count, PAUSE_SPACING_MAX));
         self.pauses.count += 1;
         self.pauses.is_unfinished = true;
-        let finished = timeout_at(started + PAUSE_MAX, self.finish_copy(copier, started)).await;
+        let finished =
+            timeout_at(started + PAUSE_MAX + self.pauses.extra, self.finish_copy(copier, started)).await;
         let too_long = "the last changes did not fit into a pause, so requests have resumed for now";
         let finished = finished.unwrap_or_else(|_| Err(Stop::Failed(too_long.into())));
         let opened = if finished.is_ok() {
@@ -270,15 +294,6 @@ impl Driver<'_> {
             futures::future::join(tablets.write_all(configure, versions), counting).await;
         counted.unwrap_or(Ok(())).and(configured.map_err(Stop::Failed))
     }
-}
-
-fn too_slow(elapsed: Duration) -> Option<String> {
-    (elapsed > REHEARSAL_MAX).then(|| {
-        format!(
-            "copying the latest changes takes {} ms, which is too long for a pause; wait, or reduce the writes",
-            elapsed.as_millis()
-        )
-    })
 }
 
 /// Returns the source's settings. Fails if only some tablets have a delayed flush, because the target would

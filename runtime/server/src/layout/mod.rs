@@ -96,9 +96,9 @@ impl Layouts {
     }
 
     /// Drives the running change whenever this server leads the record's tablet. Never returns.
-    pub(crate) async fn run(self: Arc<Self>, router: Router) {
+    pub(crate) async fn run(self: Arc<Self>, router: Router, round_trip: Duration) {
         let (router, slot) = (self.router.get_or_init(|| router), record::slot());
-        let (mut pauses, mut failures) = (driver::Pauses::default(), 0);
+        let (mut pauses, mut failures) = (driver::Pauses::new(round_trip), 0);
         loop {
             let mut running = self.replica_of(slot).filter(|group| group.machine.mode() == Mode::Primary);
             if let Some(group) = &running
@@ -107,7 +107,7 @@ impl Layouts {
                 running = None;
             }
             let Some(group) = running else {
-                (pauses, failures) = (driver::Pauses::default(), 0);
+                (pauses, failures) = (driver::Pauses::new(round_trip), 0);
                 tokio::select! {
                     biased;
                     () = self.has_order.notified() => {}
