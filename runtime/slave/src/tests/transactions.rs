@@ -56,7 +56,7 @@ async fn pipelined_transactions_across_slots_are_answered_as_redis_answers_them(
         "multi; mset a 1 b 2; mget b a; incr c; client getname; exec",
         "multi; select 1; mset a 4 b 5; mget a b c; exec",
         "multi; set a 1; rename a b; msetnx a 1 b 2; sort l alpha store c; exec; get b; rename b a; get b",
-        "multi; mset a 1 b 2; eval return(redis.call('incr',KEYS[2])) 2 a b; mget a b; exec; get b",
+        "multi; mset a 1 b 2; eval return(redis.call(ARGV[1],KEYS[2])) 2 a b incr; mget a b; exec; get b",
         "rpush q 1 2; mset w1 5 w2 4; sort q by w*; set w2 6; watch a b; multi; sort q by w* get w*; exec",
         "lmove q r left right; llen r; blpop none r q 0; brpoplpush q r 0; lmpop 2 q r left",
         // The reply exceeds the size that a server sends without a reservation.
