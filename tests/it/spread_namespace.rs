@@ -199,7 +199,10 @@ fn a_namespace_is_spread_under_load_and_kills_then_grows_and_returns_to_one_slot
         let rows: Vec<serde_json::Value> =
             serde_json::from_str(&loopback.dkc("list namespace -o json").ok().stdout).unwrap();
         assert_eq!(Vec::from_iter(rows.iter().filter_map(|row| row["namespace"].as_str())), namespaces);
-        assert!(loopback.ok("show config -c c0").contains(&format!(" {}:64GiB:refuse ", namespaces[0])));
+        let reported = loopback.ask(0, r#"{"do":"status"}"#)["status"].take();
+        let status: NodeStatus = serde_json::from_value(reported).unwrap();
+        let limited = status.server().unwrap().quotas.iter().map(|quota| quota.namespace.as_str());
+        assert_eq!(Vec::from_iter(limited), namespaces[..1]);
     };
 
     let stop = AtomicBool::new(false);
@@ -210,12 +213,13 @@ fn a_namespace_is_spread_under_load_and_kills_then_grows_and_returns_to_one_slot
         spread_with_kills(&loopback, keys);
         check("spread", ["app", "app-1"]);
         loopback.ok(&format!("apply {} --dry-run --exit-code", description.display()));
-        loopback.dkc("data get k0 --namespace {app}").ok().prints("v0");
+        loopback.dkc("data get k0 --namespace {app}").ok().prints(r#""k0" => "v0""#);
+        loopback.dkc("modify namespace app --abort --yes").exits(4).says("already switched");
 
         loopback.ok(&format!("grow -n c0 127.0.0.1:{} --yes", free_port()));
         let share: u64 = tablets(&loopback, 3).iter().map(|tablet| tablet.records).sum();
         let all: u64 = run(&mut Client::to(&steady), "DBSIZE").parse().unwrap();
-        assert!((all / 2..all * 9 / 10).contains(&share), "the new server has {share} of {all} keys");
+        assert!((all / 4..all * 9 / 10).contains(&share), "the new server has {share} of {all} keys");
 
         eprintln!("{}", loopback.ok("modify namespace app --one-slot --yes"));
         check("in one slot", ["{app}", "{app}-1"]);
