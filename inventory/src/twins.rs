@@ -47,7 +47,7 @@ impl From<&LayoutChange> for MovedNamespace {
 /// Describes how far a move has come, and what holds it up.
 pub fn progress(change: &LayoutChange) -> String {
     let LayoutChange { phase, copied_keys, total_keys, obstacle, .. } = change;
-    let keys = (*phase == Phase::Copying)
+    let keys = (*phase == Phase::Copying && *total_keys > 0)
         .then(|| format!(", {copied_keys} of about {} keys", total_keys.max(copied_keys)));
     let obstacle = obstacle.as_ref().map(|reason| format!("; {reason}"));
     format!("{phase}{}{}", keys.unwrap_or_default(), obstacle.unwrap_or_default())

@@ -20,7 +20,7 @@ use dkc_cluster::control::StateSize;
 use dkc_cluster::feed::{ClusterRole, ConsumerKind, LAG_WARNING_MS};
 use dkc_cluster::versions::{DiskFormats, ProgramVersions};
 pub use quotas::{Cause, Excess, Growth};
-pub(crate) use quotas::{Quotas, raised_quotas};
+pub(crate) use quotas::{KEY_OVERHEAD_BYTES, Quotas, raised_quotas};
 pub(crate) use ring::Ring;
 
 use crate::model::{Inventory, NodeName};

@@ -14,7 +14,7 @@ use crate::ring_facts::RingFacts;
 use crate::twins::spell_quotas;
 
 /// What a quota counts for each key besides its name and value (`ROW_OVERHEAD_BYTES` of `dkc-tablet`).
-const KEY_OVERHEAD_BYTES: u64 = 48;
+pub(crate) const KEY_OVERHEAD_BYTES: u64 = 48;
 /// How far the fullest tablet of a spread namespace is assumed to be above the average.
 const IMBALANCE_PERCENT: u64 = 10;
 /// The largest factor by which a sorted set grows when it becomes a tree. A member of `n` bytes counted as

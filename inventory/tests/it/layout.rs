@@ -82,6 +82,7 @@ fn an_unsafe_move_is_refused_with_its_reason() {
     check("holds the disk formats", |stage, _| set(&mut stage.inventory, "hold_formats", "0.3.0"));
     check("not applied", |stage, _| set(&mut stage.inventory, "log_level", "debug"));
     check("MiB free", |_, survey| survey.bytes = 1 << 50);
+    check("MiB free", |_, survey| survey.keys = 1 << 45);
     check("the standby is away", |_, survey| survey.refusal = Some("the standby is away".into()));
     check("cannot ask slave 0 (no answer)", |stage, survey| {
         survey.crossings.clear();
@@ -90,6 +91,28 @@ fn an_unsafe_move_is_refused_with_its_reason() {
             stage.inventory.slaves[&SlaveId(0)].host.as_ref().unwrap().as_str(),
         );
     });
+}
+
+#[test]
+fn only_the_serving_name_keeps_its_quota_and_pair_after_a_switch_or_an_abort() {
+    let (mut stage, moved) = (Stage::three(), spreading());
+    pairs(&mut stage.inventory)[0].namespace = moved.from.clone();
+    set(&mut stage.inventory, "quotas", "app:1GiB:lru,{app}:1GiB:lru");
+    let switched = Link { serving: moved.to.clone(), other: moved.from.clone() };
+    for (links, name) in [(vec![switched], "app"), (Vec::new(), "{app}")] {
+        let case = NamespaceMove {
+            inventory: &stage.inventory,
+            observed: &stage.observed,
+            record: &LayoutRecord { links, ..LayoutRecord::default() },
+            cluster: &c0(),
+            moved: &moved,
+            operation: lab::operation("resume"),
+            authorities: lab::authorities(),
+        };
+        let mut after = case.rename().unwrap().1.inventory;
+        assert_eq!(after.clusters[&c0()].parameters["quotas"].to_string(), format!("{name}:1GiB:lru"));
+        assert_eq!(pairs(&mut after)[0].namespace.as_str(), name);
+    }
 }
 
 #[test]

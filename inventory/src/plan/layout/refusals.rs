@@ -13,7 +13,7 @@ use crate::plan::Refusal;
 use crate::plan::grants::may_have_slaves;
 use crate::remedy::{Advice, Remedy};
 use crate::ring_facts::RingFacts;
-use crate::situation::DiskSpace;
+use crate::situation::{DiskSpace, KEY_OVERHEAD_BYTES};
 use crate::twins::MovedNamespace;
 use crate::{enrolled, error_ids};
 
@@ -36,7 +36,7 @@ pub(super) fn all(case: &NamespaceMove<'_>, ring: &RingFacts<'_>, survey: &MoveS
         refusals.extend(programs(case, name));
         refusals.extend(taken_name(case, name, survey));
         refusals.extend(pairs(case, name, survey));
-        refusals.extend(disks(case, name, survey.bytes));
+        refusals.extend(disks(case, name, survey.bytes + survey.keys * KEY_OVERHEAD_BYTES));
     }
     let outdated = case.outdated_nodes();
     if !outdated.is_empty() {
