@@ -81,6 +81,49 @@ def blocked_clients() -> None:
     assert transaction(plain, (("LPOP", key, 9) for key in KEYS)) == [[b"first"]] * len(KEYS)
 
 
+def waits_in_several_tablets() -> None:
+    def blocked(call, *args):
+        count = plain.info("clients")["blocked_clients"]
+        result = pool.submit(call, *args)
+        wait_for(lambda: plain.info("clients")["blocked_clients"] > count)
+        return result
+
+    plain.flushdb()
+    with ThreadPoolExecutor(len(KEYS)) as pool:
+        # Every tablet wakes the first client, which can use only one wake-up.
+        pops = [blocked(plain.blpop, KEYS) for _ in KEYS]
+        transaction(plain, (("RPUSH", key, key) for key in KEYS))
+        assert {pop.result() for pop in pops} == {(key, key) for key in KEYS}
+        for key in KEYS:
+            # The push races with the timeout.
+            pop = pool.submit(plain.blpop, KEYS, 0.002)
+            plain.rpush(key, "job")
+            assert (pop.result(), plain.lpop(key)) in [((key, b"job"), None), (None, b"job")]
+        for key in KEYS:
+            read = blocked(plain.xread, dict.fromkeys(KEYS, "$"), None, 0)
+            entry = plain.xadd(key, {"f": "v"})
+            assert read.result() == [[key, [(entry, {b"f": b"v"})]]]
+    plain.flushdb()
+
+
+def pipelined_commands() -> None:
+    """Each command uses the result of its predecessor, which may be in another tablet."""
+    pipe = plain.pipeline(transaction=False).rpush(KEYS[0], "a", "b")
+    for source, target in zip(KEYS, KEYS[1:]):
+        pipe.rename(source, target).llen(target)
+    pipe.set("weight-a", 2).set("weight-b", 1).sort(KEYS[-1], by="weight-*").set("weight-b", 3)
+    assert pipe.execute() == [2, *[True, 2] * (len(KEYS) - 1), True, True, [b"b", b"a"], True]
+
+    script = "redis.call('PUBLISH', 'news', redis.call('GET', KEYS[1])) return redis.call('INCR', KEYS[2])"
+    with plain.pubsub() as subscriber:
+        subscriber.subscribe("news")
+        assert subscriber.get_message(timeout=TIMEOUT_S)["type"] == "subscribe"
+        commands = [("MSET", "a", 1, "b", 5), ("EVAL", script, 2, "a", "b"), ("EVAL", script, 2, "b", "a")]
+        assert transaction(plain, commands) == [True, 6, 2]
+        assert [subscriber.get_message(timeout=TIMEOUT_S)["data"] for _ in range(2)] == [b"1", b"6"]
+    plain.flushdb()
+
+
 def key_events() -> None:
     """A part runs twice, but reports its events once. An aborted transaction reports none."""
     plain.config_set("notify-keyspace-events", "KA")
@@ -172,6 +215,8 @@ namespace_commands()
 flushes()
 one_time()
 blocked_clients()
+waits_in_several_tablets()
+pipelined_commands()
 key_events()
 command_limit()
 large_answers()
