@@ -23,7 +23,12 @@ impl Default for CrossingCounts {
 impl CrossingCounts {
     pub fn add(&mut self, command: &'static str, effect: CrossingEffect, key: &[u8]) {
         match self.rows.iter_mut().find(|row| row.effect == effect && row.command == command) {
-            Some(row) => row.count += 1,
+            Some(row) => {
+                row.count += 1;
+                if row.example_key.is_empty() {
+                    row.example_key = in_one_line(&shorten(key));
+                }
+            }
             None => {
                 let example_key = in_one_line(&shorten(key));
                 self.rows.push(Crossing { command: command.to_owned(), effect, count: 1, example_key });

@@ -16,7 +16,7 @@ async fn a_one_slot_pair_counts_the_commands_that_would_fail_or_become_slower() 
         "rpoplpush q r; rpoplpush r q; sort q by w*; eval return(1) 2 a b",
         "multi; incr a; mget a b; exec; watch w; multi; incr a; exec",
         "multi; incr a; dbsize; incr b; exec",
-        "eval return(redis.call('get','b')) 1 a; multi; eval return(redis.call('dbsize')) 0; exec",
+        "multi; eval return(redis.call('dbsize')) 0; exec; eval return(redis.call('get','b')) 1 a",
     ] {
         client.ask(line).await;
     }
