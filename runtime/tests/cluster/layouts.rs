@@ -144,6 +144,24 @@ fn all_keys_survive_an_abort_a_split_and_a_killed_driver_in_both_directions() {
 }
 
 #[test]
+fn the_switch_waits_while_a_large_key_exceeds_its_tablets_share_of_the_quota() {
+    let lab = Lab::bootstrapped(1, 4, |parameters| parameters.quotas = format!("{SPREAD}:1MB:lru"));
+    lab.wait_for_leaders();
+    let (mut client, server) = (Client::of(&lab), &lab.servers[0]);
+    let change = || ask(server, LayoutRequest::Status).unwrap().change.unwrap();
+    start(server, SPREAD, ONE_SLOT).unwrap();
+    wait_for("one slot", || change().phase == Phase::Done);
+    client.run(&format!("set large {}", "v".repeat(600_000)));
+
+    start(server, ONE_SLOT, SPREAD).unwrap();
+    wait_for("the obstacle", || change().obstacle.is_some_and(|text| text.contains("would evict keys")));
+    server.reconfigure(|parameters| parameters.quotas = format!("{SPREAD}:4MB:lru"));
+    server.ask(&dkc_cluster::control::ControlRequest::Reload);
+    wait_for("the switch", || change().phase == Phase::Done);
+    assert_eq!(client.run("strlen large"), b":600000\r\n");
+}
+
+#[test]
 fn a_standby_follows_a_change_and_finishes_the_next_one_after_its_promotion() {
     let mut standby = Lab::new(1, 3, |_| {});
     start_with_wire(&mut standby.servers[0], EARLIER_WIRE_VERSION);

@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use dkc_cluster::ring::slot_of;
+use dkc_base::units::format_size;
+use dkc_cluster::ring::{SLOTS, slot_of};
 use dkc_kv::Key;
 use dkc_kv::layout::{Serving, Twins};
+use dkc_kv::quota::{Policy, Quota};
 use dkc_tablet::ListedValue;
 use dkc_tablet::rows::split_data_row;
 
@@ -17,6 +19,9 @@ use super::snapshots::{Bounds, Snapshot, Snapshots, count};
 
 /// A sample has this many pages of each namespace.
 const SAMPLE_PAGES: usize = if cfg!(feature = "simulation") { 64 } else { 4 };
+
+/// A full cache is never spread quite evenly, so a switch may evict this part of its quota.
+const EVICTED_MAX_PERCENT: u64 = 5;
 
 /// Returns why a twin cannot be linked, if its family has keys.
 pub async fn occupied(
@@ -68,6 +73,41 @@ pub async fn compare(snapshots: &Snapshots, copier: &Copier, bounds: &Bounds) ->
     Ok(())
 }
 
+/// Returns why the switch must wait, if a tablet's share of a quota is too small for its part of the copy.
+pub async fn over_quota(
+    snapshots: &Snapshots,
+    copier: &Copier,
+    mut quotas: BTreeMap<Namespace, Quota>,
+) -> Result<Option<String>, String> {
+    quotas.retain(|name, _| name.tag().is_none() && copier.names.values().any(|to| to == name));
+    if quotas.is_empty() {
+        return Ok(None);
+    }
+    let tablets = snapshots.survey(&copier.to, &Bounds::new()).await?;
+    Ok(quotas.iter().find_map(|(namespace, quota)| quota_obstacle(&tablets, namespace, *quota)))
+}
+
+fn quota_obstacle(tablets: &[Snapshot], namespace: &Namespace, quota: Quota) -> Option<String> {
+    let (mut excess_bytes, mut needed_bytes) = (0, 0_u64);
+    for tablet in tablets {
+        let (bytes, slots) = (tablet.sizes.get(namespace).copied().unwrap_or(0), tablet.position.slots);
+        let share = f64::from(slots.last - slots.first + 1) / f64::from(SLOTS);
+        excess_bytes += bytes.saturating_sub((quota.bytes_max as f64 * share) as u64);
+        needed_bytes = needed_bytes.max((bytes as f64 / share) as u64);
+    }
+    let (tolerated_bytes, effect) = match quota.policy {
+        Policy::Refuse => (0, "refuse writes"),
+        Policy::Lru | Policy::Ttl => (quota.bytes_max / 100 * EVICTED_MAX_PERCENT, "evict keys"),
+    };
+    (excess_bytes > tolerated_bytes).then(|| {
+        format!(
+            "a tablet would {effect}, because its keys exceed its share of the quota; raise the quota of \
+             {namespace} well above {}, or abort",
+            format_size(needed_bytes)
+        )
+    })
+}
+
 type Side<'s> = (&'s [Snapshot], &'s Namespace);
 
 fn sample_of((snapshots, namespace): Side<'_>) -> BTreeMap<&Bytes, &ListedValue> {
@@ -108,6 +148,7 @@ mod tests {
             id: SnapshotId { node: NodeId(1), number: 1 },
             position: TabletPosition { tablet: TabletId(0), slots: Slots { first: 0, last: 0 }, index: 1 },
             counts: [(name.clone(), keys)].into(),
+            sizes: BTreeMap::new(),
             is_exact: true,
             report: Default::default(),
             sample: vec![(

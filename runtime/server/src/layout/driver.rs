@@ -241,7 +241,10 @@ impl Driver<'_> {
                 is_compared = true;
             }
             if rehearses {
-                self.change.obstacle = settings_of(&copier).err().or_else(|| self.pauses.too_slow(elapsed));
+                let quota =
+                    check::over_quota(&self.snapshots, &copier, self.group.tuning.quotas.all()).await?;
+                self.change.obstacle =
+                    quota.or(settings_of(&copier).err()).or_else(|| self.pauses.too_slow(elapsed));
             }
             let total = copier.total_keys();
             self.change.total_keys = total;

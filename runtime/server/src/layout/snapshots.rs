@@ -35,6 +35,8 @@ pub struct Snapshot {
     pub position: TabletPosition,
     /// The number of keys in each namespace that the tablet has ever had.
     pub counts: BTreeMap<Namespace, u64>,
+    /// The bytes of each namespace that count against its quota.
+    pub sizes: BTreeMap<Namespace, u64>,
     /// False while the counts are estimates after a split.
     pub is_exact: bool,
     pub report: Report,
@@ -94,7 +96,9 @@ impl Snapshots {
     pub async fn open(&self, slot: SlotId, bounds: &Bounds) -> Result<Snapshot, String> {
         let id = self.take(slot).await?;
         let (position, reply) = self.feed.read_namespace(id.node, id.number, NamespaceRead::Summary).await?;
-        let NamespaceReply::Summary(counts, is_exact, report) = reply else { return Err(UNEXPECTED.into()) };
+        let NamespaceReply::Summary(totals, is_exact, report) = reply else { return Err(UNEXPECTED.into()) };
+        let (counts, sizes): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            totals.into_iter().map(|(name, (keys, bytes))| ((name.clone(), keys), (name, bytes))).unzip();
         let mut sample = Vec::new();
         for (namespace, below) in bounds {
             let mut next = counts.contains_key(namespace).then(Bytes::new);
@@ -104,7 +108,7 @@ impl Snapshots {
                 sample.extend(keys);
             }
         }
-        Ok(Snapshot { id, position, counts, is_exact, report, sample })
+        Ok(Snapshot { id, position, counts, sizes, is_exact, report, sample })
     }
 
     /// Describes all tablets that can have keys of a twin.

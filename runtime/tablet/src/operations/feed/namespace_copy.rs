@@ -56,8 +56,8 @@ pub enum NamespaceRead {
 /// The reply to a [`NamespaceRead`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NamespaceReply {
-    /// The number of keys in each namespace, whether these numbers are exact, and the report.
-    Summary(BTreeMap<Namespace, u64>, bool, Report),
+    /// The keys and bytes of each namespace, whether these numbers are exact, and the report.
+    Summary(BTreeMap<Namespace, (u64, u64)>, bool, Report),
     /// The keys, and the data row at which the next page begins.
     Keys(Vec<(Bytes, ListedValue)>, Option<Bytes>),
     /// The part, and the cursor of the next one.
@@ -98,7 +98,10 @@ impl Tablet {
         let view = View { tablet: self, rows: &rows, changes: &changes, meter: &meter, cursors: None };
         match read {
             NamespaceRead::Summary => {
-                let counts = self.namespaces.iter().map(|(name, state)| (name.clone(), state.records));
+                let counts = self
+                    .namespaces
+                    .iter()
+                    .map(|(name, state)| (name.clone(), (state.records, state.size_bytes())));
                 Ok(NamespaceReply::Summary(counts.collect(), self.recount.is_none(), self.layout_report()))
             }
             NamespaceRead::Part(key, from) => {
