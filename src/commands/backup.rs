@@ -35,6 +35,7 @@ pub(crate) use self::lookup::find;
 use self::prune::PruneArgs;
 use self::schedule::ScheduleArgs;
 pub(crate) use self::schedule::{TimerState, timer_state, units};
+pub(crate) use self::source::warn_of_other_databases;
 pub use self::source::{CheckedBackup, Source};
 use self::windows::Window;
 use crate::archive::owners::Owners;

@@ -2,6 +2,7 @@
 //! before anything changes.
 
 use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::config::DATABASES;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Restoration;
 use dkc_inventory::plan::forecast::Growth;
@@ -81,7 +82,26 @@ impl<'a> Source<'a> {
         twins.check_distinct(self.selection, &moves).map_err(|reason| {
             CommandError::unchanged(&codes::REFUSED, reason).next("choose one of them with --namespace")
         })?;
+        if let Some(name) = namespace.as_ref().filter(|_| self.selection.prefixes.is_empty()) {
+            warn_of_other_databases(session, name, |database| twins.namespaces().any(|it| it == database));
+        }
         Ok(OpenedBackup { source: self, backup, twins, moves, namespace })
+    }
+}
+
+/// Warns that `--namespace` leaves out the Redis databases 1 to 15, as far as a backup has them.
+pub(crate) fn warn_of_other_databases(
+    session: &Session,
+    namespace: &Namespace,
+    is_stored: impl Fn(&Namespace) -> bool,
+) {
+    let databases = (1..DATABASES).filter_map(|number| namespace.database(number).ok());
+    let stored: Vec<String> = databases.filter(is_stored).map(|database| database.to_string()).collect();
+    if !stored.is_empty() {
+        session.ui.warn(&format!(
+            "this restores only Redis database 0; the others need their own --namespace: {}",
+            stored.join(", ")
+        ));
     }
 }
 

@@ -20,7 +20,7 @@ use crate::archive::twins::{BackupTwins, Moves};
 use crate::archive::{
     self, ArchiveError, Backup, BackupEntry, BackupLocation, Manifest, Selection, UnfinishedBackup,
 };
-use crate::commands::backup::{DEFAULT_DIRECTORY, location, places, windows};
+use crate::commands::backup::{DEFAULT_DIRECTORY, location, places, warn_of_other_databases, windows};
 use crate::error::{CommandError, codes};
 use crate::moment::{self, Moment};
 use crate::session::Session;
@@ -78,8 +78,14 @@ pub fn compute(
     let local = location(session, None)?;
     let replay = Replay { session, args, place: &place, local, cluster: &cluster, run, at_ms, identities };
     let mut computed = replay.on_newest_usable_base(args.namespace.as_ref())?;
-    // Only the result tells whether the namespace's twin had the data at that moment.
     if let Some(wanted) = &args.namespace {
+        if args.prefix.is_empty() && args.live.keys.is_empty() {
+            warn_of_other_databases(session, wanted, |database| {
+                let mut chunks = run.bases.iter().flat_map(|(_, base)| &base.chunks);
+                chunks.any(|chunk| moves.serving(&chunk.namespace) == moves.serving(database))
+            });
+        }
+        // Only the result tells whether the namespace's twin had the data at that moment.
         let stored = computed.twins(args)?.stored_name(wanted, moves);
         if stored != *wanted {
             computed.discard(session, true);

@@ -17,6 +17,7 @@ fn a_moment_before_a_change_of_layout_is_restored_into_the_twin_that_serves() {
         }
     };
     data("c0", "{app}", "set k earlier");
+    data("c0", "{app}-1", "set k other");
     let follower = Follower::start(&loopback, "");
     let before = stored_moment(&loopback);
     loopback.ok("modify namespace {app} -n c0 --spread --yes");
@@ -26,6 +27,7 @@ fn a_moment_before_a_change_of_layout_is_restored_into_the_twin_that_serves() {
 
     let plan = loopback.ok(&format!("restore -n c0 --into-live --namespace app --at {before} --yes"));
     assert!(plan.contains("namespace app: adds 0 keys, replaces 1"), "{plan}");
+    assert!(plan.contains("need their own --namespace: app-1"), "{plan}");
     check("c0", "earlier");
 
     // A new cluster learns of the twins only from the backup.
@@ -43,4 +45,5 @@ fn a_moment_before_a_change_of_layout_is_restored_into_the_twin_that_serves() {
     data("c1", "app", "rm k");
     loopback.ok(&format!("restore -n c1 --at {before} --yes"));
     check("c1", "earlier");
+    assert!(data("c1", "app-1", "get k").contains("other"));
 }
