@@ -54,12 +54,12 @@ fn lock(lines: &str) -> Write {
 fn a_draft_sees_its_own_writes_and_a_repeated_call_runs_once() {
     let mut group = upgraded("set a 1");
     for (number, want) in [(0, [2, 1]), (0, [2, 1]), (1, [3, 2]), (1, [3, 2]), (2, [4, 3])] {
-        assert_eq!(draft(&group, number, "incr a; rpush l x"), numbers(&want));
-        group.run("rpush {l}other y");
+        assert_eq!(draft(&group, number, "incr a; rpush {a}l x"), numbers(&want));
+        group.run("rpush {a}other y");
     }
     assert_eq!([1, 4].map(|number| draft(&group, number, "incr a")), [RESTART, RESTART]);
     assert_eq!(draft(&group, 3, "incr a"), numbers(&[5]));
-    assert_eq!(group.run("incr a; llen l"), numbers(&[2, 0]));
+    assert_eq!(group.run("incr a; llen {a}l"), numbers(&[2, 0]));
 }
 
 #[test]
@@ -112,9 +112,9 @@ fn only_a_committed_evaluation_changes_a_key_or_aborts_its_watcher() {
     {
         let (mut group, mut check) = (upgraded(""), expecting(numbers(&[1, 1, 1])));
         check.purpose = purpose;
-        let watcher = group.watching("a", "incr b");
-        assert_eq!(group.write(decide_checked("incr a; del a; incr b", &check)), REPLY);
-        group.write(prepare_checked(id(5), transaction("incr a; del a; incr b"), &check));
+        let watcher = group.watching("a", "incr {a}b");
+        assert_eq!(group.write(decide_checked("incr a; del a; incr {a}b", &check)), REPLY);
+        group.write(prepare_checked(id(5), transaction("incr a; del a; incr {a}b"), &check));
         group.write(resolve(5, true));
         assert_eq!(group.write(logged(watcher)), want);
     }
@@ -122,7 +122,7 @@ fn only_a_committed_evaluation_changes_a_key_or_aborts_its_watcher() {
 
 #[test]
 fn a_slow_evaluation_keeps_its_time_only_if_it_has_locked_its_keys() {
-    let lines = "incr a; persist a; xadd s * f v";
+    let lines = "incr a; persist a; xadd {a}s * f v";
     for has_locked in [false, true] {
         let mut group = upgraded("set a 7 px 500");
         if has_locked {
@@ -133,7 +133,10 @@ fn a_slow_evaluation_keeps_its_time_only_if_it_has_locked_its_keys() {
         check.replaces_lock = has_locked;
         group.pass(5000);
         assert_eq!(group.write(decide_checked(lines, &check)), if has_locked { REPLY } else { OUTDATED });
-        assert_eq!(group.run("incr a; xdel s 1000-0"), numbers(if has_locked { &[9, 1] } else { &[1, 0] }));
+        assert_eq!(
+            group.run("incr a; xdel {a}s 1000-0"),
+            numbers(if has_locked { &[9, 1] } else { &[1, 0] })
+        );
     }
 }
 
