@@ -1,6 +1,6 @@
 //! Defines the state and the writes with which a namespace changes its layout.
 //!
-//! `{app}` keeps its keys in one slot, and `app` spreads them. Once the two are *linked* as [`Twins`], at most
+//! `{app}` keeps its keys in one slot, and `app` spreads them. Once they are *linked* as [`Twins`], at most
 //! one of them serves. The other is *hidden*: it refuses requests as [`Moved`], and only a driver changes it.
 //!
 //! *Invariant:* a write that is refused as moved has not been applied, and never will be.

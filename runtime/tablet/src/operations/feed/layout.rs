@@ -1,6 +1,6 @@
 //! Applies the writes of the driver that changes a namespace's layout ([`dkc_kv::layout`]).
 //!
-//! Copied keys are ordinary rows, so the change feed carries them to backups and standbys. They have no memory
+//! Copied keys are ordinary rows, so the feed carries them to backups and standbys. They have no memory
 //! budget and publish no key events.
 //!
 //! *Invariant:* no write of a driver changes a namespace that serves.
