@@ -151,7 +151,7 @@ fn the_switch_waits_while_a_large_key_exceeds_its_tablets_share_of_the_quota() {
     let change = || ask(server, LayoutRequest::Status).unwrap().change.unwrap();
     start(server, SPREAD, ONE_SLOT).unwrap();
     wait_for("one slot", || change().phase == Phase::Done);
-    client.run(&format!("set large {}", "v".repeat(600_000)));
+    client.run("setrange large 599999 v");
 
     start(server, ONE_SLOT, SPREAD).unwrap();
     wait_for("the obstacle", || change().obstacle.is_some_and(|text| text.contains("would evict keys")));
