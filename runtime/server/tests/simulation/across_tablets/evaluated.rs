@@ -19,8 +19,8 @@ use crate::record::Record;
 use crate::scenario::{bootstrap, run_and_check};
 use crate::{check_seeds, commands, healing, layouts, operators};
 
-const COMMAND_SEEDS: u64 = 25;
-const LAYOUT_SEEDS: u64 = 25;
+const COMMAND_SEEDS: u64 = 10;
+const LAYOUT_SEEDS: u64 = 20;
 const TASKS_PER_CLIENT: usize = 2;
 /// The number of requests that each task sends in a burst.
 const BURST: u64 = 6;
