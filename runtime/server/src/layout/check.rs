@@ -59,7 +59,7 @@ pub async fn choose_sample(snapshots: &Snapshots, copier: &Copier) -> Result<Bou
     Ok(bounds)
 }
 
-/// Compares the numbers of keys, which the tablets count by themselves, and the keys within `bounds`.
+/// Compares the numbers of keys, which the tablets count independently, and the keys within `bounds`.
 pub async fn compare(snapshots: &Snapshots, copier: &Copier, bounds: &Bounds) -> Result<(), Stop> {
     let renamed: Bounds = bounds.iter().map(|(from, at)| (copier.names[from].clone(), at.clone())).collect();
     let targets = snapshots.survey(&copier.to, &renamed).await?;
