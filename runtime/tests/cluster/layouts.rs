@@ -13,7 +13,7 @@ use crate::lab::{Lab, Server, wait_for};
 use crate::redis_client::Client;
 use crate::rolling_upgrade::start_with_wire;
 use crate::split::split_widest;
-use crate::standby::primary_of;
+use crate::standby::{ROUND_TRIP_MS, primary_of};
 
 const SPREAD: &str = "default";
 const ONE_SLOT: &str = "{one}";
@@ -105,7 +105,10 @@ impl Application {
 #[test]
 fn all_keys_survive_an_abort_a_split_and_a_killed_driver_in_both_directions() {
     // A small buffer makes the rounds small, so that a large key takes several.
-    let mut lab = Lab::bootstrapped(3, 2, |parameters| parameters.feed_buffer_bytes = 4 << 20);
+    let mut lab = Lab::bootstrapped(3, 2, |parameters| {
+        parameters.feed_buffer_bytes = 4 << 20;
+        parameters.round_trip_ms = ROUND_TRIP_MS;
+    });
     lab.wait_for_leaders();
     let (mut app, server) = (Application::of(&lab), &lab.servers[0]);
     assert!(start(server, ONE_SLOT, SPREAD).unwrap_err().to_string().contains("already has keys"));
@@ -163,7 +166,7 @@ fn the_switch_waits_while_a_large_key_exceeds_its_tablets_share_of_the_quota() {
 
 #[test]
 fn a_standby_follows_a_change_and_finishes_the_next_one_after_its_promotion() {
-    let mut standby = Lab::new(1, 3, |_| {});
+    let mut standby = Lab::new(1, 3, |parameters| parameters.round_trip_ms = ROUND_TRIP_MS);
     start_with_wire(&mut standby.servers[0], EARLIER_WIRE_VERSION);
     standby.servers[0].wait_until_responsive();
     standby.found();

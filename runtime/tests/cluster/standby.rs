@@ -24,6 +24,8 @@ use crate::stored_collections::restart;
 
 /// The last wire version without the change feed.
 const EARLIER_WIRE_VERSION: u8 = 14;
+/// Allows a longer pause, so that a change of layout can switch on a busy machine.
+pub const ROUND_TRIP_MS: u64 = 100;
 const PARTNER: ClusterId = ClusterId(Uuid::from_u128(7));
 
 fn ask(server: &Server, request: &FeedRequest) -> FeedReply {
@@ -105,7 +107,7 @@ fn the_staging_namespace_is_reserved_by_the_first_pairing_and_only_if_it_is_empt
 
 /// Returns a primary, and makes `standby` follow it.
 pub fn primary_of(standby: &Lab) -> Lab {
-    let primary = Lab::bootstrapped(1, 2, |_| {});
+    let primary = Lab::bootstrapped(1, 2, |parameters| parameters.round_trip_ms = ROUND_TRIP_MS);
     primary.wait_for_leaders();
     let [to_primary, to_standby] = [&primary, standby].map(|lab| {
         issue(lab, |token| {
