@@ -3,6 +3,8 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -28,6 +30,8 @@ const ASK_PAUSE: Duration = Duration::from_millis(300);
 
 pub struct Cluster {
     pub lab: Lab,
+    /// Whether the operator is waiting for a change of layout.
+    pub is_changing_layout: Arc<AtomicBool>,
     /// The hosts whose servers should be in the ring.
     members: Mutex<Vec<&'static str>>,
 }
@@ -51,7 +55,8 @@ impl Cluster {
         let all = [&SERVERS[..], &SLAVES, &SPARES].concat();
         lab.dkc(&format!("register host --timeout 30s --accept-new {}", addresses(&all, ""))).ok();
         lab.dkc(&format!("register cluster -n c0 {}", addresses(&SERVERS, ":8020"))).ok();
-        lab.dkc("modify config -c c0 worker_threads=4 slave_worker_threads=3").ok();
+        // Hosts that share two cores answer as late as distant ones, and a switch of layouts must allow that.
+        lab.dkc("modify config -c c0 worker_threads=4 slave_worker_threads=3 round_trip_ms=100").ok();
         for (id, host) in SLAVES.iter().enumerate() {
             lab.dkc(&format!("register slave --cluster c0 --host {}", address(host))).ok();
             lab.dkc(&format!("register pair --id {id} --listen {SOCKET}")).ok();
@@ -64,7 +69,7 @@ impl Cluster {
         lab.dkc("start cluster -n c0 --yes --timeout 30s").ok();
         lab.dkc("status cluster --short --timeout 30s").ok().prints("c0: running");
         lab.dkc("start slave --yes --timeout 30s").ok();
-        Cluster { lab, members: Mutex::new(SERVERS.to_vec()) }
+        Cluster { lab, is_changing_layout: Arc::default(), members: Mutex::new(SERVERS.to_vec()) }
     }
 
     pub fn members(&self) -> Vec<&'static str> {

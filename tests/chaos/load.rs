@@ -22,6 +22,8 @@ const APPLICATIONS_PER_SLAVE: u32 = 32;
 const FILLER_MAX: u64 = 400;
 /// A slave that was killed is back within a second or two.
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
+/// The pause between two commands during a change of layout, which does not switch on a saturated machine.
+const LAYOUT_PAUSE: Duration = Duration::from_millis(200);
 /// The number of key versions that an application remembers. Older versions would only make more `cas`
 /// commands fail.
 const VERSIONS_MAX: usize = 256;
@@ -60,6 +62,7 @@ impl Load {
                     versions: HashMap::new(),
                     done: History::default(),
                     operations: operations.clone(),
+                    is_changing_layout: cluster.is_changing_layout.clone(),
                 };
                 threads.push(std::thread::spawn(move || worker.run(&socket, &keys, &is_over)));
             }
@@ -93,6 +96,7 @@ struct Worker {
     done: History,
     /// Counts the operations of all workers.
     operations: Arc<AtomicUsize>,
+    is_changing_layout: Arc<AtomicBool>,
 }
 
 impl Worker {
@@ -102,7 +106,11 @@ impl Worker {
                 std::thread::sleep(CONNECT_PAUSE);
                 continue;
             };
-            while !is_over.load(Ordering::Relaxed) && self.step(&mut application, keys) {}
+            while !is_over.load(Ordering::Relaxed) && self.step(&mut application, keys) {
+                if self.is_changing_layout.load(Ordering::Relaxed) {
+                    std::thread::sleep(LAYOUT_PAUSE);
+                }
+            }
         }
         self.done
     }

@@ -4,6 +4,7 @@
 //!
 //! The operator also brings a namespace into one slot and spreads it again. Every run starts with that.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, MOVING_NAMESPACE, SERVERS, SPARES, address};
@@ -60,7 +61,9 @@ pub fn operate(
         pause(Duration::from_millis(rest), keep_on);
         let lines = if all.is_empty() { layout_changes() } else { operator.draw() };
         for line in lines {
+            cluster.is_changing_layout.store(line.starts_with("modify namespace"), Ordering::Relaxed);
             let changed = operator.carry_out(line);
+            cluster.is_changing_layout.store(false, Ordering::Relaxed);
             let is_done = changed.status == 0;
             all.push(changed);
             if !is_done {
