@@ -43,6 +43,7 @@ pub(crate) use carry_out::{approve, carry_out_approved, carry_out_with};
 pub use carry_out::{carry_out, resume};
 pub use each_host::{HostResults, on_each_host};
 pub(crate) use host_facts::complete_inventory;
+pub(crate) use journal::mark_outdated;
 pub use journal::{JournalContent, past};
 pub use observe::{observe, observe_planned, observe_provisional, observe_scope, pin_learned};
 pub use recall::recall;

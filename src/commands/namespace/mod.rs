@@ -8,6 +8,8 @@ mod view;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::layout::{LayoutRecord, Phase};
+use dkc_inventory::plan::Plan;
+use dkc_inventory::plan::layout::move_of;
 use dkc_inventory::twins::MovedNamespace;
 use dkc_kv::layout::{Serving, Twins};
 
@@ -17,8 +19,9 @@ use super::app;
 use super::register::one_slot;
 use crate::arguments::OptionalCluster;
 use crate::error::{CommandError, codes, remedy};
-use crate::operation::{self, InventoryChanges};
+use crate::operation::{self, InventoryChanges, JournalContent};
 use crate::session::Session;
+use crate::store::Claim;
 
 /// Spread a namespace over all servers, or bring it back into one slot, while it serves
 ///
@@ -111,6 +114,30 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
 async fn abort(session: &mut Session, view: &ClusterView, name: &Namespace) -> Result<(), CommandError> {
     let (cluster, names) = (&view.cluster, Twins::of(name).ok());
     let is_meant = |twin: &Namespace| twin == name || names.as_ref().is_some_and(|it| it.one_slot == *twin);
+    let dir = session.store.journal_dir();
+    let move_in = |plan: &Plan| {
+        let (of, moved) = move_of(plan)?;
+        (of == *cluster && (is_meant(&moved.from) || is_meant(&moved.to))).then_some(moved)
+    };
+    let is_dry_run = session.settings.dry_run;
+    let close_journals = || {
+        if !is_dry_run {
+            operation::mark_outdated(&dir, |recorded| move_in(&recorded.plan).is_some());
+        }
+    };
+    // The servers know nothing of a plan that is still rolling out the quotas.
+    let open =
+        JournalContent::newest_if_open(&dir, session.inventory()?.generation, |plan| move_in(plan).is_some());
+    if let Some(plan) = open.filter(|_| view.record.running().is_none())
+        && let Some(moved) = move_in(&plan)
+        && view.record.link_of(&moved.to).is_none_or(|link| link.serving != moved.to)
+    {
+        let claimed = session.store.claim([Claim::Journal(plan.operation.clone())].into(), &session.line);
+        let _held =
+            claimed.map_err(|error| error.cause("the move has not begun; interrupt that command first"))?;
+        close_journals();
+        return finish(session, cluster, &moved, false).await;
+    }
     let Some(change) = view.record.change.as_ref().filter(|it| is_meant(&it.from) || is_meant(&it.to)) else {
         return session.nothing_to_do(&format!("{name} is not moving"));
     };
@@ -125,6 +152,7 @@ async fn abort(session: &mut Session, view: &ClusterView, name: &Namespace) -> R
         _ => {
             let plan = view.planner(session, &moved)?.abort().map_err(operation::refused(VERB))?;
             operation::carry_out(session, plan, InventoryChanges::default()).await?;
+            close_journals();
             finish(session, cluster, &moved, true).await
         }
     }
