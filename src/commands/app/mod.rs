@@ -202,9 +202,13 @@ pub(crate) async fn modify(session: &mut Session, args: ModifyArgs) -> Result<()
     let slaves = slaves_of(&inventory, &app);
     if slaves.is_empty() {
         let message = format!("{} has no application {}", app.cluster, args.named.app);
-        return Err(
-            CommandError::unchanged(&codes::UNKNOWN_NAME, message).next("show pair\nhelp register app")
-        );
+        let error = CommandError::unchanged(&codes::UNKNOWN_NAME, message);
+        if args.named.spread || args.named.one_slot {
+            let cause =
+                "--spread and --one-slot only select an application; modify namespace changes its layout";
+            return Err(error.cause(cause).next("show pair\nhelp modify namespace"));
+        }
+        return Err(error.next("show pair\nhelp register app"));
     }
     let old = match args.reset {
         Some(Field::OldPassword) => OldPassword::Drop,
