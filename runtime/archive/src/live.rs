@@ -209,7 +209,7 @@ impl<'b> Batches<'b> {
         let prefixes = self.wanted.keys_and_prefixes();
         let selection = Selection { namespace: self.wanted.from.namespace.as_ref(), prefixes: &prefixes };
         let twins = self.twins.take().map_or_else(|| BackupTwins::read(self.backup), Ok)?;
-        let twins = self.twins.insert(twins);
+        let twins = self.twins.insert(twins.preferring(selection.namespace));
         let Some(chunk) = self.chunks.find(|chunk| twins.selects(selection, chunk)) else { return Ok(false) };
         let pieces = self.is_verified.then(|| self.backup.read(chunk, selection)).transpose()?;
         let reader = self.backup.chunk(chunk, pieces.map(|(_, pieces)| pieces))?;

@@ -52,6 +52,8 @@ pub struct BackupTwins {
     /// The target of a first change that has not switched. No application uses that name yet.
     unused: Option<Namespace>,
     stored: BTreeSet<Namespace>,
+    /// Whether the record may be older or newer than the keys.
+    is_uncertain: bool,
 }
 
 impl BackupTwins {
@@ -78,18 +80,45 @@ impl BackupTwins {
 
     fn new(record: &LayoutRecord, stored: BTreeSet<Namespace>) -> BackupTwins {
         let unused = record.running().filter(|change| change.is_first).map(|change| change.to.clone());
-        BackupTwins { moves: Moves::of(record), unused, stored }
+        BackupTwins { moves: Moves::of(record), unused, stored, is_uncertain: false }
     }
 
     /// `recover` reads each tablet at another moment, so its record may have missed a switch. The only twin
     /// with data is then the better choice.
     fn follow_data(&mut self) {
+        self.is_uncertain = true;
         let hides_data = |moved: &MovedNamespace| self.stored.iter().any(|name| moved.rename(name).is_some());
         for moved in &mut self.moves.0 {
             if hides_data(moved) && !hides_data(&moved.reversed()) {
                 *moved = moved.reversed();
             }
         }
+    }
+
+    /// A recovery may have both twins and lack their record. The cluster's moves then stand in for it.
+    pub fn completed_by(mut self, now: &Moves) -> BackupTwins {
+        if self.is_uncertain && self.check_distinct(Selection::default(), now).is_err() {
+            self.moves = std::mem::take(&mut self.moves).or(now.0.clone());
+            self.follow_data();
+        }
+        self
+    }
+
+    /// Either twin of a recovery may have the better keys, so each name selects its own.
+    pub fn preferring(mut self, wanted: Option<&Namespace>) -> BackupTwins {
+        let wanted = wanted.filter(|name| self.is_uncertain && self.stored.contains(*name));
+        for moved in &mut self.moves.0 {
+            if wanted.is_some_and(|name| moved.rename(name).is_some()) {
+                *moved = moved.reversed();
+            }
+        }
+        self
+    }
+
+    /// Returns the namespaces that a recovery leaves out, although their keys may be needed.
+    pub fn left_out(&self) -> Vec<Namespace> {
+        let is_hidden = |name: &&Namespace| !name.is_settings() && !self.is_restored(name);
+        self.stored.iter().filter(|_| self.is_uncertain).filter(is_hidden).cloned().collect()
     }
 
     /// Returns whether the rows of this namespace are data of applications.
@@ -187,6 +216,23 @@ mod tests {
             twins.check_distinct(Selection { namespace: Some(&one), prefixes: &[] }, &spread()),
             Ok(())
         );
+    }
+
+    #[test]
+    fn a_recovery_with_both_twins_names_the_omitted_one_and_can_restore_it() {
+        for (phase, omitted) in [(Some(Phase::Copying), name("b")), (None, name("{a}"))] {
+            let mut twins = backup(phase, "{a} b");
+            assert!(twins.left_out().is_empty());
+            twins.follow_data();
+            let twins = twins.completed_by(&spread());
+            assert_eq!(twins.check_distinct(Selection::default(), &spread()), Ok(()));
+            assert_eq!(Vec::from_iter(&twins.left_out()), [&omitted]);
+            let twins = twins.preferring(Some(&omitted));
+            assert_eq!(twins.stored_name(&omitted, &spread()), omitted);
+            assert_eq!(Vec::from_iter(twins.namespaces()), [&omitted]);
+        }
+        let ordinary = backup(Some(Phase::Copying), "{a} b").preferring(Some(&name("b")));
+        assert!(!ordinary.is_restored(&name("b")));
     }
 
     #[test]

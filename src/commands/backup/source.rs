@@ -68,7 +68,7 @@ impl<'a> Source<'a> {
         if !backup.is_readable() {
             return Err(backup.locked().into());
         }
-        let twins = BackupTwins::read(&backup)?;
+        let twins = BackupTwins::read(&backup)?.preferring(self.selection.namespace);
         let namespace = self.selection.namespace.map(|wanted| twins.stored_name(wanted, &moves));
         if let Some(wanted) = self.selection.namespace
             && !twins.namespaces().any(|name| Some(name) == namespace.as_ref())

@@ -72,6 +72,12 @@ impl Servers<'_> {
     ) -> Result<Moves, StepError> {
         let moves = twins.moves_after(selection, self.present_moves().await?);
         twins.check_distinct(selection, &moves).map_err(StepError::Refused)?;
+        for name in twins.left_out() {
+            (self.on_warning)(format!(
+                "the backup has a namespace in both layouts, and {name} is left out; if keys are missing, \
+                 restore it with --into-live --namespace '{name}'"
+            ));
+        }
         for MovedNamespace { from, to } in &moves.0 {
             let request = LayoutRequest::Adopt(Link { serving: to.clone(), other: from.clone() });
             // The data matters more than its old name, for example after a return to an earlier release.
