@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use dkc_base::ids::GroupId;
 use dkc_cluster::wire::Answer;
 use dkc_kv::operation::Act;
 use dkc_kv::operation::terms::{OUTDATED, Timing};
@@ -43,6 +44,9 @@ pub const TIME_TOLERANCE: Duration = Duration::from_secs(1);
 const OUTDATED_ATTEMPTS_MAX: u32 = 2;
 /// The deadline for deleting a commit record. After a failure, the recovery deletes it.
 const FORGET_TIMEOUT: Duration = Duration::from_secs(1);
+/// A commit record waits at most this long for its tablet's next decision, whose entry then deletes it. An
+/// entry of its own would delay the next transaction by a sync. Markers and splits wait for the deletion.
+const FORGET_DELAY_MAX: Duration = Duration::from_millis(20);
 /// The extra time for preparing a large transaction, such as the `MOVE` of a million elements. The slave
 /// waits for it beyond its deadline, as it does for any slow write.
 const PREPARE_TIME_PER_128_KIB: Duration = Duration::from_secs(1);
@@ -50,6 +54,24 @@ pub const OVERTIME_MAX: Duration = Duration::from_secs(60);
 
 /// The attempts that this server is coordinating, each with its deadline.
 pub type RunningAttempts = Arc<Mutex<BTreeMap<AttemptId, Instant>>>;
+
+/// The steps that delete the commit records of resolved attempts, by their deciding tablet.
+#[derive(Clone, Default)]
+pub struct PendingDeletions(Arc<Mutex<BTreeMap<GroupId, Vec<Operations>>>>);
+
+impl PendingDeletions {
+    fn add(&self, group: &Group, step: Operations) {
+        self.0.lock().entry(group.id).or_default().push(step);
+    }
+
+    fn propose(&self, group: &Group, epoch: u32) {
+        let steps = self.0.lock().remove(&group.id);
+        for step in steps.into_iter().flatten() {
+            let (respond, _) = ReplySender::task();
+            group.write(queued(step, Ticket::default(), epoch, Instant::now() + FORGET_TIMEOUT, respond));
+        }
+    }
+}
 
 /// The fields with which the client's session identifies a write.
 #[derive(Clone, Copy, Default)]
@@ -73,6 +95,7 @@ pub struct Transaction {
     pub room: Arc<AnswerMemory>,
     pub router: Router,
     pub running: RunningAttempts,
+    pub deletions: PendingDeletions,
 }
 
 /// The state that a transaction keeps between its attempts.
@@ -331,6 +354,7 @@ impl Transaction {
         let claim = WriteClaim::default();
         let (respond, mut receiver) = ReplySender::withdrawable(claim.clone());
         self.group.write(queued(step, self.ticket, self.epoch, self.until, respond));
+        self.deletions.propose(&self.group, self.epoch);
         let received = match timeout(history.patience, &mut receiver).await {
             Ok(received) => received,
             Err(_) if claim.take() => {
@@ -365,11 +389,14 @@ impl Transaction {
         if !is_committed {
             return;
         }
-        let (group, epoch) = (self.group.clone(), self.epoch);
+        let (group, epoch, deletions) = (self.group.clone(), self.epoch, self.deletions.clone());
+        let started = Instant::now();
         task::spawn(async move {
             if resolved.await.is_ok() {
-                let step = TransactionStep::Forget(id).at(decider);
-                propose(&group, step, Ticket::default(), epoch, Instant::now() + FORGET_TIMEOUT).await;
+                deletions.add(&group, TransactionStep::Forget(id).at(decider));
+                // The next decision follows an evaluation and a prepare, which each take about as long.
+                tokio::time::sleep(FORGET_DELAY_MAX.min(2 * started.elapsed())).await;
+                deletions.propose(&group, epoch);
             }
         });
     }

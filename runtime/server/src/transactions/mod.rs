@@ -25,7 +25,7 @@ mod tests;
 use std::sync::{Arc, OnceLock};
 
 use answer_room::{AnswerMemory, LARGE_ANSWERS_MAX_BYTES};
-use commit::{RunningAttempts, Ticket, Transaction, overtime_for};
+use commit::{PendingDeletions, RunningAttempts, Ticket, Transaction, overtime_for};
 use dkc_cluster::control::LockedKeys;
 use dkc_cluster::wire::{Answer, Request};
 use dkc_kv::operation::Act;
@@ -66,6 +66,7 @@ pub struct Coordinator {
     memory: Arc<Semaphore>,
     large_answers: Arc<Semaphore>,
     running: RunningAttempts,
+    deletions: PendingDeletions,
     value_max_bytes: usize,
     locked_keys: Mutex<Vec<LockedKeys>>,
 }
@@ -84,6 +85,7 @@ impl Coordinator {
             memory,
             large_answers,
             running,
+            deletions: PendingDeletions::default(),
             value_max_bytes,
             locked_keys,
         }
@@ -177,6 +179,7 @@ impl Coordinator {
             room: Arc::new(AnswerMemory::new(self.large_answers.clone())),
             router: router.clone(),
             running: self.running.clone(),
+            deletions: self.deletions.clone(),
         };
         let (pauses, evaluations) = (self.pauses.clone(), self.evaluations.clone());
         dkc_platform::task::spawn(run_off_runtime_if_large(payload_bytes, move || async move {
