@@ -2,7 +2,7 @@
 
 use dkc_base::ids::{GroupId, Namespace};
 use dkc_cluster::feed::is_link;
-use dkc_cluster::wire::{Answer, BadBody, Request};
+use dkc_cluster::wire::{Answer, BadBody, Relay, Request};
 use dkc_kv::layout::RECORDS;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::STAGING;
@@ -24,6 +24,10 @@ pub struct Access<'a> {
 /// Returns whether the peer's certificate is for this namespace or for its linked twin.
 pub fn is_certified(peer: &Peer, group: &Group, namespace: &Namespace) -> bool {
     peer.may_use(namespace) || group.machine.twin_of(namespace).is_some_and(|twin| peer.may_use(&twin))
+}
+
+fn not_certified(namespace: &Namespace) -> Answer {
+    Answer::Refused(format!("this slave's certificate is not for namespace {namespace}; deploy the slave"))
 }
 
 /// Returns whether the peer may send this command for the namespace [`STAGING`]. It is an ordinary namespace
@@ -55,6 +59,19 @@ impl Access<'_> {
         let decoded = decoded.map_err(|error| Answer::Refused(error.to_string()))?;
         self.check(&request(&decoded).command)?;
         Ok(decoded)
+    }
+
+    /// Like `admit`, for a request that this server should relay. Its sender cannot reach the leader, so any
+    /// server that has a tablet, and therefore the links, refuses in the leader's place.
+    pub fn admit_relay(&self, decoded: Result<Relay, BadBody>) -> Result<Relay, Answer> {
+        let relay = decoded.map_err(|error| Answer::Refused(error.to_string()))?;
+        match self.check(&relay.request.command) {
+            Ok(()) => Ok(relay),
+            Err(Answer::NotLeader { .. }) if !self.replicas.tablets().is_empty() => {
+                Err(not_certified(relay.request.command.namespace()))
+            }
+            Err(answer) => Err(answer),
+        }
     }
 
     pub fn check(&self, command: &Command) -> Result<(), Answer> {
@@ -103,9 +120,7 @@ impl Access<'_> {
         } else if !group.is_established_leader() {
             Err(Answer::Busy)
         } else {
-            let reason =
-                format!("this slave's certificate is not for namespace {namespace}; deploy the slave");
-            Err(Answer::Refused(reason))
+            Err(not_certified(namespace))
         }
     }
 }

@@ -58,7 +58,7 @@ impl Relays {
             replicas: &self.replicas,
             ring: &self.ring,
         };
-        let checked = access.admit(Relay::decode(frame.body), |relay| &relay.request);
+        let checked = access.admit_relay(Relay::decode(frame.body));
         async move {
             respond.send(match checked {
                 Ok(relay) => self.forward_to_leader(frame.group, relay).await,
