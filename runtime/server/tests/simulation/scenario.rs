@@ -143,7 +143,7 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
         }
     }));
     let layout_changes = async {
-        // Between distant regions, the last round of a copy does not fit into a pause.
+        // Layouts change only in clusters with one region.
         while has_commands && round_trip_ms == 0 && !work.is_over.get() {
             pause(LAYOUT_PAUSE_MAX_MS).await;
             layouts::change_or_abort(&cluster, record, &moving).await?;

@@ -24,7 +24,7 @@ use crate::record::Record;
 use crate::scenario::{Run, bootstrap, run_and_check};
 use crate::{check_seeds, healing, operators};
 
-const SEEDS: u64 = 60;
+const SEEDS: u64 = 150;
 const SERVERS: u32 = 3;
 const ROUNDS: u64 = 3;
 /// The number of transactions that each task of a client sends in a round.
