@@ -217,13 +217,8 @@ pub fn subcommand(command: &'static Command, word: &str) -> Option<&'static Comm
 fn is_taken_for_name(command: &Command, line: &[String], context: &Context) -> bool {
     let (name, options) = (command.get_name(), Syntax::of(command).told_by);
     let is_own_option = |word: &String| Flag::parse(word).is_some_and(|flag| has(options, flag.name));
-    // Only `register` takes a name that the inventory lacks.
-    let may_be_new =
-        || tree::root().find_subcommand("register").is_some_and(|verb| verb.find_subcommand(name).is_some());
     !options.is_empty()
-        && ((context.is_script && may_be_new())
-            || context.resolver().is_name(name)
-            || context.is_config(name))
+        && (context.is_script || context.resolver().is_name(name) || context.is_config(name))
         && !line.iter().any(is_own_option)
         && !super::is_full_form(line)
 }
