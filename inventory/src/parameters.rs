@@ -53,7 +53,8 @@ impl Inventory {
         AddedParameters::in_overrides(&self.overrides_of(cluster))
     }
 
-    /// Returns the added parameters in a node's file. Slaves lack the records that do not concern them.
+    /// Returns the added parameters in a node's file. Only servers get `moved_namespaces`, and only servers
+    /// and the backup node get the parameter that records the backup node.
     pub(crate) fn added_parameters_of_node(&self, node: &NodeName) -> Option<AddedParameters> {
         let mut overrides = self.overrides_of(self.clusters.get(node.cluster())?);
         if !node.is_server() {

@@ -1,7 +1,7 @@
 //! Remembers the namespaces that have changed their layout, so that their old names keep working.
 //!
-//! The record is an added parameter of the cluster. So it reaches the files of the servers, where `fetch`
-//! finds it.
+//! The record is an added parameter of the cluster. It is therefore written to the servers' configuration
+//! files, where `fetch` finds it.
 //!
 //! *Invariant:* the record is written only after the servers have switched. It may lag behind them, which is
 //! harmless because they forward requests for either name.
@@ -44,7 +44,7 @@ impl From<&LayoutChange> for MovedNamespace {
     }
 }
 
-/// Describes how far a move has come, and what holds it up.
+/// Describes the progress of a move, and its obstacle if it has one.
 pub fn progress(change: &LayoutChange) -> String {
     let LayoutChange { phase, copied_keys, total_keys, obstacle, .. } = change;
     let keys = (*phase == Phase::Copying && *total_keys > 0)
@@ -70,7 +70,7 @@ impl MovedNamespace {
         self.to.tag().is_none()
     }
 
-    /// Returns the two names by their layouts.
+    /// Returns the one-slot name and the spread name.
     pub fn twins(&self) -> Twins {
         let MovedNamespace { from, to } = if self.spreads() { self.clone() } else { self.reversed() };
         Twins { one_slot: from, spread: to }
@@ -92,7 +92,8 @@ impl MovedNamespace {
         format!("modify namespace {quote}{}{quote} -n {cluster} {option}", self.from)
     }
 
-    /// Renames a pair of the old name. Commands such as `MSET` were atomic in one slot, and stay so.
+    /// Renames a pair that has the old name. Commands such as `MSET` were atomic in one slot, and stay atomic
+    /// if the pair's options allow it.
     pub(crate) fn follow_pair(&self, pair: &mut Pair) {
         let Some(renamed) = self.rename(&pair.namespace) else { return };
         pair.namespace = renamed;

@@ -86,7 +86,7 @@ fn host_action_claims(action: &HostAction, step: &Step, inventory: &Inventory) -
 fn cluster_action_claims(action: &ClusterAction, endpoints: &[Endpoint]) -> Vec<Claim> {
     use ClusterAction::*;
     match action.added() {
-        // The servers run one move at a time, and it survives every other operation.
+        // The servers run one move at a time, and no other operation disturbs a move.
         Some(AddedAction::StartMove(_) | AddedAction::WaitMove(_) | AddedAction::AbortMove(_)) => {
             return Vec::new();
         }

@@ -55,7 +55,8 @@ impl Cluster {
         let all = [&SERVERS[..], &SLAVES, &SPARES].concat();
         lab.dkc(&format!("register host --timeout 30s --accept-new {}", addresses(&all, ""))).ok();
         lab.dkc(&format!("register cluster -n c0 {}", addresses(&SERVERS, ":8020"))).ok();
-        // Hosts that share two cores answer as late as distant ones, and a switch of layouts must allow that.
+        // Hosts that share two cores answer as slowly as distant ones, so a layout switch needs a longer
+        // pause.
         lab.dkc("modify config -c c0 worker_threads=4 slave_worker_threads=3 round_trip_ms=100").ok();
         for (id, host) in SLAVES.iter().enumerate() {
             lab.dkc(&format!("register slave --cluster c0 --host {}", address(host))).ok();

@@ -2,7 +2,8 @@
 //! applications write. Some operations are interrupted, as if by Ctrl-C or by a crash of the operator's
 //! machine. Each operation is resumed until it is done or refused.
 //!
-//! The operator also brings a namespace into one slot and spreads it again. Every run starts with that.
+//! The operator also brings a namespace into one slot and spreads it again. Every run starts with a change of
+//! layout.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

@@ -59,7 +59,7 @@ pub fn keep_recorded(mut earlier: Inventory, now: &Inventory) -> Inventory {
         };
         cluster.founded = present.founded;
         if present.founded {
-            // An undo moves no data back.
+            // An undo moves no data back, so it keeps the record of moved namespaces.
             let moves = present.parameters.get(twins::RECORD).cloned();
             cluster.parameters.extend(moves.map(|moves| (twins::RECORD.to_owned(), moves)));
             // The ring decides membership, so an undo cannot revert it.

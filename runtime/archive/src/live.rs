@@ -150,7 +150,7 @@ pub struct Batches<'b> {
     backup: &'b Backup,
     wanted: &'b LiveRestoration,
     is_verified: bool,
-    /// It is read before the first chunk.
+    /// The backup's twins, which are read before the first chunk.
     twins: Option<BackupTwins>,
     moves: Moves,
     remains: ExpiryFilter,

@@ -83,8 +83,8 @@ impl BackupTwins {
         BackupTwins { moves: Moves::of(record), unused, stored, is_uncertain: false }
     }
 
-    /// `recover` reads each tablet at another moment, so its record may have missed a switch. The only twin
-    /// with data is then the better choice.
+    /// `recover` reads each tablet at a different moment, so the layout record may lack a switch. If only one
+    /// twin has data, this function chooses that twin.
     fn follow_data(&mut self) {
         self.is_uncertain = true;
         let hides_data = |moved: &MovedNamespace| self.stored.iter().any(|name| moved.rename(name).is_some());
@@ -95,7 +95,7 @@ impl BackupTwins {
         }
     }
 
-    /// A recovery may have both twins and lack their record. The cluster's moves then stand in for it.
+    /// Adds the cluster's moves if a backup from `recover` has both twins but no record of their link.
     pub fn completed_by(mut self, now: &Moves) -> BackupTwins {
         if self.is_uncertain && self.check_distinct(Selection::default(), now).is_err() {
             self.moves = std::mem::take(&mut self.moves).or(now.0.clone());
@@ -104,7 +104,8 @@ impl BackupTwins {
         self
     }
 
-    /// Either twin of a recovery may have the better keys, so each name selects its own.
+    /// Chooses the twin named `wanted` in a backup from `recover`, where either twin may have the needed
+    /// keys.
     pub fn preferring(mut self, wanted: Option<&Namespace>) -> BackupTwins {
         let wanted = wanted.filter(|name| self.is_uncertain && self.stored.contains(*name));
         for moved in &mut self.moves.0 {

@@ -89,7 +89,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// Warns that `--namespace` leaves out the Redis databases 1 to 15, as far as a backup has them.
+/// Warns that `--namespace` leaves out the Redis databases 1 to 15, if the backup has any of them.
 pub(crate) fn warn_of_other_databases(
     session: &Session,
     namespace: &Namespace,

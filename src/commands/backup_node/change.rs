@@ -148,7 +148,8 @@ impl NodeChange {
         let is_same =
             |former: &FormerNode| former.record.uuid == record.uuid && former.record.settings.to == to;
         let report = former.and_then(|former| former.report.as_ref());
-        // The advice for a failed backup is this command without options, and the cause may be old keys.
+        // Outdated access keys can make a backup fail. The advice for a failure is to run this command
+        // without options, so it must renew the keys.
         let may_need_keys = report.is_some_and(|report| report.backup.error.is_some())
             && matches!(BackupLocation::parse(&to), Ok(BackupLocation::Bucket { .. }));
         let is_new_access =

@@ -48,7 +48,7 @@ pub async fn run(
     args: Args,
 ) -> Result<(), CommandError> {
     let is_once = args.once;
-    // A position belongs to the name under which it was printed.
+    // A position in `--from` is valid only for the namespace name under which it was printed.
     let twin = if args.from.is_none() { serving_twin(session, cluster, namespace).await } else { None };
     let namespace = twin.as_ref().unwrap_or(namespace);
     let ended = watch(session, cluster, namespace, args).await;

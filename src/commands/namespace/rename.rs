@@ -2,7 +2,7 @@
 //! cluster and of its standby, and prints the result.
 //!
 //! *Invariant:* each cluster follows its own record. A standby that is behind may be promoted, so it keeps
-//! the old name until it has the switch.
+//! the old name until it has received the switch.
 
 use std::time::Duration;
 
@@ -92,7 +92,7 @@ async fn rename(
     moved: &MovedNamespace,
     follows_plan: bool,
 ) -> Result<(), CommandError> {
-    // Another operator has started the next move, and their command renames.
+    // Another operator has started the next move, and their command will do the renaming.
     if view.record.running().is_some_and(|change| moved.twins().side_of(&change.from).is_some()) {
         return Ok(());
     }

@@ -53,7 +53,7 @@ pub async fn run(session: &mut Session, args: &Args, moves: Moves) -> Result<(),
         as_namespace: as_namespace.clone(),
         planned_at_ms: dkc_platform::clock::now_ms(),
     };
-    // The backup has the keys under the other twin's name, which this cluster may not know.
+    // The backup has the keys under the other twin's name, which may not exist in this cluster.
     if records.as_namespace.is_none() && records.from.namespace != args.namespace {
         records.as_namespace.clone_from(&args.namespace);
     }

@@ -14,7 +14,8 @@ use super::cluster::StallDetector;
 use super::servers::Servers;
 use crate::world::{World, WorldError};
 
-/// The timeout for one server's answer. Before it accepts an order, it asks all tablets and the standby.
+/// The timeout for one server's answer. Before a server accepts an order, it asks all tablets and the
+/// standby.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a request is retried. It allows for several elections.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);

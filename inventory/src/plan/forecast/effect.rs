@@ -97,7 +97,7 @@ fn host_action_effect(action: &HostAction) -> Effect<'_> {
 fn cluster_action_effect(action: &ClusterAction) -> Effect<'_> {
     use ClusterAction::*;
     match action.added() {
-        // A move needs its disk space only while it runs, and its planner judges that.
+        // A move needs its disk space only while it runs, and `plan/layout/` checks that space.
         Some(AddedAction::StartMove(_) | AddedAction::WaitMove(_) | AddedAction::AbortMove(_)) => {
             return Effect::None;
         }

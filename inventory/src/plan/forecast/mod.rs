@@ -115,7 +115,7 @@ impl Draft {
     }
 
     /// Like [`Draft::check`], for a draft that gives quotas only to the twins of their namespaces. Servers
-    /// report no size for a twin, so the rule would assume that it holds all other data.
+    /// report no size for a twin, so the quota check would assume that it holds all other data.
     pub fn check_without_quotas(
         self,
         inventory: &Inventory,

@@ -1,4 +1,4 @@
-//! Judges the slaves' counts of the commands that spreading would break or slow down.
+//! Checks the slaves' counts of the commands that spreading would break or slow down.
 
 use std::collections::{BTreeMap, BTreeSet};
 

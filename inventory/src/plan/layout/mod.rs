@@ -54,7 +54,7 @@ pub struct NamespaceMove<'a> {
 pub struct MoveSurvey {
     /// The number of keys in all databases of the namespace.
     pub keys: u64,
-    /// The size of one copy of them.
+    /// The size of one copy of those keys.
     pub bytes: u64,
     /// Whether the new name has keys of its own.
     pub is_target_filled: bool,
@@ -96,7 +96,7 @@ impl NamespaceMove<'_> {
         let commands = crossings::judge(self, survey, &mut refusals);
         PlanRefusals::unless_empty(refusals)?;
 
-        // Whatever would stop the second plan must stop this one.
+        // Refuse the move now if the renaming afterwards would be refused.
         let mut renamed = inventory.clone();
         renamed.record_move(cluster, moved);
         self.draft_rollout(&renamed, &self.nodes(), survey.allow_silent)?;
@@ -134,7 +134,7 @@ impl NamespaceMove<'_> {
         plan.check(self.inventory, self.observed)
     }
 
-    /// Plans the names of pairs and quotas after a move has ended, with or without a switch.
+    /// Plans the renaming of pairs and quotas after a move has ended, with or without a switch.
     pub fn rename(&self) -> Result<(Plan, EditOutcome), PlanRefusals> {
         let NamespaceMove { inventory, observed, cluster, moved, .. } = *self;
         let mut after = inventory.clone();
@@ -178,13 +178,13 @@ impl NamespaceMove<'_> {
         self.inventory.nodes_of(self.cluster)
     }
 
-    /// Returns whether a name reaches the keys that move.
+    /// Returns whether requests for this namespace use the keys that move.
     fn reaches(&self, name: &Namespace) -> bool {
         let is_linked = self.record.link_of(&self.moved.from).is_some();
         self.moved.rename(name).is_some() || (is_linked && self.moved.twins().side_of(name).is_some())
     }
 
-    /// Returns the pairs of this cluster or its standby that reach the keys.
+    /// Returns the pairs of this cluster or its standby that use the keys that move.
     fn pairs_in(&self, cluster: &ClusterName) -> Vec<(SlaveId, &Pair)> {
         let slaves = self.inventory.slaves.iter().filter(|(_, slave)| slave.cluster == *cluster);
         let pairs = slaves.flat_map(|(id, slave)| slave.pairs.iter().map(move |pair| (*id, pair)));

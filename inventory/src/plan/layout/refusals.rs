@@ -43,7 +43,7 @@ pub(super) fn all(case: &NamespaceMove<'_>, ring: &RingFacts<'_>, survey: &MoveS
         let message = format!("the inventory has changes that are not applied to {}", join(outdated, ", "));
         refusals.push(refusal(message, format!("apply config -c {cluster}")));
     }
-    // The servers check some of the same things, and cannot give advice.
+    // The servers repeat some of these checks but give no advice, so their refusal is only a fallback.
     if let Some(reason) = survey.refusal.as_ref().filter(|_| refusals.is_empty()) {
         refusals.push(refusal(reason.clone(), format!("status cluster -n {cluster}")));
     }

@@ -18,7 +18,8 @@ pub(super) struct Event {
     pub request: Request,
     pub begin: u64,
     pub end: u64,
-    /// Is `None` if the outcome is unknown. The request may then take effect at any time after it began.
+    /// The answers, or `None` if the outcome is unknown. The request may then take effect at any time after
+    /// it began.
     pub answers: Option<Vec<Answer>>,
 }
 
