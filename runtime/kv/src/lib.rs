@@ -44,6 +44,7 @@
 //! 5. [`channels`] describes the long-polling protocol for publish/subscribe and blocked clients.
 //! 6. [`change`] defines the content of the change feed, and [`standby`] the writes of a standby cluster.
 //! 7. [`operation::transaction`] defines the steps that commit a transaction across slots.
+//! 8. `layout/mod.rs` defines the writes that spread a namespace or bring it into one slot.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
@@ -573,7 +574,7 @@ impl Write {
             Write::Adjust { adjustment, .. } => adjustment.initial.is_none(),
             Write::Operations(all) => !all.has(quota::may_grow),
             Write::Standby(write) => !write.may_grow(),
-            // A copy that has filled the disks can be aborted only through its record.
+            // The layout record must stay writable, so that a copy that has filled the disks can be aborted.
             Write::Store { key, .. } => key.namespace.as_str() == layout::RECORDS,
             _ => false,
         }

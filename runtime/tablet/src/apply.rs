@@ -153,7 +153,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             return Verdict::Answer(Outcome::Reply(RESTART));
         }
         let outcome = Outcome::Reply(moved.to_reply());
-        // The sender repeats the write in the twin. A delayed copy must not apply if this one serves again.
+        // The sender repeats the write in the twin. A delayed duplicate must not apply if this namespace
+        // serves again.
         if moved.serving != Serving::Neither {
             self.keep_outcome(item, &outcome);
         }

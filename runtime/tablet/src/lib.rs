@@ -56,6 +56,8 @@
 //! 6. [`evaluation`] explains how scripts run on the leader alone.
 //! 7. `operations/feed/mod.rs` translates between rows and the change feed.
 //! 8. [`transactions`] holds the locks of transactions across slots. `operations/commit.rs` has their steps.
+//! 9. `across/mod.rs` evaluates commands and scripts whose keys span slots.
+//! 10. `links.rs` records which name of a namespace serves during and after a change of its layout.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]

@@ -1,7 +1,7 @@
 //! Keeps the twins of a tablet ([`dkc_kv::layout`]), and tells which namespaces are hidden.
 //!
-//! Time stands still in a hidden namespace. Its copy lags behind the source, so a key that expired here might
-//! have got a later expiry time there.
+//! Nothing expires in a hidden namespace. The copy lags behind the source, where the key may already have a
+//! later expiry time.
 //!
 //! *Invariant:* only a driver, and the resolve of a part that is already prepared, change a hidden namespace.
 
@@ -28,7 +28,7 @@ pub(crate) struct StoredLink {
     pub opened: Option<(Serving, u64)>,
     /// The latest number of a write in the link's epoch.
     pub number: u64,
-    /// The keys that did not fit in that write.
+    /// The keys that the reply to that write has listed, because they must be copied whole.
     pub misfits: Vec<Key>,
 }
 

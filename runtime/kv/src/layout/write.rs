@@ -29,8 +29,9 @@ pub struct LayoutWrite {
     pub twins: Twins,
     /// The sender's epoch. A tablet obeys only the highest epoch that it has seen for these twins.
     pub epoch: u64,
-    /// The number of this write, which increases from 1 within an epoch. A tablet answers its latest number
-    /// again without applying it, and refuses lower ones. With 0, only the session prevents repeats.
+    /// The number of this write, which increases from 1 within an epoch. A tablet answers a repeat of the
+    /// latest write without applying it, and refuses lower numbers. With 0, only the session prevents
+    /// repeats.
     pub number: u64,
     /// The slots that the sender expects the tablet to have.
     pub slots: Slots,
@@ -69,9 +70,11 @@ pub struct NamespaceSettings {
 /// The reply to a [`LayoutWrite`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LayoutReply {
-    /// The write was applied. A change of each of these keys did not fit, so they must be copied whole.
+    /// The write was applied, except for changes that did not match the stored values of these keys. The
+    /// driver must copy these keys whole.
     Done(Vec<Key>),
-    /// `Set` was applied, but a prepared part of a transaction may still change a hidden twin. Repeat it.
+    /// `Set` was applied, but a prepared part of a transaction may still change a hidden twin. Repeat the
+    /// write.
     Draining,
     /// The tablet has seen a later epoch or number.
     Superseded,

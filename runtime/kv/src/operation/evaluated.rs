@@ -14,7 +14,8 @@ use crate::reader::{pack, unpack};
 /// The refusal of an evaluated part while state format 12 cannot start. Nothing has changed.
 pub const NO_EVALUATION: &str =
     "a command can span slots only when all servers run dkc 0.4.0 or later, and hold_formats is off";
-/// The first answer to a `Prepare` with a [`Check`]. No command gives it, so neither does release 0.3.0.
+/// The first answer to a `Prepare` with a [`Check`]. No command has this answer, so release 0.3.0 never sends
+/// it.
 pub const CHECKED: Value = Value::Boolean(true);
 
 /// The bit in the number of an attempt that marks its part in a second namespace.
@@ -78,7 +79,7 @@ pub struct Check {
     pub needs_space: bool,
     /// The digest of the answers that the drafts gave.
     pub digest: Digest,
-    /// One bit for each command, which is set if only its error counts.
+    /// One bit for each command, which is set if only the command's error is compared.
     error_only: Vec<u8>,
 }
 
@@ -157,7 +158,7 @@ impl Operations {
     }
 
     pub(super) fn with_attachment(self, step: TransactionStep, attachment: &impl Serialize) -> Operations {
-        // The first byte only makes the result differ from the part's key.
+        // The leading flag only ensures that the packed bytes differ from the part's key.
         let packed = pack(&(self.key.bytes.first() == Some(&0), attachment));
         let mut part = self.with_step(step);
         part.all.last_mut().expect("it has the step").key = packed;

@@ -30,7 +30,7 @@ pub(super) fn is_error(answer: &Value) -> bool {
 pub struct Call {
     /// The operation, which may be a compound action.
     pub operation: Operation,
-    /// The use of its answer.
+    /// The part of the answer on which the evaluation depends.
     pub answer_use: AnswerUse,
 }
 
@@ -47,7 +47,7 @@ pub struct DraftChanges {
 pub trait Drafts {
     /// Runs and records the calls, and returns an answer for each. Calls for one tablet run in order.
     ///
-    /// `Err` ends the evaluation. If a tablet has rolled its draft back, it holds that tablet's error,
+    /// `Err` ends the evaluation. If a tablet has rolled its draft back, `Err` holds that tablet's error,
     /// without the prefix `EXECABORT`.
     fn run(&mut self, namespace: &Namespace, calls: Vec<Call>) -> Result<Vec<Value>, ScriptAbort>;
 

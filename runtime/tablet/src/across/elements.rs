@@ -26,7 +26,7 @@ impl Engine<'_> {
         Ok(self.run_one(on_key(key, EXISTS))? == YES)
     }
 
-    /// Asks all keys of the command a question, and returns the first key whose answer is `wanted`.
+    /// Runs a read on each key of the command, and returns the first key whose answer is `wanted`.
     pub(super) fn find_key(
         &mut self,
         command: &Operation,

@@ -82,7 +82,8 @@ impl Engine<'_> {
         Ok(Some(value.content))
     }
 
-    /// Runs the command on copies of its inputs. With a cause, the result replaces the command's first key.
+    /// Runs the command on copies of its inputs. If `cause` is set, the result replaces the command's first
+    /// key.
     fn compute_and_store(
         &mut self,
         inputs: Vec<Operation>,

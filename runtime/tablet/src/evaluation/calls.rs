@@ -69,7 +69,8 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         Ok(answer)
     }
 
-    /// Returns false if a mark would make a small answer large, and so cause a log entry or a new format.
+    /// Returns false if the mark for `Script::needs_one_slot` would make a small answer large, and so cause a
+    /// log entry or a new format.
     fn is_mark_free(&self, answer: &Value) -> bool {
         (!self.written.is_empty() && self.context.tablet.has_large_elements())
             || KEPT_VALUE_MAX_BYTES

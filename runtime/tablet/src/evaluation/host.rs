@@ -48,7 +48,7 @@ pub trait Executor {
     /// Returns whether the script may use the slot of this key.
     fn reaches(&self, key: &[u8]) -> bool;
     fn execute(&mut self, operation: Operation) -> Result<Value, ScriptAbort>;
-    /// Charges a message that is left to the slave to the script's limits.
+    /// Counts a message that the slave will publish towards the script's limits.
     fn count_message(&mut self, publish: &Operation) -> Result<(), ScriptAbort>;
     /// Returns a number that grows with every write that changes something.
     fn writes(&self) -> u64;

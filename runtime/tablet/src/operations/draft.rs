@@ -1,8 +1,8 @@
 //! Runs the calls of an evaluation across slots in a *draft*, which is an overlay on the tablet's current
 //! rows. A call is a read for the rest of the server, and may be repeated like one.
 //!
-//! The tablet changes between two calls. The draft is therefore given up as soon as a call uses a key whose
-//! row has changed below it. Safety does not depend on that, because the commit compares all answers.
+//! The tablet changes between two calls. The draft is therefore dropped as soon as a call uses a key whose
+//! row has changed in the tablet. Safety does not depend on that, because the commit compares all answers.
 
 use std::mem::take;
 
@@ -20,7 +20,8 @@ use crate::open_drafts::Draft;
 use crate::view::View;
 use crate::{Batch, Rows, Tablet};
 
-/// The first version of a draft. No tablet reaches it, so their new collections never share pages.
+/// The first version of a draft. No tablet reaches this version, so a new collection in a draft never shares
+/// pages with a collection in the tablet.
 const FIRST_VERSION: u64 = 1 << 56;
 
 impl<R: Rows> View<'_, R> {

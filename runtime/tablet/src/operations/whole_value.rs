@@ -2,8 +2,8 @@
 //! another (see `across`). Unlike `DUMP` and `RESTORE`, they keep everything that `RENAME` keeps, and publish
 //! the key event of the client's command.
 //!
-//! `Act` is a released type and cannot grow, so they travel in forms that no client's command has: an export
-//! with a reserved cursor, and the restore of a hash whose content is a string.
+//! `Act` is a released type and cannot grow, so these reads and writes travel in forms that no client's
+//! command has: an export with a reserved cursor, and the restore of a hash whose content is a string.
 //!
 //! *Invariant:* these types are stored in logs from state format 12 on, so new variants go last.
 
@@ -35,7 +35,7 @@ const READ_MARK: &[u8] = &[1];
 /// The most members and bytes of a set that [`Members::AllIfFew`] returns.
 const FEW_MEMBERS: (u64, u64) = (128, 16 * 1024);
 
-/// A key's value with all that a rename preserves.
+/// A key's value, with the metadata that a rename preserves.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WholeValue {
     pub content: Content,
@@ -67,7 +67,7 @@ pub enum WholeRead {
 #[derive(Serialize, Deserialize)]
 pub enum Members {
     All,
-    /// A large set answers only with its numbers of members and bytes.
+    /// All members of a small set. For a large set, the answer has only the numbers of members and bytes.
     AllIfFew,
     Among(Vec<Bytes>),
 }

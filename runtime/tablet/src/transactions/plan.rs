@@ -106,8 +106,9 @@ impl<'t> LockPlan<'t> {
         turn
     }
 
-    /// Returns whether the request repeats an applied preparation, and so gets its reply from the session.
-    /// A part that replaces the locks of its attempt counts too. It must not wait for those who wait for it.
+    /// Returns whether the request repeats an applied preparation, and so gets its reply from the session. A
+    /// part that replaces the locks of its attempt counts too. That part must not queue behind requests that
+    /// wait for those locks.
     pub fn is_repeated(&self, request: &LockRequest) -> bool {
         request.kind == Kind::Locks && self.applied.has_prepared(request.id)
     }

@@ -77,7 +77,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         if is_draining { LayoutReply::Draining } else { LayoutReply::Done(misfits) }
     }
 
-    /// Returns the keys whose changes did not fit.
+    /// Applies the action, and returns the keys that the driver must copy whole.
     fn apply_layout_action(
         &mut self,
         write: &LayoutWrite,

@@ -26,7 +26,7 @@ use crate::{Batch, Rows, Tablet};
 
 /// The number of data rows that one page visits at most.
 const VISITED_MAX: usize = 20_000;
-/// After this many unwanted rows in a row, a seek is cheaper than reading on.
+/// After this many consecutive unwanted rows, a seek is cheaper than reading on.
 const SKIPPED_MAX: usize = 8;
 /// Each key counts this much towards a page in addition to its name and value.
 const KEY_BYTES: usize = 64;
@@ -46,7 +46,7 @@ pub enum NamespaceRead {
         from: Bytes,
         /// If set, only keys with a lower name are read.
         below: Option<Bytes>,
-        /// The page ends with the key that brings it to this size. A larger key is only named.
+        /// The page ends with the key that brings it to this size. A larger key is listed without its value.
         page_bytes: usize,
     },
     /// Asks for the part of a key that begins at this cursor. A missing key gives a deletion.
