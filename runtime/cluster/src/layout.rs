@@ -28,7 +28,7 @@ pub struct LayoutRecord {
 pub struct Link {
     /// The twin that has the data.
     pub serving: Namespace,
-    /// The twin that forwards to it. Its rows are an unfinished copy or a leftover.
+    /// The twin that forwards requests to `serving`. Its rows are an unfinished copy or a leftover.
     pub other: Namespace,
 }
 
@@ -43,7 +43,7 @@ pub struct LayoutChange {
     pub phase: Phase,
     /// Whether this change has linked the twins, so that an abort unlinks them.
     pub is_first: bool,
-    /// The keys that are copied.
+    /// The number of keys copied so far.
     pub copied_keys: u64,
     /// The approximate number of keys in the source.
     pub total_keys: u64,
@@ -58,19 +58,19 @@ pub struct LayoutChange {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Phase {
-    /// The tablets learn of the twins. Nothing is copied yet.
+    /// The tablets store the link between the twins. Nothing is copied yet.
     Linking,
     /// The keys are being copied.
     Copying,
     /// All keys are copied. The driver follows their changes until the rest fits in a pause.
     CatchingUp,
-    /// The target has the data for good, and the source is being flushed.
+    /// The switch to the target is committed, and the source is being flushed.
     CleaningUp,
     /// The target serves, and the change has ended.
     Done,
     /// The copy is being removed.
     Aborting,
-    /// The tablets forget the twins, unless an earlier change has linked them.
+    /// The tablets unlink the twins, unless an earlier change has linked them.
     Unlinking,
     /// The source still serves, and the change has ended.
     Aborted,
@@ -119,7 +119,8 @@ impl LayoutRecord {
     }
 }
 
-/// A request that any server answers. An order is answered once it is stored, and is safe to repeat.
+/// A request that any server answers. An *order* (a request that changes the record) is answered once it is
+/// stored, and is safe to repeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]

@@ -49,7 +49,7 @@
 //!   runs the command for each key in parallel, as a proxy does. The command is then not atomic. A pair with
 //!   `--atomic` runs them as transactions. All other commands across slots are atomic.
 //! - A script may use only the slots of its declared keys. A namespace that begins with a `{tag}` has all its
-//!   keys in one slot, and neither of these limits.
+//!   keys in one slot, so neither of these limits applies to it.
 //! - Sets and large hashes are returned in byte order. The `COUNT` of a scan is a lower bound.
 //! - Modules are not supported. The manual (`docs/src/compatibility.md`) lists the differences for scripts,
 //!   channels, streams, users and clients.

@@ -16,8 +16,8 @@ pub trait CachedReads: Send + Sync {
     /// Reports that no server will push an invalidation for a read although the call asked for that, for
     /// example because the read was relayed. It is called just before the caller gets the reply.
     fn note_untracked(&self);
-    /// Reports that a namespace serves under another name, or that a write or a cached read has run under
-    /// another name than its caller gave. Fingerprints include the name, so any key may have been written.
+    /// Reports that a namespace serves under another name, or that a write or a cached read has run under a
+    /// different name than its caller gave. Fingerprints include the name, so any key may have been written.
     fn note_renamed(&self) {
         self.forget_all();
     }

@@ -50,7 +50,8 @@ fn configured_twin(configured: &[Namespace], twins: &Twins) -> Option<Serving> {
 }
 
 impl Table {
-    /// Starts at the newest entry for the name. Its result may have got another twin in a later cluster.
+    /// Returns the serving name. It applies the newest entry for the namespace and then all later entries,
+    /// because the resulting name may have a different twin in a later cluster.
     fn resolve(&self, namespace: &Namespace) -> Namespace {
         let first = self.entries.iter().rposition(|entry| entry.moved.twins.side_of(namespace).is_some());
         let entries = self.entries[first.unwrap_or(self.entries.len())..].iter();
@@ -121,7 +122,7 @@ impl Shared {
 
     async fn ask_serving_name(self: &Arc<Self>, namespace: &Namespace) -> Result<Namespace, RouteError> {
         let read = Read::Get { key: Key { namespace: namespace.clone(), bytes: Default::default() } };
-        // The key routes the read. The tablet only keeps it from being renamed.
+        // The read is routed by its key. Naming a tablet only keeps the router from renaming the read.
         let call = Call { reply_is_bounded: true, ..Call::for_tablet(TabletId(0), Command::Read(read)) };
         let batch = ReplyBatch::new(1, None);
         InFlightCommand::begin(self, call, Instant::now(), batch.clone(), 0);
@@ -131,8 +132,8 @@ impl Shared {
         }
     }
 
-    /// Returns to the configured names if one of them serves again. No refusal tells of that if an aborted
-    /// change has unlinked the twins.
+    /// Returns to the configured names if one of them serves again. The router must ask, because it gets no
+    /// refusal once an aborted change has unlinked the twins.
     pub(super) async fn check_names(self: &Arc<Self>) {
         let current = self.successor().unwrap_or_else(|| self.clone());
         let configured = self.own_names.table.read().configured.clone();

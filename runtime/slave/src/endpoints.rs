@@ -52,7 +52,8 @@ pub(super) struct SharedResources {
 /// An open pair.
 pub(super) struct Endpoint {
     pub pair: Pair,
-    /// The first name of the pair's namespace. A reload may have renamed `pair` to its twin since.
+    /// The name of the namespace when the pair was opened. A reload may since have renamed `pair` to the
+    /// twin.
     pub opened_as: Namespace,
     pub is_atomic: Arc<AtomicBool>,
     pub credentials: Arc<Credentials>,
@@ -69,7 +70,7 @@ pub(super) struct Endpoint {
 }
 
 /// Returns whether commands such as `MSET` must be atomic across slots. A pair that names a one-slot
-/// namespace keeps that promise when the namespace is spread.
+/// namespace keeps them atomic when the namespace is spread.
 pub(super) fn needs_atomic_commands(pair: &Pair) -> bool {
     pair.is_atomic() || pair.namespace.tag().is_some()
 }

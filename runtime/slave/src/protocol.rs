@@ -418,7 +418,7 @@ impl<P: Protocol> Service<P> {
         for (tablet, outcome) in (0..).map(TabletId).zip(outcomes?) {
             match outcome {
                 Err(error) if error.moved().is_none() => return Err(partly_done(error)),
-                // A second flush would remove newer keys, so it needs a tablet whose keys have escaped.
+                // A second flush would remove newer keys, so retry only if a refusing tablet may hold keys.
                 Err(moved) if self.may_hold_keys(tablet, namespace) => return Err(moved),
                 _ => {}
             }

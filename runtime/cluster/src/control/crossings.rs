@@ -24,7 +24,7 @@ pub struct PairCrossings {
 pub struct Crossing {
     /// The command's name in lower case. A transaction counts as `exec`, and a failing script as `script`.
     pub command: String,
-    /// The fate of these calls in a spread namespace.
+    /// The effect of spreading on these calls.
     pub effect: CrossingEffect,
     /// The number of calls.
     pub count: u64,
@@ -32,7 +32,7 @@ pub struct Crossing {
     pub example_key: String,
 }
 
-/// The fate of a call in a spread namespace.
+/// The effect that spreading a namespace would have on a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CrossingEffect {

@@ -117,7 +117,7 @@ impl Group {
         if mode != Mode::Primary && !is_retry && write.needs_primary() {
             return Err(write_refusal(mode));
         }
-        // Writes that wait for a switch of layouts must not fill the log, which the last copy needs.
+        // Writes during a layout switch must not fill the log, which the last round of the copy needs.
         if !is_retry
             && self.machine.serving_instead_of(write.namespace()) == Some(Serving::Neither)
             && write.step().is_none()

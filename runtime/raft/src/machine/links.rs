@@ -18,7 +18,7 @@ pub(super) struct LinkSummary {
 }
 
 impl LinkSummary {
-    /// Follows a change of the tablet. Returns whether a namespace has started or stopped serving.
+    /// Copies the tablet's current links. Returns whether a namespace has started or stopped serving.
     pub fn update(&self, tablet: &Tablet) -> bool {
         let Some(links) = tablet.links() else { return false };
         self.has_any.store(true, Ordering::Release);

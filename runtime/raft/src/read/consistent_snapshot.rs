@@ -182,7 +182,7 @@ impl FrozenTabletReader {
         self.tablet.copy(&self.snapshot, scope, from)
     }
 
-    /// Reads for a change of a namespace's layout.
+    /// Reads from the snapshot for the driver that changes a namespace's layout.
     #[doc(hidden)]
     pub fn read_namespace(&self, read: &NamespaceRead) -> Result<NamespaceReply, StorageError> {
         self.tablet.read_namespace(&self.snapshot, read)

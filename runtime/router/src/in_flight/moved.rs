@@ -25,7 +25,7 @@ impl InFlightCommand {
         if self.redirections <= REDIRECTIONS_AT_ONCE_MAX { NextStep::AtOnce } else { NextStep::Later }
     }
 
-    /// Applies the names that the router has learned from other commands, or has given up.
+    /// Gives the command the serving name that the router knows now, unless an attempt may have arrived.
     #[cold]
     pub(super) fn use_known_names(&mut self) {
         if !self.may_have_arrived() {
@@ -34,7 +34,8 @@ impl InFlightCommand {
         }
     }
 
-    /// Returns whether this command has got another name. Only then are the later ones renamed.
+    /// Renames this command, and returns whether its name has changed. Only then are the later commands of
+    /// its run renamed too.
     fn rename_run(&mut self, new_name: &dyn Fn(&Namespace) -> Option<Namespace>) -> bool {
         if self.tablet.is_some() || !rename(&mut self.request.command, new_name) {
             return false;

@@ -1,4 +1,4 @@
-//! Checks a target before it is filled, and compares it with the source before the source is given up.
+//! Checks a target before it is filled, and compares it with the source before the source is flushed.
 //!
 //! After a complete round, the target equals that round's snapshots, so a comparison needs no pause.
 
@@ -121,7 +121,7 @@ fn difference(source: Side<'_>, target: Side<'_>) -> Option<String> {
         return Some(format!("has {found} keys instead of {wanted}"));
     }
     let (wanted, found) = (sample_of(source), sample_of(target));
-    // A digest ignores the order of elements, which an older layout of the source may not keep.
+    // A digest ignores the order of elements, which an older storage format of the source may not keep.
     let seed = Key { namespace: source.1.clone(), bytes: Bytes::new() };
     let is_same = |pair: (&&ListedValue, &&ListedValue)| match pair {
         (ListedValue::Whole(one), ListedValue::Whole(other)) => one.digest(&seed) == other.digest(&seed),

@@ -38,9 +38,9 @@ const SAVED_KEYS_MAX: usize = 256;
 
 /// The reason why a copy cannot continue from its state in memory.
 pub enum Stop {
-    /// It continues from the checkpoint.
+    /// A step has failed. The copy continues from the checkpoint.
     Failed(String),
-    /// The servers no longer have some changes, so it starts again.
+    /// The servers no longer have some changes, so the copy starts again.
     Gap,
     /// The target differs from the source, so the change is aborted.
     Differs(String),
@@ -60,7 +60,7 @@ pub struct Copier {
     ranges: Vec<Range>,
     /// The snapshots of the last round.
     pub sources: Vec<Snapshot>,
-    /// The namespaces that the last round has found flushed, and has started again.
+    /// The namespaces whose copy the last round has restarted, because they were flushed.
     pub flushed: BTreeSet<Namespace>,
     pub listed_keys: u64,
 }
@@ -134,7 +134,7 @@ impl Copier {
         self.listed_keys += round.listed_keys.load(Ordering::Relaxed);
         self.flushed = std::mem::take(&mut *round.flushed.lock());
         let is_complete = self.ranges.iter().all(Range::is_complete);
-        // The target cannot flush the keys of one source tablet alone, so the namespace starts again.
+        // The target cannot flush the keys of one source tablet alone, so the namespace is copied again.
         for namespace in &self.flushed {
             let flush = Change::Flush(self.names[namespace].clone(), Slots { first: 0, last: 0 });
             tablets.apply(&[flush], 0).await?;
@@ -154,7 +154,7 @@ struct Round<'r> {
     from: &'r Namespace,
     names: &'r BTreeMap<Namespace, Namespace>,
     copiers: Semaphore,
-    /// It is set by the first copy, so that every round makes progress.
+    /// The end of the round. The first copy sets it, so that every round makes progress.
     deadline: OnceLock<Instant>,
     bytes_max: u64,
     bytes: AtomicU64,
@@ -252,7 +252,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Returns the next page of small keys. Large ones become stale.
+    /// Returns the next page of small keys. Large keys are marked stale, to be copied in parts.
     async fn list(&self, range: &mut Range, snapshot: &Snapshot) -> Result<Vec<Change>, Stop> {
         let Some((namespace, from)) = range.unlisted.pop() else { return Ok(Vec::new()) };
         let (keys, next) = self.snapshots.keys(snapshot.id, &namespace, from, None).await?;

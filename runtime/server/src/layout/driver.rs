@@ -30,7 +30,8 @@ const CONSUMER: &str = "layout change";
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 /// A pause begins only after a write to every tablet and a round have together taken less than this.
 const REHEARSAL_MAX: Duration = Duration::from_millis(400);
-/// The keys are counted once more during the pause, as far as this time since its start allows.
+/// The keys are counted once more during the pause. The count is abandoned once the pause has lasted this
+/// long.
 const COUNT_MAX: Duration = Duration::from_millis(300);
 /// The source reopens unless the commit can be sent within this time. The rest of a second remains for the
 /// commit, the opening and the slaves' retries.
@@ -39,7 +40,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(650);
 /// of a rehearsal grows by two thirds of that.
 const PAUSE_ROUND_TRIPS: u32 = 24;
 const EXTRA_MAX: Duration = Duration::from_secs(4);
-/// The bounds on the time between two pauses, which doubles.
+/// The bounds on the time between two pauses. That time doubles after each pause.
 const PAUSE_SPACING_MIN: Duration = Duration::from_secs(2);
 const PAUSE_SPACING_MAX: Duration = Duration::from_secs(30);
 /// The time between two rounds while the next pause is not due.
@@ -164,7 +165,7 @@ impl Driver<'_> {
         let (source, target) = (Serving::of(&self.change.from), Serving::of(&self.change.to));
         while !self.change.phase.is_final() && self.group.is_leader() {
             let (tablets, phase) = (self.tablets(Step::Work), self.change.phase);
-            // This ends an earlier driver's pause, and makes the tablets refuse its writes.
+            // This ends an earlier driver's pause, and makes the tablets refuse that driver's writes.
             if phase == Phase::Unlinking && self.change.is_first {
                 tablets.write_all(LayoutAction::Unlink, 0).await?;
             } else {

@@ -1,7 +1,7 @@
 //! Changes the layout of a namespace, by moving its data between two twins ([`dkc_cluster::layout`]).
 //!
 //! Any server stores an order in the *record*. The leader of the record's tablet is the *driver*, and carries
-//! it out. `docs/src/internals/layouts.md` explains the steps.
+//! out the order. `docs/src/internals/layouts.md` explains the steps.
 //!
 //! ```text
 //! orders.rs ──▶ record.rs ◀── driver.rs ──▶ copy.rs ──▶ range.rs ──▶ snapshots.rs   reads the source
@@ -38,7 +38,7 @@ use tokio::sync::Notify;
 
 use crate::feed::Feed;
 
-/// The first wire version that knows twins.
+/// The first wire version that supports twins.
 pub const WIRE_VERSION: u8 = Capability::LargeElements.wire_version();
 
 /// The interval at which a server looks for a running change in its own replica of the record.

@@ -13,7 +13,8 @@ use super::record::{Stored, twins_of};
 use super::snapshots::Snapshots;
 use super::{Layouts, WIRE_VERSION, check, check_servers};
 
-/// How long an order competes with the driver's writes, or waits for the end of an adoption.
+/// How long an order is retried if it conflicts with the driver's writes, and how long `Adopt` waits for its
+/// completion.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 const ORDER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -32,7 +32,7 @@ pub struct Range {
     /// The copy of a stale key, which may take several rounds.
     #[serde(skip)]
     pub transfer: Option<Transfer>,
-    /// False after a checkpoint was loaded. The target may then have some changes after `index` already.
+    /// False after a checkpoint was loaded, because the target may then already have changes after `index`.
     #[serde(skip)]
     pub is_certain: bool,
 }
@@ -104,7 +104,7 @@ impl Range {
         }
     }
 
-    /// Starts a namespace again, after it was flushed in the target.
+    /// Restarts the copy of a namespace, after the namespace was flushed in the target.
     pub fn restart(&mut self, namespace: &Namespace) {
         self.transfer.take_if(|transfer| transfer.key.namespace == *namespace);
         self.stale.retain(|key| key.namespace != *namespace);

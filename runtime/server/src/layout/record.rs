@@ -1,7 +1,7 @@
 //! Reads and writes the layout record, and derives epochs from it.
 //!
 //! *Invariant:* every write compares the record's version, and a driver's epoch follows from the version that
-//! it wrote. A driver with a higher epoch has therefore seen every commit, and no earlier one can commit.
+//! it wrote. A driver with a higher epoch has therefore seen every commit, and no earlier driver can commit.
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::layout::LayoutRecord;
@@ -24,7 +24,8 @@ pub struct Stored {
     pub version: u64,
 }
 
-/// The epochs of one version, in order. Each makes the tablets refuse delayed writes of the earlier ones.
+/// The steps that each get their own epoch within one version of the record, in order. After a write of one
+/// step, a tablet refuses delayed writes of the earlier steps.
 #[derive(Clone, Copy)]
 pub enum Step {
     Work,

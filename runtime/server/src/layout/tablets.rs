@@ -27,7 +27,7 @@ pub struct Tablets {
 }
 
 impl Tablets {
-    /// Returns the keys that did not fit, or `None` if the tablet has split.
+    /// Returns the keys that must be copied whole, or `None` if the tablet has split.
     async fn write(&self, tablet: TabletId, write: LayoutWrite) -> Result<Option<Vec<Key>>, String> {
         let mut retry = Retry::within(DRAIN_TIMEOUT, DRAIN_POLL_INTERVAL);
         loop {
@@ -75,14 +75,14 @@ impl Tablets {
         self.write_all(LayoutAction::Set(serving), 0).await
     }
 
-    /// Like `set`, but begins with the record's tablet, so that it knows all twins that any tablet knows.
+    /// Like `set`, but begins with the record's tablet, which therefore has every link that any tablet has.
     pub async fn link(&self, serving: Serving) -> Result<(), String> {
         let slot = record::slot().0;
         self.write_each(0, &|slots| slots.contains(slot).then_some(LayoutAction::Set(serving))).await?;
         self.set(serving).await
     }
 
-    /// Applies changes that have the target's names, and returns the keys that did not fit.
+    /// Applies changes that have the target's names, and returns the keys that must be copied whole.
     pub async fn apply(&self, changes: &[Change], versions_above: u64) -> Result<Vec<Key>, String> {
         let slot_of_change = |change: &Change| match change {
             Change::Key(key, _) => Some(slot_of(&key.namespace, &key.bytes).0),

@@ -169,7 +169,7 @@ impl Standby {
             return layout::check_servers(feed).map_or_else(FeedReply::Refused, |()| FeedReply::Done);
         }
         match unpack(body, "request for the change feed") {
-            // Such a standby would serve the empty twin after a promotion.
+            // A standby of 0.3.0 would serve the empty twin after a promotion.
             Ok(FeedRequest::Mark(_))
                 if wire_version < layout::WIRE_VERSION && layout::has_twins(feed).await =>
             {

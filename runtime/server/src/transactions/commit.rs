@@ -44,8 +44,8 @@ pub const TIME_TOLERANCE: Duration = Duration::from_secs(1);
 const OUTDATED_ATTEMPTS_MAX: u32 = 2;
 /// The deadline for deleting a commit record. After a failure, the recovery deletes it.
 const FORGET_TIMEOUT: Duration = Duration::from_secs(1);
-/// A commit record waits at most this long for its tablet's next decision, whose entry then deletes it. An
-/// entry of its own would delay the next transaction by a sync. Markers and splits wait for the deletion.
+/// A commit record waits at most this long for its tablet's next decision, whose entry then deletes it. A
+/// separate entry would delay the next transaction by a sync. Markers and splits wait for the deletion.
 const FORGET_DELAY_MAX: Duration = Duration::from_millis(20);
 /// The extra time for preparing a large transaction, such as the `MOVE` of a million elements. The slave
 /// waits for it beyond its deadline, as it does for any slow write.
@@ -184,7 +184,8 @@ impl Transaction {
         None
     }
 
-    /// Returns the id of the next attempt after its pause, or the answer if there must be none.
+    /// Waits for the backoff and returns the id of the next attempt. Returns the client's answer instead if
+    /// no further attempt is allowed.
     pub async fn next_attempt(&self, history: &mut RetryState) -> Result<AttemptId, Answer> {
         let (id, machine) = (history.next, &self.group.machine);
         history.next.number += 1;

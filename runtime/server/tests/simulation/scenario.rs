@@ -35,8 +35,8 @@ const REGIONS_EVERY: u64 = 8;
 const SCRIPTS_EVERY: u64 = 3;
 /// One in this many seeds also uses pipelines.
 const PIPELINES_EVERY: u64 = 4;
-/// Two in this many seeds also use transactions, or all if `TRANSACTIONS` is set. A third sends commands
-/// across slots and changes their layout. The number is prime, so they meet every other option.
+/// Two in this many seeds also use transactions, or all if `TRANSACTIONS` is set. One more seed sends
+/// commands across slots and changes their layout. The number is prime, so they meet every other option.
 const TRANSACTIONS_PERIOD: u64 = 11;
 const COMMAND_PAUSE_MAX_MS: u64 = 150;
 const LAYOUT_PAUSE_MAX_MS: u64 = 3_000;

@@ -61,7 +61,8 @@ fn of_transaction<'k, I: Iterator<Item = &'k Operation>>(
 ) -> Finding<'k> {
     let is_on_keys = |operation: &&Operation| !matches!(operation.act, Act::Publish(_) | Act::Namespace(_));
     let on_keys = || operations().filter(is_on_keys);
-    // The slave runs such a command before or after the commands on keys. Only a flush can join them.
+    // The slave runs a command on the whole namespace before or after the commands on keys. Only a flush can
+    // be atomic with them.
     let mut atomic = operations().skip_while(|operation| watched.is_empty() && !is_on_keys(operation));
     let is_divisible = |operation: &Operation| {
         operation.act.may_span_slots() && (of_keys(operation.keys()).is_none() || operation.split().is_some())

@@ -21,8 +21,8 @@ use crate::protocol::{Outcome, Service};
 
 pub(super) struct LeaderQueues {
     service: Arc<Service<Resp>>,
-    /// The queries with which the client leaves its queues. It is empty for a wait in one slot, whose
-    /// leader removes the client when it wakes it.
+    /// The queries with which the client leaves its queues. A wait in one slot needs none, because the leader
+    /// removes a client when waking it.
     departures: Vec<Call>,
 }
 

@@ -1,7 +1,7 @@
 //! Repeats a command whose write depends on a key in another slot or database. Each attempt reads that key
 //! with its version, and commits a transaction that watches the version.
 //!
-//! It is needed only while the servers cannot evaluate commands across slots.
+//! This module is needed only while the servers cannot evaluate commands across slots.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -44,8 +44,8 @@ pub(super) struct Waiter<'a> {
 }
 
 impl Waiters {
-    /// Returns the ticket of a client that waits at several leaders. Like a leader's, it is the time in
-    /// microseconds. Its last digits are random, so that it rarely equals the ticket of another node.
+    /// Returns the ticket of a client that waits at several leaders. Like a leader's ticket, it is the time
+    /// in microseconds. Its last digits are random, so that it rarely equals the ticket of another node.
     pub fn new_ticket(&self) -> u64 {
         let mut last = self.last_ticket.lock();
         *last = (*last + 1).max(clock::now_ms().saturating_mul(1000) + 100 + random::unique_u64() % 800);

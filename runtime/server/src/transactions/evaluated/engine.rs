@@ -23,8 +23,8 @@ use tokio::time::timeout;
 use super::recording::{Interruption, Recording};
 use crate::transactions::commit::{OVERTIME_MAX, Transaction};
 
-/// The threads for evaluations without locks. Those with locks have as many again, because the others may be
-/// waiting for them.
+/// The maximum number of threads for evaluations without locks. Evaluations with locks have a separate pool
+/// of this size, because the other evaluations may be waiting for those locks.
 const THREADS_MAX: usize = 16;
 /// An evaluation moves to a thread once it has this many steps, or calls and answers of this size.
 const REPEATED_STEPS_MAX: usize = 8;
@@ -43,7 +43,7 @@ pub enum Evaluation {
 pub struct Engine {
     interpreters: SharedInterpreters,
     threads: [Arc<Semaphore>; 2],
-    /// The namespaces of the scripts that could not be stopped. Each thread holds its entry alive.
+    /// The namespaces of the scripts that could not be stopped. An entry is valid while its thread runs.
     abandoned: Mutex<Vec<Weak<Namespace>>>,
 }
 
@@ -65,7 +65,7 @@ struct Replay {
     position: usize,
     /// The step at which the current pass has stopped.
     pending: Option<Step>,
-    /// It is set on a thread that may wait.
+    /// The runtime on which to wait for answers. It is set only on a thread that may block.
     runtime: Option<Handle>,
 }
 

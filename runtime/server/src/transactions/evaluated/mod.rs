@@ -46,7 +46,7 @@ const QUEUES: usize = 1024;
 pub struct Evaluations {
     engine: Engine,
     replicas: Arc<Replicas>,
-    /// Writes with the same first key would spoil each other's attempts, so they take turns.
+    /// Writes with the same first key would make each other's attempts fail, so they run one at a time.
     queues: Vec<Mutex<()>>,
 }
 

@@ -64,7 +64,7 @@ struct DraftState {
 
 /// The keys of one call of a draft, and their state at that time.
 struct Observation {
-    /// The position of the first recorded call that depends on them.
+    /// The position of the first recorded call that depends on these keys.
     position: usize,
     keys: (Namespace, Vec<Bytes>),
     stamp: ReadStamp,
@@ -169,8 +169,8 @@ impl Recording {
         self.room.is_reserved()
     }
 
-    /// Records writes that must succeed. Without locks, they wait for the next call to their tablet. If one
-    /// then fails at the commit, the next attempt holds locks and finds the error.
+    /// Records writes that must succeed. Without locks, they wait for the next call to their tablet. If such
+    /// a write then fails at the commit, the next attempt holds locks and finds the error.
     pub async fn must_run(&mut self, namespace: &Namespace, calls: Vec<Call>) -> Result<(), ScriptAbort> {
         if self.holds_locks() {
             let answers = self.run(namespace, calls).await?;
@@ -294,7 +294,7 @@ impl Recording {
     pub fn forget(&mut self, count: usize) {
         let kept = self.calls.len().saturating_sub(count);
         self.calls.truncate(kept);
-        // The last run has made at most one observation in each draft.
+        // The last call of `run` has made at most one observation in each draft.
         let recent = self.observations.len().saturating_sub(self.drafts.len());
         self.observations.extract_if(recent.., |seen| seen.position >= kept).for_each(drop);
     }
@@ -347,7 +347,7 @@ impl Recording {
         }
         let deciding = place_of(&request.key);
         let mut own = parts.remove(&deciding).unwrap_or_else(|| new_part(&deciding, &request.key.bytes));
-        // The session and the commit record follow this key.
+        // This key determines the tablet that keeps the session and the commit record.
         own.operations.key = request.key.clone();
         (own, parts.into_values().collect())
     }

@@ -1,7 +1,7 @@
 //! Adapts a queued transaction when the namespace changes its layout.
 //!
 //! The router sends most transactions to the twin as they are. Commands on all keys, such as `FLUSHDB` and
-//! `DBSIZE`, have another form in each layout, so `EXEC` converts them and tries again.
+//! `DBSIZE`, have a different form in each layout, so `EXEC` converts them and tries again.
 
 use dkc_kv::Operation;
 use dkc_kv::operation::Act;
