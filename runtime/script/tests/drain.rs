@@ -89,7 +89,9 @@ fn one_script_drains_a_queue_of_50_000_jobs() {
     let entry = Evaluation::new(&tablet, &drain, 1).run(&rows, &drain, &Lua).unwrap().batch.encode();
     let outcomes = apply(&mut tablet, &mut rows, &Batch::decode(&entry).unwrap());
 
-    let drained = Script::answer(Value::Integer(JOBS as i64), Vec::new());
+    // The script does not declare the keys of the jobs.
+    let mut drained = Script::answer(Value::Integer(JOBS as i64), Vec::new());
+    Script::mark_needs_one_slot(&mut drained);
     assert_eq!(outcomes, [Outcome::Reply(Reply::Value(drained))]);
     assert_eq!(tablet.counted().0, 0);
     // The entry names each job once. The six keys of a job have about 370 bytes.
