@@ -76,7 +76,8 @@ impl Snapshots {
         let place = ring.place_of_slot(slot);
         let arguments = [place.tablet.0.to_be_bytes(), slot.0.to_be_bytes()].concat();
         let mut voters = place.voters.clone();
-        voters.sort_by_key(|node| *node != place.preferred_leader);
+        // A host that is down costs a timeout, which is longer than the pause of a layout change.
+        voters.sort_by_cached_key(|node| (!self.is_answering(*node), *node != place.preferred_leader));
         for node in voters {
             let id = SnapshotId { node, number: random::unique_u64() };
             if self.send_step(id, TAKE, &arguments).await.is_some() {
@@ -84,6 +85,10 @@ impl Snapshots {
             }
         }
         None
+    }
+
+    fn is_answering(&self, node: NodeId) -> bool {
+        node == self.replicas.node() || self.transport.link(node).and_then(|link| link.answering()).is_some()
     }
 
     /// Executes a read on the snapshot. Returns `None` if the snapshot is gone, the read fails, or the server

@@ -2,12 +2,14 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use dkc_base::ids::Namespace;
 use dkc_history::commands::Command;
 use dkc_kv::operation::evaluated::Purpose;
 use dkc_kv::operation::transaction::{RESTART, TransactionStep};
 use dkc_kv::{Reply, Write};
+use dkc_platform::simulation::process::CrashKind;
 use dkc_platform::simulation::world;
 use dkc_raft::observe::set_write_observer;
 use futures::future::join_all;
@@ -63,7 +65,10 @@ struct Stage {
 
 impl Stage {
     async fn start(record: Rc<Record>, is_spread: bool) -> Result<Stage, String> {
-        let cluster = Cluster::new(SERVERS, 2 + world().draw(3) as u16, 0);
+        Stage::on(Cluster::new(SERVERS, 2 + world().draw(3) as u16, 0), record, is_spread).await
+    }
+
+    async fn on(cluster: Cluster, record: Rc<Record>, is_spread: bool) -> Result<Stage, String> {
         bootstrap(&cluster).await?;
         healing::settle(&cluster, &record).await?;
         let clients = CLIENTS.map(|it| Client::new(it, &cluster, cluster.initial_members.clone())).collect();
@@ -114,6 +119,15 @@ impl Stage {
         let (requests, ring) = (self.send_requests(&is_changing), self.change_ring(DELAY_MAX_MS));
         let (.., result) = tokio::join!(biased; fault, requests, ring, change);
         result
+    }
+
+    /// Changes the layout in both directions, without any further fault.
+    async fn change_layout_and_back(&self) -> Result<(), String> {
+        for _ in 0..2 {
+            let change = layouts::change(&self.cluster, &self.record, &self.namespace, false);
+            tokio::join!(biased; change, self.burst()).0?;
+        }
+        Ok(())
     }
 
     async fn finish(&self) -> Result<(), String> {
@@ -167,6 +181,34 @@ fn random_layout_changes_keep_commands_strictly_serializable() {
     let totals = check_seeds("random_layout", LAYOUT_SEEDS, |seed| run_and_check(seed, None, play_layouts));
     let events = Command::KINDS.into_iter().chain(layouts::OUTCOMES).chain(aimed_faults::LAYOUT_MOMENTS);
     totals.expect(LAYOUT_SEEDS, events);
+}
+
+#[test]
+fn a_layout_changes_while_any_one_host_is_off() {
+    for host in 0..SERVERS {
+        let run = run_and_check(host.into(), None, |record| async move {
+            let stage = Stage::on(Cluster::new(SERVERS, 3, 0), record, false).await?;
+            stage.burst().await;
+            stage.cluster.all()[host as usize].end(CrashKind::PowerCut);
+            stage.change_layout_and_back().await?;
+            healing::repair(&stage.cluster).await;
+            stage.finish().await
+        });
+        assert!(run.violations.is_empty(), "host {host}: {:?}", run.violations);
+    }
+}
+
+#[test]
+fn a_layout_changes_between_distant_regions() {
+    for round_trip_ms in [40, 200] {
+        let run = run_and_check(round_trip_ms, None, |record| async move {
+            let cluster = Cluster::with_latency(Duration::from_millis(round_trip_ms), round_trip_ms);
+            let stage = Stage::on(cluster, record, false).await?;
+            stage.change_layout_and_back().await?;
+            stage.finish().await
+        });
+        assert!(run.violations.is_empty(), "{round_trip_ms} ms: {:?}", run.violations);
+    }
 }
 
 #[test]
