@@ -14,6 +14,7 @@ use dkc_base::mutant::AnyMutant;
 use dkc_platform::simulation;
 use dkc_platform::simulation::world;
 use dkc_raft::observe;
+use dkc_router::Router;
 use dkc_storage::has_position_of;
 use tokio::time::Instant;
 
@@ -43,6 +44,9 @@ const LAYOUT_PAUSE_MAX_MS: u64 = 3_000;
 /// In one of this many seeds, the first servers prefetch rows, as they do from a slow disk.
 const SLOW_READS_EVERY: u64 = 5;
 const FARTHEST_MS: u64 = 200;
+/// Without leases, a read across tablets takes six round trips, and more if it must connect or is repeated.
+/// The shortest deadline has only five between the farthest regions, so the last reads get these in addition.
+const LAST_READ_ROUND_TRIPS: u64 = 16;
 /// The timeout for bootstrapping the cluster.
 const FOUND_MAX: Duration = Duration::from_secs(30);
 
@@ -164,6 +168,10 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
     ended.and(changed)?;
     finish(&cluster, record, &work, &clients[0]).await?;
     work.read_pipelines(&clients[0]).await?;
+    let deadline_ms = cluster.parameters.request_deadline_ms + LAST_READ_ROUND_TRIPS * round_trip_ms;
+    clients[0]
+        .with_router(async move |router: Router| router.set_deadline(Duration::from_millis(deadline_ms)))
+        .await;
     work.read_transaction_lists(&clients[0]).await?;
     commands::read_all(&clients[0], record, &moving).await?;
     if has_scripts { work.read_journal(&clients[0]).await } else { Ok(()) }
