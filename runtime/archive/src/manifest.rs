@@ -169,8 +169,10 @@ impl Manifest {
         store.replace(MANIFEST, text.as_bytes())
     }
 
+    /// Returns the number of records without the layout record, which even an empty cluster may have.
     pub fn records(&self) -> u64 {
-        self.chunks.iter().map(|chunk| chunk.records).sum()
+        let chunks = self.chunks.iter().filter(|chunk| chunk.namespace.as_str() != dkc_kv::layout::RECORDS);
+        chunks.map(|chunk| chunk.records).sum()
     }
 
     /// Returns whether the backup was salvaged from stopped servers. Such a backup cannot be taken again.
@@ -245,6 +247,13 @@ mod tests {
             bootstrap: None,
             chunks: vec![chunk("00000-00000.jsonl.zst", 4, 1), chunk("00000-00001.jsonl.zst", 3, 0)],
         }
+    }
+
+    #[test]
+    fn the_layout_record_is_not_counted() {
+        let mut manifest = manifest();
+        manifest.chunks[0].namespace = dkc_kv::layout::records().clone();
+        assert_eq!(manifest.records(), 5);
     }
 
     #[test]
