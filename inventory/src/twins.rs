@@ -17,7 +17,7 @@ use dkc_kv::layout::{Serving, Twins};
 use dkc_kv::quota::Quota;
 use serde::{Deserialize, Serialize};
 
-use crate::model::Inventory;
+use crate::model::{Inventory, Overrides};
 
 pub(crate) const RECORD: &str = AddedParameters::MOVED_NAMESPACES;
 
@@ -111,17 +111,21 @@ pub(crate) fn spell_quotas(quotas: &Quotas) -> String {
     if quotas.is_empty() { "none".to_owned() } else { join(entries, ",") }
 }
 
+/// Returns the moves that a cluster's parameters record.
+pub fn recorded_moves(parameters: &Overrides) -> Vec<MovedNamespace> {
+    let Some(Setting::Text(text)) = parameters.get(RECORD) else { return Vec::new() };
+    let parse = |entry: &str| {
+        let (from, to) = entry.split_once(':')?;
+        let moved = MovedNamespace { from: from.parse().ok()?, to: to.parse().ok()? };
+        (moved.from.tag().is_some() == moved.spreads()).then_some(moved)
+    };
+    text.split(',').filter_map(parse).collect()
+}
+
 impl Inventory {
     /// Returns the last move of each namespace that has changed its layout.
     pub fn moved_namespaces(&self, cluster: &ClusterName) -> Vec<MovedNamespace> {
-        let record = self.clusters.get(cluster).and_then(|entry| entry.parameters.get(RECORD));
-        let Some(Setting::Text(text)) = record else { return Vec::new() };
-        let parse = |entry: &str| {
-            let (from, to) = entry.split_once(':')?;
-            let moved = MovedNamespace { from: from.parse().ok()?, to: to.parse().ok()? };
-            (moved.from.tag().is_some() == moved.spreads()).then_some(moved)
-        };
-        text.split(',').filter_map(parse).collect()
+        self.clusters.get(cluster).map(|entry| recorded_moves(&entry.parameters)).unwrap_or_default()
     }
 
     /// Returns the name under which a namespace's keys are stored now.

@@ -128,7 +128,7 @@ pub use nothing_to_do::Evidence;
 pub(crate) use ownership::ownership_refusal;
 pub use program::Program;
 pub(crate) use program::missing_tools;
-pub use recover::{RecoverRequest, SalvageFindings, check_found, recover, salvage};
+pub use recover::{NOTHING_LOST, RecoverRequest, SalvageFindings, check_found, recover, salvage};
 pub use refusal::{PlanRefusals, Refusal};
 pub use replace::check_replacement;
 pub use replica_count::apply_with_replicas;

@@ -36,6 +36,9 @@ use crate::model::{Cluster, Inventory, NodeName, node_dir};
 use crate::observed::ObservedState;
 use crate::plural::plural;
 
+/// The line that marks a recovery without losses. Manifests store it, so it must not change.
+#[doc(hidden)]
+pub const NOTHING_LOST: &str = "no acknowledged write is lost: every majority included one of these servers";
 const NOT_ENCRYPTED: &str = "the backup is not encrypted: anyone who can read its files can read the records";
 
 /// The arguments of `recover`.
@@ -351,7 +354,7 @@ fn describe_losses(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<Strin
         ));
     }
     if lines.is_empty() {
-        lines.push("no acknowledged write is lost: every majority included one of these servers".into());
+        lines.push(NOTHING_LOST.into());
     }
     for (number, reason) in &request.found.damaged {
         lines.push(format!("No.{number} is not read: {reason}"));

@@ -180,6 +180,12 @@ impl Manifest {
         !self.recovered.is_empty() || self.ring_version == RingVersion(0)
     }
 
+    /// Returns whether the tablets are from different moments. `restore --at` also lists missing keys in
+    /// `recovered`, but its backup is from one moment, and records its own name as the operation.
+    pub(crate) fn has_several_moments(&self) -> bool {
+        !self.recovered.is_empty() && self.operation != self.name
+    }
+
     /// Returns the size of the backup's own chunks, without the reused ones.
     pub fn bytes(&self) -> u64 {
         self.chunks.iter().filter(|chunk| chunk.kept.is_none()).map(|chunk| chunk.bytes).sum()
@@ -210,12 +216,12 @@ fn digest(text: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::fs;
 
     use super::*;
 
-    fn manifest() -> Manifest {
+    pub(crate) fn manifest() -> Manifest {
         let chunk = |file: &str, keys, expiring| Chunk {
             file: file.into(),
             tablet: dkc_base::ids::TabletId(0),

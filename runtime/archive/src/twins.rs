@@ -10,10 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{ExportedContent, ExportedRecord};
 use dkc_cluster::layout::{LayoutRecord, Link};
-use dkc_inventory::twins::MovedNamespace;
+use dkc_inventory::plan::NOTHING_LOST;
+use dkc_inventory::twins::{MovedNamespace, recorded_moves};
 use dkc_kv::layout::{Serving, records};
 
-use crate::{ArchiveError, Backup, Chunk, Selection};
+use crate::{ArchiveError, Backup, Chunk, Manifest, Selection};
+
+/// A recovery prefers the hidden twin only if it has more than this many times the keys of the serving twin.
+/// A smaller difference may come from deletions, and the serving twin has the newer values.
+const FRAGMENT_RATIO: u64 = 2;
 
 /// The old names that forward to their twins.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,6 +28,28 @@ impl Moves {
     pub fn of(record: &LayoutRecord) -> Moves {
         let moved = |link: &Link| MovedNamespace { from: link.other.clone(), to: link.serving.clone() };
         Moves(record.links.iter().map(moved).collect())
+    }
+
+    /// Chooses the twins for a backup from `recover`. If it has lost writes, the record may lack a switch,
+    /// and either twin may be a fragment.
+    fn of_recovery(record: &LayoutRecord, manifest: &Manifest) -> Moves {
+        let is_complete = manifest.recovered.iter().any(|line| line == NOTHING_LOST);
+        let in_inventory = manifest.parameters.as_ref().map(recorded_moves).unwrap_or_default();
+        // The inventory records a move only after its switch.
+        let running = record.running().map(MovedNamespace::from);
+        let switched = running.filter(|moved| !is_complete && in_inventory.contains(moved));
+        let mut moves = Moves(Vec::from_iter(switched)).or(Moves::of(record).0).or(in_inventory);
+        let hidden_keys = |moved: &MovedNamespace| -> u64 {
+            let hidden = manifest.chunks.iter().filter(|chunk| moved.rename(&chunk.namespace).is_some());
+            hidden.map(|chunk| chunk.keys).sum()
+        };
+        for moved in &mut moves.0 {
+            let is_certain = is_complete && record.link_of(&moved.to).is_some();
+            if !is_certain && hidden_keys(moved) > FRAGMENT_RATIO * hidden_keys(&moved.reversed()) {
+                *moved = moved.reversed();
+            }
+        }
+        moves
     }
 
     /// Adds the moves that concern other namespaces.
@@ -71,37 +98,14 @@ impl BackupTwins {
         }
         let record = stored.map(|bytes| LayoutRecord::decode(&bytes)).transpose();
         let record = record.map_err(|why| ArchiveError::Damaged { path: backup.place().shown(), why })?;
-        let mut twins = BackupTwins::new(&record.unwrap_or_default(), backup.manifest.namespaces());
-        if !backup.manifest.recovered.is_empty() {
-            twins.follow_data();
-        }
-        Ok(twins)
+        Ok(BackupTwins::new(&record.unwrap_or_default(), &backup.manifest))
     }
 
-    fn new(record: &LayoutRecord, stored: BTreeSet<Namespace>) -> BackupTwins {
+    fn new(record: &LayoutRecord, manifest: &Manifest) -> BackupTwins {
         let unused = record.running().filter(|change| change.is_first).map(|change| change.to.clone());
-        BackupTwins { moves: Moves::of(record), unused, stored, is_uncertain: false }
-    }
-
-    /// `recover` reads each tablet at a different moment, so the layout record may lack a switch. If only one
-    /// twin has data, this function chooses that twin.
-    fn follow_data(&mut self) {
-        self.is_uncertain = true;
-        let hides_data = |moved: &MovedNamespace| self.stored.iter().any(|name| moved.rename(name).is_some());
-        for moved in &mut self.moves.0 {
-            if hides_data(moved) && !hides_data(&moved.reversed()) {
-                *moved = moved.reversed();
-            }
-        }
-    }
-
-    /// Adds the cluster's moves if a backup from `recover` has both twins but no record of their link.
-    pub fn completed_by(mut self, now: &Moves) -> BackupTwins {
-        if self.is_uncertain && self.check_distinct(Selection::default(), now).is_err() {
-            self.moves = std::mem::take(&mut self.moves).or(now.0.clone());
-            self.follow_data();
-        }
-        self
+        let is_uncertain = manifest.has_several_moments();
+        let moves = if is_uncertain { Moves::of_recovery(record, manifest) } else { Moves::of(record) };
+        BackupTwins { moves, unused, stored: manifest.namespaces(), is_uncertain }
     }
 
     /// Chooses the twin named `wanted` in a backup from `recover`, where either twin may have the needed
@@ -183,11 +187,26 @@ mod tests {
 
     /// Returns a backup from this phase of the first move from `{a}` to `b`.
     fn backup(phase: Option<Phase>, stored: &str) -> BackupTwins {
+        twins_in(phase, &manifest(stored))
+    }
+
+    /// Each word of `stored` stands for one key in that namespace.
+    fn manifest(stored: &str) -> Manifest {
+        let chunk = |word: &str| Chunk { namespace: name(word), keys: 1, ..Chunk::default() };
+        Manifest { chunks: stored.split(' ').map(chunk).collect(), ..crate::manifest::tests::manifest() }
+    }
+
+    fn recovery(stored: &str, loss: &str, in_inventory: &str) -> Manifest {
+        let parameters = Some([("moved_namespaces".into(), in_inventory.parse().unwrap())].into());
+        Manifest { recovered: vec![loss.into()], parameters, ..manifest(stored) }
+    }
+
+    fn twins_in(phase: Option<Phase>, manifest: &Manifest) -> BackupTwins {
         let (serving, other) = if phase == Some(Phase::Copying) { ("{a}", "b") } else { ("b", "{a}") };
         let change = json!({"from": "{a}", "to": "b", "phase": phase, "is_first": true, "copied_keys": 0, "total_keys": 0});
         let record = json!({"links": [{"serving": serving, "other": other}], "change": change});
         let record: Option<LayoutRecord> = phase.map(|_| serde_json::from_value(record).unwrap());
-        BackupTwins::new(&record.unwrap_or_default(), stored.split(' ').map(name).collect())
+        BackupTwins::new(&record.unwrap_or_default(), manifest)
     }
 
     #[test]
@@ -221,11 +240,11 @@ mod tests {
 
     #[test]
     fn a_recovery_with_both_twins_names_the_omitted_one_and_can_restore_it() {
-        for (phase, omitted) in [(Some(Phase::Copying), name("b")), (None, name("{a}"))] {
-            let mut twins = backup(phase, "{a} b");
-            assert!(twins.left_out().is_empty());
-            twins.follow_data();
-            let twins = twins.completed_by(&spread());
+        for (phase, in_inventory, omitted) in
+            [(Some(Phase::Copying), "none", name("b")), (None, "{a}:b", name("{a}"))]
+        {
+            assert!(backup(phase, "{a} b").left_out().is_empty());
+            let twins = twins_in(phase, &recovery("{a} b", "LOST", in_inventory));
             assert_eq!(twins.check_distinct(Selection::default(), &spread()), Ok(()));
             assert_eq!(Vec::from_iter(&twins.left_out()), [&omitted]);
             let twins = twins.preferring(Some(&omitted));
@@ -237,11 +256,29 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_with_an_outdated_record_keeps_the_only_twin_with_data() {
-        for (stored, kept) in [("b", "b"), ("{a} b", "{a}")] {
-            let mut twins = backup(Some(Phase::Copying), stored);
-            twins.follow_data();
-            assert_eq!(Vec::from_iter(twins.namespaces()), [&name(kept)]);
+    fn a_recovery_keeps_the_newer_twin_unless_losses_have_left_only_a_fragment() {
+        let (copying, done) = (Some(Phase::Copying), Some(Phase::Done));
+        for (phase, stored, loss, in_inventory, kept) in [
+            (copying, "b", "LOST", "none", "b"),
+            (copying, "{a} b", "LOST", "none", "{a}"),
+            (copying, "{a} b b b", "LOST", "none", "b"),
+            (copying, "{a} b", "LOST", "{a}:b", "b"),
+            (copying, "{a} b b b", NOTHING_LOST, "{a}:b", "{a}"),
+            (done, "{a} {a} b", "LOST", "{a}:b", "b"),
+            (done, "{a} {a} {a} b", "LOST", "{a}:b", "{a}"),
+            (None, "{a}", NOTHING_LOST, "{a}:b", "{a}"),
+        ] {
+            let twins = twins_in(phase, &recovery(stored, loss, in_inventory));
+            assert_eq!(Vec::from_iter(twins.namespaces()), [&name(kept)], "{phase:?}, {stored}, {loss}");
         }
+    }
+
+    #[test]
+    fn a_moment_that_lacks_a_key_still_follows_its_record() {
+        let mut moment = recovery("{a} b b b", "1 key left out", "none");
+        moment.operation.clone_from(&moment.name);
+        let twins = twins_in(Some(Phase::Copying), &moment).preferring(Some(&name("b")));
+        assert_eq!(Vec::from_iter(twins.namespaces()), [&name("{a}")]);
+        assert!(twins.left_out().is_empty());
     }
 }

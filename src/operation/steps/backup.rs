@@ -294,8 +294,7 @@ impl Servers<'_> {
     ) -> Result<(), StepError> {
         let mut counted: BTreeMap<Namespace, KeyCounter> = BTreeMap::new();
         let mut checked = Vec::new();
-        let present = self.present_moves().await?;
-        let twins = BackupTwins::read(backup)?.completed_by(&present).preferring(selection.namespace);
+        let twins = BackupTwins::read(backup)?.preferring(selection.namespace);
         let selected = backup.manifest.chunks.iter().filter(|chunk| twins.selects(selection, chunk));
         read_chunks(selected, check, |chunk, pieces| {
             self.stop_if_requested()?;

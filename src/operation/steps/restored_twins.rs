@@ -75,7 +75,7 @@ impl Servers<'_> {
         for name in twins.left_out() {
             (self.on_warning)(format!(
                 "the backup has a namespace in both layouts, and {name} is left out; if keys are missing, \
-                 restore it with --into-live --namespace '{name}'"
+                 restore it with --into-live --namespace '{name}' --as-namespace NEW"
             ));
         }
         for MovedNamespace { from, to } in &moves.0 {
