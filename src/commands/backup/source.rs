@@ -6,6 +6,7 @@ use dkc_cluster::config::DATABASES;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Restoration;
 use dkc_inventory::plan::forecast::Growth;
+use dkc_inventory::twins::MovedNamespace;
 
 use super::{
     IdentityArgs, absolute_text, location, location_text, open, parameters, read_all_files, time_of, unlock,
@@ -108,6 +109,18 @@ pub(crate) fn warn_of_other_databases(
 impl OpenedBackup<'_> {
     pub fn backup(&self) -> &Backup {
         &self.backup
+    }
+
+    /// Warns about old names that only the backup knows. A restore into a live cluster does not link them,
+    /// because applications may use them there.
+    pub(crate) fn warn_of_unlinked_names(&self, session: &Session, into: &ClusterName) {
+        let moves = self.twins.moves_after(Selection::default(), self.moves.clone());
+        for MovedNamespace { from, to } in moves.0.iter().filter(|moved| !self.moves.0.contains(moved)) {
+            session.ui.warn(&format!(
+                "{into} does not forward {from} to {to}; if its applications use {from}, restore those keys \
+                 with --namespace '{from}'"
+            ));
+        }
     }
 
     /// Like [`Self::check_files`], and also refuses prefixes that select no record, and an empty backup of
