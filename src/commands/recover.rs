@@ -81,8 +81,10 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
     // Read the recipients first, so that a mistake in them stops no server.
     let (to, encrypt_to) = (args.to.clone(), args.encrypt_to.clone());
     let options = SharedBackupArgs { to, encrypt_to, unencrypted: args.unencrypted, incremental: false };
-    let recipients = backup::create::recipients(session, &options)?;
-    backup::create::warn_if_exposed(session, &options);
+    let recipients = backup::create::recipients_of_cluster(session, &name, &options)?;
+    if recipients.is_empty() {
+        backup::create::warn_if_exposed(session, &options);
+    }
     if !args.only_backup {
         partner::warn_before_recovery(session, &name).await?;
     }

@@ -154,7 +154,7 @@ pub async fn run(session: &mut Session, args: CreateArgs) -> Result<(), CommandE
 
 async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
-    let encrypt_to = recipients(session, &args.how)?;
+    let encrypt_to = recipients_of_cluster(session, &cluster, &args.how)?;
     let name = match &args.backup {
         Some(name) => name.clone(),
         None => default_name_in(session, args.how.to.as_ref(), &cluster)?,
@@ -201,6 +201,23 @@ pub fn recipients(session: &Session, options: &SharedBackupArgs) -> Result<Vec<S
     } else {
         EncryptTo::all(&options.encrypt_to)
     }
+}
+
+/// Like [`recipients`], but a backup in the place of the cluster's backup node falls back to the node's
+/// recipients.
+pub(crate) fn recipients_of_cluster(
+    session: &Session,
+    cluster: &ClusterName,
+    options: &SharedBackupArgs,
+) -> Result<Vec<String>, CommandError> {
+    let own = recipients(session, options)?;
+    if options.unencrypted || !own.is_empty() {
+        return Ok(own);
+    }
+    let place = location(session, options.to.as_ref())?.shown();
+    let settings = session.inventory()?.recorded_backup_node(cluster).map(|node| node.settings);
+    let shared = settings.filter(|node| BackupLocation::parse(&node.to).is_ok_and(|to| to.shown() == place));
+    Ok(shared.map(|node| node.encrypt_to).unwrap_or_default())
 }
 
 /// Warns if a backup would leave this machine unencrypted, unless the operator has asked for that.

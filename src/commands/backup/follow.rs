@@ -14,7 +14,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
 use dkc_cluster::feed::{ConsumerKind, ConsumerStatus, FeedRequest};
 use dkc_platform::retry::Retry;
 
-use super::create::{SharedBackupArgs, recipients};
+use super::create::{SharedBackupArgs, recipients_of_cluster};
 use super::schedule::trial::Trial;
 use super::schedule::units;
 use super::systemd::{Units, UnitsArg};
@@ -64,7 +64,8 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
         return uninstall(session, &Units::from_arg(session, &args.units)?, &cluster, &service).await;
     }
     let cluster_id = cluster_id(session, "follow", &cluster)?;
-    let (place, recipients) = (location(session, args.how.to.as_ref())?, recipients(session, &args.how)?);
+    let place = location(session, args.how.to.as_ref())?;
+    let recipients = recipients_of_cluster(session, &cluster, &args.how)?;
     let how = SharedBackupArgs { incremental: false, ..args.how.clone() };
     let command = |verb: &str| -> Result<Vec<String>, CommandError> {
         Ok([backup_command_line(verb, &cluster)?, vec!["--yes".into()], how.words(session)?].concat())

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use self::trial::Trial;
 use self::units::{Schedule, UnitFiles};
-use super::create::{SharedBackupArgs, warn_if_exposed};
+use super::create::{SharedBackupArgs, recipients_of_cluster, warn_if_exposed};
 use super::prune::{self, KeepArgs};
 use super::systemd::{Units, UnitsArg, file_error};
 use super::{absolute_text, backup_command_line, cluster_id, location, location_text};
@@ -166,7 +166,9 @@ async fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), 
     for (name, text) in [(&timer, schedule.timer()), (&service, schedule.service())] {
         session.ui.say(&format!("{}:\n{text}", units.path(name).display()));
     }
-    warn_if_exposed(session, &args.how);
+    if recipients_of_cluster(session, &cluster, &args.how).unwrap_or_default().is_empty() {
+        warn_if_exposed(session, &args.how);
+    }
     if session.settings.dry_run {
         return Ok(());
     }

@@ -58,6 +58,10 @@ fn a_backup_service_runs_once_across_crashes_and_replaces_a_bad_backup() {
     assert!(report(&node).expect("a report").prune.succeeded_at_ms.is_some());
     let is_kept = |name: &str| place.join(name).join("manifest.json").exists();
     assert!(is_kept("own") && !(is_kept("n1") && is_kept("n2")));
+    for (ending, is_encrypted) in [("/", true), (" --unencrypted", false), ("-other", false)] {
+        let line = format!("backup create -n c0 --name manual --dry-run --to {}{ending}", place.display());
+        assert_eq!(loopback.ok(&line).contains(&key), is_encrypted, "{line}");
+    }
 
     let successors = |old: (i32, i32)| {
         wait_for("one new service and one new follower", LIMIT, || {
