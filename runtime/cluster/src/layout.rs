@@ -4,6 +4,8 @@
 //! layout therefore moves the data between two names, the *twins*, such as `{app}` and `app`. Each name here
 //! stands for a whole family, with its databases and settings.
 
+use std::time::Duration;
+
 use dkc_base::ids::Namespace;
 use dkc_kv::Key;
 use serde::{Deserialize, Serialize};
@@ -12,6 +14,13 @@ use crate::control::{ControlReply, ControlRequest};
 
 /// The start of the control word for a [`LayoutRequest`], which follows in JSON.
 const WORD: &str = "LAYOUT ";
+const PAUSE_ROUND_TRIPS: u32 = 24;
+const EXTRA_PAUSE_MAX: Duration = Duration::from_secs(4);
+
+/// Returns how much longer than a second a switch may pause requests, if the servers are this far apart.
+pub fn extra_pause(round_trip: Duration) -> Duration {
+    (round_trip * PAUSE_ROUND_TRIPS).min(EXTRA_PAUSE_MAX)
+}
 
 /// The twins of a cluster, and the latest change. It is stored in JSON, under [`LayoutRecord::key`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

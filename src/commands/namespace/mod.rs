@@ -26,8 +26,9 @@ use crate::store::Claim;
 /// Spread a namespace over all servers, or bring it back into one slot, while it serves
 ///
 /// The servers copy the keys to a second name, such as shop for {shop}, and then switch to it. Requests pause
-/// for up to a second. Applications keep their addresses, passwords and connections. Databases, users, pairs,
-/// quotas and a standby follow, and the old name keeps working.
+/// for up to a second. The plan gives a longer limit if round_trip_ms is set. Applications keep their
+/// addresses, passwords and connections. Databases, users, pairs, quotas and a standby follow, and the old
+/// name keeps working.
 ///
 /// The plan lists the application's commands that would fail or become slower. The servers continue if you
 /// interrupt the command. Run resume or the same command to wait for them again.

@@ -9,12 +9,13 @@ mod crossings;
 mod refusals;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, HostAddress, Namespace, SlaveId};
 use dkc_base::text::{count, join};
 use dkc_cluster::config::{Pair, Protocol};
 use dkc_cluster::control::crossings::PairCrossings;
-use dkc_cluster::layout::LayoutRecord;
+use dkc_cluster::layout::{LayoutRecord, extra_pause};
 
 use super::added_action::AddedAction;
 use super::apply::{ApplyRequest, apply_to};
@@ -226,6 +227,15 @@ impl NamespaceMove<'_> {
         format!("{}; before the switch, use --abort", self.moved.reversed().command(self.cluster))
     }
 
+    fn pause_limit(&self) -> String {
+        let entry = self.inventory.clusters.get(self.cluster);
+        let parameters = entry.and_then(|entry| self.inventory.parameters_of(entry).ok()).unwrap_or_default();
+        match extra_pause(Duration::from_millis(parameters.round_trip_ms)).as_millis().div_ceil(100) {
+            0 => "a second".to_owned(),
+            tenths => format!("{}.{} seconds because of round_trip_ms", 1 + tenths / 10, tenths % 10),
+        }
+    }
+
     fn impact(&self, survey: &MoveSurvey) -> Vec<String> {
         let (MovedNamespace { from, to }, spreads) = (self.moved, self.moved.spreads());
         let (keys, size) = (count(survey.keys, "key"), amount(survey.bytes));
@@ -233,7 +243,7 @@ impl NamespaceMove<'_> {
         let pairs = self.pairs_in(self.cluster);
         let mut lines = vec![
             format!("moves {keys} ({size}) from {from} to {to}, {place}"),
-            "requests pause for up to a second, and connections stay open".to_owned(),
+            format!("requests pause for up to {}, and connections stay open", self.pause_limit()),
             format!(
                 "then renames {} by reloading the nodes; the name {from} keeps working",
                 count(pairs.len(), "pair")

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dkc_base::mutant::AnyMutant;
 use dkc_cluster::feed::FeedRequest;
-use dkc_cluster::layout::{LayoutChange, Link, Phase};
+use dkc_cluster::layout::{LayoutChange, Link, Phase, extra_pause};
 use dkc_kv::layout::{LayoutAction, NamespaceSettings, Serving};
 use dkc_platform::retry::backoff;
 use dkc_platform::worker;
@@ -36,10 +36,6 @@ const COUNT_MAX: Duration = Duration::from_millis(300);
 /// The source reopens unless the commit can be sent within this time. The rest of a second remains for the
 /// commit, the opening and the slaves' retries.
 const PAUSE_MAX: Duration = Duration::from_millis(650);
-/// Between distant regions, the limit of a pause grows by this many round trips, up to `EXTRA_MAX`. The limit
-/// of a rehearsal grows by two thirds of that.
-const PAUSE_ROUND_TRIPS: u32 = 24;
-const EXTRA_MAX: Duration = Duration::from_secs(4);
 /// The bounds on the time between two pauses. That time doubles after each pause.
 const PAUSE_SPACING_MIN: Duration = Duration::from_secs(2);
 const PAUSE_SPACING_MAX: Duration = Duration::from_secs(30);
@@ -51,7 +47,7 @@ const GAP: &str = "the copy has started again, because the servers no longer had
 
 /// This server's pauses for the running change.
 pub struct Pauses {
-    /// The additional time for a pause between distant regions.
+    /// The additional time for a pause between distant regions. A rehearsal gets two thirds of it.
     extra: Duration,
     count: u32,
     next_at: Option<Instant>,
@@ -61,8 +57,7 @@ pub struct Pauses {
 
 impl Pauses {
     pub fn new(round_trip: Duration) -> Pauses {
-        let extra = (round_trip * PAUSE_ROUND_TRIPS).min(EXTRA_MAX);
-        Pauses { extra, count: 0, next_at: None, is_unfinished: false }
+        Pauses { extra: extra_pause(round_trip), count: 0, next_at: None, is_unfinished: false }
     }
 
     /// Returns the obstacle if a rehearsal has taken too long.
