@@ -83,6 +83,9 @@ pub fn read(words: &[String], context: &Context) -> Result<Vec<Words>, CommandEr
 /// runs, so its earlier lines may still register names.
 pub fn syntax_error(words: &[String], context: &Context) -> Option<CommandError> {
     let error = read(words, context).err()?;
+    if path::recognise(words, context).is_some_and(|outline| path::may_be_name(outline.command(), words)) {
+        return None;
+    }
     // An earlier line may also open a transaction, which this one ends.
     let is_end_of_transaction =
         words.len() == 1 && redis::Call::parse(words).is_some_and(|call| call.fits_transaction(false));

@@ -214,13 +214,17 @@ pub fn subcommand(command: &'static Command, word: &str) -> Option<&'static Comm
 }
 
 /// Returns whether the line uses a subcommand's name as an ordinary name (see [`Syntax::told_by`]).
-fn is_taken_for_name(command: &Command, line: &[String], context: &Context) -> bool {
-    let (name, options) = (command.get_name(), Syntax::of(command).told_by);
+fn is_taken_for_name(verb: &Command, command: &Command, line: &[String], context: &Context) -> bool {
+    let name = command.get_name();
+    let may_be_new = context.is_script && Syntax::of(verb).marks.contains(&Mark::Registers);
+    may_be_name(command, line) && (may_be_new || context.resolver().is_name(name) || context.is_config(name))
+}
+
+/// Returns whether the line would mean something else if the subcommand's name were registered.
+pub fn may_be_name(command: &Command, line: &[String]) -> bool {
+    let options = Syntax::of(command).told_by;
     let is_own_option = |word: &String| Flag::parse(word).is_some_and(|flag| has(options, flag.name));
-    !options.is_empty()
-        && (context.is_script || context.resolver().is_name(name) || context.is_config(name))
-        && !line.iter().any(is_own_option)
-        && !super::is_full_form(line)
+    !options.is_empty() && !line.iter().any(is_own_option) && !super::is_full_form(line)
 }
 
 /// Returns whether the word after the verb is a cluster, although a subcommand has the same name (see
@@ -264,7 +268,7 @@ impl Path {
         }
         let resolver = context.resolver();
         let is_meant = |next: &Command| {
-            !is_taken_for_name(next, line, context) && !yields_to_cluster(next, line, context)
+            !is_taken_for_name(command, next, line, context) && !yields_to_cluster(next, line, context)
         };
         // A cluster may precede the subcommand, as in `backup c0 list`.
         let mut positions = bare_positions(command, &self.rest);

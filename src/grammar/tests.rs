@@ -353,6 +353,24 @@ fn a_host_may_still_be_named_namespace() {
 }
 
 #[test]
+fn a_script_is_told_the_missing_flag_unless_a_cluster_is_named_namespace() {
+    let mut script = Context { is_script: true, ..context(false) };
+    for line in ["modify namespace shop", "modify namespace shop -n c0", "modify namespace shop --as big"] {
+        let result = parse_result(line, &script);
+        assert!(result.starts_with("! modify namespace needs <--spread|--one-slot|--abort>"), "{result}");
+    }
+    // An earlier line of the batch may register the cluster.
+    assert!(syntax_error(&split_args("modify namespace --replicas 1"), &script).is_none());
+    assert!(syntax_error(&split_args("modify namespace --spread"), &script).is_some());
+    let cluster = script.inventory.clusters.values().next().unwrap().clone();
+    script.inventory.clusters.insert("namespace".parse().unwrap(), cluster);
+    for line in ["modify namespace --replicas 1", "modify namespace prod"] {
+        let result = parse_result(line, &script);
+        assert!(result.starts_with("modify cluster ") && result.contains("-n namespace"), "{result}");
+    }
+}
+
+#[test]
 fn backup_enable_and_disable_yield_to_clusters_of_those_names() {
     for name in ["enable", "disable"] {
         let mut script = Context { is_script: true, ..context(true) };

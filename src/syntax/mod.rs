@@ -249,7 +249,7 @@ impl Syntax {
     }
 
     /// Sets the options that tell a subcommand from a host or cluster of the same name. Without one of them,
-    /// a script's short form and a registered name keep the meaning that they had before the subcommand.
+    /// the word stays a name if it is registered, or if a script registers it.
     pub fn told_by(self, told_by: &'static str) -> Syntax {
         Syntax { told_by, ..self }
     }
