@@ -1,6 +1,6 @@
 //! `resume` continues an interrupted operation from its journal.
 
-use dkc_inventory::plan::{AddedAction, ClusterAction, PastPlan, layout};
+use dkc_inventory::plan::{AddedAction, ClusterAction, PastPlan, Plan, layout};
 
 use super::namespace;
 use crate::error::{CommandError, codes};
@@ -25,20 +25,40 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Some(operation) => operation,
         None => last_unfinished(session).or_else(|error| unrecorded_move(session, &past).ok_or(error))?,
     };
+    let resumed = past.iter().find(|past| past.plan.operation == operation);
+    let Some((PastPlan { plan, done }, (cluster, moved))) =
+        resumed.zip(resumed.and_then(|it| layout::move_of(&it.plan)))
+    else {
+        return operation::resume(session, &operation).await;
+    };
+    let has_steps = done.len() < plan.steps.len();
+    // A move outlasts edits of the inventory, and may even wait for one that raises a quota.
+    let is_stale = plan.check_resumable(session.inventory()?.generation).is_err()
+        || operation::is_outdated(&session.store.journal_dir(), &operation);
+    if has_steps && is_stale && waits_for_move(plan) {
+        return Box::pin(namespace::rejoin(session, &cluster, &moved)).await;
+    }
     operation::resume(session, &operation).await?;
-    let Some(resumed) = past.iter().find(|past| past.plan.operation == operation) else { return Ok(()) };
-    let Some((cluster, moved)) = layout::move_of(&resumed.plan) else { return Ok(()) };
-    let had_steps = resumed.done.len() < resumed.plan.steps.len();
-    Box::pin(namespace::finish(session, &cluster, &moved, had_steps)).await
+    Box::pin(namespace::finish(session, &cluster, &moved, has_steps)).await
 }
 
-/// Returns the newest operation if it has moved a namespace, and the renaming has not begun.
+fn waits_for_move(plan: &Plan) -> bool {
+    let last = plan.steps.last().and_then(|step| step.action.on_cluster()?.added());
+    matches!(last, Some(AddedAction::WaitMove(_)))
+}
+
+/// Returns the newest move of a namespace, unless it was aborted or its renaming has begun. A completed
+/// plan counts only until the next operation, because another operator may have moved the namespace back.
 fn unrecorded_move(session: &Session, past: &[PastPlan]) -> Option<String> {
-    let plan = &past.first()?.plan;
+    let age = past.iter().position(|it| layout::move_of(&it.plan).is_some())?;
+    let (PastPlan { plan, done }, inventory) = (&past[age], session.inventory().ok()?);
     let (cluster, moved) = layout::move_of(plan)?;
-    let is_move = matches!(plan.steps.last()?.action.on_cluster()?.added()?, AddedAction::WaitMove(_));
-    let is_recorded = session.inventory().ok()?.moved_namespaces(&cluster).contains(&moved);
-    (is_move && !is_recorded).then(|| plan.operation.clone())
+    let is_open = waits_for_move(plan)
+        && (age == 0 || done.len() < plan.steps.len())
+        && !operation::is_outdated(&session.store.journal_dir(), &plan.operation)
+        && inventory.clusters.get(&cluster)?.founded
+        && !inventory.moved_namespaces(&cluster).contains(&moved);
+    is_open.then(|| plan.operation.clone())
 }
 
 /// Prefers an operation that is partly applied. An operation without a completed step should normally be

@@ -52,7 +52,7 @@ enum Line {
     },
     /// The generation of the pair whose roles the plan changes. It is left out if it is 0.
     PairGeneration(u64),
-    /// Other changes of roles have followed the plan.
+    /// Other changes of roles have followed the plan, or its move of a namespace was aborted.
     Outdated,
     /// Replaces the step's earlier attempt. Without an attempt, the step begins afresh.
     Attempt {
@@ -266,6 +266,11 @@ pub fn pair_generation(dir: &Path, operation: &str) -> Option<u64> {
         }
     }
     Some(generation)
+}
+
+/// Returns whether [`mark_outdated`] has closed the operation.
+pub(crate) fn is_outdated(dir: &Path, operation: &str) -> bool {
+    pair_generation(dir, operation).is_none()
 }
 
 /// Marks the unfinished operations that match `is_selected`, so that they cannot be resumed. The journals

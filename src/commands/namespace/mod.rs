@@ -6,10 +6,10 @@
 mod rename;
 mod view;
 
-use dkc_base::ids::Namespace;
+use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::layout::{LayoutRecord, Phase};
-use dkc_inventory::plan::Plan;
 use dkc_inventory::plan::layout::move_of;
+use dkc_inventory::plan::{PastPlan, Plan};
 use dkc_inventory::twins::MovedNamespace;
 use dkc_kv::layout::{Serving, Twins};
 
@@ -19,7 +19,7 @@ use super::app;
 use super::register::one_slot;
 use crate::arguments::OptionalCluster;
 use crate::error::{CommandError, codes, remedy};
-use crate::operation::{self, InventoryChanges, JournalContent};
+use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::store::Claim;
 
@@ -112,31 +112,55 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     finish(session, &cluster, &moved, true).await
 }
 
+/// Resumes a move whose plan is stale. It never starts a move, because the plan's checks no longer hold.
+pub(crate) async fn rejoin(
+    session: &mut Session,
+    cluster: &ClusterName,
+    moved: &MovedNamespace,
+) -> Result<(), CommandError> {
+    let view = ClusterView::observe(session, cluster).await?;
+    let is_running = view.record.running().is_some_and(|change| MovedNamespace::from(change) == *moved);
+    if is_running {
+        let plan = view.planner(session, moved)?.watch().map_err(operation::refused(VERB))?;
+        operation::carry_out(session, plan, InventoryChanges::default()).await?;
+    } else if view.record.link_of(&moved.to).is_none_or(|link| link.serving != moved.to) {
+        close_journals(session, cluster, moved);
+        let message = format!("resume: {} is not moving to {}", moved.from, moved.to);
+        return Err(CommandError::unchanged(&codes::LAYOUT, message)
+            .cause("the move was aborted, or the inventory changed before it began")
+            .next(format!("to start it again: {} --as '{}'", moved.command(cluster), moved.to)));
+    }
+    finish(session, cluster, moved, is_running).await
+}
+
+/// Keeps `resume` from continuing the unfinished plans that move this namespace.
+fn close_journals(session: &Session, cluster: &ClusterName, moved: &MovedNamespace) {
+    if !session.settings.dry_run {
+        operation::mark_outdated(&session.store.journal_dir(), |recorded| {
+            move_of(&recorded.plan).is_some_and(|(of, other)| of == *cluster && other.from == moved.from)
+        });
+    }
+}
+
 async fn abort(session: &mut Session, view: &ClusterView, name: &Namespace) -> Result<(), CommandError> {
     let (cluster, names) = (&view.cluster, Twins::of(name).ok());
     let is_meant = |twin: &Namespace| twin == name || names.as_ref().is_some_and(|it| it.one_slot == *twin);
-    let dir = session.store.journal_dir();
     let move_in = |plan: &Plan| {
         let (of, moved) = move_of(plan)?;
         (of == *cluster && (is_meant(&moved.from) || is_meant(&moved.to))).then_some(moved)
     };
-    let is_dry_run = session.settings.dry_run;
-    let close_journals = || {
-        if !is_dry_run {
-            operation::mark_outdated(&dir, |recorded| move_in(&recorded.plan).is_some());
-        }
-    };
     // The servers know nothing of a plan that is still rolling out the quotas.
-    let open =
-        JournalContent::newest_if_open(&dir, session.inventory()?.generation, |plan| move_in(plan).is_some());
-    if let Some(plan) = open.filter(|_| view.record.running().is_none())
+    let newest =
+        operation::past(&session.store.journal_dir()).into_iter().find(|it| move_in(&it.plan).is_some());
+    if let Some(PastPlan { plan, done }) = newest.filter(|_| view.record.running().is_none())
+        && done.len() < plan.steps.len()
         && let Some(moved) = move_in(&plan)
         && view.record.link_of(&moved.to).is_none_or(|link| link.serving != moved.to)
     {
         let claimed = session.store.claim([Claim::Journal(plan.operation.clone())].into(), &session.line);
         let _held =
             claimed.map_err(|error| error.cause("the move has not begun; interrupt that command first"))?;
-        close_journals();
+        close_journals(session, cluster, &moved);
         return finish(session, cluster, &moved, false).await;
     }
     let Some(change) = view.record.change.as_ref().filter(|it| is_meant(&it.from) || is_meant(&it.to)) else {
@@ -153,7 +177,7 @@ async fn abort(session: &mut Session, view: &ClusterView, name: &Namespace) -> R
         _ => {
             let plan = view.planner(session, &moved)?.abort().map_err(operation::refused(VERB))?;
             operation::carry_out(session, plan, InventoryChanges::default()).await?;
-            close_journals();
+            close_journals(session, cluster, &moved);
             finish(session, cluster, &moved, true).await
         }
     }

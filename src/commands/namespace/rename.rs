@@ -51,11 +51,18 @@ pub(crate) async fn finish(
         session.ui.warn(&format!("{partner} keeps the name {} ({reason}); later, run: {command}", link.from));
     }
     let name = link.as_ref().map_or(&moved.from, |link| &link.to);
-    let pause_ms = view.record.change.as_ref().filter(|change| change.to == *name).and_then(|it| it.pause_ms);
+    let has_moved = *name == moved.to;
+    let pause_ms = view
+        .record
+        .change
+        .as_ref()
+        .filter(|change| has_moved && change.to == *name)
+        .and_then(|it| it.pause_ms);
     let (layout, words) =
         if name.tag().is_some() { ("one_slot", "in one slot") } else { ("spread", "spread") };
     let pause = pause_ms.map(|ms| format!("; the switch paused requests for {ms} ms")).unwrap_or_default();
-    session.ui.say(&format!("{name} is {words}{pause}"));
+    let verb = if has_moved { "is" } else { "stays" };
+    session.ui.say(&format!("{name} {verb} {words}{pause}"));
     let mut listing = Listing::new(&["cluster", "namespace", "layout"]);
     let other = link.as_ref().map(|link| &link.from);
     listing.push(
