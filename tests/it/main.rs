@@ -98,6 +98,7 @@ mod shell;
 mod shellcheck;
 mod shrink;
 mod sizing;
+mod spread_interrupted;
 mod spread_namespace;
 mod spread_transactions;
 mod supervision;
