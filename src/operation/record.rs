@@ -26,6 +26,10 @@ pub struct InventoryChanges {
 impl InventoryChanges {
     /// Derives the changes from the plan's steps, for example for a resumed operation.
     pub fn of_plan(plan: &Plan) -> InventoryChanges {
+        // The renaming that follows a move writes the same files again, and records them.
+        if plan::layout::move_of(plan).is_some() {
+            return InventoryChanges::default();
+        }
         InventoryChanges {
             left: plan.leaves.clone(),
             deployed: plan.recorded(RecordedFact::Deployed),

@@ -77,9 +77,10 @@ fn a_switch_waits_for_a_larger_quota_and_resume_keeps_that_quota() {
     wait_for_slowly("the obstacle", LIMIT, || {
         loopback.dkc("status").stdout.contains("raise the quota of app").then_some(())
     });
+    // The waiting shell has no claim on the cluster.
+    loopback.ok("modify config -c c0 quotas={app}:1MiB:refuse,app:4MiB:refuse");
     shell.kill().and_then(|()| shell.wait()).expect("the shell ends");
 
-    loopback.ok("modify config -c c0 quotas={app}:1MiB:refuse,app:4MiB:refuse");
     loopback.dkc("resume --dry-run").ok().says("{app} is already moving to app");
     loopback.ok("apply config -c c0 --yes");
     loopback.dkc("resume --yes").ok().says("app is spread");

@@ -107,7 +107,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
             (plan, Some(edited).filter(|edited| edited.is_changed))
         }
     };
-    let record = InventoryChanges { first, ..InventoryChanges::of_plan(&plan) };
+    let record = InventoryChanges { first, ..InventoryChanges::default() };
     operation::carry_out(session, plan, record).await?;
     finish(session, &cluster, &moved, true).await
 }

@@ -112,6 +112,8 @@ impl NamespaceMove<'_> {
         let mut plan = self.draft_rollout(&edited.inventory, &reloaded, survey.allow_silent)?;
         plan.impact.splice(..0, self.impact(survey).into_iter().chain(commands));
         plan.append(self.draft_orders(&[AddedAction::StartMove, AddedAction::WaitMove])?);
+        // A plan that records a result would keep its claim on the cluster during the whole copy.
+        plan.target = plan.running;
         plan.danger = Danger::Disruptive;
         plan.undo = self.undo();
         Ok((plan.check_without_quotas(&edited.inventory, observed)?, edited))
