@@ -31,7 +31,7 @@ pub use backup_node::troubles_of_backup_node;
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
 use dkc_cluster::control::Health;
 #[doc(hidden)]
-pub use layout::layout_notices;
+pub use layout::{layout_notices, unlinked_notices};
 pub use node::RESTARTED_LATELY_S;
 pub(crate) use node::renew_command;
 pub use screen::screen;

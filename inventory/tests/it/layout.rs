@@ -7,7 +7,7 @@ use dkc_cluster::layout::{LayoutChange, LayoutRecord, Link, Phase};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::layout::{MoveSurvey, NamespaceMove, move_of};
 use dkc_inventory::plan::{Plan, PlanRefusals};
-use dkc_inventory::troubles::layout_notices;
+use dkc_inventory::troubles::{layout_notices, unlinked_notices};
 use dkc_inventory::twins::MovedNamespace;
 
 use crate::change_members::Stage;
@@ -138,4 +138,7 @@ fn status_names_a_stuck_move_and_an_inventory_that_has_missed_a_switch() {
     assert_eq!(layout_notices(&inventory, &c0(), &done)[0].advice, Some(spreading().command(&c0())));
     inventory.record_move(&c0(), &spreading());
     assert!(layout_notices(&inventory, &c0(), &done).is_empty());
+    assert!(unlinked_notices(&inventory, &c0(), &done).is_empty());
+    let notice = unlinked_notices(&inventory, &c0(), &LayoutRecord::default()).remove(0);
+    assert_eq!(notice.what, "does not forward {app} to app, so the two names have separate keys");
 }

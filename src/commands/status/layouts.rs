@@ -1,12 +1,13 @@
 //! Asks each cluster whether a namespace is changing its layout.
 
+use dkc_cluster::feed::ClusterRole;
 use dkc_cluster::layout::{LayoutRecord, LayoutRequest, reply_of_control};
 use dkc_cluster::ring::slot_of;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::status::ClusterReport;
-use dkc_inventory::troubles::layout_notices;
+use dkc_inventory::troubles::{layout_notices, unlinked_notices};
 
 use crate::operation::ask_running;
 use crate::world::World;
@@ -22,9 +23,10 @@ pub async fn add_notices(
     let slot = slot_of(&key.namespace, &key.bytes);
     for name in inventory.clusters.keys() {
         let Some(report) = clusters.iter_mut().find(|report| report.name == name.as_str()) else { continue };
-        let Some(ring) = RingFacts::of(inventory, observed, name).map(|facts| &facts.view.ring) else {
-            continue;
-        };
+        let Some(facts) = RingFacts::of(inventory, observed, name) else { continue };
+        let ring = &facts.view.ring;
+        // A standby may not have received the record yet.
+        let owns_record = facts.standby().is_none_or(|pairing| pairing.role == ClusterRole::Primary);
         // Only the leader of the record's tablet answers.
         let places = ring.tablets.iter().filter(|place| (place.first_slot..=place.last_slot).contains(&slot));
         let voters = places.flat_map(|place| &place.voters).filter_map(|voter| ring.node(*voter));
@@ -32,6 +34,9 @@ pub async fn add_notices(
         let replies = ask_running(world, inventory, observed, servers, &request).await;
         if let Some(record) = replies.into_iter().find_map(|(_, reply)| reply_of_control(reply).ok()) {
             report.troubles.extend(layout_notices(inventory, name, &record));
+            if owns_record {
+                report.troubles.extend(unlinked_notices(inventory, name, &record));
+            }
         }
     }
 }

@@ -76,7 +76,7 @@ impl Servers<'_> {
         }
     }
 
-    async fn layout_request(&self, request: LayoutRequest) -> Result<LayoutRecord, StepError> {
+    pub(super) async fn layout_request(&self, request: LayoutRequest) -> Result<LayoutRecord, StepError> {
         tokio::select! {
             () = self.interrupt.pressed(1) => Err(StepError::Interrupted),
             reply = ask_layout(self.world, self.inventory, self.endpoints, &request) => match reply {

@@ -177,13 +177,13 @@ impl Execution<'_> {
 
     async fn step(&self, step: &Step, before: u64, state: &State) -> Result<(), StepError> {
         let on_progress = |text: &str| self.progress.advance(step.host.as_str(), before, text);
+        let on_warning = |text: String| {
+            state.report.lock().warnings.insert(text);
+        };
         let action = match &step.action {
             Action::Host(action) => action,
             Action::Cluster { endpoints, action } => {
                 let endpoints = joined_servers::with_joined(self.plan, step.number, endpoints);
-                let on_warning = |text: String| {
-                    state.report.lock().warnings.insert(text);
-                };
                 let servers = Servers {
                     on_progress: &on_progress,
                     on_warning: &on_warning,
@@ -208,10 +208,13 @@ impl Execution<'_> {
         };
         if let (HostAction::FoundCluster { dir }, Some(node)) = (action, &step.node) {
             let endpoints = [Endpoint { host: step.host.clone(), dir: dir.clone() }];
-            let servers = Servers { on_progress: &on_progress, ..self.servers(&endpoints) };
+            let servers =
+                Servers { on_progress: &on_progress, on_warning: &on_warning, ..self.servers(&endpoints) };
             servers.announce_revocations(node.cluster()).await?;
             doing.run().await?;
             servers.restore_revocations(node.cluster()).await?;
+            // Tokens and joined slaves of a cluster that is created again may have the old names.
+            servers.link_twins(&self.inventory.moved_namespaces(node.cluster())).await?;
         } else {
             doing.run().await?;
         }

@@ -15,27 +15,20 @@ use crate::archive::twins::{BackupTwins, Moves};
 
 const ATTEMPTS_MAX: u32 = 6;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// The time for one request, which may write to every tablet.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Servers<'_> {
-    /// Returns the record after the request, or the reason for a final refusal.
-    async fn ask_about_twins(
-        &self,
-        request: &LayoutRequest,
-    ) -> Result<Result<LayoutRecord, String>, StepError> {
+    /// Servers of earlier releases refuse the question, and have no twins.
+    async fn present_record(&self) -> Result<LayoutRecord, StepError> {
+        let request = LayoutRequest::Status.to_control();
         let mut retry = Retry::times(ATTEMPTS_MAX, RETRY_PAUSE);
         let mut last = "none of its servers is reachable".to_owned();
         loop {
             for endpoint in self.endpoints {
                 self.stop_if_requested()?;
-                match self
-                    .request(endpoint, &request.to_control(), REQUEST_TIMEOUT)
-                    .await
-                    .map(reply_of_control)
-                {
-                    Ok(Ok(record)) => return Ok(Ok(record)),
-                    Ok(Err(LayoutError::Refused(reason))) => return Ok(Err(reason)),
+                match self.request(endpoint, &request, REQUEST_TIMEOUT).await.map(reply_of_control) {
+                    Ok(Ok(record)) => return Ok(record),
+                    Ok(Err(LayoutError::Refused(_))) => return Ok(LayoutRecord::default()),
                     Ok(Err(LayoutError::Unavailable(reason))) => {
                         last = reason;
                         break;
@@ -49,10 +42,9 @@ impl Servers<'_> {
         }
     }
 
-    /// Returns the cluster's moves. If it was created again, only the inventory remembers them.
+    /// Returns the cluster's moves. If its servers could not link them, only the inventory remembers them.
     pub(super) async fn present_moves(&self) -> Result<Moves, StepError> {
-        // Servers of earlier releases refuse the question, and have no twins.
-        let record = self.ask_about_twins(&LayoutRequest::Status).await?.unwrap_or_default();
+        let record = self.present_record().await?;
         if let Some(change) = record.running() {
             let name = &change.from;
             return Err(StepError::Refused(format!(
@@ -78,15 +70,23 @@ impl Servers<'_> {
                  restore it with --into-live --namespace '{name}' --as-namespace NEW"
             ));
         }
-        for MovedNamespace { from, to } in &moves.0 {
+        self.link_twins(&moves.0).await?;
+        Ok(moves)
+    }
+
+    /// Makes the old names forward. A refusal is only a warning, because the data matters more than its old
+    /// name, for example after a return to an earlier release.
+    pub(super) async fn link_twins(&self, moves: &[MovedNamespace]) -> Result<(), StepError> {
+        for MovedNamespace { from, to } in moves {
             let request = LayoutRequest::Adopt(Link { serving: to.clone(), other: from.clone() });
-            // The data matters more than its old name, for example after a return to an earlier release.
-            if let Err(reason) = self.ask_about_twins(&request).await? {
-                (self.on_warning)(format!(
+            match self.layout_request(request).await {
+                Ok(_) => {}
+                Err(StepError::Illegal(reason)) => (self.on_warning)(format!(
                     "applications must use namespace {to} instead of {from}: {reason}"
-                ));
+                )),
+                Err(error) => return Err(error),
             }
         }
-        Ok(moves)
+        Ok(())
     }
 }
