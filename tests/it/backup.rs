@@ -16,6 +16,8 @@ mod tables;
 mod transfers;
 mod twins;
 mod unattended;
+#[cfg(debug_assertions)]
+mod unfinished_move;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -179,6 +179,8 @@ impl Driver<'_> {
                     continue;
                 }
                 Phase::CleaningUp => {
+                    #[cfg(debug_assertions)]
+                    hold_if_injected(phase).await;
                     tablets.write_all(LayoutAction::Flush(source), 0).await?;
                     self.change.obstacle = None;
                     Phase::Done
@@ -232,6 +234,10 @@ impl Driver<'_> {
             }
             is_complete = copier.round(&self.snapshots, &tablets, &bounds).await?;
             let elapsed = started.elapsed();
+            #[cfg(debug_assertions)]
+            if is_complete {
+                hold_if_injected(self.change.phase).await;
+            }
             if compares && is_complete {
                 check::compare(&self.snapshots, &copier, &bounds).await?;
                 is_compared = true;
@@ -292,6 +298,14 @@ impl Driver<'_> {
         let (configured, counted) =
             futures::future::join(tablets.write_all(configure, versions), counting).await;
         counted.unwrap_or(Ok(())).and(configured.map_err(Stop::Failed))
+    }
+}
+
+/// Lets a test hold the change in a phase in which both twins have keys.
+#[cfg(debug_assertions)]
+async fn hold_if_injected(phase: Phase) {
+    while dkc_raft::injected::word("hold-layout") == Some(phase.to_string()) {
+        worker::sleep(FOLLOW_INTERVAL).await;
     }
 }
 
