@@ -14,6 +14,9 @@ use dkc_base::ids::Namespace;
 pub use twins::{Moved, Serving, Twins};
 pub use write::{LayoutAction, LayoutReply, LayoutWrite, Link, NamespaceSettings, Report};
 
+use crate::Key;
+use crate::channels::{LeaderQuery, LeaderQueryKind};
+
 /// The name of the namespace with the records of layout changes. Only servers write to it.
 pub const RECORDS: &str = "dkc-layouts.settings";
 
@@ -29,4 +32,11 @@ pub const SINCE_SWITCH: u64 = u64::MAX;
 pub fn records() -> &'static Namespace {
     static NAMESPACE: LazyLock<Namespace> = LazyLock::new(|| RECORDS.parse().expect("a valid name"));
     &NAMESPACE
+}
+
+/// Returns the query whose reply is `OK` if the namespace has a twin. Otherwise the reply is the quota, as it
+/// always is from a server of 0.3.0.
+pub fn twin_query(namespace: &Namespace) -> LeaderQuery {
+    let key = Key { namespace: namespace.clone(), bytes: "twin".into() };
+    LeaderQuery { key, question: LeaderQueryKind::Quota }
 }

@@ -1,4 +1,4 @@
-//! Answers the leader queries that slaves send about channels, blocked clients and quotas.
+//! Answers the leader queries that slaves send about channels, blocked clients, quotas and twins.
 //!
 //! Each query starts with a linearizable read of the tablet's message position, the counter that numbers
 //! published messages. Only the leader can make that read, so only the leader answers.
@@ -7,7 +7,7 @@ use dkc_cluster::ring::slot_of;
 use dkc_cluster::wire::Answer;
 use dkc_kv::channels::{Delivery, LeaderQuery, LeaderQueryKind};
 use dkc_kv::codec::pack;
-use dkc_kv::layout::{Moved, SINCE_SWITCH};
+use dkc_kv::layout::{Moved, SINCE_SWITCH, twin_query};
 use dkc_kv::{Read, Reply, Value};
 use dkc_services::leader_query::{self, WAIT_MAX};
 use dkc_services::pubsub::Channels;
@@ -29,6 +29,12 @@ impl Group {
             listen.after = self.machine.opened_at(&key.namespace);
         }
         let answer = match (confirmed, &read.read) {
+            (Some(Answer::Reply(Reply::Number { .. })), Read::Channels(inquiry))
+                if **inquiry == twin_query(&inquiry.key.namespace)
+                    && self.machine.twin_of(&inquiry.key.namespace).is_some() =>
+            {
+                Answer::Reply(Reply::Value(Value::OKAY))
+            }
             (Some(Answer::Reply(Reply::Number { version: now, .. })), Read::Channels(inquiry)) => {
                 let value = tokio::select! {
                     biased;

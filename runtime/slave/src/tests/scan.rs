@@ -73,6 +73,20 @@ async fn a_scan_in_a_transaction_follows_its_count_unless_it_must_be_atomic() {
     assert_eq!((cursor.as_str(), keys.len()), ("0", 100));
 }
 
+#[tokio::test]
+async fn a_namespace_without_a_twin_has_the_cursors_of_release_0_3_0() {
+    let (_slaves, mut all) = two().await;
+    ask(&mut all[0], &["MSET", "a", "v", "b", "v", "c", "v"]).await;
+    let [a, b] = [b"a", b"b"].map(|key| dkc_resp::Cursor::behind_in_one_slot(key).number().to_string());
+    assert_eq!(step(&mut all[0], &["SCAN", &a, "COUNT", "1"]).await, (b, vec!["b".to_owned()]));
+    // That release also stops at the slots before and after the namespace.
+    for (slot, count) in [(1, 3), (dkc_cluster::ring::SLOTS - 1, 0)] {
+        let cursor = dkc_resp::Cursor { slot, hash: 0 }.number().to_string();
+        let (next, keys) = step(&mut all[0], &["SCAN", &cursor]).await;
+        assert_eq!((next.as_str(), keys.len()), ("0", count));
+    }
+}
+
 const KEYS: usize = 70_000;
 
 #[tokio::test]

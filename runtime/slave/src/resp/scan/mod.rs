@@ -4,13 +4,15 @@
 //! concurrent writes and of which slaves serve the steps. A scan terminates however many keys a slot has.
 //! It starts over if the namespace changes its layout, because that changes the order of the keys.
 
+mod format;
 pub(super) mod positions;
 
 use bytes::Bytes;
 use dkc_cluster::ring::{SLOTS, SlotId, slot_of};
 use dkc_kv::glob::matches;
+use dkc_kv::layout::twin_query;
 use dkc_kv::operation::{Act, KeyAct};
-use dkc_kv::{Key, Operation, Operations, Reply, Value};
+use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
 use dkc_resp::{Cursor, Scan};
 use dkc_router::RouteError;
 use dkc_tablet::ANSWER_MAX_BYTES;
@@ -18,6 +20,7 @@ use dkc_tablet::rows::data_row;
 
 use super::Resp;
 use crate::keys::slot_of_row;
+use format::CursorFormat;
 use positions::ScanPosition;
 
 /// The most tablet reads for one `SCAN` call. At the limit, the call returns the keys that it has found,
@@ -33,13 +36,10 @@ const KEYS_SOFT_MAX: usize = 100_000;
 /// The overhead of a key in the reply to `KEYS`, in addition to its bytes.
 const KEY_OVERHEAD_BYTES: usize = 16;
 
-/// The cursors of a one-slot namespace are odd numbers below this limit. In a spread namespace,
-/// [`Cursor::of`] reads them as the start of the first slot.
-const ONE_SLOT_CURSORS_END: u64 = 1 << 49;
-
 impl Resp {
     pub(super) async fn scan(&self, scan: Scan) -> Result<Value, RouteError> {
-        let (keys, next) = self.step(self.parse_cursor(scan.cursor), scan.count.min(COUNT_MAX)).await?;
+        let format = self.cursor_format(scan.cursor).await?;
+        let (keys, next) = self.step(format, format.parse(scan.cursor), scan.count.min(COUNT_MAX)).await?;
         let mut keys: Vec<Bytes> = keys
             .into_iter()
             .filter(|key| scan.pattern.as_ref().is_none_or(|pattern| matches(pattern, key)))
@@ -48,20 +48,26 @@ impl Resp {
         if let Some(kind) = &scan.kind {
             keys = self.of_kind(keys, kind).await?;
         }
-        let mark = u64::from(self.namespace.tag().is_some());
-        let next = next.map_or(0, |cursor| cursor.number() | mark).to_string();
+        let next = next.map_or(0, |cursor| format.number(cursor)).to_string();
         Ok(Value::Array(vec![Value::Text(next.into()), Value::texts(keys)]))
     }
 
-    fn parse_cursor(&self, number: u64) -> Cursor {
-        let cursor = Cursor::of(number);
-        if self.namespace.tag().is_none() || cursor.slot >= SLOTS {
-            cursor
-        } else if number % 2 == 1 && number < ONE_SLOT_CURSORS_END {
-            Cursor::of(number - 1)
+    /// Chooses the format for one step. A slave may not have seen the switch, so it asks a server unless it
+    /// remembers the cursor under this name.
+    async fn cursor_format(&self, number: u64) -> Result<CursorFormat, RouteError> {
+        let position = self.service.common.scan_positions.get(&self.namespace, Cursor::of(number & !1));
+        let has_twin = if position.is_some() {
+            number % 2 == 1
         } else {
-            self.slot_start(cursor)
-        }
+            let query = Read::Channels(Box::new(twin_query(&self.namespace)));
+            match self.service.router.execute(Command::Read(query)).await {
+                // The earliest releases cannot decode the query. Any other refusal also stops the scan.
+                Err(RouteError::Refused(_)) => false,
+                outcome => outcome? == Reply::Value(Value::OKAY),
+            }
+        };
+        let is_spread = self.namespace.tag().is_none();
+        Ok(if has_twin { CursorFormat::Twin { is_spread } } else { CursorFormat::Plain })
     }
 
     async fn of_kind(&self, keys: Vec<Bytes>, kind: &Bytes) -> Result<Vec<Bytes>, RouteError> {
@@ -120,12 +126,19 @@ impl Resp {
     }
 
     /// Returns the keys after a cursor, and the next cursor.
-    async fn step(&self, from: Cursor, count: u32) -> Result<(Vec<Bytes>, Option<Cursor>), RouteError> {
+    async fn step(
+        &self,
+        format: CursorFormat,
+        from: Cursor,
+        count: u32,
+    ) -> Result<(Vec<Bytes>, Option<Cursor>), RouteError> {
         let (mut found, mut scans) = (Vec::new(), 0);
         if from.slot >= SLOTS {
             return Ok((found, None));
         }
-        let Some(mut after) = self.start_row(from, &mut scans).await? else { return Ok((found, Some(from))) };
+        let Some(mut after) = self.start_row(format, from, &mut scans).await? else {
+            return Ok((found, Some(from)));
+        };
         while scans < REPLIES_MAX && (found.len() as u32) < count {
             scans += 1;
             let left = count - found.len() as u32;
@@ -137,13 +150,13 @@ impl Resp {
                 None => return Ok((found, None)),
             }
         }
-        let next = self.cursor(after, found.last());
+        let next = self.cursor(format, after, found.last());
         Ok((found, Some(next)))
     }
 
     /// Returns the numeric cursor for continuing a scan after the row `after`. Unless that is the start of a
     /// slot, the slave remembers the row, which does not fit into the cursor.
-    fn cursor(&self, after: Bytes, last: Option<&Bytes>) -> Cursor {
+    fn cursor(&self, format: CursorFormat, after: Bytes, last: Option<&Bytes>) -> Cursor {
         let slot = slot_of_row(&after);
         if after == (Cursor { slot: slot.0.into(), hash: 0 }).row() {
             return Cursor { slot: slot.0.into(), hash: 0 };
@@ -153,6 +166,7 @@ impl Resp {
         // start.
         let cursor = last
             .map_or_else(|| self.cursor_after(slot, &after), |key| self.cursor_after(self.slot(key), key));
+        let cursor = format.mark(cursor);
         self.service.common.scan_positions.note(&self.namespace, cursor, ScanPosition::After(after));
         cursor
     }
@@ -174,10 +188,16 @@ impl Resp {
     /// Returns the row after which a cursor continues. If this slave does not remember it, it searches the
     /// cursor's slot and counts the tablet reads in `scans`. `None` means that the search is unfinished, and
     /// the next `SCAN` with the same cursor resumes it.
-    async fn start_row(&self, cursor: Cursor, scans: &mut usize) -> Result<Option<Bytes>, RouteError> {
+    async fn start_row(
+        &self,
+        format: CursorFormat,
+        cursor: Cursor,
+        scans: &mut usize,
+    ) -> Result<Option<Bytes>, RouteError> {
         let (positions, start) = (&self.service.common.scan_positions, self.slot_start(cursor));
         let mut after = match positions.get(&self.namespace, cursor) {
-            _ if cursor.hash == 0 => return Ok(Some(cursor.row())),
+            // A slave of 0.3.0 also scans the empty slots before and after a one-slot namespace.
+            _ if cursor.hash == 0 => return Ok(Some(cursor.row().max(start.row()))),
             Some(ScanPosition::After(row)) => return Ok(Some(row)),
             Some(ScanPosition::Sought(row)) => row,
             None => start.row(),
@@ -185,7 +205,8 @@ impl Resp {
         while *scans < REPLIES_MAX {
             *scans += 1;
             let (keys, next) = self.service.keys_behind(&self.namespace, after, COUNT_MAX).await?;
-            if let Some(key) = keys.into_iter().find(|key| self.cursor_after(self.slot(key), key) == cursor) {
+            let is_last = |key: &Bytes| format.mark(self.cursor_after(self.slot(key), key)) == cursor;
+            if let Some(key) = keys.into_iter().find(is_last) {
                 let key = Key { namespace: self.namespace.clone(), bytes: key };
                 return Ok(Some(data_row(&key).split_off(1).into()));
             }
