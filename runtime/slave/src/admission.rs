@@ -148,16 +148,10 @@ impl Admission {
         self.credentials.has_password()
     }
 
-    /// Completes when a reload removes a password on which the connection's access depends. The connection
-    /// must then close.
+    /// Completes when the connection must close, because its passwords no longer justify its access.
     pub fn until_revoked(&self) -> impl Future<Output = ()> + Send + use<> {
-        let login = self.credentials.has_any_password().then(|| self.login.clone());
-        async move {
-            match login {
-                Some(login) => login.revoked.notified().await,
-                None => pending().await,
-            }
-        }
+        let login = self.login.clone();
+        async move { login.revoked.notified().await }
     }
 
     pub fn is_admitted(&self) -> bool {
@@ -383,6 +377,21 @@ mod tests {
         assert_eq!(credentials.old_logins(), 0);
         assert!(admission.unlock(USER, b"old"));
         assert_eq!(credentials.old_logins(), 1);
+    }
+
+    #[test]
+    fn a_password_from_a_twin_closes_only_the_connections_that_opened_its_database() {
+        let (traffic, own, credentials) = (Arc::<Traffic>::default(), pair("a", None), credentials(None));
+        let connections = ["a-1", "a-2"].map(|database| {
+            let (admission, _) = Admission::new(&credentials, &traffic, None, 8);
+            assert!(admission.may_open(&database.parse().unwrap()));
+            admission
+        });
+        let sharing = credentials.watch_channel_sharing();
+        credentials.replace(&own, Databases::for_pair(&own, &[pair("a-1", Some(b"twin"))]));
+        let closed = connections.map(|admission| admission.until_revoked().now_or_never().is_some());
+        assert_eq!(closed, [true, false]);
+        assert!(sharing.has_changed().unwrap());
     }
 
     #[test]

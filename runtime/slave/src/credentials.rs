@@ -14,7 +14,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::databases::Databases;
 
-/// The passwords of one pair, and the connections that have presented any of them.
+/// The passwords of one pair, and the connections whose access depends on them.
 pub(crate) struct Credentials {
     has_password: bool,
     /// Changes when a reload ends the sharing of a database's channels.
@@ -45,6 +45,8 @@ struct PresentedPasswords {
     own: Option<PasswordHash>,
     /// The passwords of other pairs, which unlock those pairs' namespaces.
     others: Vec<PasswordHash>,
+    /// The databases to which the connection has got access. They may get a password later, from a twin.
+    opened: Vec<Namespace>,
     is_registered: bool,
 }
 
@@ -65,6 +67,7 @@ impl Login {
         let mut presented = self.presented.lock();
         presented.own = None;
         presented.others.clear();
+        presented.opened.clear();
     }
 }
 
@@ -103,12 +106,6 @@ impl Credentials {
         self.has_password
     }
 
-    /// Returns whether the pair or one of its databases has a password. The result is constant, because a
-    /// reload that would change it reopens the pair with new `Credentials`.
-    pub fn has_any_password(&self) -> bool {
-        self.has_password || self.state.lock().databases.protected_namespaces().next().is_some()
-    }
-
     /// Returns whether this is one of the pair's own passwords. If so, it records the password in `login`, so
     /// that removing the password closes the connection.
     pub(super) fn log_in(&self, login: &Arc<Login>, password: &[u8]) -> bool {
@@ -141,8 +138,15 @@ impl Credentials {
 
     /// Returns whether the connection may select the database with this namespace. It may if the database has
     /// no password, shares a password with this pair, or has a password that the connection has presented.
-    pub(super) fn may_select(&self, login: &Login, namespace: &Namespace) -> bool {
-        self.state.lock().may_select(&login.presented.lock(), namespace)
+    pub(super) fn may_select(&self, login: &Arc<Login>, namespace: &Namespace) -> bool {
+        let mut state = self.state.lock();
+        let mut presented = login.presented.lock();
+        let is_allowed = state.may_select(&presented, namespace);
+        if is_allowed && !presented.opened.contains(namespace) {
+            presented.opened.push(namespace.clone());
+            state.register(login, &mut presented);
+        }
+        is_allowed
     }
 
     /// Returns whether a database shares its channels with the pair's other databases. It does not if another
@@ -180,7 +184,7 @@ impl Credentials {
         self.state.lock().databases.are_all_in(wanted)
     }
 
-    /// Replaces the passwords, and closes the connections that depend on a dropped one.
+    /// Replaces the passwords, and closes the connections that depend on a dropped one or lack a new one.
     pub fn replace(&self, pair: &Pair, databases: Databases) {
         let mut state = self.state.lock();
         let logins = std::mem::take(&mut state.logins);
@@ -188,8 +192,10 @@ impl Credentials {
             &mut *state,
             State { passwords: pair.passwords().collect(), databases, logins },
         );
-        // A database has got a pair of its own. Every other change of the sharing reopens this pair.
-        if self.has_password && !state.databases.are_all_in(&before.databases) {
+        // A database has got a pair of its own, or a password from a twin.
+        if (self.has_password && !state.databases.are_all_in(&before.databases))
+            || !before.databases.are_all_in(&state.databases)
+        {
             self.channel_sharing.send_replace(());
         }
         for login in state.logins.iter().filter_map(Weak::upgrade) {
@@ -198,7 +204,7 @@ impl Credentials {
                 before.may_select(&presented, namespace) && !state.may_select(&presented, namespace)
             };
             if presented.own.is_some_and(|own| !state.passwords.contains(&own))
-                || before.databases.protected_namespaces().any(is_lost)
+                || before.databases.protected_namespaces().chain(&presented.opened).any(is_lost)
             {
                 login.revoked.notify_one();
             }

@@ -17,7 +17,6 @@ use tokio::task::JoinSet;
 use crate::activity::PairActivity;
 use crate::console::ConsoleHandler;
 use crate::credentials::Credentials;
-use crate::databases::Databases;
 use crate::emulation::PairEmulation;
 use crate::handover::Handover;
 use crate::listener::{Listener, Socket};
@@ -30,6 +29,7 @@ use crate::sibling_probe;
 use crate::sources::Sources;
 use crate::statistics::{CounterBaseline, Counters, Traffic};
 use crate::timeouts::Timeouts;
+use crate::twin_pairs::TwinPairs;
 use crate::upstream::Upstream;
 
 /// The resources that all pairs of a slave share.
@@ -57,6 +57,7 @@ pub(super) struct Endpoint {
     pub opened_as: Namespace,
     pub is_atomic: Arc<AtomicBool>,
     pub credentials: Arc<Credentials>,
+    pub twin_pairs: Arc<TwinPairs>,
     pub activity: Arc<PairActivity>,
     pub emulation: Arc<PairEmulation>,
     pub socket: Arc<Socket>,
@@ -78,26 +79,27 @@ pub(super) fn needs_atomic_commands(pair: &Pair) -> bool {
 /// Opens a pair on a bound socket. The returned future serves connections until the pair is stopped.
 pub(super) fn open(
     pair: &Pair,
-    databases: Databases,
+    all: &[Pair],
     socket: Arc<Socket>,
     second_socket: Option<Arc<Socket>>,
     shared: &SharedResources,
 ) -> (Endpoint, BoxFuture<'static, ()>) {
     match pair.protocol {
-        config::Protocol::Memcache => listen::<Memcache>(pair, databases, socket, second_socket, shared),
-        config::Protocol::Redis => listen::<Resp>(pair, databases, socket, second_socket, shared),
+        config::Protocol::Memcache => listen::<Memcache>(pair, all, socket, second_socket, shared),
+        config::Protocol::Redis => listen::<Resp>(pair, all, socket, second_socket, shared),
     }
 }
 
 fn listen<P: Protocol<Statistics: Default>>(
     pair: &Pair,
-    databases: Databases,
+    all: &[Pair],
     socket: Arc<Socket>,
     second_socket: Option<Arc<Socket>>,
     shared: &SharedResources,
 ) -> (Endpoint, BoxFuture<'static, ()>) {
     let statistics = Arc::<P::Statistics>::default();
-    let (credentials, activity) = (Credentials::new(pair, databases), Arc::<PairActivity>::default());
+    let twin_pairs = Arc::new(TwinPairs::new(&shared.router, pair, all));
+    let (credentials, activity) = (twin_pairs.credentials.clone(), Arc::<PairActivity>::default());
     let mut emulation = PairEmulation::for_pair(pair);
     emulation.second_address = second_socket.as_deref().and_then(Socket::address);
     let emulation = Arc::new(emulation);
@@ -115,6 +117,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         router: shared.router.clone(),
         namespace: pair.namespace.clone(),
         credentials: credentials.clone(),
+        twin_pairs: twin_pairs.clone(),
         activity: activity.clone(),
         emulation: emulation.clone(),
         is_atomic: is_atomic.clone(),
@@ -150,6 +153,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         is_atomic,
         pair,
         credentials,
+        twin_pairs,
         activity,
         emulation,
         socket,

@@ -148,6 +148,7 @@ mod statistics;
 mod tests;
 mod timeouts;
 mod tracked;
+mod twin_pairs;
 mod upstream;
 
 use std::path::{Path, PathBuf};

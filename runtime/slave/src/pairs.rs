@@ -26,10 +26,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::console::ConsoleHandler;
-use crate::databases::Databases;
 use crate::endpoints::{Endpoint, SharedResources};
 use crate::listener::Socket;
 use crate::statistics::{counts, sum_by_name};
+use crate::twin_pairs::databases;
 use crate::{SlaveError, endpoints, second_sentinel};
 
 /// How long a reload waits for the servers to confirm twins. Without an answer, it reopens a renamed pair.
@@ -111,16 +111,12 @@ impl Pairs {
         }
         own.stays_open_as(pair)
             && self.shared.router.in_family_of(&endpoint.opened_as, &pair.namespace) == endpoint.opened_as
-            && endpoint.credentials.can_become(&self.databases(&endpoint.opened_as, pair, all))
-    }
-
-    /// Returns the databases of a pair under the names that its connections use for passwords.
-    fn databases(&self, opened_as: &Namespace, pair: &Pair, all: &[Pair]) -> Databases {
-        let renamed = |pair: &Pair| Pair {
-            namespace: self.shared.router.in_family_of(opened_as, &pair.namespace),
-            ..pair.clone()
-        };
-        Databases::for_pair(&renamed(pair), &Vec::from_iter(all.iter().map(renamed)))
+            && endpoint.credentials.can_become(&databases(
+                &self.shared.router,
+                &endpoint.opened_as,
+                pair,
+                all,
+            ))
     }
 
     /// Provides sockets for the next [`Self::bind`] and [`Self::replace`], which closes the unused ones.
@@ -190,7 +186,7 @@ impl Pairs {
             let endpoint = match kept.iter().position(|endpoint| endpoint.pair.listen == pair.listen) {
                 Some(at) => {
                     let endpoint = kept.swap_remove(at);
-                    endpoint.credentials.replace(pair, self.databases(&endpoint.opened_as, pair, wanted));
+                    endpoint.twin_pairs.reload(pair, wanted);
                     endpoint.is_atomic.store(endpoints::needs_atomic_commands(pair), Ordering::Relaxed);
                     endpoint.emulation.announce(pair);
                     Endpoint { pair: pair.clone(), ..endpoint }
@@ -206,13 +202,7 @@ impl Pairs {
                             .or_else(|| state.offered.remove(&address.to_string()))
                             .or_else(|| second_sentinel::bind(address))
                     });
-                    let (endpoint, run) = endpoints::open(
-                        pair,
-                        self.databases(&pair.namespace, pair, wanted),
-                        socket,
-                        second,
-                        &self.shared,
-                    );
+                    let (endpoint, run) = endpoints::open(pair, wanted, socket, second, &self.shared);
                     let run = self.shared.workers.register(&format!("listener {}", pair.listen), run);
                     let ready = ready.clone();
                     state.tasks.spawn(async move {

@@ -33,6 +33,7 @@ use crate::output::Output;
 use crate::read_cache::ReadCache;
 use crate::statistics::{CounterBaseline, Counters, Traffic};
 use crate::timeouts::{Timeouts, WaitState};
+use crate::twin_pairs::TwinPairs;
 use crate::upstream::{Dialect, Upstream};
 
 /// An application protocol. A value of the implementing type is the state of one connection.
@@ -335,6 +336,7 @@ pub(crate) struct Service<P: Protocol> {
     pub namespace: Namespace,
     /// The passwords of the pair and of its other databases.
     pub credentials: Arc<Credentials>,
+    pub twin_pairs: Arc<TwinPairs>,
     pub activity: Arc<PairActivity>,
     pub emulation: Arc<PairEmulation>,
     /// Whether commands such as `MSET` run as a transaction if their keys are in different slots.

@@ -29,14 +29,15 @@ impl Resp {
 
     /// Completes a `FLUSHALL` that has already emptied the selected database.
     pub(super) async fn flush_other_databases(&self) -> Result<Value, RouteError> {
+        let asked = self.service.twin_pairs.ask_about_all().await;
         let others: Vec<Namespace> = (0..DATABASES)
             .filter(|number| *number != self.database)
             .filter_map(|number| namespace_of(&self.service.namespace, number).ok())
-            .filter(|namespace| self.admission.may_open(namespace))
+            .filter(|namespace| asked.is_ok() && self.admission.may_open(namespace))
             .collect();
         let flushed = join_all(others.into_iter().map(|namespace| self.flush_if_allowed(namespace))).await;
         self.service.common.clients.announce_flush();
-        flushed.into_iter().collect::<Result<(), RouteError>>().map_err(partly_done)?;
+        asked.and(flushed.into_iter().collect::<Result<(), RouteError>>()).map_err(partly_done)?;
         Ok(Value::OKAY)
     }
 

@@ -315,6 +315,7 @@ impl Protocol for Resp {
     }
 
     fn adopt_serving_name(&mut self) -> bool {
+        self.service.twin_pairs.update();
         let is_ready = self.postponed.is_none() && !self.transaction.is_open();
         if is_ready {
             self.follow_move();

@@ -124,6 +124,7 @@ impl Resp {
 
     /// Restores the state on a new connection. After an error, the connection must be closed.
     pub(super) async fn restore_client(&mut self, saved: SavedClient) -> Result<(), String> {
+        self.service.twin_pairs.ask_about_all().await.map_err(|error| error.to_string())?;
         if !self.admission.restore(saved.login, saved.user.is_some()) {
             return Err("its login is no longer valid".into());
         }

@@ -173,6 +173,13 @@ impl Resp {
             [user, password] => (&user[..], password),
             _ => return Err("ERR syntax error".into()),
         };
+        if self.admission.is_admitted() {
+            self.service
+                .twin_pairs
+                .ask_about_password(password)
+                .await
+                .map_err(|error| error_message(&error))?;
+        }
         if self.admission.unlock(user, password) {
             return Ok(());
         }
@@ -208,6 +215,7 @@ impl Resp {
     /// Returns the namespace of a database, if both the client and the slave may use it.
     pub(super) async fn open_database(&mut self, number: u32) -> Result<Namespace, String> {
         let namespace = namespace_of(&self.service.namespace, number)?;
+        self.service.twin_pairs.ask_about_database(number).await.map_err(|error| error_message(&error))?;
         if !self.admission.may_open(&namespace) {
             return Err(format!(
                 "NOAUTH database {number} is the namespace {namespace}, whose pair has a password of its own. \

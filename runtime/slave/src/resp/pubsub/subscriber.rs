@@ -201,8 +201,12 @@ impl Resp {
         Subscription { verb, kind, names, is_ending }: Subscription,
         output: &mut Output,
     ) {
-        let sharing = self.service.credentials.watch_channel_sharing();
         let is_first = self.subscriber.is_none() && !is_ending;
+        if is_first && let Err(error) = Box::pin(self.service.twin_pairs.ask_about_all()).await {
+            self.is_closing = true;
+            return self.fail(&error, output);
+        }
+        let sharing = self.service.credentials.watch_channel_sharing();
         let others = if is_first { Box::pin(self.sharing_databases()).await } else { Vec::new() };
         let mut subscriber = self.subscriber.take().unwrap_or_else(|| self.new_subscriber(&others, sharing));
         // Copy the names, because a slice would keep the whole input buffer alive.

@@ -155,7 +155,18 @@ impl Resp {
     pub(super) async fn restore_tracking(&mut self, saved: SavedTracking) -> Result<(), String> {
         self.set_tracking(&SavedBytes::words(saved.words)).await?;
         for namespace in &saved.namespaces {
-            if !self.admission.may_open(namespace) {
+            // The previous program may have opened the pair under the name of its twin.
+            let has_other_layout =
+                |name: &Namespace| name.tag().is_some() != self.service.namespace.tag().is_some();
+            if has_other_layout(&self.service.name_in_pair(namespace)) {
+                self.service
+                    .twin_pairs
+                    .ask(vec![namespace.clone()])
+                    .await
+                    .map_err(|error| error.to_string())?;
+            }
+            let namespace = &self.service.name_in_pair(namespace);
+            if has_other_layout(namespace) || !self.admission.may_open(namespace) {
                 return Err(format!("the tracked namespace {namespace} now needs another password"));
             }
             self.track_database(namespace).await?;
