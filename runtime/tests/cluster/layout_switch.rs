@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::config::{Pair, PairCache, PasswordHash, Protocol, Role};
-use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
+use dkc_cluster::config::{Pair, PairCache, PasswordHash, Protocol, Role, layout};
+use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, RestartProgress};
 use dkc_cluster::layout::{LayoutRequest, Phase, reply_of_control};
 use dkc_kv::{Command, Key, Read, Reply};
 
@@ -53,7 +53,7 @@ fn edit_pairs(slave: &Server, edit: impl FnOnce(&mut Vec<Pair>)) {
     });
 }
 
-fn switch(lab: &Lab, from: &str, to: &str) {
+pub fn switch(lab: &Lab, from: &str, to: &str) {
     let ask = |request: LayoutRequest| reply_of_control(lab.servers[0].ask(&request.to_control()));
     wait_for("the change starts", || ask(LayoutRequest::Start(name(from), name(to))).is_ok());
     wait_for("the change is done", || {
@@ -68,11 +68,15 @@ fn connections_survive_a_change_of_layout_in_both_directions() {
     lab.wait_for_leaders();
     let (mut slave, redis) =
         lab.slave_in(name(ONE_SLOT), Protocol::Redis, |all| all.request_deadline_ms = 30_000, None);
-    let [memcached, protected] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let [memcached, any, protected] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let databases = ["{app}", "{app}-1", "{app}-2"].map(name);
     edit_pairs(&slave, |pairs| {
         let cache = Some(PairCache { bytes: 1 << 20, ttl_ms: 3_600_000 });
         pairs.push(Pair { cache, ..Pair::new(memcached.clone(), Protocol::Memcache, name(ONE_SLOT)) });
+        pairs.push(Pair {
+            staleness_max_ms: Some(1_000),
+            ..Pair::new(any.clone(), Protocol::Redis, name(ONE_SLOT))
+        });
         let password_sha256 = Some(PasswordHash::of(b"secret"));
         pairs.push(Pair { password_sha256, ..Pair::new(protected, Protocol::Redis, name("{app}-2")) });
     });
@@ -91,7 +95,7 @@ fn connections_survive_a_change_of_layout_in_both_directions() {
     check(&mut client, &format!("MSET {}", pairs.join(" ")), "+OK");
 
     let with_clients = |change: &dyn Fn()| {
-        with_idle_clients(&redis, || with_busy_clients(&redis, &memcached, change));
+        with_idle_clients(&redis, || with_busy_clients(&redis, &memcached, &any, change));
     };
     with_clients(&|| switch(&lab, ONE_SLOT, SPREAD));
     let key = Key { namespace: name(ONE_SLOT), bytes: "key1".into() };
@@ -114,6 +118,72 @@ fn connections_survive_a_change_of_layout_in_both_directions() {
         switch(&lab, SPREAD, ONE_SLOT);
     });
     check(&mut client, "FLUSHALL;DBSIZE", "+OK :0");
+}
+
+#[test]
+fn passwords_and_scans_hold_on_a_slave_that_mixes_the_names_of_twins_and_restarts() {
+    let lab = Lab::bootstrapped(1, 2, |all| all.round_trip_ms = 100);
+    lab.wait_for_leaders();
+    let (mut slave, redis) =
+        lab.slave_in(name(ONE_SLOT), Protocol::Redis, |all| all.request_deadline_ms = 30_000, None);
+    let protected = |namespace: &str| Pair {
+        password_sha256: Some(PasswordHash::of(b"secret")),
+        ..Pair::new(format!("127.0.0.1:{}", free_port()), Protocol::Redis, name(namespace))
+    };
+    let check_refusal = || assert!(Application::connect(&redis).line("SELECT 1\r\n").starts_with("-NOAUTH"));
+    let until_closed = |mut client: Application| while !client.line("").is_empty() {};
+    let databases = ["{app}", "{app}-1", "{app}-2", "wide-1"].map(name);
+    edit_pairs(&slave, |pairs| pairs.push(protected("wide-1")));
+    lab.restart_with_namespaces(&mut slave, &databases);
+    let pairs: String = (0..KEYS).map(|number| format!(" key{number} v")).collect();
+    let mut early = connect(&redis, &format!("MSET{pairs}"), "+OK");
+    let mut found = BTreeSet::new();
+    let mut cursor = scan(&mut early, "0", &mut found);
+    check(&mut early, "SELECT 1;SET private v", "+OK +OK");
+
+    switch(&lab, ONE_SLOT, SPREAD);
+    check_refusal();
+    until_closed(early);
+
+    // In the next program, the two pairs have exchanged their layouts, and database 2 has a password too.
+    let mut queued = connect(&redis, "MULTI;MSET a 1 b 2;RENAME a c", "+OK +QUEUED +QUEUED");
+    let [mut unlocked, locked_out] = ["AUTH secret;SELECT 1", "SELECT 2"].map(|select| {
+        let mut client =
+            connect(&redis, &format!("HELLO 3;{select};CLIENT TRACKING ON BCAST;SELECT 0;PING"), "");
+        read_until(&mut client, "+PONG");
+        client
+    });
+    edit_pairs(&slave, |pairs| {
+        (pairs[0].namespace, pairs[1].namespace) = (name(SPREAD), name("{app}-1"));
+        pairs.push(protected("wide-2"));
+    });
+    let program = std::fs::read_link(format!("/proc/{}/exe", slave.pid())).expect("it runs");
+    std::os::unix::fs::symlink(program, slave.directory.join(layout::PROGRAM_LINK)).expect("a link");
+    assert_eq!(
+        RestartProgress::parse(&slave.word(RestartProgress::BEGIN)),
+        Some(RestartProgress::Restarting)
+    );
+    until_closed(locked_out);
+    check(&mut queued, "EXEC;MGET b c", "*2 +OK +OK *2 $1 2 $1 1");
+    check(&mut unlocked, "PING", "");
+    read_until(&mut unlocked, "+PONG");
+    connect(&redis, "AUTH secret;SELECT 1;SET changed v", "+OK +OK +OK");
+    read_until(&mut unlocked, "changed");
+
+    // After each of these starts, no refusal tells the slave that its namespace has a twin.
+    lab.restart_with_namespaces(&mut slave, &databases);
+    let mut client = Application::connect(&redis);
+    let first_step = scan(&mut client, "0", &mut BTreeSet::new());
+    cursor = scan(&mut client, &cursor, &mut found);
+    assert_eq!(cursor, first_step);
+    while cursor != "0" {
+        cursor = scan(&mut client, &cursor, &mut found);
+    }
+    assert_eq!(found.len(), KEYS);
+    check(&mut client, "FLUSHALL", "+OK");
+    check_refusal();
+    lab.restart_with_namespaces(&mut slave, &databases);
+    connect(&redis, "AUTH secret;SELECT 1;GET private", "+OK +OK $1 v");
 }
 
 /// Runs one step of a scan, and returns the next cursor.
@@ -173,7 +243,7 @@ fn with_idle_clients(redis: &str, change: impl FnOnce()) {
 }
 
 /// Sends pipelines before, during and after the change, whose replies show any loss, repeat or reordering.
-fn with_busy_clients(redis: &str, memcached: &str, change: &dyn Fn()) {
+fn with_busy_clients(redis: &str, memcached: &str, any: &str, change: &dyn Fn()) {
     let mut client = connect(redis, "MSET n 0 m 0 cached 1000000", "+OK");
     let mut subscriber = connect(redis, "SUBSCRIBE news", "*3 $9 subscribe $4 news :1");
     let mut publisher = Application::connect(redis);
@@ -191,7 +261,13 @@ fn with_busy_clients(redis: &str, memcached: &str, change: &dyn Fn()) {
         check(&mut cache, "incr cached 1", &value);
         (0..2).for_each(|_| assert_eq!(cache.get("cached").as_ref(), Some(&value)));
     };
-    let loads: [&mut (dyn FnMut(usize) + Send); 3] = [&mut count, &mut publish, &mut read_own_write];
+    let mut reader = Application::connect(any);
+    let mut read_any = |round: usize| {
+        check(&mut reader, &format!("SET own {round:07}"), "+OK");
+        check(&mut reader, "GET own;GET key5", &format!("$7 {round:07} $1 v"));
+    };
+    let loads: [&mut (dyn FnMut(usize) + Send); 4] =
+        [&mut count, &mut publish, &mut read_own_write, &mut read_any];
     // The loads also end if the change panics, because that drops the reference.
     let changing = Arc::new(());
     std::thread::scope(|scope| {
