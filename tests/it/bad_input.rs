@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use crate::loopback;
 use crate::loopback::Loopback;
-use crate::support::cluster::{PACE, bootstrapped, exchange, registered};
+use crate::support::cluster::{PACE, bootstrapped_for_both_protocols, exchange, registered};
 use crate::support::lab::Lab;
 use crate::support::wait_for;
+use crate::two_slots::Sources;
 
 #[test]
 fn input_over_the_limits_and_garbage_do_not_affect_other_clients() {
@@ -115,7 +116,7 @@ fn a_taken_port_is_found_by_check_and_refused_by_start(loopback: &Loopback, port
 #[test]
 #[ignore = "needs root for a lab"]
 fn full_disks_refuse_writes_and_lose_nothing() {
-    let lab = bootstrapped(4, &[]);
+    let lab = bootstrapped_for_both_protocols(4, &[]);
     a_full_disk_refuses_additions_and_accepts_deletions(&lab);
     lab.sh("h3", "rm /var/lib/dkc/filler").ok();
     a_full_disk_stops_acknowledging_and_free_space_is_enough_to_recover(&lab);
@@ -124,11 +125,17 @@ fn full_disks_refuse_writes_and_lose_nothing() {
 fn a_full_disk_refuses_additions_and_accepts_deletions(lab: &Lab) {
     let send = |lines: &str| exchange(lab, "h4", 11211, &format!("{lines}\r\nquit\r\n"));
     assert_eq!(send("set a 0 0 1\r\na\r\nset b 0 0 1\r\nb"), "STORED\r\nSTORED\r\n");
+    let redis = |sent: &str| exchange(lab, "h4", 6379, sent);
+    let sources = Sources::create(&Default::default(), &redis);
     let fill = "cd /var/lib/dkc; fallocate -l $(($(df -m --output=avail . | tail -1) - 220))M filler";
     ["h1", "h2", "h3"].iter().for_each(|host| drop(lab.sh(host, fill).ok()));
     let set = "set c 0 0 1\r\nc";
     wait_for("the refusal", Duration::from_secs(90), || send(set).contains("disks are full").then_some(()));
     assert!(send("set b 0 0 1\r\nx").contains("disks are full"));
+    wait_for("the refusal in the targets' tablet", Duration::from_secs(90), || {
+        send("set {q} 0 0 1\r\nq").contains("disks are full").then_some(())
+    });
+    sources.check(&redis, ["$1", "+OK", "-OOM", "-OOM"]);
     assert_eq!(send("delete a\r\nget a b"), "DELETED\r\nVALUE b 0 1\r\nb\r\nEND\r\n");
     assert_eq!(send("flush_all\r\nget b"), "OK\r\nEND\r\n");
     ["h1", "h2"].iter().for_each(|host| drop(lab.sh(host, "rm /var/lib/dkc/filler").ok()));

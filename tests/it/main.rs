@@ -108,6 +108,7 @@ mod tls;
 mod tour;
 mod transcripts;
 mod tutorial;
+mod two_slots;
 mod upgrade;
 mod watch;
 mod web;

@@ -12,6 +12,7 @@ use crate::clients::{PYTHON, runs};
 use crate::loopback::Loopback;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
+use crate::two_slots::Sources;
 
 /// Returns one key of the default namespace for each tablet of a new cluster.
 pub fn key_of_each_tablet<const TABLETS: usize>() -> [String; TABLETS] {
@@ -91,6 +92,9 @@ fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
     let refused = run();
     assert!(refused.contains("hold_formats=off"), "{refused}");
     assert_eq!(ask(&port, &format!("exists {one}")), "0");
+    let exchange = |sent: &str| crate::support::exchange(port.parse().expect("a port"), sent);
+    let check_held = || Sources::create(&Namespace::default(), &exchange).check(&exchange, ["-CROSSSLOT"; 4]);
+    check_held();
     assert_reads_start_no_format(&loopback, &port);
     assert_eq!([ask(&port, "flushdb"), ask(&port, "dbsize")], ["OK", "0"], "a flush needs no new format");
     assert!(loopback.ok("status").contains("the disk formats of 0.2.0 are held"));
@@ -107,6 +111,9 @@ fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
     loopback.ok("modify config -n c0 hold_formats=0.2.0");
     loopback.ok("apply config -c c0 --yes");
     assert!(loopback.ok("status").contains("hold_formats is 0.2.0, but the data already has newer formats"));
+    loopback.ok("modify config -n c0 hold_formats=0.3.0");
+    loopback.ok("apply config -c c0 --yes");
+    check_held();
 }
 
 #[test]

@@ -11,6 +11,7 @@ use dkc_kv::{Expiry, Fault, Key, Operation, Operations, Reply, Value};
 
 use crate::lab::{Lab, wait_for};
 use crate::slave::Application;
+use crate::two_slots::Sources;
 
 fn connect(listen: &str, database: usize) -> Application {
     let mut client = Application::connect(listen);
@@ -56,7 +57,7 @@ fn keys_move_between_databases_atomically() {
     a_move_wakes_a_blocked_client(zero, one);
     a_watch_guards_a_write_in_another_database(zero, &listen);
     a_sort_into_another_slot_wakes_a_blocked_client(zero, &mut connect(&listen, 0));
-    a_refused_move_keeps_the_source(zero, &mut connect(&listen, 2));
+    a_refused_move_keeps_the_source(zero, &listen, &databases[2]);
     a_move_whose_restore_fails_keeps_the_source(&lab, zero, one, &databases[1]);
     concurrent_movers_neither_lose_nor_duplicate_a_key(&listen);
     a_move_loses_no_concurrent_write(zero, one, &listen);
@@ -141,7 +142,10 @@ fn a_watch_guards_a_write_in_another_database(zero: &mut Application, listen: &s
 }
 
 /// Database 2 has a quota, and the slave's certificate lacks database 3.
-fn a_refused_move_keeps_the_source(zero: &mut Application, limited: &mut Application) {
+fn a_refused_move_keeps_the_source(zero: &mut Application, listen: &str, second: &Namespace) {
+    let limited = &mut connect(listen, 2);
+    let exchange = |sent: &str| connect(listen, 2).finish(sent);
+    let sources = Sources::create(second, &exchange);
     check(zero, "SET {q}kept v", "+OK");
     check_error(zero, "MOVE {q}kept 3", "-ERR database 3 is the namespace");
     let mut keys = 0;
@@ -152,6 +156,7 @@ fn a_refused_move_keeps_the_source(zero: &mut Application, limited: &mut Applica
     check_error(zero, "MOVE {q}kept 2", "-OOM");
     check(zero, "EXISTS {q}kept", ":1");
     check(limited, "EXISTS {q}kept", ":0");
+    sources.check(&exchange, ["$1", "+OK", "-OOM", "-OOM"]);
     check(limited, "MOVE {q}1 0", ":1");
 }
 

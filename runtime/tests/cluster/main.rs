@@ -59,3 +59,5 @@ mod stored_collections;
 mod supervision;
 #[cfg(not(feature = "simulation"))]
 mod transaction_formats;
+#[path = "../../../tests/it/two_slots.rs"]
+mod two_slots;

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use dkc_cluster::config::Protocol;
 
 use crate::lab::{Lab, Server, TIMEOUT};
+use crate::slave::Application;
 
 pub struct Client {
     _slave: Server,
@@ -19,6 +20,11 @@ impl Client {
         let stream = TcpStream::connect(listen).expect("the slave listens");
         stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         Client { _slave: slave, stream: BufReader::new(stream) }
+    }
+
+    /// Opens another connection to the slave.
+    pub fn connect(&self) -> Application {
+        Application::connect(&self.stream.get_ref().peer_addr().expect("it is connected").to_string())
     }
 
     /// Sends an inline command that must succeed, and returns the bytes of its answer.

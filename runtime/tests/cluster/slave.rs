@@ -75,6 +75,12 @@ impl Application {
         line
     }
 
+    /// Sends commands that end the connection, and returns all replies.
+    pub fn finish(mut self, sent: &str) -> String {
+        self.send(sent);
+        std::io::read_to_string(self.stream).expect("the replies")
+    }
+
     pub fn has_answer(&self) -> bool {
         let stream = self.stream.get_ref();
         stream.set_nonblocking(true).expect("a socket");

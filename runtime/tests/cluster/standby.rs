@@ -21,6 +21,7 @@ use crate::lab::{Lab, Server, set_at, wait_for};
 use crate::redis_client::Client;
 use crate::rolling_upgrade::start_with_wire;
 use crate::stored_collections::restart;
+use crate::two_slots::Sources;
 
 /// The last wire version without the change feed.
 const EARLIER_WIRE_VERSION: u8 = 14;
@@ -138,10 +139,12 @@ fn follow_a_large_rename(standby: &mut Lab) -> Client {
     standby.wait_for_leaders();
     let primary = primary_of(standby);
     let (mut writer, mut reader) = (Client::of(&primary), Client::of(standby));
+    let sources = Sources::create(&Default::default(), &|sent| writer.connect().finish(sent));
     for letter in ["a", "b", "c"] {
         writer.run(&format!("rpush {{t}}old {}", letter.repeat(25_000)));
     }
     wait_for("the list", || reader.run("llen {t}old") == b":3\r\n");
+    sources.check(&|sent| reader.connect().finish(sent), ["-READONLY"; 4]);
     assert_eq!(formats_of(&standby.servers[0]).state, 9, "a copy allows a rollback to 0.2.0");
     writer.run("rename {t}old {t}new");
     wait_for("the rename", || reader.run("llen {t}new") == b":3\r\n");
