@@ -34,6 +34,8 @@ pub fn count_requests(writes: impl ExactSizeIterator<Item = usize>) -> usize {
 /// The state from which the proposer decides when to start an entry.
 pub struct BatchPacer {
     in_flight: usize,
+    /// Whether an entry without writes is in flight.
+    is_removing: bool,
     /// The proposer delays the next entry until this many writes are queued, or until `hold_until`. The
     /// number is the queue's length when the last entry finished, plus the writes that this entry answered.
     expected: usize,
@@ -42,7 +44,7 @@ pub struct BatchPacer {
 
 impl BatchPacer {
     pub fn new(now: Instant) -> BatchPacer {
-        BatchPacer { in_flight: 0, expected: 0, hold_until: now }
+        BatchPacer { in_flight: 0, is_removing: false, expected: 0, hold_until: now }
     }
 
     /// Returns whether an entry with the waiting writes should be proposed now.
@@ -54,10 +56,10 @@ impl BatchPacer {
         }
     }
 
-    /// Returns whether fewer than `ENTRIES_MAX` entries are in flight. An entry without writes, such as one
-    /// that removes expired records, need not pass [`Self::may_begin`].
-    pub fn has_room(&self) -> bool {
-        self.in_flight < ENTRIES_MAX
+    /// Returns whether an entry without writes may start, which removes expired or flushed records. Two such
+    /// entries never overlap. Otherwise one would always be in flight, and writes would wait for the last.
+    pub fn may_begin_removal(&self) -> bool {
+        self.in_flight < ENTRIES_MAX && !self.is_removing
     }
 
     /// Returns when the proposer should check again if no other event wakes it.
@@ -69,10 +71,16 @@ impl BatchPacer {
         self.in_flight += 1;
     }
 
+    pub fn removal_started(&mut self) {
+        self.is_removing = true;
+        self.entry_started();
+    }
+
     /// Records that an entry has finished. The proposer now expects the `waiting` writes and one more for
     /// each of the `answered` ones, and may wait up to `LINGER` for them.
     pub fn entry_finished(&mut self, answered: usize, waiting: usize, now: Instant) {
         self.in_flight -= 1;
+        self.is_removing &= answered > 0;
         self.expected = answered + waiting;
         self.hold_until = if self.expected >= LINGER_WRITES_MIN { now + LINGER } else { now };
     }
@@ -131,6 +139,18 @@ mod tests {
         check(&pace, ENOUGH_WRITES, true);
         pace.entry_started();
         check(&pace, ENOUGH_WRITES, false);
-        assert!(!pace.has_room());
+        assert!(!pace.may_begin_removal());
+    }
+
+    #[test]
+    fn a_write_waits_for_at_most_one_removal() {
+        let (mut pace, now) = after_an_entry(1, 0);
+        pace.entry_started();
+        assert!(pace.may_begin_removal(), "writes do not hold up a removal");
+        pace.removal_started();
+        pace.entry_finished(1, 0, now);
+        assert!(!pace.may_begin(LINGER_WRITES_MIN, now) && !pace.may_begin_removal());
+        pace.entry_finished(0, LINGER_WRITES_MIN, now);
+        assert!(pace.may_begin(LINGER_WRITES_MIN, now) && pace.may_begin_removal());
     }
 }

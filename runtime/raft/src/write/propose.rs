@@ -132,7 +132,7 @@ impl Proposer {
                 && poll_timer.tick().now_or_never().is_some()
                 && self.is_something_expired()
             {
-                pace.entry_started();
+                pace.removal_started();
                 in_flight.push(self.propose(Batch::default(), Vec::new(), None));
             }
             if held_until.is_some() && in_flight.is_empty() {
@@ -177,9 +177,9 @@ impl Proposer {
                 () = wait_until(next_check_at), if next_check_at.is_some() => {}
                 () = self.lock_signals.has_reader.notified(), if lingers_until.is_some() => locks.stop_lingering(),
                 Ok(()) = holds.changed() => {}
-                () = self.wait_for_expiry(&mut poll_timer), if held_until.is_none() && pace.has_room() && !is_alone => {
+                () = self.wait_for_expiry(&mut poll_timer), if held_until.is_none() && pace.may_begin_removal() && !is_alone => {
                     if self.is_something_expired() {
-                        pace.entry_started();
+                        pace.removal_started();
                         in_flight.push(self.propose(Batch::default(), Vec::new(), None));
                     }
                 }
