@@ -75,7 +75,7 @@ fn a_switch_waits_for_a_larger_quota_and_resume_keeps_that_quota() {
     shell.args(["modify", "namespace", "app", "--spread", "--yes"]).stdout(Stdio::null());
     let mut shell = shell.spawn().expect("the shell starts");
     wait_for_slowly("the obstacle", LIMIT, || {
-        loopback.dkc("status").stdout.contains("raise the quota of app").then_some(())
+        loopback.dkc("status").stderr.contains("raise the quota of app").then_some(())
     });
     // The waiting shell has no claim on the cluster.
     loopback.ok("modify config -c c0 quotas={app}:1MiB:refuse,app:4MiB:refuse");
