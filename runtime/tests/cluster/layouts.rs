@@ -165,6 +165,28 @@ fn the_switch_waits_while_a_large_key_exceeds_its_tablets_share_of_the_quota() {
 }
 
 #[test]
+fn a_write_just_before_an_adoption_is_kept_and_prevents_the_link() {
+    let mut lab = Lab::new(1, 2, |_| {});
+    let faults = lab.servers[0].directory.join("injected-faults");
+    std::fs::write(&faults, format!("hold-layout {}", Phase::Linking)).unwrap();
+    lab.start_all();
+    lab.found();
+    lab.wait_for_leaders();
+    let server = &lab.servers[0];
+    let record = || ask(server, LayoutRequest::Status).unwrap();
+    let adoption = LayoutRequest::Adopt(Link { serving: name(ONE_SLOT), other: name(SPREAD) });
+    std::thread::scope(|scope| {
+        let adopting = scope.spawn(|| ask(server, adoption));
+        wait_for("the order", || record().running().is_some());
+        server.set("early", "kept");
+        std::fs::write(&faults, "").unwrap();
+        assert!(adopting.join().unwrap().unwrap_err().to_string().contains("already has keys"));
+    });
+    assert!(record().links.is_empty());
+    assert_eq!(server.get("early").as_deref(), Some("kept"));
+}
+
+#[test]
 fn a_standby_follows_a_change_and_finishes_the_next_one_after_its_promotion() {
     let mut standby = Lab::new(1, 3, |parameters| parameters.round_trip_ms = ROUND_TRIP_MS);
     start_with_wire(&mut standby.servers[0], EARLIER_WIRE_VERSION);

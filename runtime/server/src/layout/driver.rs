@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::check;
 use super::copy::{Copier, Stop};
+use super::orders::is_adoption;
 use super::record::{Step, Stored, twins_of};
 use super::snapshots::{Bounds, Snapshots};
 use super::tablets::Tablets;
@@ -142,7 +143,7 @@ impl Driver<'_> {
             stored.record.links.retain(|link| link.serving != change.from && link.serving != change.to);
             stored.record.links.push(Link { serving: change.to.clone(), other: change.from.clone() });
         } else if phase == Phase::Aborted && change.is_first {
-            stored.record.links.retain(|link| link.serving != change.from);
+            stored.record.links.retain(|link| link.serving != change.from && link.other != change.from);
         }
         if !matches!(phase, Phase::Copying | Phase::CatchingUp) {
             stored.checkpoint = None;
@@ -160,18 +161,30 @@ impl Driver<'_> {
         let (source, target) = (Serving::of(&self.change.from), Serving::of(&self.change.to));
         while !self.change.phase.is_final() && self.group.is_leader() {
             let (tablets, phase) = (self.tablets(Step::Work), self.change.phase);
+            let adopts = is_adoption(&self.stored.record);
+            #[cfg(debug_assertions)]
+            if adopts {
+                hold_if_injected(phase).await;
+            }
             // This ends an earlier driver's pause, and makes the tablets refuse that driver's writes.
             if phase == Phase::Unlinking && self.change.is_first {
                 tablets.write_all(LayoutAction::Unlink, 0).await?;
+            } else if adopts {
+                // No slave may learn of a link that the check could still undo.
+                tablets.link(Serving::Neither).await?;
             } else {
                 tablets.link(if phase == Phase::CleaningUp { target } else { source }).await?;
             }
             let next = match phase {
                 Phase::Linking if self.change.is_first => {
-                    // An application may have written to the target since the order was checked.
-                    let obstacle = check::occupied(&self.snapshots, &tablets.twins, &self.change.to).await?;
-                    self.change.obstacle = obstacle;
-                    if self.change.obstacle.is_some() { Phase::Unlinking } else { Phase::Copying }
+                    // An application may have written to the hidden twin since the order was checked.
+                    let (hidden, next) = if adopts {
+                        (&self.change.from, Phase::CleaningUp)
+                    } else {
+                        (&self.change.to, Phase::Copying)
+                    };
+                    self.change.obstacle = check::occupied(&self.snapshots, &tablets.twins, hidden).await?;
+                    if self.change.obstacle.is_some() { Phase::Unlinking } else { next }
                 }
                 Phase::Linking => Phase::Copying,
                 Phase::Copying | Phase::CatchingUp => {
@@ -301,7 +314,7 @@ impl Driver<'_> {
     }
 }
 
-/// Lets a test hold the change in a phase in which both twins have keys.
+/// Lets a test hold the change before an adoption, or while both twins have keys.
 #[cfg(debug_assertions)]
 async fn hold_if_injected(phase: Phase) {
     while dkc_raft::injected::word("hold-layout") == Some(phase.to_string()) {

@@ -37,7 +37,7 @@ impl Layouts {
                     && !is_checked
                     && !matches!(request, LayoutRequest::Abort(_))
                 {
-                    self.check_start(change).await?;
+                    self.check_start(change, is_adoption(&record)).await?;
                     is_checked = true;
                 }
                 if matches!(request, LayoutRequest::Check(..)) {
@@ -48,8 +48,11 @@ impl Layouts {
                     continue;
                 }
                 self.has_order.notify_one();
+                // If the driver finds keys and undoes an adoption, the next check gives the refusal.
+                is_checked = false;
             }
-            let is_linking = |it: &LayoutChange| it.phase == Phase::CleaningUp;
+            let is_linking =
+                |it: &LayoutChange| matches!(it.phase, Phase::Linking | Phase::CleaningUp | Phase::Unlinking);
             if !matches!(request, LayoutRequest::Adopt(_)) || !record.running().is_some_and(is_linking) {
                 return Ok(record);
             }
@@ -57,12 +60,12 @@ impl Layouts {
         Err(LayoutError::Unavailable("the cluster is still working on it".into()))
     }
 
-    async fn check_start(&self, change: &LayoutChange) -> Result<(), LayoutError> {
+    async fn check_start(&self, change: &LayoutChange, adopts: bool) -> Result<(), LayoutError> {
         check_servers(&self.feed).map_err(LayoutError::Refused)?;
         self.partner.check_twins().await.map_err(LayoutError::Refused)?;
         // The shell does not know the releases of joined slaves and sidecars.
         let twins = twins_of(&change.from, &change.to);
-        if change.phase == Phase::Linking
+        if !adopts
             && let Some(host) = self.slaves.older_than(WIRE_VERSION, &twins.family(Serving::of(&change.from)))
         {
             return Err(LayoutError::Refused(format!(
@@ -73,7 +76,7 @@ impl Layouts {
         if !change.is_first {
             return Ok(());
         }
-        let hidden = if change.phase == Phase::CleaningUp { &change.from } else { &change.to };
+        let hidden = if adopts { &change.from } else { &change.to };
         let snapshots = Snapshots::new(self.feed.clone());
         let occupied = check::occupied(&snapshots, &twins, hidden).await;
         snapshots.close_except(&[]);
@@ -91,13 +94,13 @@ fn apply(record: &mut LayoutRecord, request: &LayoutRequest) -> Result<(), Strin
             });
             let is_done = record.links.contains(&Link { serving: to.clone(), other: from.clone() })
                 && record.running().is_none_or(|change| change.from != *to);
-            if is_under_way || is_done { Ok(()) } else { begin(record, from, to, Phase::Linking) }
+            if is_under_way || is_done { Ok(()) } else { begin(record, from, to, false) }
         }
         LayoutRequest::Adopt(Link { serving, other }) => {
             if record.link_of(serving).is_some() && record.link_of(serving) == record.link_of(other) {
                 return Ok(());
             }
-            begin(record, other, serving, Phase::CleaningUp)
+            begin(record, other, serving, true)
         }
         LayoutRequest::Abort(twin) => {
             let Some(change) = record.change.as_mut().filter(|it| it.from == *twin || it.to == *twin) else {
@@ -117,7 +120,13 @@ fn apply(record: &mut LayoutRecord, request: &LayoutRequest) -> Result<(), Strin
     }
 }
 
-fn begin(record: &mut LayoutRecord, from: &Namespace, to: &Namespace, phase: Phase) -> Result<(), String> {
+/// Returns whether the running change only links an old name to the target, without a copy.
+pub fn is_adoption(record: &LayoutRecord) -> bool {
+    let change = record.running().filter(|change| change.phase == Phase::Linking);
+    change.is_some_and(|change| record.links.iter().any(|link| link.serving == change.to))
+}
+
+fn begin(record: &mut LayoutRecord, from: &Namespace, to: &Namespace, adopts: bool) -> Result<(), String> {
     if let Some(other) = record.running() {
         return Err(format!("the change from {} to {} has not ended; wait for it", other.from, other.to));
     }
@@ -128,8 +137,7 @@ fn begin(record: &mut LayoutRecord, from: &Namespace, to: &Namespace, phase: Pha
     if twins.side_of(records()).or(twins.side_of(staging())).is_some() {
         return Err(format!("the name {} is reserved", twins.spread));
     }
-    if phase == Phase::Linking && twins.family(Serving::of(to)).len() < twins.family(Serving::of(from)).len()
-    {
+    if !adopts && twins.family(Serving::of(to)).len() < twins.family(Serving::of(from)).len() {
         return Err(format!("the name {to} is too long for the databases of {from}; choose a shorter one"));
     }
     let known = record.links.iter().find(|link| twins_of(&link.serving, &link.other).overlaps(&twins));
@@ -138,13 +146,13 @@ fn begin(record: &mut LayoutRecord, from: &Namespace, to: &Namespace, phase: Pha
     }
     let is_first = known.is_none();
     if is_first {
-        let (serving, other) = if phase == Phase::CleaningUp { (to, from) } else { (from, to) };
+        let (serving, other) = if adopts { (to, from) } else { (from, to) };
         record.links.push(Link { serving: serving.clone(), other: other.clone() });
     }
     record.change = Some(LayoutChange {
         from: from.clone(),
         to: to.clone(),
-        phase,
+        phase: Phase::Linking,
         is_first,
         copied_keys: 0,
         total_keys: 0,
