@@ -222,6 +222,7 @@ fn a_namespace_is_spread_under_load_and_kills_then_grows_and_returns_to_one_slot
         assert!((all / 4..all * 9 / 10).contains(&share), "the new server has {share} of {all} keys");
 
         eprintln!("{}", loopback.ok("modify namespace app --one-slot --yes"));
+        loopback.dkc("modify namespace app --one-slot --yes").ok().says("the earlier switch");
         check("in one slot", ["{app}", "{app}-1"]);
         drop(stopper);
         client.join().expect("the load has no error") + 1

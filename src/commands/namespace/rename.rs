@@ -60,7 +60,8 @@ pub(crate) async fn finish(
         .and_then(|it| it.pause_ms);
     let (layout, words) =
         if name.tag().is_some() { ("one_slot", "in one slot") } else { ("spread", "spread") };
-    let pause = pause_ms.map(|ms| format!("; the switch paused requests for {ms} ms")).unwrap_or_default();
+    let switch = if follows_plan { "the switch" } else { "the earlier switch" };
+    let pause = pause_ms.map(|ms| format!("; {switch} paused requests for {ms} ms")).unwrap_or_default();
     let verb = if has_moved { "is" } else { "stays" };
     session.ui.say(&format!("{name} {verb} {words}{pause}"));
     let mut listing = Listing::new(&["cluster", "namespace", "layout"]);
