@@ -46,7 +46,7 @@ impl Sources {
                 let keys = exchange(&format!("EXISTS {into}\r\nEXISTS {from}\r\nQUIT\r\n"));
                 let want = if reply.starts_with('-') { ":0\r\n:1\r\n" } else { ":1\r\n" };
                 assert!(keys.starts_with(want), "{write}: {reply:?}, then {keys:?}");
-                // The error lacks the script's position if only another tablet than the first key's is full.
+                // The error lacks the script's position unless the first key's tablet is full.
                 reply
                     .split_once(" script: ")
                     .map_or(reply.clone(), |(error, _)| format!("{error}\r\n+OK\r\n"))

@@ -45,7 +45,7 @@ struct PresentedPasswords {
     own: Option<PasswordHash>,
     /// The passwords of other pairs, which unlock those pairs' namespaces.
     others: Vec<PasswordHash>,
-    /// The databases to which the connection has got access. They may get a password later, from a twin.
+    /// The databases that the connection has opened. They may get a password later, from a twin.
     opened: Vec<Namespace>,
     is_registered: bool,
 }

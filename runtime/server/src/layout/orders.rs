@@ -48,7 +48,7 @@ impl Layouts {
                     continue;
                 }
                 self.has_order.notify_one();
-                // If the driver finds keys and undoes an adoption, the next check gives the refusal.
+                // If the driver finds keys and undoes an adoption, the next pass must check again and refuse.
                 is_checked = false;
             }
             let is_linking =

@@ -44,8 +44,8 @@ const LAYOUT_PAUSE_MAX_MS: u64 = 3_000;
 /// In one of this many seeds, the first servers prefetch rows, as they do from a slow disk.
 const SLOW_READS_EVERY: u64 = 5;
 const FARTHEST_MS: u64 = 200;
-/// Without leases, a read across tablets takes six round trips, and more if it must connect or is repeated.
-/// The shortest deadline has only five between the farthest regions, so the last reads get these in addition.
+/// The deadline of the last reads grows by this many round trips. Without leases, a read across tablets takes
+/// at least six, but the shortest deadline allows only five between the farthest regions.
 const LAST_READ_ROUND_TRIPS: u64 = 16;
 /// The timeout for bootstrapping the cluster.
 const FOUND_MAX: Duration = Duration::from_secs(30);
