@@ -32,7 +32,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         return operation::resume(session, &operation).await;
     };
     let has_steps = done.len() < plan.steps.len();
-    // A move outlasts edits of the inventory, and may even wait for one that raises a quota.
+    // An edit of the inventory, such as a higher quota, makes the plan stale. The servers continue the move
+    // anyway, so `rejoin` follows their record instead of the plan.
     let is_stale = plan.check_resumable(session.inventory()?.generation).is_err()
         || operation::is_outdated(&session.store.journal_dir(), &operation);
     if has_steps && is_stale && waits_for_move(plan) {
