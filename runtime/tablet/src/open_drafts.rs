@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dkc_cluster::ring::SlotId;
 use dkc_kv::operation::transaction::AttemptId;
 use parking_lot::Mutex;
 
@@ -27,6 +28,8 @@ pub struct Draft {
     pub bases: BTreeMap<Bytes, (u32, u64)>,
     /// The old names of renamed keys, whose pages now belong to another key.
     pub renamed: Vec<Bytes>,
+    /// The key under which the draft has found each collection in the tablet, by its slot and incarnation.
+    pub owners: BTreeMap<(SlotId, u64), Bytes>,
     pub until_ms: u64,
 }
 

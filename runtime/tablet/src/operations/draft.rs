@@ -13,10 +13,13 @@ use dkc_kv::operation::{Act, KeyAct};
 use dkc_kv::standby::Mode;
 use dkc_kv::{Capability, Fault, Operations, Reply, Value};
 
+use super::key_of;
 use super::transaction::Step;
 use crate::apply::ApplyContext;
 use crate::budget::{Meter, WORK_MAX_BYTES, work_limit_error};
+use crate::head::{Head, slot_of_row};
 use crate::open_drafts::Draft;
+use crate::rows::data_row;
 use crate::view::View;
 use crate::{Batch, Rows, Tablet};
 
@@ -52,9 +55,21 @@ impl<R: Rows> View<'_, R> {
     fn has_same_bases(&self, part: &Operations, draft: &mut Draft) -> Result<bool, R::Error> {
         for key in part.named_keys().chain(&draft.renamed) {
             let digest = self.base_digest(&part.key.namespace, key)?;
-            if draft.bases.entry(key.clone()).or_insert((draft.number, digest)).1 != digest {
+            if let Some((_, base)) = draft.bases.get(key) {
+                if *base != digest {
+                    return Ok(false);
+                }
+                continue;
+            }
+            // Another client may have renamed a collection whose pages the draft has already changed.
+            let row = data_row(&key_of(&part.key.namespace, key));
+            if let Some(head) = self.row(&row)?.as_ref().map(Head::of_row).transpose()?.flatten()
+                && draft.owners.entry((slot_of_row(&row), head.incarnation)).or_insert_with(|| key.clone())
+                    != key
+            {
                 return Ok(false);
             }
+            draft.bases.insert(key.clone(), (draft.number, digest));
         }
         for command in part.commands() {
             if matches!(command.act, Act::Key(KeyAct::Rename { .. })) && !draft.renamed.contains(&command.key)

@@ -77,6 +77,17 @@ fn a_draft_is_lost_if_its_key_changes_or_its_time_runs_out() {
 }
 
 #[test]
+fn a_draft_is_lost_if_another_client_renames_its_collection() {
+    let elements: String = (0..2000).map(|number| format!(" element{number}")).collect();
+    for write in ["ltrim {q}a 0 0", "lset {q}a 1000 other"] {
+        let mut group = upgraded(&format!("rpush {{q}}a{elements}"));
+        draft(&group, 0, write);
+        group.run("rename {q}a {q}b");
+        assert_eq!(draft(&group, 1, "lrange {q}b 0 -1"), RESTART, "{write}");
+    }
+}
+
+#[test]
 fn a_draft_reports_real_changes_and_exceeded_limits() {
     for (lines, writes, aborts) in
         [("lpop l; del a", 0, false), ("incr a", 1, false), ("setrange a 2000000 x", 0, true)]
