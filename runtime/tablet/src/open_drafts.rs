@@ -12,9 +12,13 @@ use parking_lot::Mutex;
 use crate::budget::WORK_MAX_BYTES;
 use crate::overlay::Overlay;
 
-/// Beyond this number or total size, the drafts of the youngest requests are dropped. Their attempts restart.
+/// Beyond this number or total size, idle drafts are dropped, and then those of the youngest requests. Their
+/// attempts restart.
 const DRAFTS_MAX: usize = 1024;
 const DRAFTS_MAX_BYTES: usize = WORK_MAX_BYTES;
+/// A draft without a call for this long counts as idle. A request that ends early, for example at a quota,
+/// does not close its drafts.
+const IDLE_MS: u64 = 1000;
 
 /// The changes that one attempt has made on top of the tablet's current rows.
 #[derive(Debug, Default)]
@@ -30,6 +34,8 @@ pub struct Draft {
     pub renamed: Vec<Bytes>,
     /// The key under which the draft has found each collection in the tablet, by its slot and incarnation.
     pub owners: BTreeMap<(SlotId, u64), Bytes>,
+    /// The time of the last call.
+    pub used_ms: u64,
     pub until_ms: u64,
 }
 
@@ -59,10 +65,14 @@ impl OpenDrafts {
     }
 
     pub fn keep(&self, id: AttemptId, draft: Draft) {
-        let mut all = self.0.lock();
+        let (mut all, now_ms) = (self.0.lock(), draft.used_ms);
         all.insert(id, draft);
         while all.len() > DRAFTS_MAX || all.values().map(Draft::bytes).sum::<usize>() > DRAFTS_MAX_BYTES {
-            all.pop_last();
+            let idle = all.iter().filter(|(_, draft)| now_ms.saturating_sub(draft.used_ms) >= IDLE_MS);
+            match idle.min_by_key(|(_, draft)| draft.used_ms).map(|(id, _)| *id) {
+                Some(id) => drop(all.remove(&id)),
+                None => drop(all.pop_last()),
+            }
         }
     }
 
@@ -76,6 +86,23 @@ impl OpenDrafts {
         let all = self.0.get_mut();
         if !all.is_empty() {
             all.retain(|_, draft| now_ms < draft.until_ms);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_draft_displaces_an_idle_one_but_not_a_busy_one() {
+        let id = |began_ms: u64| AttemptId { began_ms, ..AttemptId::default() };
+        let (drafts, count) = (OpenDrafts::default(), DRAFTS_MAX as u64);
+        (0..count).for_each(|number| drafts.keep(id(number), Draft::default()));
+        for (used_ms, is_kept) in [(IDLE_MS - 1, false), (IDLE_MS, true)] {
+            drafts.keep(id(count), Draft { used_ms, ..Draft::default() });
+            assert_eq!(drafts.0.lock().len(), DRAFTS_MAX);
+            assert_eq!(drafts.take(id(count), 1).is_some(), is_kept);
         }
     }
 }

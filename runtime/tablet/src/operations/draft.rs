@@ -45,7 +45,8 @@ impl<R: Rows> View<'_, R> {
         };
         // The draft survives a failure of the store too, because a slow read is repeated on another thread.
         if call.number > 0 || report.writes > 0 {
-            draft.until_ms = self.tablet.clock_ms().max(call.now_ms).saturating_add(call.keep_ms);
+            draft.used_ms = self.tablet.clock_ms().max(call.now_ms);
+            draft.until_ms = draft.used_ms.saturating_add(call.keep_ms);
             self.tablet.drafts.keep(call.id, draft);
         }
         reply
