@@ -190,7 +190,8 @@ impl Recording {
         let mut batches = BTreeMap::<&Place, Vec<usize>>::new();
         places.iter().enumerate().for_each(|(at, place)| batches.entry(place).or_default().push(at));
         let requests: Vec<_> = batches.iter().map(|(place, all)| self.request(place, &calls, all)).collect();
-        let is_bounded = requests.len() > 1 || !self.room.is_reserved();
+        // Only a bounded call has a short time limit, which an attempt with locks needs.
+        let is_bounded = requests.len() > 1 || !self.room.is_reserved() || self.holds_locks();
         let replies = join_all(requests.iter().map(|request| self.ask_draft(request, is_bounded))).await;
         let bytes_max = self.answer_bytes + OPERATIONS_MAX_BYTES;
         let mut all_answers = vec![Value::Nil; calls.len()];
