@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::Protocol;
 use dkc_cluster::ring::{SLOTS, slot_of};
-use dkc_kv::Capability;
+use dkc_kv::operation::{Act, NamespaceAct};
+use dkc_kv::{Capability, Command, Fault, Key, Operation, Operations, Reply, Value, Write};
 
 use crate::formats::formats_of;
 use crate::lab::{Lab, Server, wait_for};
+use crate::large_elements::write_in_session;
 use crate::rolling_upgrade::start_with_wire;
 use crate::slave::Application;
 
@@ -18,14 +20,20 @@ const TAKE_JOB: &str = "local job = redis.call('LPOP', KEYS[ARGV[1] + 0]) local 
     redis.call('RPUSH', done, job) \
     redis.call('SET', done .. job, redis.call('XADD', done .. 's', '*', 'job', job), 'EX', 999) return job + 0";
 
-#[test]
-fn commands_span_tablets_after_the_upgrade_and_fifty_clients_share_a_queue() {
-    let mut lab = Lab::new(2, 2, |_| {});
+/// Returns two servers, of which the second speaks like 0.3.0.
+fn lab_during_upgrade(tablets: u16) -> Lab {
+    let mut lab = Lab::new(2, tablets, |_| {});
     start_with_wire(&mut lab.servers[1], Capability::LargeElements.wire_version() - 1);
     lab.servers[0].start();
     lab.servers.iter().for_each(Server::wait_until_responsive);
     lab.found();
     lab.wait_for_leaders();
+    lab
+}
+
+#[test]
+fn commands_span_tablets_after_the_upgrade_and_fifty_clients_share_a_queue() {
+    let mut lab = lab_during_upgrade(2);
     let (_slave, listen) = lab.slave_of(Protocol::Redis, |all| all.request_deadline_ms = 60_000, None);
     let [queue, done] = [false, true].map(|is_upper| {
         let is_there = |key: &String| {
@@ -37,7 +45,7 @@ fn commands_span_tablets_after_the_upgrade_and_fifty_clients_share_a_queue() {
     let jobs: String = (100..100 + 2 * CLIENTS).map(|job| format!(" {job}")).collect();
     client.check(&format!("RPUSH {queue}{jobs}\r\n"), ":100\r\n");
     let lmove = format!("LMOVE {queue} {done} LEFT RIGHT\r\n");
-    // The refusal of a retry leaves the outcome unknown.
+    // The outcome of a retry is unknown if its session has not started.
     wait_for("a definite refusal", || client.line(&lmove).starts_with("-CROSSSLOT"));
 
     lab.servers[1].stop();
@@ -71,4 +79,20 @@ fn commands_span_tablets_after_the_upgrade_and_fifty_clients_share_a_queue() {
     let in_order: String = (100..100 + 2 * CLIENTS).map(|job| format!("$3\r\n{job}\r\n")).collect();
     client.check(&format!("LRANGE {done} 0 -1\r\nXLEN {done}s\r\n"), &format!("*100\r\n{in_order}:50\r\n"));
     client.check(&lmove, "$-1\r\n");
+}
+
+#[test]
+fn a_retried_copy_or_flush_gets_a_definite_refusal_during_the_upgrade() {
+    let lab = lab_during_upgrade(1);
+    let key = Key { namespace: Namespace::default(), bytes: "k".into() };
+    let start = Command::Write(Write::Delete { key: key.clone(), version: None });
+    write_in_session(&lab, start, 1, false);
+    let flush = Operation { key: key.bytes.clone(), act: Act::Namespace(NamespaceAct::Flush) };
+    let flush = Operations { watched: Some(Vec::new()), ..Operations::one(Namespace::default(), flush) };
+    let target = Key { bytes: "target".into(), ..key.clone() };
+    let requests = [Operations::copy_to(key, target, false), flush.on_all_tablets()];
+    for (sequence, request) in (2..).zip(requests) {
+        let (_, reply) = write_in_session(&lab, request.into_command(), sequence, true);
+        assert_eq!(reply, Reply::Value(Value::Fault(Fault::CrossSlot)));
+    }
 }

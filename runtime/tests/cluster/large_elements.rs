@@ -10,7 +10,7 @@ use dkc_cluster::config::{Parameters, Protocol};
 use dkc_cluster::control::{ControlReply, DataRequest};
 use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Request};
 use dkc_kv::operation::{Act, End, ListAct};
-use dkc_kv::{Capability, Operation, Operations, Reply, VALUE_MAX_BYTES_LIMIT, Value};
+use dkc_kv::{Capability, Command, Operation, Operations, Reply, VALUE_MAX_BYTES_LIMIT, Value};
 use uuid::Uuid;
 
 use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of, split};
@@ -35,17 +35,20 @@ fn answer(value: Value) -> ControlReply {
     ControlReply::Data(Reply::Value(value))
 }
 
-/// Pops from `queue` as the first write of one session. Returns the server that has answered, and its reply.
 fn pop(lab: &Lab, is_retry: bool) -> (usize, Reply) {
-    let (runtime, tls) = (tokio::runtime::Runtime::new().expect("a runtime"), lab.foreign_slave_tls());
     let pop = Operation { key: "queue".into(), act: Act::List(ListAct::Pop { end: End::Left, count: None }) };
-    let command = Operations::one(Namespace::default(), pop).into_command();
+    write_in_session(lab, Operations::one(Namespace::default(), pop).into_command(), 1, is_retry)
+}
+
+/// Sends a write of one session to tablet 0. Returns the server that has answered, and its reply.
+pub fn write_in_session(lab: &Lab, command: Command, sequence: u64, is_retry: bool) -> (usize, Reply) {
+    let (runtime, tls) = (tokio::runtime::Runtime::new().expect("a runtime"), lab.foreign_slave_tls());
     let mut answered = None;
-    wait_for("a leader answers the pop", || {
+    wait_for("a leader answers the write", || {
         for (place, server) in lab.servers.iter().enumerate().filter(|(_, server)| server.is_running()) {
             let (group, first) = request(server, command.clone());
             let mut body = BytesMut::new();
-            Request { is_retry, ..Request::decode(first).expect("a request") }.encode(&mut body);
+            Request { sequence, is_retry, ..Request::decode(first).expect("a request") }.encode(&mut body);
             if let Ok(client) = runtime.block_on(try_connect(server, &tls))
                 && let Answer::Reply(reply) = runtime.block_on(ask(&client, (group, body.freeze())))
             {

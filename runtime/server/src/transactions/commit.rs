@@ -135,7 +135,13 @@ pub fn encode(value: &Value) -> Bytes {
     out.freeze()
 }
 
-fn queued(step: Operations, ticket: Ticket, epoch: u32, until: Instant, respond: ReplySender) -> QueuedWrite {
+pub fn queued(
+    step: Operations,
+    ticket: Ticket,
+    epoch: u32,
+    until: Instant,
+    respond: ReplySender,
+) -> QueuedWrite {
     let Ticket { session, sequence, answered_below, is_retry } = ticket;
     let item = Item { session, sequence, answered_below, is_retry, write: Write::Operations(Box::new(step)) };
     QueuedWrite { item, epoch, until, reply_is_bounded: false, respond }

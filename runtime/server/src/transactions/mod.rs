@@ -25,7 +25,7 @@ mod tests;
 use std::sync::{Arc, OnceLock};
 
 use answer_room::{AnswerMemory, LARGE_ANSWERS_MAX_BYTES};
-use commit::{PendingDeletions, RunningAttempts, Ticket, Transaction, overtime_for};
+use commit::{PendingDeletions, RunningAttempts, Ticket, Transaction, encode, overtime_for, queued};
 use dkc_cluster::control::LockedKeys;
 use dkc_cluster::wire::{Answer, Request};
 use dkc_kv::operation::Act;
@@ -36,7 +36,7 @@ use dkc_kv::standby::Mode;
 use dkc_kv::{Capability, Command, Fault, Feature, NOT_EVERYWHERE, Read, Reply, Value, Write};
 use dkc_platform::blocking::run_off_runtime_if_large;
 use dkc_raft::respond::limit_answer_size;
-use dkc_raft::{Group, ReplySender, Transport};
+use dkc_raft::{Group, QueuedWrite, ReplySender, Transport};
 use dkc_router::Router;
 use dkc_tablet::answer_max_bytes;
 use dkc_tablet::transactions::is_in_one_slot;
@@ -55,6 +55,8 @@ const RUNNING_MAX_BYTES: usize = 16 * 1024 * 1024;
 const COUNTED_MAX_BYTES: usize = RUNNING_MAX_BYTES / 4 * 3;
 /// The bytes that each transaction counts in addition to its commands, which limits their number.
 const TRANSACTION_BYTES: usize = 8 * 1024;
+/// The reply to a request that the cluster's releases or formats do not allow across slots.
+const CROSS_SLOT: Value = Value::Fault(Fault::CrossSlot);
 
 /// The coordinator of all transactions whose deciding tablet this server leads.
 pub struct Coordinator {
@@ -130,22 +132,31 @@ impl Coordinator {
             unreachable!("only operations span slots")
         };
         parts::remove_flush_mark(&mut operations);
-        if operations.has(Act::is_flush) && !(is_write && self.supports_format_12()) {
-            return respond.send(Answer::Refused(NO_ATOMIC_FLUSH.into()));
-        }
+        let ticket = Ticket { session, sequence, answered_below, is_retry: is_retry && is_write };
+        let (has_flush, has_step) = (operations.has(Act::is_flush), operations.step().is_some());
         let is_evaluated = operations.watched.is_none() || !parts::is_divisible(&operations);
         let has_transactions = self.transport.oldest_wire() >= Feature::Transactions.wire_version();
-        // Another leader may have committed the first attempt of a retry.
-        let is_refused = (is_retry && is_write) || (!has_transactions && operations.step().is_some());
-        let unsupported = move || {
-            if is_refused {
-                Answer::Refused(NOT_EVERYWHERE.into())
-            } else {
-                Answer::Reply(Reply::Value(Value::Fault(Fault::CrossSlot)))
+        let hold = self.transport.hold_against(Feature::Transactions.state_format());
+        // Another leader may have committed the first attempt of a retry. Only the session can rule that out,
+        // and so let the slave use the method of earlier releases.
+        let retry = (ticket.is_retry && has_transactions && hold.is_none())
+            .then(|| (group.clone(), operations.key.clone()));
+        let decline = move |respond: ReplySender| match retry {
+            Some((group, key)) => {
+                let step = TransactionStep::Conclude(Some(encode(&CROSS_SLOT))).at(key);
+                group.write(QueuedWrite { reply_is_bounded, ..queued(step, ticket, epoch, until, respond) });
             }
+            None if has_flush => respond.send(Answer::Refused(NO_ATOMIC_FLUSH.into())),
+            None if ticket.is_retry || (!has_transactions && has_step) => {
+                respond.send(Answer::Refused(NOT_EVERYWHERE.into()));
+            }
+            None => respond.send(Answer::Reply(Reply::Value(CROSS_SLOT))),
         };
-        if !has_transactions || (is_evaluated && !self.supports_format_12()) {
-            return respond.send(unsupported());
+        if !has_transactions
+            || (has_flush && !is_write)
+            || ((has_flush || is_evaluated) && !self.supports_format_12())
+        {
+            return decline(respond);
         }
         if operations.has(|act| matches!(act, Act::Script(_))) && group.tuning.script_timeout().is_zero() {
             return respond.send(Answer::Refused("scripts are switched off: script_timeout_ms is 0".into()));
@@ -156,7 +167,6 @@ impl Coordinator {
             || (!machine.uses_transactions()
                 && machine.mode() == Mode::Primary
                 && !operations.has(Act::changes_data));
-        let hold = self.transport.hold_against(Feature::Transactions.state_format());
         if !avoids_locks && let Some(hold) = hold {
             return respond.send(Answer::Refused(hold.refusal()));
         }
@@ -170,7 +180,7 @@ impl Coordinator {
         };
         let transaction = Transaction {
             operations: *operations,
-            ticket: Ticket { session, sequence, answered_below, is_retry: is_retry && is_write },
+            ticket,
             group,
             epoch,
             until: until + overtime,
@@ -188,13 +198,15 @@ impl Coordinator {
             let answer = match (read, hold) {
                 (Some(answer), _) => answer,
                 (None, Some(hold)) => Answer::Refused(hold.refusal()),
-                (None, None) if is_evaluated => match Box::pin(evaluations.run(transaction)).await {
-                    Answer::Refused(reason) if reason == NO_EVALUATION => unsupported(),
-                    answer => answer,
-                },
+                (None, None) if is_evaluated => Box::pin(evaluations.run(transaction)).await,
                 (None, None) => transaction.commit().await,
             };
-            respond.send(limit_answer_size(answer, reply_is_bounded));
+            match answer {
+                Answer::Refused(reason) if reason == NO_EVALUATION || reason == NO_ATOMIC_FLUSH => {
+                    decline(respond)
+                }
+                answer => respond.send(limit_answer_size(answer, reply_is_bounded)),
+            }
             drop(memory);
         }));
     }
