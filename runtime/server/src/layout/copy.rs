@@ -94,6 +94,10 @@ impl Copier {
         Some(())
     }
 
+    pub fn obstacle(&self) -> Option<String> {
+        self.ranges.iter().find_map(Range::obstacle)
+    }
+
     pub fn total_keys(&self) -> u64 {
         self.names.keys().map(|namespace| count(&self.sources, namespace)).sum()
     }

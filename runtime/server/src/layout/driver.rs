@@ -260,6 +260,10 @@ impl Driver<'_> {
                     check::over_quota(&self.snapshots, &copier, self.group.tuning.quotas.all()).await?;
                 self.change.obstacle =
                     quota.or(settings_of(&copier).err()).or_else(|| self.pauses.too_slow(elapsed));
+            } else if !is_complete {
+                // This round has overcome any earlier failure, but a gap explains why the progress was lost.
+                let gap = self.change.obstacle.take().filter(|obstacle| obstacle == GAP);
+                self.change.obstacle = copier.obstacle().or(gap);
             }
             let total = copier.total_keys();
             self.change.total_keys = total;

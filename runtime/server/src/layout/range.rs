@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
+use dkc_base::text::quoted;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::Key;
 use dkc_kv::change::{Change, Edit, Slots, packed_bytes};
@@ -17,7 +18,9 @@ use serde::{Deserialize, Serialize};
 use crate::consistent_snapshot::snapshots::SnapshotId;
 
 /// If a key changes by more than this while it is copied, its copy starts again.
-const BACKLOG_MAX_BYTES: usize = 32 * 1024 * 1024;
+const BACKLOG_MAX_BYTES: usize = 128 * 1024 * 1024;
+/// An obstacle shows this much of a key.
+const SHOWN_KEY_BYTES: usize = 100;
 
 #[derive(Serialize, Deserialize)]
 pub struct Range {
@@ -35,6 +38,9 @@ pub struct Range {
     /// False after a checkpoint was loaded, because the target may then already have changes after `index`.
     #[serde(skip)]
     pub is_certain: bool,
+    /// The last key whose copy had to start again, because its backlog was too large.
+    #[serde(skip)]
+    overrun: Option<Key>,
 }
 
 /// Copies one key from one snapshot.
@@ -53,11 +59,29 @@ pub struct Transfer {
 impl Range {
     pub fn new(slots: Slots, family: &[Namespace]) -> Range {
         let unlisted = family.iter().map(|namespace| (namespace.clone(), Bytes::new())).collect();
-        Range { slots, index: None, unlisted, stale: BTreeSet::new(), transfer: None, is_certain: true }
+        Range {
+            slots,
+            index: None,
+            unlisted,
+            stale: BTreeSet::new(),
+            transfer: None,
+            is_certain: true,
+            overrun: None,
+        }
     }
 
     pub fn is_complete(&self) -> bool {
         self.unlisted.is_empty() && self.stale.is_empty()
+    }
+
+    /// Returns the reason if a key changes too fast for its copy to finish.
+    pub fn obstacle(&self) -> Option<String> {
+        let key = self.overrun.as_ref().filter(|key| self.stale.contains(key))?;
+        Some(format!(
+            "the key {} changes faster than it can be copied; reduce its writes or its size, or raise \
+             feed_buffer_bytes",
+            quoted(&key.bytes[..key.bytes.len().min(SHOWN_KEY_BYTES)])
+        ))
     }
 
     fn is_listed(&self, key: &Key) -> bool {
@@ -99,7 +123,9 @@ impl Range {
                     transfer.backlog_bytes += size_of::<Change>() + key.bytes.len() + packed_bytes(&edit);
                     transfer.backlog.push(Change::Key(key, edit));
                 }
-                self.transfer.take_if(|transfer| transfer.backlog_bytes > BACKLOG_MAX_BYTES);
+                if let Some(dropped) = self.transfer.take_if(|it| it.backlog_bytes > BACKLOG_MAX_BYTES) {
+                    self.overrun = Some(dropped.key);
+                }
             }
         }
     }
@@ -125,12 +151,21 @@ impl Range {
             std::mem::take(&mut self.stale).into_iter().partition(is_moved);
         self.stale = kept;
         let (index, unlisted) = (self.index.map(|_| 0), self.unlisted.clone());
-        Some(Range { slots, index, unlisted, stale, transfer: None, is_certain: self.is_certain })
+        Some(Range {
+            slots,
+            index,
+            unlisted,
+            stale,
+            transfer: None,
+            is_certain: self.is_certain,
+            overrun: None,
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use dkc_base::ids::NodeId;
     use dkc_kv::change::{Element, Kind};
     use dkc_kv::codec::{pack, unpack};
 
@@ -167,6 +202,25 @@ mod tests {
         assert_eq!(resumed.stale, BTreeSet::from([key("a")]));
         assert_eq!(follow(&mut resumed, "a", Edit::Delete), [Change::Key(key("a"), Edit::Delete)]);
         assert!(resumed.stale.is_empty());
+    }
+
+    #[test]
+    fn a_key_that_outruns_its_copy_is_an_obstacle_until_it_is_copied() {
+        let mut range = half_listed();
+        range.mark_stale(key("a"));
+        range.transfer = Some(Transfer {
+            key: key("a"),
+            snapshot: SnapshotId { node: NodeId(1), number: 1 },
+            next: None,
+            unsent: VecDeque::new(),
+            backlog: Vec::new(),
+            backlog_bytes: BACKLOG_MAX_BYTES - 1,
+        });
+        assert_eq!(range.obstacle(), None);
+        assert_eq!(follow(&mut range, "a", push()), []);
+        assert!(range.transfer.is_none() && range.obstacle().unwrap().contains("\"a\" changes faster"));
+        range.stale.clear();
+        assert_eq!(range.obstacle(), None);
     }
 
     #[test]
