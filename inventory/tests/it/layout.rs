@@ -125,6 +125,7 @@ fn status_names_a_stuck_move_and_an_inventory_that_has_missed_a_switch() {
         phase: Phase::Copying,
         is_first: true,
         copied_keys: 5,
+        copied_bytes: 500,
         total_keys: 9,
         obstacle: Some("a disk is full".into()),
         pause_ms: None,

@@ -54,6 +54,9 @@ pub struct LayoutChange {
     pub is_first: bool,
     /// The number of keys copied so far.
     pub copied_keys: u64,
+    /// The bytes that all attempts have copied. It shows progress within one large key.
+    #[serde(default)]
+    pub copied_bytes: u64,
     /// The approximate number of keys in the source.
     pub total_keys: u64,
     /// The reason why the change does not advance, or why it has ended without a switch.

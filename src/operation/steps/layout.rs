@@ -96,7 +96,9 @@ impl Servers<'_> {
                 return Ok(record);
             };
             let text = progress(change);
-            stall.observe(&format!("{} {}", change.phase, change.copied_keys));
+            // A key whose copy keeps starting again is no progress.
+            let bytes = if change.obstacle.is_none() { change.copied_bytes } else { 0 };
+            stall.observe(&format!("{} {} {bytes}", change.phase, change.copied_keys));
             (self.on_progress)(&text);
             stall.pause(self.interrupt, &text).await?;
         }

@@ -63,6 +63,8 @@ pub struct Copier {
     /// The namespaces whose copy the last round has restarted, because they were flushed.
     pub flushed: BTreeSet<Namespace>,
     pub listed_keys: u64,
+    /// The size of the keys that the last round has copied.
+    pub round_bytes: u64,
 }
 
 impl Copier {
@@ -77,6 +79,7 @@ impl Copier {
             sources: Vec::new(),
             flushed: BTreeSet::new(),
             listed_keys: 0,
+            round_bytes: 0,
         }
     }
 
@@ -136,6 +139,7 @@ impl Copier {
         // A transfer keeps its snapshot open, so it goes first.
         self.ranges.sort_by_key(|range| (range.transfer.is_none(), range.slots));
         self.listed_keys += round.listed_keys.load(Ordering::Relaxed);
+        self.round_bytes = round.bytes.load(Ordering::Relaxed);
         self.flushed = std::mem::take(&mut *round.flushed.lock());
         let is_complete = self.ranges.iter().all(Range::is_complete);
         // The target cannot flush the keys of one source tablet alone, so the namespace is copied again.

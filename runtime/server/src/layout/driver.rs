@@ -267,6 +267,7 @@ impl Driver<'_> {
             }
             let total = copier.total_keys();
             self.change.total_keys = total;
+            self.change.copied_bytes += copier.round_bytes;
             self.change.copied_keys = if is_complete { total } else { copier.listed_keys.min(total) };
             self.stored.checkpoint = copier.checkpoint(&history).or(self.stored.checkpoint.take());
             self.save(if is_complete { Phase::CatchingUp } else { self.change.phase }).await?;

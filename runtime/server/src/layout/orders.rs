@@ -155,6 +155,7 @@ fn begin(record: &mut LayoutRecord, from: &Namespace, to: &Namespace, adopts: bo
         phase: Phase::Linking,
         is_first,
         copied_keys: 0,
+        copied_bytes: 0,
         total_keys: 0,
         obstacle: None,
         pause_ms: None,
