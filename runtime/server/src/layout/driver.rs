@@ -272,7 +272,10 @@ impl Driver<'_> {
             self.stored.checkpoint = copier.checkpoint(&history).or(self.stored.checkpoint.take());
             self.save(if is_complete { Phase::CatchingUp } else { self.change.phase }).await?;
             if rehearses && is_complete && self.change.obstacle.is_none() {
-                return Box::pin(self.switch(&mut copier)).await;
+                if Box::pin(self.switch(&mut copier)).await? {
+                    return Ok(());
+                }
+                continue;
             }
             let waits = is_complete && (!is_due || rehearses && elapsed <= REHEARSAL_MAX);
             worker::sleep(if waits { FOLLOW_INTERVAL } else { Duration::ZERO }).await;
@@ -280,15 +283,21 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Pauses requests, and then either commits and opens the target, or reopens the source.
-    async fn switch(&mut self, copier: &mut Copier) -> Result<(), Stop> {
+    /// Pauses requests, and then either commits and opens the target, or reopens the source. Returns `false`
+    /// if the tablets did not pause in time. The copier is then still valid, so no busy key is copied again.
+    async fn switch(&mut self, copier: &mut Copier) -> Result<bool, Stop> {
         let started = Instant::now();
         self.pauses.next_at =
             Some(started + backoff(PAUSE_SPACING_MIN, self.pauses.count, PAUSE_SPACING_MAX));
         self.pauses.count += 1;
         self.pauses.is_unfinished = true;
-        let finished =
-            timeout_at(started + PAUSE_MAX + self.pauses.extra, self.finish_copy(copier, started)).await;
+        let (tablets, mut has_paused) = (self.tablets(Step::Pause), false);
+        let finishing = async {
+            tablets.set(Serving::Neither).await?;
+            has_paused = true;
+            self.finish_copy(copier, &tablets, started).await
+        };
+        let finished = timeout_at(started + PAUSE_MAX + self.pauses.extra, finishing).await;
         let too_long = "the last changes did not fit into a pause, so requests have resumed for now";
         let finished = finished.unwrap_or_else(|_| Err(Stop::Failed(too_long.into())));
         let opened = if finished.is_ok() {
@@ -299,16 +308,27 @@ impl Driver<'_> {
         };
         self.pauses.is_unfinished = opened.is_err();
         self.change.pause_ms = self.change.pause_ms.max(Some(started.elapsed().as_millis() as u64));
-        finished.and(opened.map_err(Stop::Failed))
+        match finished {
+            Err(Stop::Failed(reason)) if !has_paused && opened.is_ok() => {
+                self.change.obstacle = Some(reason);
+                // This write gives the next round an epoch above that of the reopening.
+                self.save(self.change.phase).await?;
+                Ok(false)
+            }
+            finished => finished.and(opened.map_err(Stop::Failed)).map(|()| true),
+        }
     }
 
-    async fn finish_copy(&self, copier: &mut Copier, started: Instant) -> Result<(), Stop> {
-        let (tablets, bounds) = (self.tablets(Step::Pause), Bounds::new());
-        tablets.set(Serving::Neither).await?;
+    async fn finish_copy(
+        &self,
+        copier: &mut Copier,
+        tablets: &Tablets,
+        started: Instant,
+    ) -> Result<(), Stop> {
+        let bounds = Bounds::new();
         let mut is_complete = AnyMutant::LastCopyRoundSkipped.is_active();
         while !is_complete {
-            is_complete =
-                copier.round(&self.snapshots, &tablets, &bounds).await? && copier.flushed.is_empty();
+            is_complete = copier.round(&self.snapshots, tablets, &bounds).await? && copier.flushed.is_empty();
         }
         let versions = copier.sources.iter().map(|source| source.report.position).max().unwrap_or(0);
         let configure = LayoutAction::Configure(Serving::of(&copier.to), settings_of(copier)?);
