@@ -2,7 +2,9 @@
 
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::feed::Marker;
-use dkc_kv::change::{Change, ChangeForm};
+use dkc_cluster::layout::{LayoutRecord, Phase};
+use dkc_inventory::twins::MovedNamespace;
+use dkc_kv::change::{Change, ChangeForm, Edit};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -48,8 +50,7 @@ pub async fn run(
     args: Args,
 ) -> Result<(), CommandError> {
     let is_once = args.once;
-    // A position in `--from` is valid only for the namespace name under which it was printed.
-    let twin = if args.from.is_none() { serving_twin(session, cluster, namespace).await } else { None };
+    let twin = serving_twin(session, cluster, namespace).await;
     let namespace = twin.as_ref().unwrap_or(namespace);
     let ended = watch(session, cluster, namespace, args).await;
     if is_once { ended } else { ended.or_else(CommandError::ignore_interruption) }
@@ -59,6 +60,34 @@ pub async fn run(
 async fn serving_twin(session: &Session, cluster: &ClusterName, namespace: &Namespace) -> Option<Namespace> {
     let mut server = Server::find(session, cluster.clone(), namespace.clone()).await.ok()?;
     server.serving_namespace().await.ok().filter(|serving| serving != namespace)
+}
+
+/// Fails if the namespace has switched its layout between two markers. Its earlier changes then belong to its
+/// twin, and its own are the writes of the copy.
+async fn check_no_switch(
+    feed: &mut FeedClient<'_>,
+    cluster: &ClusterName,
+    namespace: &Namespace,
+    (from, to): (&Checkpoint, &Checkpoint),
+) -> Result<(), CommandError> {
+    let mut pages = Pages::between(from, to, Some(&LayoutRecord::key().namespace));
+    loop {
+        let entries = match feed.next_page(&mut pages, ChangeForm::Full).await? {
+            Page::Changes(entries) => entries,
+            Page::End => return Ok(()),
+            Page::Gap => return Err(gap_error(cluster, GAP_CAUSES)),
+        };
+        for change in entries.into_iter().flat_map(|entry| entry.changes) {
+            if let Change::Key(_, Edit::String(_, stored)) = change
+                && let Ok(LayoutRecord { change: Some(change), .. }) = LayoutRecord::decode(&stored)
+                && matches!(change.phase, Phase::CleaningUp | Phase::Done)
+                && MovedNamespace::from(&change).twins().side_of(namespace).is_some()
+            {
+                let cause = format!("namespace {} has moved to {}", change.from, change.to);
+                return Err(gap_error(cluster, &cause));
+            }
+        }
+    }
 }
 
 async fn watch(
@@ -76,6 +105,9 @@ async fn watch(
         let started = Instant::now();
         let NewMarker { marker: Marker { time_ms, position }, history, interval } = feed.mark(None).await?;
         let next = Checkpoint { position, history };
+        if is_first && let Some(from) = &reached {
+            check_no_switch(&mut feed, cluster, namespace, (from, &next)).await?;
+        }
         let mut pages = Pages::between(reached.as_ref().unwrap_or(&next), &next, Some(namespace));
         loop {
             match feed.next_page(&mut pages, ChangeForm::Full).await? {

@@ -20,8 +20,19 @@ fn a_moment_before_a_change_of_layout_is_restored_into_the_twin_that_serves() {
     data("c0", "{app}-1", "set k other");
     let follower = Follower::start(&loopback, "");
     let before = stored_moment(&loopback);
+    let position = || {
+        let output = loopback.dkc("data watch -n c0 --namespace {app} --once").ok().stdout;
+        let marker: serde_json::Value = serde_json::from_str(&output).expect("only a marker");
+        marker["position"].as_str().expect("a position").to_owned()
+    };
+    let watch =
+        |from: &str| loopback.dkc(&format!("data watch -n c0 --namespace {{app}} --once --from {from}"));
+    let before_switch = position();
     loopback.ok("modify namespace {app} -n c0 --spread --yes");
+    let after_switch = position();
     data("c0", "app", "set k later");
+    watch(&before_switch).exits(1).says("{app} has moved to app");
+    assert!(watch(&after_switch).ok().stdout.contains("later"));
     let after = stored_moment(&loopback);
     follower.stop();
 
