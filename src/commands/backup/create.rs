@@ -16,6 +16,7 @@ use super::{
 use crate::archive::owners::{Owners, short_id};
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, seal};
 use crate::arguments::{CLUSTER, OptionalCluster};
+use crate::backup_node::place::for_admin;
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
@@ -215,9 +216,11 @@ pub(crate) fn recipients_of_cluster(
         return Ok(own);
     }
     let place = location(session, options.to.as_ref())?.shown();
-    let settings = session.inventory()?.recorded_backup_node(cluster).map(|node| node.settings);
-    let shared = settings.filter(|node| BackupLocation::parse(&node.to).is_ok_and(|to| to.shown() == place));
-    Ok(shared.map(|node| node.encrypt_to).unwrap_or_default())
+    let inventory = session.inventory()?;
+    let shared = inventory.recorded_backup_node(cluster).filter(|node| {
+        for_admin(&inventory, &node.node(), &node.settings.to).is_ok_and(|to| to.shown() == place)
+    });
+    Ok(shared.map(|node| node.settings.encrypt_to).unwrap_or_default())
 }
 
 /// Warns if a backup would leave this machine unencrypted, unless the operator has asked for that.
