@@ -84,7 +84,7 @@ impl Servers<'_> {
             ..backup.manifest.derived(name, description, self.operation, encrypt_to)
         };
         let (mut writer, mut batches, mut saved) =
-            (unfinished.rewrite(&manifest)?, Batches::of(&backup, wanted).following(moves), 0);
+            (unfinished.rewrite(&manifest)?, Batches::of(&backup, wanted).following(moves.clone()), 0);
         let mut previous: Option<(Namespace, Blob)> = None;
         while let Some((namespace, records)) = batches.next_batch()? {
             let mut keys: Vec<Blob> =
@@ -94,6 +94,12 @@ impl Servers<'_> {
             saved += keys.len();
             self.save_keys(namespace, keys, &mut writer).await?;
             (self.on_progress)(&format!("{saved} keys saved"));
+        }
+        // Snapshots do not forward an old name, so its large keys would be saved as missing.
+        if self.present_moves().await? != moves {
+            return Err(StepError::Refused(
+                "a namespace has changed its layout; run the restore again".into(),
+            ));
         }
         let chunks = writer.finish()?;
         Ok(unfinished.finish(&Manifest { chunks, ..manifest })?)

@@ -1,6 +1,6 @@
 //! Finds the twins into which a restore writes, and links the twins that the cluster does not know yet.
 //!
-//! A change of layout that starts during a restore is harmless, because the servers forward its writes.
+//! The writes of a restore follow a change of layout that starts meanwhile, because the servers forward them.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ impl Servers<'_> {
         if let Some(change) = record.running() {
             let name = &change.from;
             return Err(StepError::Refused(format!(
-                "namespace {name} is changing its layout; resume afterwards"
+                "namespace {name} is changing its layout; run the restore again afterwards"
             )));
         }
         let id = self.any_status().await?.cluster_id;
