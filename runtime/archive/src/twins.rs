@@ -143,7 +143,15 @@ impl BackupTwins {
 
     /// Returns the name under which the backup has the data of either twin. `now` has the later moves.
     pub fn stored_name(&self, wanted: &Namespace, now: &Moves) -> Namespace {
-        if self.moves.twin_of(wanted).is_some() || self.stored.contains(wanted) {
+        let twin = self.moves.twin_of(wanted);
+        // If the first move was aborted later, its target may be another application's name by now.
+        let is_unused = |moved: &MovedNamespace| {
+            self.unused.as_ref() == Some(&moved.from) && moved.rename(wanted).is_some()
+        };
+        if self.moves.0.iter().any(is_unused) && now.twin_of(wanted) != twin {
+            return wanted.clone();
+        }
+        if twin.is_some() || self.stored.contains(wanted) {
             return self.moves.serving(wanted);
         }
         now.twin_of(wanted).unwrap_or_else(|| wanted.clone())
@@ -226,6 +234,14 @@ mod tests {
             assert_eq!(twins.moves_after(all, gathered).serving(&name(source)), name("{a}-1"));
             assert_eq!(twins.check_distinct(all, &spread()), Ok(()));
         }
+    }
+
+    #[test]
+    fn the_target_of_an_aborted_move_does_not_select_the_source() {
+        let twins = backup(Some(Phase::Copying), "{a}-1 b-1");
+        assert_eq!(twins.stored_name(&name("b-1"), &Moves::default()), name("b-1"));
+        assert_eq!(twins.stored_name(&name("{a}-1"), &Moves::default()), name("{a}-1"));
+        assert!(!twins.is_restored(&name("b-1")));
     }
 
     #[test]
