@@ -70,7 +70,8 @@ impl<'a> Source<'a> {
             return Err(backup.locked().into());
         }
         let twins = BackupTwins::read(&backup)?.preferring(self.selection.namespace);
-        let namespace = self.selection.namespace.map(|wanted| twins.stored_name(wanted, &moves));
+        let known = with_moves_of(session, &backup.manifest.cluster, &moves)?;
+        let namespace = self.selection.namespace.map(|wanted| twins.stored_name(wanted, &known));
         if let Some(wanted) = self.selection.namespace
             && !twins.namespaces().any(|name| Some(name) == namespace.as_ref())
         {
@@ -88,6 +89,15 @@ impl<'a> Source<'a> {
         }
         Ok(OpenedBackup { source: self, backup, twins, moves, namespace })
     }
+}
+
+/// Adds the moves of the cluster that was backed up, so that its present names select keys in its backups.
+pub(crate) fn with_moves_of(
+    session: &Session,
+    source: &ClusterName,
+    moves: &Moves,
+) -> Result<Moves, CommandError> {
+    Ok(moves.clone().or(session.inventory()?.moved_namespaces(source)))
 }
 
 /// Warns that `--namespace` leaves out the Redis databases 1 to 15, if the backup has any of them.

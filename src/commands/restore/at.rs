@@ -20,7 +20,9 @@ use crate::archive::twins::{BackupTwins, Moves};
 use crate::archive::{
     self, ArchiveError, Backup, BackupEntry, BackupLocation, Manifest, Selection, UnfinishedBackup,
 };
-use crate::commands::backup::{DEFAULT_DIRECTORY, location, places, warn_of_other_databases, windows};
+use crate::commands::backup::{
+    DEFAULT_DIRECTORY, location, places, warn_of_other_databases, windows, with_moves_of,
+};
 use crate::error::{CommandError, codes};
 use crate::moment::{self, Moment};
 use crate::session::Session;
@@ -79,6 +81,7 @@ pub fn compute(
     let replay = Replay { session, args, place: &place, local, cluster: &cluster, run, at_ms, identities };
     let mut computed = replay.on_newest_usable_base(args.namespace.as_ref())?;
     if let Some(wanted) = &args.namespace {
+        let moves = &with_moves_of(session, &cluster, moves)?;
         if args.prefix.is_empty() && args.live.keys.is_empty() {
             warn_of_other_databases(session, wanted, |database| {
                 let mut chunks = run.bases.iter().flat_map(|(_, base)| &base.chunks);
