@@ -86,6 +86,11 @@ impl MovedNamespace {
         self.command_with(cluster, if self.spreads() { "--spread" } else { "--one-slot" })
     }
 
+    /// Like [`Self::command`], for twins that may not be linked, so that the new name must be given.
+    pub fn command_with_name(&self, cluster: &ClusterName) -> String {
+        format!("{} --as '{}'", self.command(cluster), self.to)
+    }
+
     /// Returns a `modify namespace` command for this namespace.
     pub fn command_with(&self, cluster: &ClusterName, option: &str) -> String {
         let quote = if self.spreads() { "'" } else { "" };

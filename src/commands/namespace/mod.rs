@@ -128,7 +128,7 @@ pub(crate) async fn rejoin(
         let message = format!("resume: {} is not moving to {}", moved.from, moved.to);
         return Err(CommandError::unchanged(&codes::LAYOUT, message)
             .cause("the move was aborted, or the inventory changed before it began")
-            .next(format!("to start it again: {} --as '{}'", moved.command(cluster), moved.to)));
+            .next(format!("to start it again: {}", moved.command_with_name(cluster))));
     }
     finish(session, cluster, moved, is_running).await
 }

@@ -133,7 +133,7 @@ impl NamespaceMove<'_> {
     pub fn abort(&self) -> Result<Plan, PlanRefusals> {
         let mut plan = self.draft_orders(&[AddedAction::AbortMove])?;
         plan.impact.push(format!("{} keeps its keys, and continues to serve", self.moved.from));
-        plan.undo = self.moved.command(self.cluster);
+        plan.undo = self.moved.command_with_name(self.cluster);
         plan.check(self.inventory, self.observed)
     }
 
