@@ -61,7 +61,7 @@ pub(crate) async fn node_report(
     crate::backup_node::report(&mut host.control(&dir).await.ok()?).await.ok()?
 }
 
-/// Adds the problems of each backup node's jobs to the report of its slave.
+/// Adds the problems of each backup node's jobs to the report of its slave, which is then degraded.
 pub(super) async fn add_node_problems(
     world: &World,
     inventory: &Inventory,
@@ -73,7 +73,11 @@ pub(super) async fn add_node_problems(
             && let Some(report) = node_report(world, inventory, observed, &node).await
         {
             let now_ms = dkc_platform::clock::now_ms();
-            slave.troubles.extend(troubles_of_backup_node(node.cluster(), slave.id, &report, now_ms));
+            let problems = troubles_of_backup_node(node.cluster(), slave.id, &report, now_ms);
+            if let Some(first) = problems.first().filter(|_| slave.status == State::Running) {
+                (slave.status, slave.why) = (State::Degraded, Some(first.what.clone()));
+            }
+            slave.troubles.extend(problems);
         }
     }
 }

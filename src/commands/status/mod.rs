@@ -309,8 +309,8 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
             slowed_writes::add_problems(&session.world, &inventory, &observed, &mut clusters),
         );
         layouts::add_notices(&session.world, &inventory, &observed, &mut clusters).await;
-        backups::add_node_problems(&session.world, &inventory, &observed, &mut slaves).await;
     }
+    backups::add_node_problems(&session.world, &inventory, &observed, &mut slaves).await;
     // Slaves that joined with a token come and go, so they affect the exit status only when named with
     // `--id`.
     let states = clusters.iter().map(|c| c.status).chain(slaves.iter().map(|s| s.status));

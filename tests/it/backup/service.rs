@@ -100,5 +100,7 @@ fn a_backup_service_runs_once_across_crashes_and_replaces_a_bad_backup() {
     fs::write(node.join(SETTINGS_FILE), "{").expect("written");
     let error = wait_for("the report of a dead service", LIMIT, || report(&node)?.service_error);
     assert!(error.starts_with("backup.yaml is invalid"), "{error}");
+    loopback.dkc("status slave --short").ok().prints("slave 0: degraded");
+    assert_ne!(loopback.dkc("status --quiet").status, 0);
     wait_for("the end of the follower", LIMIT, || processes(&node, "follow").is_empty().then_some(()));
 }
