@@ -1,10 +1,11 @@
 //! Moves a namespace between its layouts on real servers, while a client writes to it.
 
 use dkc_base::ids::Namespace;
+use dkc_cluster::config::Role;
 use dkc_cluster::control::{ControlReply, DataRequest};
 use dkc_cluster::feed::{FeedReply, FeedRequest, Order};
 use dkc_cluster::layout::{
-    LayoutChange, LayoutError, LayoutReply, LayoutRequest, Link, Phase, reply_of_control,
+    LayoutChange, LayoutError, LayoutRecord, LayoutReply, LayoutRequest, Link, Phase, reply_of_control,
 };
 use dkc_kv::{Command, Key, Read, Reply};
 
@@ -184,6 +185,42 @@ fn a_write_just_before_an_adoption_is_kept_and_prevents_the_link() {
     });
     assert!(record().links.is_empty());
     assert_eq!(server.get("early").as_deref(), Some("kept"));
+}
+
+#[test]
+fn an_adoption_does_not_keep_healthy_tablets_paused_while_another_is_down() {
+    let mut lab = Lab::new(3, 3, |_| {});
+    for server in &lab.servers {
+        server.rewrite(|config| {
+            let Role::Server(role) = &mut config.role else { panic!("a server") };
+            role.replicas = 1;
+        });
+    }
+    lab.start_all();
+    lab.found();
+    lab.wait_for_leaders();
+    let ring = lab.servers[0].meta().ring;
+    let host_of = |key: &Key| {
+        let is_host = |server: &Server| ring.route(key).voters == [server.entry.node_id];
+        lab.servers.iter().position(is_host).expect("one replica")
+    };
+    let key_in =
+        |namespace: &str, key: &str| Key { namespace: name(namespace), bytes: key.to_owned().into() };
+    let needed = [host_of(&LayoutRecord::key()), host_of(&key_in(ONE_SLOT, ""))];
+    let healthy =
+        (0..).map(|n| format!("k{n}")).find(|key| host_of(&key_in(SPREAD, key)) == needed[0]).unwrap();
+    lab.servers[(0..3).find(|number| !needed.contains(number)).unwrap()].kill();
+
+    let server = &lab.servers[needed[0]];
+    let adoption = LayoutRequest::Adopt(Link { serving: name(SPREAD), other: name(ONE_SLOT) });
+    wait_for("the end of the attempt", || {
+        let change = ask(server, LayoutRequest::Status).unwrap().change;
+        if change.is_none() {
+            server.try_ask(&adoption.to_control());
+        }
+        change.is_some_and(|change| change.phase == Phase::Unlinking)
+    });
+    wait_for("a write", || matches!(server.set(&healthy, "v"), ControlReply::Data(Reply::Stored { .. })));
 }
 
 #[test]

@@ -115,6 +115,8 @@ pub async fn drive(
     }
     let (phase, reason) = match result {
         Ok(()) => return Ok(()),
+        // Both twins are paused during an adoption, so it cannot wait. Its order starts it again.
+        Err(Stop::Failed(reason)) if is_adoption(&driver.stored.record) => (Phase::Unlinking, reason),
         Err(Stop::Failed(reason)) => (driver.change.phase, reason),
         Err(Stop::Differs(reason)) => (Phase::Aborting, reason),
         Err(Stop::Gap) => {
