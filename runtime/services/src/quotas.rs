@@ -22,6 +22,9 @@ const TIME_MASK: u64 = (1 << 42) - 1;
 pub struct Quotas {
     /// Whether any quota is set. Without quotas, reading this flag is the only cost per request.
     has_any: AtomicBool,
+    /// The quotas under their names in the configuration.
+    configured: RwLock<BTreeMap<Namespace, Quota>>,
+    /// The quotas in effect.
     all: RwLock<BTreeMap<Namespace, Quota>>,
     reads: OnceLock<Box<[AtomicU64]>>,
     /// Wakes the eviction task when a quota is exceeded or the quotas are set.
@@ -41,8 +44,21 @@ pub enum Excess {
 impl Quotas {
     pub fn set(&self, all: BTreeMap<Namespace, Quota>) {
         self.has_any.store(!all.is_empty(), Ordering::Relaxed);
+        let mut configured = self.configured.write();
+        configured.clone_from(&all);
         *self.all.write() = all;
         self.passed.notify_one();
+    }
+
+    /// Gives the quota of each old name to the twin that `serving` returns, unless that twin has its own. The
+    /// configuration can lag behind a change of layout, for example in a standby.
+    #[doc(hidden)]
+    pub fn follow_moves(&self, serving: impl Fn(&Namespace) -> Option<Namespace>) {
+        let configured = self.configured.read();
+        let inherited = configured.iter().filter_map(|(name, quota)| Some((serving(name)?, *quota)));
+        let mut all: BTreeMap<_, _> = inherited.collect();
+        all.extend(configured.clone());
+        *self.all.write() = all;
     }
 
     pub fn all(&self) -> BTreeMap<Namespace, Quota> {

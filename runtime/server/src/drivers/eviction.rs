@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{GroupId, Namespace};
+use dkc_kv::layout::Serving;
 use dkc_kv::quota::{Policy, Quota};
 use dkc_kv::{Command, Operations, Write};
 use dkc_platform::worker;
@@ -45,7 +46,15 @@ struct Sweep {
 pub async fn keep_quotas(quotas: &Quotas, replicas: &Replicas, router: Router) {
     let (mut sweeps, mut known) = (BTreeMap::<(GroupId, Namespace), Sweep>::new(), BTreeMap::new());
     loop {
-        let (all, groups) = (quotas.all(), replicas.tablets());
+        let groups = replicas.tablets();
+        // Every tablet has all twins, and a leader has their latest state.
+        if let Some(group) = groups.iter().find(|group| group.is_leader()).or(groups.first()) {
+            quotas.follow_moves(|name| {
+                let serving = group.machine.serving_instead_of(name)?;
+                group.machine.twin_of(name).filter(|twin| Serving::of(twin) == serving)
+            });
+        }
+        let all = quotas.all();
         if all != known {
             (sweeps, known) = (BTreeMap::new(), all.clone());
             groups.iter().for_each(|group| group.excess.lock().clear());
