@@ -11,7 +11,7 @@ mod node_places;
 pub mod point_in_time;
 mod round_trip;
 mod service;
-mod standby;
+pub mod standby;
 mod tables;
 mod transfers;
 mod twins;

@@ -1,4 +1,4 @@
-//! Aborts and resumes `modify namespace` on a cluster of one server.
+//! Aborts and resumes `modify namespace` on a cluster of one server, and runs it after a promotion.
 
 use std::fs;
 use std::process::Stdio;
@@ -6,7 +6,8 @@ use std::process::Stdio;
 use dkc_cluster::control::{NodeStatus, ServerStatus};
 
 use crate::applications::{LIMIT, slaves};
-use crate::backup::client::Client;
+use crate::backup::client::{Answer, Client};
+use crate::backup::standby::wait_until_slave_reaches_standby;
 use crate::loopback::Loopback;
 use crate::support::{wait_for, wait_for_slowly};
 
@@ -87,4 +88,25 @@ fn a_switch_waits_for_a_larger_quota_and_resume_keeps_that_quota() {
     assert_eq!(quotas(&loopback), ["app 4"]);
     assert_eq!(client.ok(vec!["APPEND".into(), "large".into(), "x".into()]).text(), b"600001");
     loopback.dkc("resume --yes").exits(3).says("no unfinished operation");
+}
+
+#[test]
+fn a_move_after_a_promotion_counts_the_former_primarys_slave_and_keeps_its_quota() {
+    let (loopback, mut client) = cluster(2, 100);
+    loopback.ok(&format!("standby create -n c0 --as c1 127.0.0.1:{} --yes", loopback.port(1)));
+    wait_until_slave_reaches_standby(|line| loopback.ok(line));
+    loopback.ok("standby promote -n c1 --yes");
+    let script =
+        ["EVAL", "return redis.call('incr', 'undeclared')", "1", "k"].map(|word| word.into()).to_vec();
+    wait_for("a write in c1", LIMIT, || {
+        matches!(client.run_all(std::slice::from_ref(&script))[..], [Answer::Text(_)]).then_some(())
+    });
+    let spread = "modify namespace app -n c1 --spread --yes";
+    loopback.dkc(spread).exits(4).says("a script would fail");
+    loopback.dkc(&format!("{spread} --allow-failing-commands")).ok().says("c0 keeps the name {app}");
+
+    loopback.ok("standby create -n c1 --as c0 --yes");
+    wait_for("the quota of the new name", LIMIT, || {
+        (quotas(&loopback) == ["app 1", "{app} 1"]).then_some(())
+    });
 }

@@ -48,7 +48,10 @@ pub(crate) async fn finish(
             .unwrap_or_else(|error| Some(error.what.clone()))
     {
         let command = link.command(partner);
-        session.ui.warn(&format!("{partner} keeps the name {} ({reason}); later, run: {command}", link.from));
+        session.ui.warn(&format!(
+            "{partner} keeps the name {}, which still works ({reason}); once it follows {cluster}, run: {command}",
+            link.from
+        ));
     }
     let name = link.as_ref().map_or(&moved.from, |link| &link.to);
     let has_moved = *name == moved.to;

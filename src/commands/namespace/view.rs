@@ -124,8 +124,9 @@ impl ClusterView {
                 survey.bytes += bytes;
             }
         }
-        let slaves =
-            inventory.proxies_of(cluster).into_iter().filter_map(|id| inventory.slave_node(id)).collect();
+        // After a promotion, the application still uses the slaves of the former primary.
+        let ids = std::iter::once(cluster).chain(&self.partner).flat_map(|name| inventory.proxies_of(name));
+        let slaves = ids.filter_map(|id| inventory.slave_node(id)).collect();
         let request = ControlRequest::Word { line: CROSSINGS_WORD.into() };
         for answer in operation::ask_running(&session.world, inventory, observed, slaves, &request).await {
             if let (NodeName::Slave(_, id), ControlReply::Text(text)) = answer

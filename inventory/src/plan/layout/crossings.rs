@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dkc_base::ids::ClusterName;
 use dkc_base::text::{count, join};
 use dkc_cluster::control::crossings::{CrossingEffect, PairCrossings};
 
@@ -9,11 +10,13 @@ use super::{MoveSurvey, NamespaceMove};
 use crate::duration::duration;
 use crate::model::NodeName;
 use crate::plan::Refusal;
+use crate::ring_facts::RingFacts;
 use crate::{enrolled, error_ids};
 
 /// Returns the plan's lines about the application's commands, and adds the reasons to refuse.
 pub(super) fn judge(
     case: &NamespaceMove<'_>,
+    ring: &RingFacts<'_>,
     survey: &MoveSurvey,
     refusals: &mut Vec<Refusal>,
 ) -> Vec<String> {
@@ -42,7 +45,9 @@ pub(super) fn judge(
             lines.push(line);
         }
     }
-    for (reason, (is_serving, slaves)) in slaves_without_counts(case, survey) {
+    let clusters = std::iter::once(case.cluster).chain(ring.partner(case.inventory));
+    let uncounted = clusters.flat_map(|cluster| slaves_without_counts(case, cluster, survey));
+    for (reason, (is_serving, slaves)) in uncounted {
         let line = format!("cannot ask slave {} ({reason})", join(slaves, ", "));
         if is_serving && !survey.allow_silent {
             let refusal = Refusal::new(error_ids::LAYOUT, line.clone())
@@ -86,9 +91,10 @@ fn rows(pairs: &[&PairCrossings]) -> Vec<(CrossingEffect, String)> {
 /// Returns the slaves without counts, by reason, and whether they may be serving the application now.
 fn slaves_without_counts(
     case: &NamespaceMove<'_>,
+    cluster: &ClusterName,
     survey: &MoveSurvey,
 ) -> BTreeMap<&'static str, (bool, BTreeSet<String>)> {
-    let NamespaceMove { inventory, observed, cluster, .. } = *case;
+    let NamespaceMove { inventory, observed, .. } = *case;
     let mut all = BTreeMap::new();
     let mut add = |reason: &'static str, is_serving: bool, slave: String| {
         all.entry(reason).or_insert((is_serving, BTreeSet::new())).1.insert(slave);

@@ -94,7 +94,7 @@ impl NamespaceMove<'_> {
         let NamespaceMove { inventory, observed, cluster, moved, .. } = *self;
         let ring = require_ring(inventory, observed, cluster)?;
         let mut refusals = refusals::all(self, &ring, survey);
-        let commands = crossings::judge(self, survey, &mut refusals);
+        let commands = crossings::judge(self, &ring, survey, &mut refusals);
         PlanRefusals::unless_empty(refusals)?;
 
         // Refuse the move now if the renaming afterwards would be refused.
