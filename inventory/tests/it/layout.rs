@@ -34,7 +34,15 @@ fn start(
     effect: CrossingEffect,
     change: impl FnOnce(&mut Stage, &mut MoveSurvey),
 ) -> Result<Plan, PlanRefusals> {
-    let (mut stage, moved) = (Stage::three(), spreading());
+    start_move(spreading(), effect, change)
+}
+
+fn start_move(
+    moved: MovedNamespace,
+    effect: CrossingEffect,
+    change: impl FnOnce(&mut Stage, &mut MoveSurvey),
+) -> Result<Plan, PlanRefusals> {
+    let mut stage = Stage::three();
     pairs(&mut stage.inventory).push(Pair::new("127.0.0.1:6380", Protocol::Redis, moved.from.clone()));
     let slave = stage.inventory.slave_node(SlaveId(0)).unwrap();
     let host = stage.inventory.host_of(&slave).unwrap();
@@ -68,6 +76,16 @@ fn the_plan_shows_the_counts_and_refuses_failing_commands_without_the_flag() {
     assert!(forced.text().contains("EXEC would fail"));
     let stopped = start(CrossingEffect::Slower, |_, survey| survey.crossings.clear()).unwrap();
     assert!(stopped.text().contains("cannot ask slave 0 (not running)"));
+}
+
+#[test]
+fn the_new_name_must_differ_from_other_namespaces_in_more_than_its_braces() {
+    let moved = MovedNamespace { to: "other".parse().unwrap(), ..spreading() };
+    assert!(start_move(moved.clone(), CrossingEffect::Slower, |_, _| {}).is_ok());
+    let refused = start_move(moved, CrossingEffect::Slower, |stage, _| {
+        pairs(&mut stage.inventory)[0].namespace = "{other}".parse().unwrap();
+    });
+    assert!(refused.unwrap_err().to_string().contains("would confuse it with {other}"));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use dkc_base::ids::{ClusterName, HostAddress, Namespace};
 use dkc_base::text::join;
 use dkc_cluster::feed::ClusterRole;
 use dkc_cluster::ring::{SLOTS, TabletPlace, slot_of};
+use dkc_kv::layout::{Serving, Twins};
 
 use super::{MoveSurvey, NamespaceMove};
 use crate::model::NodeName;
@@ -90,12 +91,19 @@ fn taken_name(case: &NamespaceMove<'_>, cluster: &ClusterName, survey: &MoveSurv
     let has_quota = quotas
         .iter()
         .any(|(name, quota)| back.rename(name).is_some_and(|old| quotas.get(&old) != Some(quota)));
+    // Commands accept a name with or without its braces.
+    let namesake =
+        Twins::of(&moved.to).ok().map(|usual| MovedNamespace::towards(&usual, Serving::of(&moved.to)));
+    let namesake = namesake.filter(|usual| {
+        let mut used = inventory.pairs_of(cluster).map(|pair| &pair.namespace);
+        usual.from != moved.from && used.any(|name| usual.rename(name).is_some())
+    });
     let user = match pair {
         Some(pair) => format!("the {} pair on {} uses it", pair.protocol, pair.listen),
         None if has_token => "a token allows it".to_owned(),
         None if has_quota => "it has a quota of its own".to_owned(),
         None if survey.is_target_filled => "it has keys".to_owned(),
-        None => return None,
+        None => format!("commands would confuse it with {}", namesake?.from),
     };
     let MovedNamespace { from, to } = moved;
     let other = format!("{}_2", to.as_str().replace(['{', '}'], ""));
