@@ -53,6 +53,9 @@ fn a_moment_before_a_change_of_layout_is_restored_into_the_twin_that_serves() {
     loopback.ok(&format!("restore -n c1 --namespace {{app}} --prefix k --at {after} --yes"));
     check("c1", "later");
     assert!(data("c1", "{app}", "export").contains("later"));
+    let plan =
+        loopback.ok(&format!("register app app -n c1 --on 127.0.0.1 --listen {} --dry-run", free_port()));
+    assert!(!plan.contains("{app}"), "{plan}");
 
     let refused = loopback.run("data -n c1 --namespace dkc-layouts.settings set record x");
     assert!(String::from_utf8_lossy(&refused.stderr).contains("is reserved"), "{refused:?}");
