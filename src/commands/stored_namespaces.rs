@@ -1,9 +1,10 @@
-//! Asks a cluster's servers which namespaces they store.
+//! Asks a cluster's servers which namespaces they store, and which of them are twins.
 
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::layout::{LayoutRecord, LayoutRequest, reply_of_control};
 use dkc_inventory::model::Inventory;
 
 use crate::error::CommandError;
@@ -44,4 +45,21 @@ impl StoredNamespaces {
         }
         Ok(stored)
     }
+}
+
+/// Returns the record of twins from the first server that answers. Servers of earlier releases have none.
+pub async fn layout_record(
+    session: &Session,
+    inventory: &Inventory,
+    cluster: &ClusterName,
+) -> Option<LayoutRecord> {
+    for node in inventory.servers_of(cluster) {
+        if let Ok((host, dir)) = observe::home_of(&session.world, inventory, &node).await
+            && let Ok(mut client) = host.control(&dir).await
+            && let Ok(reply) = client.ask(&LayoutRequest::Status.to_control(), session.timeout()).await
+        {
+            return reply_of_control(reply).ok();
+        }
+    }
+    None
 }

@@ -7,8 +7,7 @@
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_inventory::model::Inventory;
 
-use crate::commands::data::Server;
-use crate::commands::stored_namespaces::StoredNamespaces;
+use crate::commands::stored_namespaces::{StoredNamespaces, layout_record};
 use crate::error::{CommandError, remedy};
 use crate::session::Session;
 
@@ -44,8 +43,7 @@ impl Candidates {
         if let Some(cluster) =
             cluster.filter(|_| is_used(&self.spread, &used) && is_used(&self.one_slot, &used))
             && inventory.clusters.get(cluster).is_some_and(|cluster| cluster.founded)
-            && let Ok(mut server) = Server::find(session, cluster.clone(), self.spread.clone()).await
-            && let Ok(record) = server.layout_record().await
+            && let Some(record) = layout_record(session, inventory, cluster).await
             && let Some(link) =
                 record.link_of(&self.spread).filter(|it| Some(*it) == record.link_of(&self.one_slot))
         {
