@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use crate::budget::WORK_MAX_BYTES;
 use crate::overlay::Overlay;
 
-/// Beyond this number or total size, idle drafts are dropped, and then those of the youngest requests. Their
-/// attempts restart.
+/// The limits on the number and total size of a tablet's drafts. Above a limit, the tablet drops idle drafts
+/// first, and then the drafts of the newest requests. An attempt that loses its draft restarts.
 const DRAFTS_MAX: usize = 1024;
 const DRAFTS_MAX_BYTES: usize = WORK_MAX_BYTES;
 /// A draft without a call for this long counts as idle. A request that ends early, for example at a quota,

@@ -62,8 +62,8 @@ async fn serving_twin(session: &Session, cluster: &ClusterName, namespace: &Name
     server.serving_namespace().await.ok().filter(|serving| serving != namespace)
 }
 
-/// Fails if the namespace has switched its layout between two markers. Its earlier changes then belong to its
-/// twin, and its own are the writes of the copy.
+/// Fails if the namespace has switched its layout between two markers. The feed has the application's earlier
+/// changes under the old name, and only the writes of the copy under the new name.
 async fn check_no_switch(
     feed: &mut FeedClient<'_>,
     cluster: &ClusterName,

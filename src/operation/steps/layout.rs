@@ -96,7 +96,7 @@ impl Servers<'_> {
                 return Ok(record);
             };
             let text = progress(change);
-            // A key whose copy keeps starting again is no progress.
+            // Ignore the bytes during an obstacle, because the servers may be copying one key repeatedly.
             let bytes = if change.obstacle.is_none() { change.copied_bytes } else { 0 };
             stall.observe(&format!("{} {} {bytes}", change.phase, change.copied_keys));
             (self.on_progress)(&text);

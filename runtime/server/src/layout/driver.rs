@@ -115,7 +115,7 @@ pub async fn drive(
     }
     let (phase, reason) = match result {
         Ok(()) => return Ok(()),
-        // Both twins are paused during an adoption, so it cannot wait. Its order starts it again.
+        // An adoption pauses both twins, so the driver undoes it after a failure. `Layouts::order` retries.
         Err(Stop::Failed(reason)) if is_adoption(&driver.stored.record) => (Phase::Unlinking, reason),
         Err(Stop::Failed(reason)) => (driver.change.phase, reason),
         Err(Stop::Differs(reason)) => (Phase::Aborting, reason),
@@ -263,7 +263,7 @@ impl Driver<'_> {
                 self.change.obstacle =
                     quota.or(settings_of(&copier).err()).or_else(|| self.pauses.too_slow(elapsed));
             } else if !is_complete {
-                // This round has overcome any earlier failure, but a gap explains why the progress was lost.
+                // The round has succeeded, so clear old errors. `GAP` stays, to explain the lost progress.
                 let gap = self.change.obstacle.take().filter(|obstacle| obstacle == GAP);
                 self.change.obstacle = copier.obstacle().or(gap);
             }
@@ -313,7 +313,8 @@ impl Driver<'_> {
         match finished {
             Err(Stop::Failed(reason)) if !has_paused && opened.is_ok() => {
                 self.change.obstacle = Some(reason);
-                // This write gives the next round an epoch above that of the reopening.
+                // The tablets now refuse epochs below `Step::Resume`. Saving the record raises the driver's
+                // epoch, so that they accept the next round.
                 self.save(self.change.phase).await?;
                 Ok(false)
             }
