@@ -10,7 +10,7 @@ use crate::clients::{PYTHON, runs};
 use crate::export::Redis;
 use crate::loopback::Loopback;
 use crate::support::shared::free_port;
-use crate::support::wait_for;
+use crate::support::{Signal, send_signal, wait_for};
 
 pub const LIMIT: Duration = Duration::from_secs(90);
 
@@ -109,13 +109,13 @@ fn applications_do_their_work_although_their_leader_is_killed() {
     ];
     for (program, args) in all {
         let (leader, applied) = wait_for("a leader", LIMIT, || leader_of(&loopback));
-        let pid = loopback.pid(leader).to_string();
+        let pid = loopback.pid(leader);
         std::thread::scope(|scope| {
             let application = scope.spawn(|| runs(program, args));
             wait_for("its first write", LIMIT, || {
                 (application.is_finished() || leader_of(&loopback)?.1 > applied).then_some(())
             });
-            runs("kill", &["-9", &pid]);
+            send_signal(pid, Signal::SIGKILL);
         });
     }
 }

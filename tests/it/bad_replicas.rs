@@ -16,7 +16,7 @@ use crate::applications::{LIMIT, slaves};
 use crate::host_variants::word_after;
 use crate::loopback::Loopback;
 use crate::rechecks::asked;
-use crate::support::wait_for;
+use crate::support::{Signal, send_signal, wait_for};
 
 /// Three servers with two tablets, and a slave that speaks Redis.
 struct Cluster {
@@ -88,7 +88,7 @@ impl Cluster {
     /// Ends a server as a crash does. Its supervisor starts it again, and it replays its log.
     fn crash(&self, number: usize) {
         let pid = self.loopback.pid(number);
-        crate::clients::runs("kill", &["-9", &pid.to_string()]);
+        send_signal(pid, Signal::SIGKILL);
         wait_for("its restart", LIMIT, || {
             self.loopback.ask(number, r#"{"do":"status"}"#)["status"]["pid"]
                 .as_u64()

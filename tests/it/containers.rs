@@ -12,7 +12,7 @@ use crate::spread_transactions::key_of_each_tablet;
 use crate::support::lab::Lab;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
-use crate::support::{cluster, wait_for, wait_for_slowly};
+use crate::support::{Signal, cluster, send_signal, wait_for, wait_for_slowly};
 
 /// `serve` or `sidecar` with a directory and ports of its own. It is killed when it is dropped.
 struct Foreground<'h> {
@@ -43,7 +43,7 @@ impl<'h> Foreground<'h> {
     }
 
     fn terminate(&self) {
-        runs("kill", &["-TERM", &self.child.id().to_string()]);
+        send_signal(self.child.id(), Signal::SIGTERM);
     }
 }
 
@@ -323,7 +323,7 @@ fn transactions_work_in_a_recreated_cluster(sidecar: &Foreground<'_>) {
 #[ignore = "needs procps"]
 fn serve_and_sidecar_exit_on_a_signal_while_their_start_is_blocked() {
     let loopback = Loopback::bare(0);
-    for signal in ["-TERM", "-INT"] {
+    for signal in [Signal::SIGTERM, Signal::SIGINT] {
         let directory = |command: &str| loopback.stage.state().join(format!("{command}{signal}"));
         // `serve` waits for its configuration from a pipe, and `sidecar` for its token.
         let server = directory("serve").join("server");
@@ -343,7 +343,7 @@ fn serve_and_sidecar_exit_on_a_signal_while_their_start_is_blocked() {
                 memcached: 0,
             };
             wait_for("the start", LIMIT, || directory(command).join(made).exists().then_some(()));
-            runs("kill", &[signal, &blocked.child.id().to_string()]);
+            send_signal(blocked.child.id(), signal);
             let status = wait_for("the exit", LIMIT, || blocked.child.try_wait().unwrap());
             assert_eq!(status.code(), Some(0), "{command} {signal}");
         }

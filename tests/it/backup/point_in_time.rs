@@ -12,13 +12,12 @@ use super::client::{Answer, Client, words};
 use super::interrupt::{IMPORTS, kill_at};
 use super::round_trip::{Seen, change_large_keys, fill};
 use crate::applications::{LIMIT, ask, slaves};
-use crate::clients::runs;
 use crate::export::content;
 use crate::host_variants::word_after;
 use crate::loopback::Loopback;
 use crate::recover::Ring;
 use crate::support::shared::free_port;
-use crate::support::{wait_for, wait_for_slowly};
+use crate::support::{Signal, send_signal, wait_for, wait_for_slowly};
 
 const ACCOUNTS: usize = 20;
 
@@ -55,7 +54,7 @@ impl Follower {
     }
 
     pub fn stop(mut self) {
-        runs("kill", &["-INT", &self.0.id().to_string()]);
+        send_signal(self.0.id(), Signal::SIGINT);
         assert!(self.0.wait().unwrap().success());
     }
 }

@@ -19,6 +19,8 @@ use std::net::TcpStream;
 use std::process::Output;
 use std::time::{Duration, Instant};
 
+pub use nix::sys::signal::Signal;
+
 /// The longest that [`exchange`] waits for a part of the answer.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// The usual limit of [`wait_for_state`].
@@ -33,6 +35,13 @@ pub fn exchange(port: u16, text: &str) -> String {
     let mut output = String::new();
     stream.read_to_string(&mut output).expect("an answer");
     output
+}
+
+/// Sends a signal to a process of this machine. A minimal system has no program named `kill`.
+#[track_caller]
+pub fn send_signal(pid: impl Into<u64>, signal: Signal) {
+    let pid = nix::unistd::Pid::from_raw(pid.into().try_into().expect("a process id"));
+    nix::sys::signal::kill(pid, signal).expect("the process runs");
 }
 
 /// Waits until `probe` returns a value. The limit should be generous, because several tests may share two
