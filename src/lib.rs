@@ -1,6 +1,6 @@
 //! The admin shell `dkc`, which deploys and operates clusters of the dkc key-value store over SSH.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! The shell runs one command, a batch or an interactive prompt. It also links the daemon: invoked as `dkcd`
 //! or `dkc daemon`, the same executable runs a node, so the shell can deploy itself. The executable only

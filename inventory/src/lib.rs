@@ -1,7 +1,7 @@
 //! The administration logic of dkc: the wanted state, the observed state, and the plans that lead from one to
 //! the other.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! The *inventory* is the operator's description of hosts, clusters and slaves (the proxies that applications
 //! connect to). This crate edits the inventory and compares it with facts collected from the hosts. The

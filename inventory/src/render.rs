@@ -172,7 +172,7 @@ pub fn file_text_for(
     file.config.parameters.retired_cache_bytes =
         present.as_ref().and_then(|(_, present)| present.parameters.retired_cache_bytes);
     let known: Overrides =
-        file.added.overrides().filter(|(name, _)| vocabulary.has_parameter(name)).collect();
+        file.added.overrides().filter(|(name, value)| vocabulary.has_setting(name, value)).collect();
     let mut content = file.in_words_of(vocabulary)?;
     AddedParameters::in_overrides(&known).add_to(&mut content);
     let text = brief_text(&file, content);

@@ -1,6 +1,6 @@
 //! The daemon `dkcd`, which runs one node of a dkc cluster as either a server or a slave.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! Servers store the data and replicate it with Raft. A slave is a proxy that runs beside applications and
 //! speaks the Redis and memcached protocols. This crate is only the process around them: the command line,

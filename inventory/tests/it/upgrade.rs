@@ -533,6 +533,22 @@ fn a_hold_reaches_each_server_between_its_link_and_its_start() {
 }
 
 #[test]
+fn a_node_of_0_4_0_gets_only_the_holds_that_it_knows() {
+    use dkc_cluster::config::{Setting, Vocabulary};
+
+    let (mut inventory, _) = running();
+    for (release, is_known) in [("0.3.0", true), ("0.4.0", false)] {
+        let cluster = inventory.clusters.values_mut().next().unwrap();
+        cluster.parameters.insert("hold_formats".to_owned(), Setting::Text(release.to_owned()));
+        let file = dkc_inventory::render::node_file(&inventory, &inventory.node_names()[0]).unwrap();
+        let is_written = [Vocabulary::NINTH, Vocabulary::NEWEST].map(|vocabulary| {
+            dkc_inventory::render::file_text_for(&file, vocabulary, None).unwrap().contains("hold_formats")
+        });
+        assert_eq!(is_written, [is_known, true], "{release}");
+    }
+}
+
+#[test]
 fn status_says_whether_the_previous_program_can_read_the_data() {
     let (inventory, mut observed) = running();
     let words = |observed: &ObservedState| {

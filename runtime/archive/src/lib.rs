@@ -1,7 +1,7 @@
 //! Reads and writes the files in which data leaves and enters a cluster: exports, backups and the files of
 //! Redis.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! An export is a file of JSON lines. A backup is a manifest and a set of compressed, optionally encrypted
 //! exports, called chunks. Only the shell uses this crate, which it re-exports as `dkc::archive`. The crate

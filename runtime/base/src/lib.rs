@@ -1,6 +1,6 @@
 //! Defines the identifiers, units, text escaping and fault-injection switches that the crates of dkc share.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! This crate is at the bottom of the dependency graph. The shell (`dkc`) and the daemon both use it, so a
 //! name, an address or a size is validated by the same rules wherever it is entered. The crate only parses

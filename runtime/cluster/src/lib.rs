@@ -1,6 +1,6 @@
 //! Defines the shared state of a dkc cluster and the formats in which its nodes communicate, without any I/O.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! Servers, slaves (the proxies beside applications) and the admin shell must agree on where a key is stored,
 //! who the members are, and what each message and configuration file means. This crate holds those

@@ -166,6 +166,9 @@ mod tests {
         assert!(Feature::ALL.iter().all(|it| format!("{it:?}") == format!("{:?}", it.capability())));
         let row = |it: Feature| (it, it.wire_version(), it.state_format(), it.catalog_line(), it.marker());
         assert_eq!(Vec::from_iter(Feature::ALL.iter().copied().map(row)), published);
+        let large = Capability::LargeElements;
+        assert_eq!((large.wire_version(), large.state_format()), (20, 12));
+        assert_eq!((large.catalog_line(), large.marker()), (Some("large-elements"), Some(b'l')));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Defines the key-value commands and replies of dkc, and their binary encodings.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! Every client protocol is translated into this one vocabulary. `dkc-memcache` and `dkc-resp` create
 //! commands, `dkc-router` sends them to a server, the Raft log stores the writes, and `dkc-tablet` executes

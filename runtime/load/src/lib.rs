@@ -1,6 +1,6 @@
 //! Implements the load generator of `dkc bench`.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! It opens many connections, each with a fixed number of requests in flight. It speaks the memcached text
 //! protocol and RESP, so it can also measure memcached and Redis. Only the shell uses this crate. It is

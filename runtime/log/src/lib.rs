@@ -1,6 +1,6 @@
 //! The Raft log that all groups of a server share.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! A server hosts many Raft groups, and a log file for each would need one `fdatasync` for each group. This
 //! crate appends the records of all groups to one sequence of segment files instead. A single writer thread

@@ -1,6 +1,6 @@
 //! Implements the server side of memcached 1.6's text, meta and binary protocols without any I/O.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! The parsers turn a client's bytes into the commands of `dkc-kv`, and the `write_*` functions encode the
 //! replies. `dkc-slave` uses the crate for its memcached connections, and is responsible for sockets,

@@ -1,6 +1,6 @@
 //! Provides the authenticated connections between the nodes of a cluster, and keeps their certificates valid.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! A connection uses TLS 1.3 with a certificate on both sides. It starts with an exchange of Hello frames and
 //! then carries many concurrent requests. `dkc-raft` uses it between servers, `dkc-router` uses it to reach

@@ -1,7 +1,7 @@
 //! The operator-facing parts that a server and a slave have in common: configuration, control socket, logging
 //! and metrics.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! A node is one `dkcd` process with its own directory. This crate lets the shell and a monitoring system
 //! treat both roles alike. `dkc-server` and `dkc-slave` each implement [`control::Handler`] and pass it to

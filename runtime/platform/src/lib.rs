@@ -1,6 +1,6 @@
 //! Tasks, clocks, files and processes for the daemon of dkc, and their simulated versions.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! The other runtime crates spawn tasks, read the time of day and draw random numbers through this crate.
 //! With the feature `simulation`, those calls go to a deterministic world instead, in which a whole cluster

@@ -1,6 +1,6 @@
 //! Runs one Raft group by connecting openraft to the shared log, the state store and the network.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! A server opens one [`Group`] for each replica of a tablet that it holds, and one for the meta group.
 //! openraft elects leaders and replicates the log. This crate adds write batching, lease reads, streamed

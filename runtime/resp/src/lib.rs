@@ -1,7 +1,7 @@
 //! Implements the server side of the Redis protocol (RESP2 and RESP3) without any I/O. For migrations,
 //! [`reply`] and [`topology`] also read the replies of a real Redis.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! The crate splits a client's bytes into commands, translates each command into a [`Request`], checks it
 //! against ACL rules and encodes the reply. Error messages follow Redis 7.0. `dkc-slave` uses the crate for

@@ -1,7 +1,7 @@
 //! Sends each key-value command to the leader of its tablet, and retries it until it has a reply or reaches
 //! its deadline.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! The [`Router`] hides leader changes, server failures and ring changes from its caller. Slaves use it for
 //! the commands of applications, and servers use it for their control socket. It does not parse client

@@ -1,6 +1,6 @@
 //! Runs the Lua scripts and functions of Redis clients in a sandbox.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! Scripts see the environment of Redis 7.0: Lua 5.1 with `redis`, `cjson`, `cmsgpack`, `struct` and `bit`. A
 //! tablet's leader runs them through `dkc-services`. Slaves use [`check`], [`digest`] and [`library()`] to

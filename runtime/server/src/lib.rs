@@ -1,7 +1,7 @@
 //! The server role of dkc, which holds replicas, answers requests for them, and carries out changes of the
 //! ring.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! `dkcd` starts a server through [`ServerProcess`], and the simulation starts the same code through
 //! [`RunningServer`]. The crate connects the lower crates and runs the background loops. It leaves consensus

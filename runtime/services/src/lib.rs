@@ -1,7 +1,7 @@
 //! Provides the services that a tablet's replica offers besides reads and writes: publish/subscribe, blocked
 //! clients, quotas, client-side caching and scripts.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! These services need state that is not replicated, such as subscribers, waiters and Lua interpreters. That
 //! state is kept in memory, mostly on the leader. `dkc-raft` owns it, reports applied entries to it, and

@@ -1,6 +1,6 @@
 //! The slave role of dkc: a proxy that speaks the Redis and memcached protocols to applications.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! A slave runs next to the applications and holds no data. It listens on one address for each *pair* (an
 //! address with a protocol and a namespace), turns requests into `dkc_kv` commands, and writes the replies in

@@ -1,6 +1,6 @@
 //! The state store, which holds the applied rows of all replicas of a server.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! The store is an LSM tree (fjall, the *engine*) without a write-ahead log of its own, because the Raft log
 //! already has every write. A *commit* here is not a Raft commit: it stores the row changes of applied

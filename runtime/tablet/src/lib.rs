@@ -1,6 +1,6 @@
 //! The replicated state machine of one tablet: it turns committed log entries into row changes and replies.
 //!
-//! This crate is not meant for other programs. Only the items that release 0.3.0 made public are stable.
+//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
 //!
 //! The crate implements the memcached and Redis commands, expiry, flushes, sessions and splits on top of an
 //! ordered key-value store, which it sees through the [`Rows`] trait. `dkc-raft` keeps one [`Tablet`] for

@@ -21,6 +21,7 @@ const REPORTED_S: u64 = 24 * 3_600;
 #[derive(Clone, Copy, Default)]
 struct Limits {
     has_largest_values: bool,
+    /// Whether `hold_formats` forbids the format that has long members.
     holds_formats: bool,
 }
 
@@ -30,7 +31,10 @@ impl Limits {
         let value_max_bytes = inventory.parameters_of(cluster).unwrap_or_default().value_max_bytes;
         Limits {
             has_largest_values: value_max_bytes == dkc_kv::VALUE_MAX_BYTES_LIMIT as u64,
-            holds_formats: inventory.added_parameters_of(cluster).format_hold().is_some(),
+            holds_formats: inventory
+                .added_parameters_of(cluster)
+                .format_hold()
+                .is_some_and(|hold| !hold.allows_state(dkc_kv::Capability::LargeElements.state_format())),
         }
     }
 }

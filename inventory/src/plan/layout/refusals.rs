@@ -65,7 +65,8 @@ fn programs(case: &NamespaceMove<'_>, cluster: &ClusterName) -> Option<Refusal> 
         let message = format!("these nodes run a release before 0.4.0: {}", join(old, ", "));
         return Some(refusal(message, format!("upgrade -n {cluster}")));
     }
-    let hold = inventory.added_parameters_of(inventory.clusters.get(cluster)?).format_hold()?;
+    let hold = inventory.added_parameters_of(inventory.clusters.get(cluster)?).format_hold();
+    let hold = hold.filter(|hold| !hold.allows_state(dkc_kv::Capability::LargeElements.state_format()))?;
     Some(refusal(
         format!("{cluster} holds the disk formats of {}, and a move needs a newer one", hold.release()),
         format!("modify config -c {cluster} hold_formats=off; apply config -c {cluster}"),

@@ -10,7 +10,7 @@
 use serde::{Deserialize, Serialize};
 use serde_yaml::Value;
 
-use super::{NodeConfig, Parameter, Parameters, Protocol, Role};
+use super::{FormatHold, NodeConfig, Parameter, Parameters, Protocol, Role, Setting};
 
 /// The set of configuration fields that a program can read. The number rises after each release. Only
 /// development builds between 0.1.0 and 0.2.0 have the numbers 4 to 6.
@@ -59,6 +59,18 @@ const SECOND: &[&str] = &[
 const THIRD: &[&str] = &["round_trip_ms", "leader_zone", "script_timeout_ms", "quotas"];
 /// Parameters that the seventh vocabulary added.
 const SEVENTH: &[&str] = &["feed_buffer_bytes"];
+/// Parameters that the ninth vocabulary added.
+const NINTH: &[&str] = &[
+    "memcached_value_max_bytes",
+    "hold_formats",
+    "worker_threads",
+    "slave_worker_threads",
+    "fitted_parameters",
+    "backup_node",
+    "moved_namespaces",
+];
+/// The values of `hold_formats` in the ninth vocabulary.
+const NINTH_HOLDS: &[&str] = &["off", "0.2.0", "0.3.0"];
 /// The fields of a pair in the first release.
 const FIRST_PAIR_FIELDS: &[&str] = &["listen", "protocol", "namespace"];
 /// Fields of a pair that the second release added.
@@ -111,8 +123,10 @@ impl Vocabulary {
     pub const SEVENTH: Vocabulary = Vocabulary(7);
     /// The vocabulary of release 0.3.0.
     pub const EIGHTH: Vocabulary = Vocabulary(8);
+    /// The vocabulary of release 0.4.0.
+    pub const NINTH: Vocabulary = Vocabulary(9);
     /// The vocabulary of this program.
-    pub const NEWEST: Vocabulary = Vocabulary(9);
+    pub const NEWEST: Vocabulary = Vocabulary(10);
 
     /// Returns whether this vocabulary includes `word`. `added` lists the words that each release added,
     /// oldest first.
@@ -153,8 +167,18 @@ impl Vocabulary {
 
     /// Returns whether a program with this vocabulary knows the parameter.
     pub fn has_parameter(self, name: &str) -> bool {
-        self.has(&[FIRST, SECOND, THIRD, &[], &METRICS_ACCESS, &[], SEVENTH], name)
+        self.has(&[FIRST, SECOND, THIRD, &[], &METRICS_ACCESS, &[], SEVENTH, &[], NINTH], name)
             || (self == Vocabulary::FIRST && name == CACHE_BYTES)
+    }
+
+    /// Returns whether a program with this vocabulary knows the parameter and this value of it. A release
+    /// does not know the hold of its own formats, and does not need it.
+    pub fn has_setting(self, name: &str, value: &Setting) -> bool {
+        self.has_parameter(name) && (name != FormatHold::PARAMETER || self.has_hold(&value.to_string()))
+    }
+
+    fn has_hold(self, release: &str) -> bool {
+        self >= Vocabulary::NEWEST || NINTH_HOLDS.contains(&release)
     }
 
     /// Returns whether a program with this vocabulary knows the parameters, the pairs and the `moved` section
@@ -169,6 +193,7 @@ impl Vocabulary {
         let is_resp =
             |pair: &Value| pair.get("protocol").and_then(Value::as_str) != Some(Protocol::Redis.name());
         has_only(file.get("parameters"), &|name| self.has_parameter(name))
+            && file["parameters"][FormatHold::PARAMETER].as_str().is_none_or(|hold| self.has_hold(hold))
             && (self >= Vocabulary::THIRD || file.get("moved").is_none())
             && pairs.into_iter().flatten().all(|pair| {
                 self.unknown_fields(pair).is_empty() && (self > Vocabulary::FIRST || is_resp(pair))
@@ -383,6 +408,17 @@ mod tests {
         assert!(Vocabulary::EIGHTH.reads(&text) && !Vocabulary::SEVENTH.reads(&text));
         for later in ["parameters: {later: 1}", "role: {slave: {pairs: [{later: 1}]}}"] {
             assert!(!Vocabulary::EIGHTH.reads(later) && Vocabulary::NEWEST.reads(later), "{later}");
+        }
+    }
+
+    #[test]
+    fn the_ninth_vocabulary_has_the_settings_of_0_4_0_and_no_later_ones() {
+        let known = Parameter::all().filter(|row| Vocabulary::NINTH.has_parameter(row.name));
+        assert_eq!(known.count(), 46, "0.4.0 has 46 parameters");
+        let held = "parameters: {hold_formats: 0.3.0}";
+        assert!(Vocabulary::NINTH.reads(held) && !Vocabulary::EIGHTH.reads(held));
+        for later in ["parameters: {later: 1}", "parameters: {hold_formats: 0.4.0}"] {
+            assert!(!Vocabulary::NINTH.reads(later) && Vocabulary::NEWEST.reads(later), "{later}");
         }
     }
 
