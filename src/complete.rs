@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use clap_complete::engine::{ArgValueCandidates, ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::{Bash, EnvCompleter, Fish};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::{Parameter, Range};
 use dkc_inventory::model::Inventory;
 
@@ -220,7 +221,7 @@ fn list_namespaces(inventory: &Inventory) -> Vec<(String, String)> {
     let of_pairs =
         pairs.map(|pair| (pair.namespace.to_string(), format!("{} on {}", pair.protocol, pair.listen)));
     let all: std::collections::BTreeMap<_, _> =
-        [("default".into(), String::new())].into_iter().chain(of_pairs).collect();
+        [("default".into(), String::new())].into_iter().chain(of_pairs).gather();
     all.into_iter().collect()
 }
 
@@ -231,7 +232,7 @@ fn backup_candidates() -> ArgValueCandidates {
         let directories = entries.into_iter().flatten().flatten().filter(|entry| entry.path().is_dir());
         let mut names: Vec<OsString> = directories.map(|entry| entry.file_name()).collect();
         names.retain(|name| !name.as_encoded_bytes().starts_with(b"."));
-        names.sort();
+        names.order();
         names.into_iter().map(CompletionCandidate::new).collect()
     })
 }

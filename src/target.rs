@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, NodeAddress, SlaveId};
+use dkc_base::ordering::Gather;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::names::nearest;
 
@@ -102,7 +103,7 @@ impl Entity {
             Entity::Host(host) => [host.clone()].into(),
             Entity::Group(group) => {
                 let members = inventory.hosts.iter().filter(|(_, host)| host.group.contains(group));
-                members.map(|(address, _)| address.clone()).collect()
+                members.map(|(address, _)| address.clone()).gather()
             }
             Entity::Cluster(_) | Entity::Node(_) => inventory.hosts_of(self.nodes(inventory)),
         }
@@ -342,7 +343,7 @@ impl<'a> Resolver<'a> {
             Kind::Host => inventory.hosts.keys().cloned().map(Entity::Host).collect(),
             Kind::Group => {
                 let groups: BTreeSet<&String> =
-                    inventory.hosts.values().flat_map(|host| &host.group).collect();
+                    inventory.hosts.values().flat_map(|host| &host.group).gather();
                 groups.into_iter().cloned().map(Entity::Group).collect()
             }
             Kind::Server | Kind::Slave => {
@@ -453,6 +454,6 @@ impl SelectorMatches {
     /// Returns the selected hosts and the hosts of the selected nodes.
     pub fn all_hosts(&self, inventory: &Inventory) -> BTreeSet<HostAddress> {
         let of_nodes = self.nodes.iter().filter_map(|node| inventory.host_of(node));
-        self.hosts.iter().cloned().chain(of_nodes).collect()
+        self.hosts.iter().cloned().chain(of_nodes).gather()
     }
 }

@@ -14,6 +14,7 @@
 mod merge;
 
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::{NodeConfig, NodeFile, Parameter, Role, layout};
 use dkc_cluster::ring::Node;
 
@@ -128,7 +129,7 @@ pub(crate) fn unlisted_members<'a>(
     let Some(cluster) = inventory.clusters.get(cluster) else { return Vec::new() };
     // A server that this inventory has removed can still be in the ring map of a server that lags behind.
     let known: std::collections::BTreeSet<_> =
-        cluster.servers.iter().chain(&cluster.removed).map(|server| server.node_uuid).collect();
+        cluster.servers.iter().chain(&cluster.removed).map(|server| server.node_uuid).gather();
     ring.view.ring.nodes.iter().filter(|node| !known.contains(&node.uuid)).collect()
 }
 
@@ -189,7 +190,7 @@ pub(crate) fn divergences<'a>(
     let settings = |node: &NodeName| ForeignSettings::for_node(inventory, node, view(node)?);
     let mut settings: Vec<_> = inventory.nodes_of(name).iter().filter_map(settings).collect();
     settings.retain(|server| !is_superseded(server));
-    settings.sort_by_key(|settings| &settings.author.time);
+    settings.order_by_key(|settings| &settings.author.time);
     found.extend(settings.into_iter().map(|settings| Divergence::Settings(Box::new(settings))));
     found
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, NodeUuid};
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::TokensView;
 use dkc_cluster::feed::is_link;
 use dkc_cluster::meta::TokenView;
@@ -58,7 +59,7 @@ pub fn unknown_slaves(
     let Some(view) = tokens(inventory, observed, cluster) else { return Vec::new() };
     let known = inventory.nodes_of(cluster);
     let known: BTreeSet<NodeUuid> =
-        known.iter().filter_map(|node: &NodeName| inventory.uuid_of(node)).collect();
+        known.iter().filter_map(|node: &NodeName| inventory.uuid_of(node)).gather();
     let revoked = RingFacts::of(inventory, observed, cluster).map(|facts| &facts.view.revoked);
     let is_unknown = |uuid: &NodeUuid| {
         let is_revoked = revoked.is_some_and(|revoked| revoked.contains_key(uuid));

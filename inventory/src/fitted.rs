@@ -5,6 +5,7 @@
 //!
 //! *Invariant:* an empty record is not stored, because 0.3.0 cannot read an inventory that has a record.
 
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_cluster::config::sizing::FITTABLE;
 use dkc_cluster::config::{Parameter, Setting};
@@ -16,7 +17,7 @@ pub(crate) const RECORD: &str = "fitted_parameters";
 /// Returns the fitted values among a cluster's own parameters.
 pub(crate) fn values(own: &Overrides) -> Overrides {
     let Some(Setting::Text(names)) = own.get(RECORD) else { return Overrides::new() };
-    names.split(',').filter_map(|name| Some((name.to_owned(), own.get(name)?.clone()))).collect()
+    names.split(',').filter_map(|name| Some((name.to_owned(), own.get(name)?.clone()))).gather()
 }
 
 /// Returns the parameters without the fitted values and dkc's own records.

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{
     ClusterId, ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress, NodeId, NodeUuid, SlaveId,
 };
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::{Pair, ServerEntry, Setting};
 use serde::{Deserialize, Serialize};
 
@@ -271,7 +272,7 @@ impl Inventory {
         let registered = self.hosts.iter().filter(|(_, host)| !host.host_key.is_empty());
         let registered =
             registered.map(|(address, host)| (ssh_name(address.as_str(), host.port), host.host_key.clone()));
-        self.jump_hosts.clone().into_iter().chain(registered).collect()
+        self.jump_hosts.clone().into_iter().chain(registered).gather()
     }
 
     /// Returns a registered host. [`THIS_MACHINE`] is found even if it is not registered.
@@ -355,7 +356,7 @@ impl Inventory {
 
     /// Returns a cluster's servers ordered by number. The list is empty for an unknown cluster.
     pub fn servers_of(&self, cluster: &ClusterName) -> Vec<NodeName> {
-        let numbers: BTreeSet<MemberNo> = self.members_of(cluster).iter().map(|s| s.number).collect();
+        let numbers: BTreeSet<MemberNo> = self.members_of(cluster).iter().map(|s| s.number).gather();
         numbers.into_iter().map(|n| NodeName::Server(cluster.clone(), n)).collect()
     }
 
@@ -386,7 +387,7 @@ impl Inventory {
 
     /// Returns the hosts of these nodes. Unknown nodes are skipped.
     pub fn hosts_of(&self, nodes: impl IntoIterator<Item = impl Borrow<NodeName>>) -> BTreeSet<HostAddress> {
-        nodes.into_iter().filter_map(|node| self.host_of(node.borrow())).collect()
+        nodes.into_iter().filter_map(|node| self.host_of(node.borrow())).gather()
     }
 
     /// Returns the servers and slaves on a host. A slave without a host counts as being on [`THIS_MACHINE`].
@@ -394,7 +395,7 @@ impl Inventory {
         let (mut nodes, local_host) = (Vec::new(), this_machine());
         for (name, cluster) in &self.clusters {
             let servers = cluster.servers.iter().filter(|server| server.address.host == *host);
-            let numbers: BTreeSet<MemberNo> = servers.map(|server| server.number).collect();
+            let numbers: BTreeSet<MemberNo> = servers.map(|server| server.number).gather();
             nodes.extend(numbers.into_iter().map(|number| NodeName::Server(name.clone(), number)));
             let is_on_host =
                 |slave: &Slave| slave.cluster == *name && slave.host.as_ref().unwrap_or(&local_host) == host;

@@ -1,6 +1,8 @@
 //! Suggests corrections for mistyped names. Only names within a small edit distance are suggested. Swapping
 //! two adjacent letters counts as one edit.
 
+use dkc_base::ordering::Order;
+
 use crate::remedy::Advice;
 
 /// The maximum number of suggestions shown.
@@ -20,7 +22,7 @@ pub fn nearest(word: &str, known: impl IntoIterator<Item = String>) -> Vec<Strin
         .map(|name| (strsim::osa_distance(word, &name), name))
         .filter(|(d, _)| *d <= reach)
         .collect();
-    ranked.sort();
+    ranked.order();
     let best = ranked.first().map_or(0, |(distance, _)| *distance);
     ranked.into_iter().filter(|(d, _)| *d == best).take(SUGGESTIONS_MAX).map(|(_, name)| name).collect()
 }

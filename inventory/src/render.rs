@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::NodeUuid;
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::{
     AddedParameters, NODE_CONFIG_VERSION, NodeConfig, NodeFile, Pair, Role, ServerRole, SlaveRole,
     Vocabulary, layout,
@@ -64,7 +65,7 @@ pub fn node_config(inventory: &Inventory, node: &NodeName) -> Option<NodeConfig>
             .chain(&cluster.removed)
             .filter(|s| s.has_moved)
             .map(|s| (s.node_uuid, s.address.clone()))
-            .collect(),
+            .gather(),
         parameters: inventory.parameters_of(cluster).ok()?,
     })
 }
@@ -97,7 +98,7 @@ fn server_seed_list<'a>(cluster: &'a Cluster, server: &Server) -> Vec<&'a Server
         if server.is_founder { other.is_founder } else { server.joins.contains(&other.node_id) }
     };
     let mut listed: Vec<&Server> = ever.filter(is_listed).collect();
-    listed.sort_by_key(|server| server.number);
+    listed.order_by_key(|server| server.number);
     listed
 }
 
@@ -110,7 +111,7 @@ fn slave_seed_list(cluster: &Cluster, slave: NodeUuid) -> Vec<&Server> {
         let distance = |server: &&Server| server.node_uuid.0.as_u128() ^ slave.0.as_u128();
         listed.select_nth_unstable_by_key(CONTACTS_MAX, distance);
         listed.truncate(CONTACTS_MAX);
-        listed.sort_by_key(|server| server.number);
+        listed.order_by_key(|server| server.number);
     }
     listed
 }
@@ -172,7 +173,7 @@ pub fn file_text_for(
     file.config.parameters.retired_cache_bytes =
         present.as_ref().and_then(|(_, present)| present.parameters.retired_cache_bytes);
     let known: Overrides =
-        file.added.overrides().filter(|(name, value)| vocabulary.has_setting(name, value)).collect();
+        file.added.overrides().filter(|(name, value)| vocabulary.has_setting(name, value)).gather();
     let mut content = file.in_words_of(vocabulary)?;
     AddedParameters::in_overrides(&known).add_to(&mut content);
     let text = brief_text(&file, content);
@@ -392,7 +393,7 @@ pub fn is_unit_as_written(text: &str) -> Option<bool> {
 /// Returns the `PrivateTmp` and `ReadWritePaths` lines of a sandboxed unit.
 fn writable_paths(dir: &str, pairs: &[Pair], awaited: Option<&str>) -> String {
     let sockets = pairs.iter().filter(|pair| pair.listen.starts_with('/'));
-    let parents: BTreeSet<&str> = sockets.filter_map(|pair| Some(pair.listen.rsplit_once('/')?.0)).collect();
+    let parents: BTreeSet<&str> = sockets.filter_map(|pair| Some(pair.listen.rsplit_once('/')?.0)).gather();
     // A private /tmp would hide the node's sockets there from applications, and the awaited pid file from the
     // node.
     let needs_tmp = parents

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{MemberNo, NodeId, TabletId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::{Comparison, ServerStatus, StoppedReplica};
 
 use crate::ring_facts::RingFacts;
@@ -71,7 +72,7 @@ impl TabletReplicas {
             let stopped = status.replica_problems.stopped.iter().map(|stopped| stopped.tablet);
             stopped.chain(status.replica_problems.differences.iter().map(|known| known.tablet)).collect()
         };
-        let tablets: BTreeSet<TabletId> = ring.statuses.iter().flat_map(named).collect();
+        let tablets: BTreeSet<TabletId> = ring.statuses.iter().flat_map(named).gather();
         tablets.into_iter().filter_map(|tablet| TabletReplicas::of(ring, tablet)).collect()
     }
 

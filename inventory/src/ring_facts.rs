@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeId, TabletId};
+use dkc_base::ordering::{Gather, Order};
 use dkc_base::text::count;
 use dkc_cluster::control::{MetaView, NodeStatus, ServerStatus, Transfer};
 use dkc_cluster::feed::{ConsumerStatus, StandbyStatus};
@@ -158,8 +159,8 @@ impl<'a> RingFacts<'a> {
             .flat_map(|status| &status.transfers)
             .map(|transfer| (transfer.tablet, transfer.to))
             .filter(|&(tablet, node)| is_voter(tablet, node) && liveness.takes_writes(node))
-            .collect();
-        Some(RingFacts { view, stopped: stopped.collect(), incomplete, statuses, speaker, liveness, bytes })
+            .gather();
+        Some(RingFacts { view, stopped: stopped.gather(), incomplete, statuses, speaker, liveness, bytes })
     }
 
     /// Looks up a member of the ring by its member number.
@@ -248,7 +249,7 @@ impl<'a> RingFacts<'a> {
     /// Returns the consumers of the change feed, each as reported by the server that heard from it last.
     pub fn consumers(&self) -> Vec<&'a ConsumerStatus> {
         let mut all: Vec<_> = self.statuses.iter().flat_map(|status| &status.feed.consumers).collect();
-        all.sort_by_key(|consumer| (&consumer.name, consumer.silent_ms));
+        all.order_by_key(|consumer| (&consumer.name, consumer.silent_ms));
         all.dedup_by_key(|consumer| &consumer.name);
         all
     }

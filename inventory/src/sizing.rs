@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 use dkc_base::text::{count, join};
 use dkc_base::units::{Unit, format_size};
 use dkc_cluster::config::sizing::{self, Fit, HostSize, SharedHost};
@@ -100,7 +101,7 @@ pub fn fit_cluster(
     after.clusters.insert(name.clone(), cluster);
     let all = parameters(&after, name);
     let rows = SHOWN.into_iter().filter_map(Parameter::named);
-    let mut shown: Overrides = rows.map(|row| (row.name.to_owned(), row.value_in(&all))).collect();
+    let mut shown: Overrides = rows.map(|row| (row.name.to_owned(), row.value_in(&all))).gather();
     shown.extend(fit.parameters);
     let lines = vec![
         format!("{name} is sized for servers with {}: {threads}, {tablets}", describe(fit.share)),

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{NodeId, TabletId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::ring::{Node, RingMap, TabletPlace};
 
 /// Returns how many more of these voters may fail, or `None` if they have no quorum.
@@ -56,7 +57,7 @@ impl Quorums<'_> {
     pub fn critical<D: Ord + Clone>(&self, domain_of: impl Fn(&Node) -> Option<D>) -> BTreeSet<D> {
         let members = self.ring.nodes.iter().filter(|node| (self.can_write)(node.node_id));
         let domains: BTreeMap<NodeId, D> =
-            members.filter_map(|node| Some((node.node_id, domain_of(node)?))).collect();
+            members.filter_map(|node| Some((node.node_id, domain_of(node)?))).gather();
         let mut critical = BTreeSet::new();
         for (tablet, voters) in self.groups() {
             let Some(spare) = self.spare(tablet, voters) else { continue };

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::ordering::{Gather, Order};
 use dkc_base::text::join;
 use dkc_base::units::Unit;
 use dkc_cluster::config::{AddedParameters, Pair, Protocol, Setting};
@@ -144,7 +145,7 @@ impl Inventory {
         let mut all = self.moved_namespaces(cluster);
         all.retain(|other| !other.twins().overlaps(&moved.twins()));
         all.push(moved.clone());
-        all.sort_by_key(MovedNamespace::twins);
+        all.order_by_key(MovedNamespace::twins);
         let text = join(all.iter().map(|moved| format!("{}:{}", moved.from, moved.to)), ",");
         if let Some(entry) = self.clusters.get_mut(cluster) {
             entry.parameters.insert(RECORD.to_owned(), Setting::Text(text));
@@ -164,7 +165,7 @@ impl Inventory {
             let serving = self.serving_namespace(cluster, name);
             (if quotas.contains_key(&serving) { name.clone() } else { serving }, *quota)
         };
-        quotas.iter().map(follow).collect()
+        quotas.iter().map(follow).gather()
     }
 
     /// Renames all pairs and quotas that have the old name of a namespace.

@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 
 pub use copy::{AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith};
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ordering::Order;
 use dkc_inventory::observed::CertificateView;
 use dkc_inventory::plan::AuthorityView;
 use dkc_inventory::render;
@@ -264,7 +265,7 @@ pub fn ages(root: &Path) -> Result<Vec<AuthorityAge>, AuthorityError> {
         let cluster = entry.file_name().to_string_lossy().into_owned();
         ages.push(AuthorityAge { cluster, days_left, is_delegating: found.is_delegating });
     }
-    ages.sort_by(|a, b| a.cluster.cmp(&b.cluster));
+    ages.order_by(|a, b| a.cluster.cmp(&b.cluster));
     Ok(ages)
 }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use chrono::{DateTime, Utc};
+use dkc_base::ordering::Gather;
 use dkc_cluster::certificate;
 use dkc_cluster::certificate::CertificateRole;
 use dkc_inventory::observed::CertificateView;
@@ -71,8 +72,8 @@ pub fn view(chain_pem: &str) -> Option<CertificateView> {
         from_s: leaf.validity().not_before.timestamp(),
         until_s: leaf.validity().not_after.timestamp(),
         access,
-        namespaces: namespaces.map(|namespaces| namespaces.into_iter().collect()),
-        addresses: addresses(&leaf).collect(),
+        namespaces: namespaces.map(|namespaces| namespaces.into_iter().gather()),
+        addresses: addresses(&leaf).gather(),
     })
 }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, NodeAddress};
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_inventory::autoscale::{self, Decision, Rules, Scaler, UsageSample};
 use dkc_inventory::edit;
@@ -297,7 +298,7 @@ impl AutoscaleLoop {
         let hosts =
             SelectorMatches::parse(Resolver::new(inventory, Some(&self.name)), &self.args.spares, None)?
                 .all_hosts(inventory);
-        let fit: BTreeSet<HostAddress> = hosts.into_iter().filter(|host| !unfit.contains(host)).collect();
+        let fit: BTreeSet<HostAddress> = hosts.into_iter().filter(|host| !unfit.contains(host)).gather();
         let spares = edit::spare_hosts(inventory, &self.name, &fit);
         Ok(spares.into_iter().map(|host| NodeAddress { host, port: self.args.port }).collect())
     }

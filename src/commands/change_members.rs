@@ -3,6 +3,7 @@
 //! and `plan apply`.
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
+use dkc_base::ordering::Order;
 use dkc_cluster::meta::OperationId;
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::{Inventory, NodeName};
@@ -129,7 +130,7 @@ async fn add_members(
     }
     // A server that leaves may be lost, so it is asked last.
     let mut members = Vec::from_iter(before.members_of(name));
-    members.sort_by_key(|server| wanted.leave.contains(&server.number));
+    members.order_by_key(|server| wanted.leave.contains(&server.number));
     let members = members.iter().map(|server| server.address.host.clone()).collect();
     let add = |inventory: &Inventory, addresses: Vec<NodeAddress>| {
         with_servers(inventory, verb, wanted, &addresses)

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Gather;
 use dkc_inventory::edit::EditOutcome;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, AuthorityView, DeployRequest, Evidence, Program, Selection};
@@ -77,18 +78,20 @@ pub async fn run_selection(
     // only the slave is deployed.
     let of_slaves = nodes.iter().filter(|node| !node.is_server()).map(|node| node.cluster());
     let servers = of_slaves.flat_map(|cluster| inventory.servers_of(cluster));
-    let servers: BTreeSet<_> = servers.filter_map(|server| inventory.host_of(&server)).collect();
+    let servers: BTreeSet<_> = servers.filter_map(|server| inventory.host_of(&server)).gather();
     if !servers.is_subset(&hosts) {
         let others = servers.difference(&hosts).cloned();
         let scope = Scope { down_limit: Some(DOWN_TIMEOUT), ..Scope::of(others, session.timeout()) };
         observed.hosts.extend(operation::observe_scope(session, scope).await?.1.hosts);
     }
     let mut fitted = EditOutcome::nothing(&inventory);
-    for name in BTreeSet::from_iter(nodes.iter().filter(|node| node.is_server()).map(|node| node.cluster())) {
+    for name in
+        nodes.iter().filter(|node| node.is_server()).map(|node| node.cluster()).gather::<BTreeSet<_>>()
+    {
         fitted = fit_new_cluster(session, fitted, &observed, name, false).await?;
     }
     let inventory = fitted.inventory.clone();
-    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).collect();
+    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).gather();
     let request = DeployRequest {
         operation: operation::begin(session),
         program: own_program()?,

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use dkc_inventory::edit::{self, Fetch};
@@ -56,7 +57,7 @@ pub struct Discovery {
 
 pub async fn discover(session: &mut Session, search: Search<'_>) -> Result<Discovery, CommandError> {
     let (mut logins, mut known) = (search.inventory.clone(), search.inventory.clone());
-    let mut next: BTreeSet<HostAddress> = search.named.union(&search.also).cloned().collect();
+    let mut next: BTreeSet<HostAddress> = search.named.union(&search.also).cloned().gather();
     let (mut answers, mut rounds) = (ObservedState::default(), 0);
     let mut recorded = RecordedHosts::default();
     loop {
@@ -66,7 +67,7 @@ pub async fn discover(session: &mut Session, search: Search<'_>) -> Result<Disco
         answers.hosts.extend(observed.hosts);
         let queried =
             answers.hosts.keys().filter_map(|item| Some((item.clone(), logins.host(item)?.into_owned())));
-        let mut fetch = Fetch { hosts: queried.collect(), observed: ObservedState::default() };
+        let mut fetch = Fetch { hosts: queried.gather(), observed: ObservedState::default() };
         // The first pass learns the members from the ring, and the second trusts their hosts.
         for _ in 0..2 {
             let credible = search.adoptable_nodes(&answers, &known);
@@ -159,7 +160,7 @@ impl Search<'_> {
         let servers =
             known.clusters.values().flat_map(|cluster| cluster.servers.iter().chain(&cluster.removed));
         let trusted: BTreeSet<&HostAddress> =
-            servers.map(|item| &item.address.host).chain(&self.named).collect();
+            servers.map(|item| &item.address.host).chain(&self.named).gather();
         let mut answers = answers.clone();
         for (host, view) in &mut answers.hosts {
             let HostView::Facts(facts) = view else { continue };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dkc_base::ordering::Order;
 use dkc_inventory::calendar;
 use serde::Serialize;
 
@@ -73,7 +74,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         events.extend(past.events.into_iter().map(|event| (event, name)));
     }
     operation::pin_learned(session)?;
-    events.sort_by_key(|(event, _)| event.at_s);
+    events.order_by_key(|(event, _)| event.at_s);
     let older = events.len().saturating_sub(args.last);
     let shown = events.into_iter().skip(older).map(|(event, cluster)| {
         let time = calendar::to_the_second(event.at_s.saturating_mul(1000));

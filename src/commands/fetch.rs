@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 use dkc_inventory::edit::{self, RegisterHosts};
 use dkc_inventory::model::{Host, Inventory};
 use dkc_inventory::observed::{HostView, ObservedState};
@@ -108,7 +109,7 @@ pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(),
 async fn named_hosts(session: &mut Session, args: &Args, added: &Added) -> Result<NamedHosts, CommandError> {
     let saved = session.inventory()?;
     if args.local || args.hosts.is_empty() {
-        let addresses = args.hosts.iter().cloned().collect();
+        let addresses = args.hosts.iter().cloned().gather();
         return Ok(NamedHosts { inventory: with_hosts(&saved, args, &addresses)?, addresses });
     }
     let KeyArgs { ssh_key } = added.get()?;
@@ -125,7 +126,7 @@ async fn named_hosts(session: &mut Session, args: &Args, added: &Added) -> Resul
     }
     let hosts = new.add(session, hosts, |_| false)?;
     new.meet(session, "fetch").await?;
-    let addresses = hosts.iter().map(|host| new.address(host)).collect();
+    let addresses = hosts.iter().map(|host| new.address(host)).gather();
     let mut named = NamedHosts { inventory: new.edit(&saved).inventory, addresses };
     let options = [
         args.of.name.as_ref().map(|name| format!(" -n {name}")),

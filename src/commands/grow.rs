@@ -1,6 +1,7 @@
 //! `grow` adds servers to a running cluster. All of them join in one merge, so data moves only once.
 
 use dkc_base::ids::NodeAddress;
+use dkc_base::ordering::Gather;
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
 use super::launch::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs, server_address, typed_servers};
@@ -99,7 +100,7 @@ fn with_count(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, C
     if pool.is_empty() {
         pool = resolver.all_of_kind(Kind::Host);
     }
-    let hosts = pool.iter().flat_map(|entity| entity.hosts(inventory)).collect();
+    let hosts = pool.iter().flat_map(|entity| entity.hosts(inventory)).gather();
     let named = clusters
         .first()
         .map(ToString::to_string)

@@ -3,6 +3,7 @@
 
 mod search;
 
+use dkc_base::ordering::Order;
 use dkc_cluster::config::Parameter;
 
 pub use self::search::{best_matches, is_declared, is_mentioned};
@@ -351,7 +352,7 @@ pub fn with_sections(command: clap::Command, exits_of: fn(&str) -> &'static [Exi
 fn exit_section(verb: &str, own: &[Exit]) -> String {
     let always = [Exit::Done, Exit::Failed, Exit::Usage];
     let mut exits: Vec<Exit> = always.iter().chain(own).copied().collect();
-    exits.sort();
+    exits.order();
     exits.dedup();
     let lines = exits.iter().map(|exit| format!("  {:>3}  {}\n", exit.number(), exit.meaning()));
     // These two run a node, and so they also have the daemon's exit statuses.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use dkc_base::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, Namespace};
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::{self, EditOutcome, LaunchCluster, RegisterPair};
 use dkc_inventory::model::Inventory;
@@ -159,7 +160,7 @@ fn edit_inventory(
     if redis.is_some() && request.slaves.is_empty() {
         let chosen = launch(&request)?.inventory;
         request.slaves =
-            chosen.servers_of(&request.name).iter().filter_map(|item| chosen.host_of(item)).collect();
+            chosen.servers_of(&request.name).iter().filter_map(|item| chosen.host_of(item)).gather();
     }
     let launched = edit::with_initial_limits(launch(&request)?);
     match redis {
@@ -334,7 +335,7 @@ fn launch_request(
 ) -> Result<LaunchCluster, CommandError> {
     let (config, parameters) = parse_config(&args.shape.config)?;
     let [from, slaves] = [&hosts.servers, &hosts.slaves]
-        .map(|all| BTreeSet::from_iter(all.iter().map(|host| hosts.new.address(host))));
+        .map(|all| all.iter().map(|host| hosts.new.address(host)).gather::<BTreeSet<_>>());
     let is_used = |host: &&HostAddress| {
         let nodes = edited.inventory.nodes_on(host);
         !hosts.has_choice

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, MaintenanceAction, MaintenanceRequest, PlanRefusals};
 use futures::StreamExt;
@@ -184,7 +185,7 @@ fn selected_hosts(
         }
         inventory.hosts_of(nodes)
     };
-    Ok(entities.iter().flat_map(hosts).collect())
+    Ok(entities.iter().flat_map(hosts).gather())
 }
 
 /// Returns the words of a program after `sudo` and its options, with the program's name without its

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::feed::ClusterRole;
 use dkc_inventory::edit::EditOutcome;
 use dkc_inventory::model::Inventory;
@@ -52,7 +53,7 @@ pub(super) fn unobserved_hosts(
     cluster: &ClusterName,
 ) -> BTreeSet<HostAddress> {
     let hosts = inventory.nodes_of(cluster).into_iter().filter_map(|node| inventory.host_of(&node));
-    hosts.filter(|host| !observed.hosts.contains_key(host)).collect()
+    hosts.filter(|host| !observed.hosts.contains_key(host)).gather()
 }
 
 /// Observes `hosts` for an edit that adds or removes slaves. If any are `retired`, it also observes the

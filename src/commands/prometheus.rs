@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::{Parameters, PasswordHash, Setting, Switch};
 use dkc_inventory::edit::{self, ModifyCluster};
 use dkc_inventory::model::Inventory;
@@ -135,7 +136,7 @@ fn wanted_parameters(
         ("slave_metrics_port", port(args.slave_port, now.slave_metrics_port, SLAVE_PORT)),
     ];
     let digest = token.as_ref().map(|token| ("metrics_token_sha256", Setting::Text(token.hash().into())));
-    let set = all.into_iter().chain(digest).map(|(name, value)| (name.to_owned(), value)).collect();
+    let set = all.into_iter().chain(digest).map(|(name, value)| (name.to_owned(), value)).gather();
     Ok((ModifyCluster::parameters(name.clone(), set, Vec::new()), token))
 }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
+use dkc_base::ordering::Gather;
 use dkc_cluster::salvage::SalvagedServer;
 use dkc_inventory::edit::{self, RecoverCluster};
 use dkc_inventory::model::{Cluster, Inventory};
@@ -131,7 +132,7 @@ fn declared_lost(
     inventory: &Inventory,
     observed: &ObservedState,
 ) -> BTreeSet<MemberNo> {
-    let mut lost: BTreeSet<MemberNo> = args.lost.iter().copied().collect();
+    let mut lost: BTreeSet<MemberNo> = args.lost.iter().copied().gather();
     let silent = plan::silent_servers(inventory, observed, &args.of.name, &lost);
     if !silent.is_empty() && session.is_interactive {
         let names: Vec<String> =
@@ -209,7 +210,7 @@ async fn recover(
     hosts.extend(request.old.servers.iter().map(|server| server.address.host.clone()));
     // Do not wait again for hosts that did not answer a moment ago.
     let silent = first.hosts.into_iter().filter(|(_, view)| matches!(view, HostView::Silent { .. }));
-    let silent: BTreeMap<_, _> = silent.collect();
+    let silent: BTreeMap<_, _> = silent.gather();
     hosts.retain(|host| !silent.contains_key(host));
     let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
     let (edited, mut observed) = operation::observe_planned(session, "recover", edited, scope).await?;

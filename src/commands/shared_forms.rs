@@ -1,5 +1,6 @@
 //! Reads the short forms that several commands have. Each names its function in its declaration.
 
+use dkc_base::ordering::Order;
 use dkc_inventory::model::NodeName;
 
 use crate::error::CommandError;
@@ -42,7 +43,7 @@ pub fn by_cluster(mut outline: Outline, context: &Context) -> Result<Vec<Outline
     if has_noun || has_number || nodes.is_empty() || entities.len() < mentions.len() || clusters.len() > 1 {
         return Ok(vec![outline]);
     }
-    nodes.sort();
+    nodes.order();
     nodes.dedup();
     let is_together = |a: &NodeName, b: &NodeName| {
         a.is_server() == b.is_server() && (!a.is_server() || a.cluster() == b.cluster())

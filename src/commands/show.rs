@@ -2,6 +2,7 @@
 //! table or JSON instead.
 
 use dkc_base::ids::{ClusterName, HostAddress, Namespace, SlaveId};
+use dkc_base::ordering::Order;
 use dkc_cluster::config::{Parameter, Setting};
 use dkc_inventory::document::Document;
 use dkc_inventory::model::{Inventory, NodeName};
@@ -213,7 +214,7 @@ pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Res
             default_format = Format::Table;
             listing.clear(&["unit", "allowed", "change", "meaning"]);
             listing.rows.iter_mut().for_each(|row| row[1] = with_unit(&row[0], &row[1]));
-            listing.rows.sort_by_key(|row| row[2] == Origin::Default.to_string());
+            listing.rows.order_by_key(|row| row[2] == Origin::Default.to_string());
         }
         // An instance's name already shows its role and cluster.
         (Args::Instance(_), Some(_)) => listing.clear(&["role", "cluster"]),

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{HostAddress, MemberNo};
+use dkc_base::ordering::Order;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::metrics::{COMPACTION_DEBT, COMPACTION_SLOWING, Metric, TABLETS_SLOWED};
 use dkc_inventory::check::{Finding, Grade};
@@ -41,7 +42,7 @@ pub(super) async fn add_problems(
         let (NodeName::Server(name, number), ControlReply::Text(metrics)) = (&node, reply) else { continue };
         if let Some(cluster) = clusters.iter_mut().find(|cluster| cluster.name == name.as_str()) {
             cluster.troubles.extend(problems(*number, &metrics));
-            cluster.troubles.sort_by_key(|problem| problem.severity);
+            cluster.troubles.order_by_key(|problem| problem.severity);
         }
         debts.extend(sample(&metrics, &COMPACTION_DEBT).map(|bytes| (node, bytes)));
     }

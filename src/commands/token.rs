@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chrono::Utc;
 use dkc_base::ids::{ClusterId, ClusterName, Namespace};
+use dkc_base::ordering::Order;
 use dkc_cluster::certificate::abbreviated;
 use dkc_cluster::config::DATABASES;
 use dkc_cluster::control::TokensView;
@@ -171,7 +172,7 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
     let (cluster, inventory, observed) = observe_cluster(session, &args.of, "token issue").await?;
     let (token, hash) = new_token(session, &inventory, &observed, &cluster)?;
     let ttl = args.reusable_for.unwrap_or(args.ttl);
-    namespaces.sort();
+    namespaces.order();
     namespaces.dedup();
     let new = NewToken {
         id: token.id,

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Order;
 use dkc_cluster::control::Activity;
 use dkc_inventory::live::{ClusterMonitor, ClusterSample, Dashboard};
 use dkc_inventory::status::{JoinedSlave, SlaveReport, State, joined_slaves};
@@ -101,7 +102,7 @@ impl WatchedCluster {
             CommandError::new(&codes::UNKNOWN_CLUSTER, text)
         })?;
         sample.slaves.extend(joined_slaves(&inventory, &observed, &self.name).into_iter().map(joined_report));
-        sample.slaves.sort_by_key(|slave| slave.id);
+        sample.slaves.order_by_key(|slave| slave.id);
         if session.brief_screen().is_some() && !sample.cluster.what.is_empty() {
             for backup in sample.cluster.take_continuous_backups() {
                 sample.cluster.what += &format!("; backup: {backup}");

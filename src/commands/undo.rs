@@ -1,6 +1,7 @@
 //! `undo` restores an earlier inventory generation as a new generation, so that it can be undone too. Hosts
 //! are not touched until the next `deploy`.
 
+use dkc_base::ordering::Gather;
 use dkc_inventory::edit;
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::Inventory;
@@ -111,7 +112,7 @@ fn summary(from: &Inventory, to: &Inventory) -> String {
         let hosts = inventory.hosts.keys().map(|h| format!("host {h}"));
         let clusters = inventory.clusters.keys().map(|c| format!("cluster {c}"));
         let slaves = inventory.slaves.keys().map(|s| format!("slave {s}"));
-        hosts.chain(clusters).chain(slaves).collect()
+        hosts.chain(clusters).chain(slaves).gather()
     };
     let (before, after) = (names(from), names(to));
     let gone = before.difference(&after).map(|name| format!("-{name}"));

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Order;
 use dkc_net::is_private;
 
 /// The addresses that the operator wants new hosts to use.
@@ -82,7 +83,7 @@ impl Options {
 
     /// Puts the candidates first that resemble the address of a present member.
     pub fn prefer_network_of(&mut self, member: IpAddr) {
-        self.candidates.sort_by_key(|ip| std::cmp::Reverse(common_bits(*ip, member)));
+        self.candidates.order_by_key(|ip| std::cmp::Reverse(common_bits(*ip, member)));
     }
 
     fn has_private_name(&self) -> bool {

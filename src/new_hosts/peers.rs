@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use dkc_base::ids::{HostAddress, NodeAddress};
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_inventory::model::Inventory;
 use dkc_net::is_private;
@@ -166,7 +167,7 @@ async fn options_with_name((new, host, survey): Open<'_>, peer: &Host, name: Hos
 fn drop_shared_addresses<'a>(options: &mut [Options], surveys: impl Iterator<Item = &'a Survey>) {
     let mut seen = BTreeSet::new();
     let all = surveys.flat_map(|survey| &survey.addresses);
-    let shared: BTreeSet<&IpAddr> = all.filter(|ip| !seen.insert(*ip)).collect();
+    let shared: BTreeSet<&IpAddr> = all.filter(|ip| !seen.insert(*ip)).gather();
     options.iter_mut().for_each(|host| host.candidates.retain(|ip| !shared.contains(ip)));
 }
 

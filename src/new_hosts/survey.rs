@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use dkc_base::ids::{HostAddress, NodeAddress};
+use dkc_base::ordering::Gather;
 use dkc_inventory::model::DEFAULT_USER;
 
 use crate::observe::addresses::Addresses;
@@ -54,7 +55,7 @@ impl Survey {
 /// Returns the addresses that a name has on this machine.
 pub async fn resolve_here(name: &HostAddress) -> BTreeSet<IpAddr> {
     let found = dkc_platform::names::addresses(name.as_str(), 1).await.unwrap_or_default();
-    found.iter().map(std::net::SocketAddr::ip).collect()
+    found.iter().map(std::net::SocketAddr::ip).gather()
 }
 
 /// Returns the addresses that a name has on a host, or `None` if the host cannot tell.
@@ -62,7 +63,7 @@ pub async fn resolve_on(host: &Host, name: &HostAddress) -> Option<BTreeSet<IpAd
     let arguments = [name.as_str()];
     let text =
         host.must(Script::new("the lookup of names", RESOLVE, &arguments, STEP_LIMIT)).await.ok()?.text();
-    (!text.is_empty()).then(|| text.lines().filter_map(|line| line.parse().ok()).collect())
+    (!text.is_empty()).then(|| text.lines().filter_map(|line| line.parse().ok()).gather())
 }
 
 /// Returns whether the host reaches each target. A target that it cannot test is left out.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use dkc_base::ordering::Order;
 use dkc_net::is_private;
 
 /// The prefixes of interfaces that lead to a host's own containers and virtual machines.
@@ -30,7 +31,7 @@ impl Addresses {
                 found.candidates.push(ip);
             }
         }
-        found.candidates.sort_by_key(|ip| (!is_private(*ip), ip.is_ipv6()));
+        found.candidates.order_by_key(|ip| (!is_private(*ip), ip.is_ipv6()));
         found
     }
 }

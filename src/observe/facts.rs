@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use dkc_base::ordering::Gather;
 use dkc_inventory::model::NodeName;
 use dkc_inventory::observed::{
     CronProblem, Exposure, Firewall, HostFacts, KEEPS_CRASHING, NodeView, Obstacle, RunState, ServiceManager,
@@ -35,7 +36,7 @@ impl Reader {
     fn new(nodes: &[NodeName]) -> Self {
         Reader {
             facts: empty_facts(),
-            names: nodes.iter().map(|node| (node.to_string(), node.clone())).collect(),
+            names: nodes.iter().map(|node| (node.to_string(), node.clone())).gather(),
             node: None,
             has_ended: false,
         }

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use daemons::Daemons;
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::{Vocabulary, layout};
 use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::check::wanted_reaches;
@@ -91,7 +92,7 @@ pub type OnView = Arc<dyn Fn(&HostAddress, &HostView) + Send + Sync>;
 
 impl Scope {
     pub fn of(hosts: impl IntoIterator<Item = HostAddress>, limit: Duration) -> Self {
-        Scope { hosts: hosts.into_iter().collect(), limit, ..Scope::default() }
+        Scope { hosts: hosts.into_iter().gather(), limit, ..Scope::default() }
     }
 }
 
@@ -119,7 +120,7 @@ pub(crate) async fn observe_awaiting(
     let questions = scope.hosts.iter().map(|address| {
         let on_host = inventory.nodes_on(address);
         let roll_views: RollCallViews =
-            on_host.iter().filter_map(|node| roll_views.remove_entry(node)).collect();
+            on_host.iter().filter_map(|node| roll_views.remove_entry(node)).gather();
         async move {
             let query = ask_host(world, inventory, scope, address, daemons, roll_views);
             let view = match lost.as_ref().filter(|_| !awaited.contains(address)) {
@@ -144,7 +145,7 @@ pub(crate) async fn observe_awaiting(
         }
     });
     let hosts = futures::stream::iter(questions).buffer_unordered(WIDTH).collect::<Vec<_>>().await;
-    ObservedState { hosts: hosts.into_iter().collect() }
+    ObservedState { hosts: hosts.into_iter().gather() }
 }
 
 async fn ask_host(
@@ -204,7 +205,7 @@ async fn facts_of(
         (false, false) => "kept",
     };
     let reaches = if scope.wants_reaches { wanted_reaches(inventory, address) } else { BTreeSet::new() };
-    let reaches = &reaches.iter().map(ToString::to_string).collect();
+    let reaches = &reaches.iter().map(ToString::to_string).gather();
     let deployed = &node_location::deployed_names(inventory, address);
     let question =
         ProbeArguments { data_dir: data_dir.as_deref().unwrap_or("-"), deployed, service, reaches };
@@ -323,7 +324,7 @@ async fn ask_program_versions(
         let (digest, json) = line.split_once('\t')?;
         Some((digest.to_owned(), serde_json::from_str(json).ok()?))
     };
-    Ok(text.lines().filter_map(parse_line).collect())
+    Ok(text.lines().filter_map(parse_line).gather())
 }
 
 #[cfg(test)]

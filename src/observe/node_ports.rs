@@ -4,6 +4,7 @@
 //! installed. No problem is reported merely because the host's files are out of sight.
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::layout;
 use dkc_inventory::model::{DEPLOYED_UNSEEN, Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, NodeView, RunState, Silence};
@@ -33,7 +34,7 @@ pub(super) async fn facts_of(
         let (host, message) = (address.clone(), message.clone());
         return Err(WorldError::Silent { host, kind: Silence::Unreachable, message });
     }
-    Ok(HostFacts { nodes: nodes.into_iter().zip(views).collect(), ..empty_facts() })
+    Ok(HostFacts { nodes: nodes.into_iter().zip(views).gather(), ..empty_facts() })
 }
 
 async fn view_of(inventory: &Inventory, host: &Host, node: &NodeName, daemons: &Daemons) -> NodeView {

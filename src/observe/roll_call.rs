@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, NodeId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::layout;
 use dkc_cluster::control::{
     ControlReply, ControlRequest, ROLL_CALL_MAX, RoleStatus, RollCallAnswer, ServerStatus,
@@ -37,7 +38,7 @@ impl RollCaller<'_> {
         let calls = self.inventory.clusters.iter().map(|(name, cluster)| {
             self.call_cluster(name, cluster.servers.iter().filter(|server| is_wanted(server)).collect())
         });
-        futures::future::join_all(calls).await.into_iter().flatten().collect()
+        futures::future::join_all(calls).await.into_iter().flatten().gather()
     }
 
     async fn call_cluster(&self, cluster: &ClusterName, servers: Vec<&Server>) -> RollCallViews {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Gather;
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
@@ -195,7 +196,7 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
     }
     if host_facts::changes_nodes(&plan) {
         // The shell that made the plan has taken its facts about the hosts with it.
-        let clusters = BTreeSet::from_iter(plan.nodes().iter().map(|node| node.cluster().clone()));
+        let clusters = plan.nodes().iter().map(|node| node.cluster().clone()).gather::<BTreeSet<_>>();
         let nodes = clusters.iter().flat_map(|name| inventory.nodes_of(name));
         let hosts = inventory.hosts_of(nodes.filter(|node| !plan.leaves.contains(node)));
         let scope = Scope { down_limit: Some(DOWN_TIMEOUT), ..Scope::of(hosts, session.timeout()) };
@@ -218,7 +219,7 @@ async fn check_remaining_steps(
 ) -> Result<Plan, CommandError> {
     let inventory = session.inventory()?;
     let servers = plan.interrupted_clusters(done).into_iter().flat_map(|name| inventory.servers_of(name));
-    let hosts: BTreeSet<_> = servers.filter_map(|server| inventory.host_of(&server)).collect();
+    let hosts: BTreeSet<_> = servers.filter_map(|server| inventory.host_of(&server)).gather();
     if hosts.is_empty() {
         return Ok(plan.clone());
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Gather;
 use dkc_cluster::meta::MemberChange;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{Action, AddedAction, ClusterAction, Endpoint, HostAction, Plan, Step};
@@ -16,7 +17,7 @@ use crate::store::Claim;
 pub fn claims_of(plan: &Plan, inventory: &Inventory, done: &BTreeSet<u32>) -> BTreeSet<Claim> {
     let left = plan.steps.iter().filter(|step| !done.contains(&step.number));
     let claims = left.flat_map(|step| step_claims(step, inventory));
-    claims.chain([Claim::Journal(plan.operation.clone())]).collect()
+    claims.chain([Claim::Journal(plan.operation.clone())]).gather()
 }
 
 /// Returns the steps after which the plan needs no claim on a cluster. Returns `None` if it needs them until
@@ -25,7 +26,7 @@ pub fn steps_before_release(plan: &Plan, inventory: &Inventory) -> Option<BTreeS
     let is_claiming = |step: &&Step| step_claims(step, inventory).iter().any(Claim::is_on_cluster);
     let last_phase = plan.steps.iter().filter(is_claiming).map(|step| step.phase).max()?;
     let steps = plan.steps.iter().filter(|step| step.phase <= last_phase).map(|step| step.number);
-    Some(steps.collect::<BTreeSet<_>>()).filter(|steps| steps.len() < plan.steps.len())
+    Some(steps.gather::<BTreeSet<_>>()).filter(|steps| steps.len() < plan.steps.len())
 }
 
 fn step_claims(step: &Step, inventory: &Inventory) -> Vec<Claim> {

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Gather;
 use dkc_inventory::edit;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, ObservedState};
@@ -95,7 +96,7 @@ pub(super) fn confirm(session: &Session, plan: &Plan, after: &Inventory) -> BTre
     let changed = if changes_nodes(plan) { [plan.nodes(), plan.leaves.clone()].concat() } else { Vec::new() };
     let is_completed = |node: &&NodeName| after.host_of(node).is_some_and(|host| completed.contains(&host));
     let nodes = deployed.iter().filter(is_completed).chain(&changed);
-    nodes.map(|node| node.cluster().clone()).collect()
+    nodes.map(|node| node.cluster().clone()).gather()
 }
 
 /// Replaces the record on each host of the cluster that has answered this command.

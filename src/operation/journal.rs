@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use dkc_archive::Bootstrap;
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::{Gather, Order};
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::NodeName;
 use dkc_inventory::plan::{HostAction, PastPlan, Plan};
@@ -184,7 +185,7 @@ fn attempts(path: &Path) -> Result<BTreeMap<u32, Option<Attempt>>, JournalError>
         Ok(Line::Attempt { number, attempt }) => Some((number, attempt)),
         _ => None,
     });
-    Ok(attempts.collect())
+    Ok(attempts.gather())
 }
 
 /// Returns the operations of all readable journals, newest first.
@@ -298,7 +299,7 @@ fn newest_first(dir: &Path) -> Vec<String> {
             Some((entry.metadata().ok()?.modified().ok()?, name))
         })
         .collect();
-    names.sort();
+    names.order();
     names.into_iter().rev().map(|(_, name)| name).collect()
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use dkc_archive::growth::exceeds_shown;
 use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::QuotaStatus;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
@@ -38,7 +39,7 @@ impl LoadTarget {
     ) -> Result<LoadTarget, CommandError> {
         let inventory = session.inventory()?;
         let servers = inventory.servers_of(cluster);
-        let hosts: BTreeSet<_> = servers.iter().filter_map(|server| inventory.host_of(server)).collect();
+        let hosts: BTreeSet<_> = servers.iter().filter_map(|server| inventory.host_of(server)).gather();
         let scope = Scope { down_limit: Some(DOWN_TIMEOUT), ..Scope::of(hosts, session.timeout()) };
         let (inventory, observed) = observe_scope(session, scope).await?;
         let Some(quotas) = reported_quotas(&inventory, &observed, cluster, &namespaces) else {

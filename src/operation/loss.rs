@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use dkc_base::ordering::Gather;
+
 use crate::archive::{self, BackupLocation};
 use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
@@ -34,7 +36,7 @@ impl<'p> ShownBackups<'p> {
         let finished = archive::list(place)?.into_iter();
         let finished = finished.map(|(name, read)| (name, read.ok().map(|manifest| manifest.digest())));
         let unfinished = archive::list_unfinished(place)?.into_iter().map(|(name, _)| (name, None));
-        Ok(ShownBackups { place, listing: Some(finished.chain(unfinished).collect()) })
+        Ok(ShownBackups { place, listing: Some(finished.chain(unfinished).gather()) })
     }
 
     /// Asks for the word, and then checks that the place still has the same backups.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 use dkc_inventory::plan::{ClusterAction, Plan, PlanRefusals, layout};
 
 use super::journal::JournalError;
@@ -109,7 +110,7 @@ fn progress_summary(plan: &Plan, report: &Report) -> String {
     if report.done.is_empty() {
         return "no steps completed".into();
     }
-    let hosts: BTreeSet<&HostAddress> = plan.steps.iter().map(|step| &step.host).collect();
+    let hosts: BTreeSet<&HostAddress> = plan.steps.iter().map(|step| &step.host).gather();
     let parts = hosts.into_iter().map(|host| {
         let (done, all) = report.progress_on(plan, host);
         if done == all { format!("{host}: done") } else { format!("{host}: {done} of {all} steps done") }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan, Step};
 
@@ -33,7 +34,7 @@ pub fn changes_roles(plan: &Plan, done: &BTreeSet<u32>) -> bool {
 
 /// Asks the servers for the generation of the pair whose roles the plan changes. It is 0 without a pair.
 pub async fn pair_generation(session: &Session, inventory: &Inventory, plan: &Plan) -> u64 {
-    let servers: BTreeSet<&Endpoint> = plan.steps.iter().flat_map(servers_of).collect();
+    let servers: BTreeSet<&Endpoint> = plan.steps.iter().flat_map(servers_of).gather();
     let queries = servers.into_iter().map(|endpoint| async move {
         let status = status_of(session, inventory, endpoint, session.timeout()).await?;
         Some(status.server()?.feed.standby.as_ref()?.generation)

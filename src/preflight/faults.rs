@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use dkc_base::ids::{ClusterName, HostAddress, NodeAddress};
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_inventory::check::open_port_command;
 use dkc_inventory::model::Inventory;
@@ -97,7 +98,7 @@ pub fn of_links(broken: &BTreeMap<Link, LinkFault>, observed: &ObservedState) ->
 }
 
 fn describe(host: &HostAddress, fault: LinkFault, links: &[&Link], observed: &ObservedState) -> Fault {
-    let mut peers = BTreeSet::from_iter(links.iter().flat_map(|link| [&link.from, &link.to.host]));
+    let mut peers = links.iter().flat_map(|link| [&link.from, &link.to.host]).gather::<BTreeSet<_>>();
     peers.remove(host);
     let (from, to) = (listed(links.iter().map(|link| &link.from)), listed(links.iter().map(|link| &link.to)));
     let (message, advice) = if fault == LinkFault::LargePacketsLost {
@@ -125,7 +126,7 @@ fn describe(host: &HostAddress, fault: LinkFault, links: &[&Link], observed: &Ob
 }
 
 fn hosts_of(servers: &BTreeSet<NodeAddress>) -> BTreeSet<&HostAddress> {
-    servers.iter().map(|server| &server.host).collect()
+    servers.iter().map(|server| &server.host).gather()
 }
 
 /// Names the first few items, and counts the others.

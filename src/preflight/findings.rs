@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 use dkc_inventory::check::{Finding, Grade};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState};
@@ -21,7 +22,7 @@ pub async fn complete_findings(
     findings: &mut Vec<Finding>,
 ) {
     let hosts =
-        BTreeSet::from_iter(observed.hosts.keys().filter(|host| observed.facts(host).is_some()).cloned());
+        observed.hosts.keys().filter(|host| observed.facts(host).is_some()).cloned().gather::<BTreeSet<_>>();
     if hosts.iter().all(|host| is_own_machine(inventory, host)) {
         return;
     }
@@ -49,7 +50,7 @@ pub async fn complete_findings(
             .facts(&link.from)
             .is_some_and(|facts| facts.reaches.get(&link.to.to_string()) == Some(&false))
     };
-    let found = survey(world, &hosts, &links.filter(|link| !is_reported(link)).collect(), &uninstalled).await;
+    let found = survey(world, &hosts, &links.filter(|link| !is_reported(link)).gather(), &uninstalled).await;
 
     findings.retain(|finding| match (finding.topic, finding.grade) {
         ("mesh", Grade::Ok) => found.broken.keys().all(|link| link.from != finding.host),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 
 use crate::observe::addresses::Addresses;
 
@@ -27,7 +28,7 @@ pub struct Machine {
 impl Machine {
     pub fn parse(host: &HostAddress, text: &str) -> Machine {
         let mut machine = Machine {
-            resolved: host.ip().into_iter().collect(),
+            resolved: host.ip().into_iter().gather(),
             candidates: Addresses::parse(text).candidates,
             ..Machine::default()
         };

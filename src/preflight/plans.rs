@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Gather;
 use dkc_inventory::check::Grade;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState};
@@ -49,14 +50,14 @@ pub async fn check_plan(
     edited: Option<&Inventory>,
 ) -> Result<(), CommandError> {
     let installs = |step: &&Step| matches!(step.action.on_host(), Some(HostAction::InitialiseData { .. }));
-    let new = BTreeSet::from_iter(plan.steps.iter().filter(installs).filter_map(|step| step.node.clone()));
+    let new = plan.steps.iter().filter(installs).filter_map(|step| step.node.clone()).gather::<BTreeSet<_>>();
     if new.is_empty() {
         return Ok(());
     }
     let saved = session.inventory()?;
     let inventory = edited.unwrap_or(&saved);
     let mut refusals = Vec::new();
-    for cluster in BTreeSet::from_iter(new.iter().map(NodeName::cluster)) {
+    for cluster in new.iter().map(NodeName::cluster).gather::<BTreeSet<_>>() {
         check_memory(session, plan, inventory, cluster, &new).await?;
         let nodes = peers(inventory, plan, cluster);
         if inventory.hosts_of(&nodes).iter().all(|host| is_own_machine(inventory, host)) {
@@ -135,7 +136,7 @@ impl Addition<'_> {
         let links = if is_skipped() { BTreeSet::new() } else { self.links() };
         let members = self.nodes.iter().filter(|node| node.cluster() == self.cluster);
         let members = server_addresses(inventory, members);
-        let mut hosts = BTreeSet::from_iter(members.iter().map(|server| server.host.clone()));
+        let mut hosts = members.iter().map(|server| server.host.clone()).gather::<BTreeSet<_>>();
         hosts.extend(links.iter().flat_map(|link| [link.from.clone(), link.to.host.clone()]));
         let found = survey(&session.world, &hosts, &links, &new_servers).await;
 
@@ -169,7 +170,7 @@ impl Addition<'_> {
             links::between(&self.inventory.hosts_of(from), &server_addresses(self.inventory, to))
         };
         let old = &self.nodes - &self.new;
-        between(&self.nodes, &self.new).into_iter().chain(between(&self.new, &old)).collect()
+        between(&self.nodes, &self.new).into_iter().chain(between(&self.new, &old)).gather()
     }
 
     /// Finds out which nodes are down, and which firewalls the hosts run.
@@ -185,7 +186,7 @@ impl Addition<'_> {
     /// A slave beside a server that is down does not count as working, because their host may be cut off.
     fn new_or_working(&self, observed: &ObservedState) -> Vec<NodeName> {
         let mut down = BTreeSet::new();
-        for name in BTreeSet::from_iter(self.nodes.iter().map(NodeName::cluster)) {
+        for name in self.nodes.iter().map(NodeName::cluster).gather::<BTreeSet<_>>() {
             let Some(ring) = RingFacts::of(self.inventory, observed, name) else { continue };
             // A server that is cut off from its peers may still answer the shell.
             let servers = self.inventory.members_of(name).iter();

@@ -1,6 +1,7 @@
 //! Asks the hosts of a cluster's servers for their sizes, and fits a new cluster to them.
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 use dkc_inventory::check::Finding;
 use dkc_inventory::edit::EditOutcome;
 use dkc_inventory::model::Inventory;
@@ -28,7 +29,7 @@ pub async fn measure(
 ) -> Result<Option<HostSizes>, CommandError> {
     let hosts = inventory.hosts_of(inventory.servers_of(name));
     match SizeSource::from_environment().map_err(CommandError::usage)? {
-        SizeSource::Assumed(size) => return Ok(Some(hosts.into_iter().map(|host| (host, size)).collect())),
+        SizeSource::Assumed(size) => return Ok(Some(hosts.into_iter().map(|host| (host, size)).gather())),
         SizeSource::Hosts if !hosts.iter().all(|host| is_own_machine(inventory, host)) => {}
         SizeSource::Hosts | SizeSource::Off => return Ok(None),
     }
@@ -50,7 +51,7 @@ fn parse(reports: &[(HostAddress, String)]) -> HostSizes {
         let containers = boots.iter().filter(|other| boot.is_some() && *other == boot).count();
         Some((address.clone(), host_size::parse(text, containers)?))
     });
-    sizes.collect()
+    sizes.gather()
 }
 
 /// Adds the sizes of a cluster to the edit, unless one of its servers is installed already.

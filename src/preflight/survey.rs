@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dkc_base::ids::{HostAddress, NodeAddress};
+use dkc_base::ordering::Gather;
 use dkc_inventory::model::{Inventory, NodeName};
 use futures::StreamExt;
 
@@ -56,7 +57,7 @@ pub fn server_addresses<'a>(
         NodeName::Server(cluster, number) => Some(inventory.server(cluster, *number)?.address.clone()),
         NodeName::Slave(..) => None,
     };
-    nodes.into_iter().filter_map(address).collect()
+    nodes.into_iter().filter_map(address).gather()
 }
 
 /// Describes the hosts and tests the links. The `uninstalled` servers get temporary listeners.
@@ -67,7 +68,7 @@ pub async fn survey(
     uninstalled: &BTreeSet<NodeAddress>,
 ) -> Survey {
     let lifetime_s = SCRIPT_TIMEOUT.as_secs() * (1 + hosts.len().div_ceil(WIDTH) as u64);
-    let targets: BTreeSet<&NodeAddress> = links.iter().map(|link| &link.to).collect();
+    let targets: BTreeSet<&NodeAddress> = links.iter().map(|link| &link.to).gather();
     let visits = concurrently(hosts.iter().map(|address| {
         let servers = uninstalled.iter().filter(|server| server.host == *address && targets.contains(server));
         let ports = Vec::from_iter(servers.map(|server| server.port));
@@ -79,13 +80,13 @@ pub async fn survey(
     }));
     let mut visits: Vec<Visit> = visits.await.into_iter().flatten().collect();
     let results = concurrently(visits.iter().map(|visit| visit.test(links))).await;
-    let mut broken: BTreeMap<Link, LinkFault> = results.into_iter().flatten().collect();
+    let mut broken: BTreeMap<Link, LinkFault> = results.into_iter().flatten().gather();
     let refusals = broken.iter().filter(|(_, fault)| **fault == LinkFault::Rejected);
-    let refusing: BTreeSet<NodeAddress> = refusals.map(|(link, _)| link.to.clone()).collect();
+    let refusing: BTreeSet<NodeAddress> = refusals.map(|(link, _)| link.to.clone()).gather();
     let listening = concurrently(visits.iter().map(|visit| visit.still_listening(&refusing))).await.concat();
     broken.retain(|link, fault| *fault != LinkFault::Rejected || listening.contains(&link.to));
     let machines = concurrently(visits.iter_mut().map(Visit::finish)).await;
-    Survey { machines: machines.into_iter().collect(), broken }
+    Survey { machines: machines.into_iter().gather(), broken }
 }
 
 /// A host that has answered, and may run temporary listeners.
@@ -99,7 +100,7 @@ impl Visit {
     /// Tests the links from this host. Every refused connection counts as rejected for now.
     async fn test(&self, links: &BTreeSet<Link>) -> Vec<(Link, LinkFault)> {
         let own = links.iter().filter(|link| link.from == self.address);
-        let own: BTreeMap<String, &Link> = own.map(|link| (link.to.to_string(), link)).collect();
+        let own: BTreeMap<String, &Link> = own.map(|link| (link.to.to_string(), link)).gather();
         if own.is_empty() {
             return Vec::new();
         }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ordering::Order;
 use serde::{Deserialize, Serialize};
 
 use super::{Store, files};
@@ -68,7 +69,7 @@ impl BackupRecord {
             self.recipients_changed_ms = other.recipients_changed_ms;
         }
         self.places.extend(other.places.into_iter().filter(|entry| entry.location().is_some()));
-        self.places.sort_by_key(|entry| (Reverse(entry.changed_ms), entry.newest_ms));
+        self.places.order_by_key(|entry| (Reverse(entry.changed_ms), entry.newest_ms));
         let mut seen = BTreeSet::new();
         self.places.retain(|entry| seen.insert((entry.place.clone(), entry.cluster_id)));
         self.places.truncate(PLACES_MAX);

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use dkc_base::ordering::Order;
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::Inventory;
 use dkc_platform::durable_file::if_exists;
@@ -35,7 +36,7 @@ impl Store {
                 Some(GenerationFile { generation, file })
             })
             .collect();
-        kept.sort_by_key(|k| k.generation);
+        kept.order_by_key(|k| k.generation);
         Ok(kept)
     }
 

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use dkc_base::ordering::Order;
+
 use super::{Store, audit};
 
 const JOURNALS_MAX: usize = 20;
@@ -15,7 +17,7 @@ impl Store {
         let mut journals: Vec<_> = entries
             .filter_map(|entry| Some((entry.metadata().ok()?.modified().ok()?, entry.path())))
             .collect();
-        journals.sort();
+        journals.order();
         let mut unwanted: Vec<_> =
             journals.into_iter().rev().skip(JOURNALS_MAX).map(|(_, path)| path).collect();
         let log = self.dir.join(audit::AUDIT_FILE);

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{HostAddress, NodeAddress};
+use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Plan;
 
@@ -22,7 +23,7 @@ pub(crate) struct HostNames(BTreeMap<HostAddress, HostAddress>);
 impl HostNames {
     pub(crate) fn of(inventory: &Inventory) -> HostNames {
         let named = inventory.hosts.keys().map(|host| (host.clone(), inventory.name_of(host).clone()));
-        HostNames(named.filter(|(host, name)| host != name).collect())
+        HostNames(named.filter(|(host, name)| host != name).gather())
     }
 
     /// Replaces the address in `HOST` or `HOST:PORT`. Any other word stays as it is.

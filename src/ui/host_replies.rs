@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dkc_base::ordering::Gather;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use parking_lot::Mutex;
 
@@ -37,7 +38,7 @@ impl Ui {
         let lines = Arc::new(Lines {
             ui: self.clone(),
             multi: MultiProgress::with_draw_target(ProgressDrawTarget::stderr()),
-            hosts: Mutex::new(hosts.map(|host| (host, (PENDING.to_owned(), None))).collect()),
+            hosts: Mutex::new(hosts.map(|host| (host, (PENDING.to_owned(), None))).gather()),
         });
         let begin = lines.clone();
         let drawing = self.inner.is_stderr_terminal.then(|| {

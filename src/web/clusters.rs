@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 use dkc_inventory::live::{ClusterMonitor, ClusterSample, ServerLine, SlaveLine, TabletLine};
 use dkc_inventory::model::{Host, Inventory, NodeName};
 use dkc_inventory::observed::{HostView, ObservedState, Silence};
@@ -131,7 +132,7 @@ impl Watch {
 fn server_json(line: &ServerLine, problem: Option<&HealthProblem>) -> Value {
     let status = line.said.as_ref().and_then(|status| status.server());
     let peers = status.and_then(|status| status.health.as_ref()).into_iter().flat_map(|health| &health.peers);
-    let round_trips: BTreeMap<_, _> = peers.map(|peer| (peer.node.0, peer.round_trip_us)).collect();
+    let round_trips: BTreeMap<_, _> = peers.map(|peer| (peer.node.0, peer.round_trip_us)).gather();
     let rates = line.rates.as_ref();
     json!({
         "number": line.number, "address": line.address, "state": line.state,

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 use dkc_inventory::model;
 use futures::StreamExt;
 
@@ -83,7 +84,7 @@ impl World {
         });
         let shown =
             futures::stream::iter(probes).buffer_unordered(CONCURRENT_HOSTS_MAX).collect::<Vec<_>>().await;
-        let shown: BTreeMap<HostAddress, String> = shown.into_iter().flatten().collect();
+        let shown: BTreeMap<HostAddress, String> = shown.into_iter().flatten().gather();
         if shown.len() >= COMBINED_QUESTION_KEYS_MIN {
             self.prompts.ask_about_keys(&shown).await;
         }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use dkc_base::ordering::Order;
 use dkc_inventory::model::{DEFAULT_SSH_PORT, ssh_name};
 
 use super::ssh_options::{MASTER_TIMEOUT, hop_options};
@@ -120,7 +121,7 @@ impl SshConfig {
     pub fn key_types_option(&self, without: &BTreeSet<String>) -> Option<String> {
         let mut wanted: Vec<&str> = self.key_algorithms.iter().map(String::as_str).collect();
         wanted.retain(|name| !without.contains(key_type(name)));
-        wanted.sort_by_key(|name| name.ends_with(CERTIFICATE_SUFFIX) == self.authorities.is_empty());
+        wanted.order_by_key(|name| name.ends_with(CERTIFICATE_SUFFIX) == self.authorities.is_empty());
         (!wanted.is_empty()).then(|| format!("HostKeyAlgorithms={}", wanted.join(",")))
     }
 

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 use dkc_inventory::edit::{self, Change, EditOutcome, ModifyHost};
 use dkc_inventory::model::{DEFAULT_USER, Inventory};
 use dkc_platform::retry::Retry;
@@ -32,7 +33,7 @@ pub async fn unresolvable_on(host: &Host, names: &BTreeSet<HostAddress>) -> BTre
     let arguments = Vec::from_iter(names.iter().map(HostAddress::as_str));
     let script = Script::new("the lookup of names", UNKNOWN_NAMES, &arguments, LOOKUP_TIMEOUT);
     let text = host.must(script).await.map(|output| output.text()).unwrap_or_default();
-    names.iter().filter(|name| text.lines().any(|line| line == name.as_str())).cloned().collect()
+    names.iter().filter(|name| text.lines().any(|line| line == name.as_str())).cloned().gather()
 }
 
 /// Returns the advice for a server's name that other hosts cannot resolve. `saved` is the inventory on disk.

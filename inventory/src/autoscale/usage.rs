@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, MemberNo};
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::{NodeStatus, ServerStatus};
 
 use super::Rules;
@@ -160,7 +161,7 @@ fn operations_by_server(
         let NodeName::Server(_, number) = &node else { return None };
         Some((*number, operation_count(observed.node(&node)?.server_status()?)))
     });
-    counted.collect()
+    counted.gather()
 }
 
 fn memory_percent(status: &NodeStatus) -> Option<u64> {

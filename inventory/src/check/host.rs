@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 
 use super::{Finding, Grade, finding};
 use crate::model::{Host, Inventory, NodeName, node_dir};
@@ -125,7 +126,7 @@ pub(super) fn isolation(inventory: &Inventory, address: &HostAddress, facts: &Ho
     let (own, shared): (Vec<&NodeName>, Vec<&NodeName>) =
         nodes.iter().partition(|node| runs_as(inventory, facts, node).is_some());
     let names = |nodes: &[&NodeName]| -> Vec<String> {
-        let names: BTreeSet<&str> = nodes.iter().map(|node| node.cluster().as_str()).collect();
+        let names: BTreeSet<&str> = nodes.iter().map(|node| node.cluster().as_str()).gather();
         names.into_iter().map(str::to_owned).collect()
     };
     let (own, shared, user) = (names(&own), names(&shared), &facts.user);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{HostAddress, NodeAddress};
+use dkc_base::ordering::Gather;
 
 use super::{Finding, Grade, finding};
 use crate::listeners::listeners;
@@ -60,11 +61,11 @@ fn is_privileged(facts: &HostFacts, port: u16) -> bool {
 /// are included if they are addressed by name, because the name may be known only to the operator's SSH
 /// configuration.
 pub fn wanted_reaches(inventory: &Inventory, host: &HostAddress) -> BTreeSet<NodeAddress> {
-    let clusters: BTreeSet<_> = inventory.nodes_on(host).iter().map(|node| node.cluster().clone()).collect();
+    let clusters: BTreeSet<_> = inventory.nodes_on(host).iter().map(|node| node.cluster().clone()).gather();
     let clusters = clusters.iter().filter_map(|name| inventory.clusters.get(name));
     let servers = clusters.flat_map(|cluster| servers_to_probe(inventory, host, &cluster.servers));
     let is_probed = |address: &NodeAddress| address.host != *host || host.ip().is_none();
-    servers.map(|server| server.address.clone()).filter(is_probed).collect()
+    servers.map(|server| server.address.clone()).filter(is_probed).gather()
 }
 
 /// Selects the servers that `host` probes. In a large cluster these are an evenly spaced sample plus all
@@ -90,7 +91,7 @@ pub(super) fn mesh(
 ) -> Vec<Finding> {
     let wanted = wanted_reaches(inventory, address);
     let probed: BTreeMap<&NodeAddress, bool> =
-        wanted.iter().filter_map(|to| Some((to, *facts.reaches.get(&to.to_string())?))).collect();
+        wanted.iter().filter_map(|to| Some((to, *facts.reaches.get(&to.to_string())?))).gather();
     // Only the target host can report whether a process listens on that port.
     let state_of = |to: &NodeAddress| {
         let facts = observed.facts(&to.host).filter(|facts| !facts.listening.is_empty())?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 
 use super::{Finding, Grade, finding};
 use crate::model::{Inventory, NodeName};
@@ -18,7 +19,7 @@ pub(super) fn nodes(
     is_selected: &dyn Fn(&ClusterName) -> bool,
 ) -> Vec<Finding> {
     let nodes = hosts.iter().flat_map(|host| inventory.nodes_on(host));
-    let clusters: BTreeSet<ClusterName> = nodes.map(|node| node.cluster().clone()).collect();
+    let clusters: BTreeSet<ClusterName> = nodes.map(|node| node.cluster().clone()).gather();
     let is_bootstrapped = |name: &ClusterName| inventory.is_bootstrapped(name);
     let of_cluster = |name: ClusterName| {
         let problems = troubles_of(inventory, observed, &name).into_iter();

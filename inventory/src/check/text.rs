@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use dkc_base::ordering::Gather;
+
 use super::{Finding, Grade};
 use crate::LISTED_MAX;
 use crate::document::Document;
@@ -24,7 +26,7 @@ pub fn text(findings: &[Finding]) -> String {
 /// Formats findings for a terminal. With more than [`LISTED_MAX`] hosts, it omits `ok` findings and prints a
 /// finding that several hosts share only once.
 pub fn brief_text(findings: &[Finding]) -> String {
-    let hosts = findings.iter().map(|found| &found.host).collect::<BTreeSet<_>>().len();
+    let hosts = findings.iter().map(|found| &found.host).gather::<BTreeSet<_>>().len();
     if hosts <= LISTED_MAX {
         return text(findings);
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 
 use super::{EditError, EditOutcome, check_hosts_known};
 use crate::model::{Inventory, Slave};
@@ -16,7 +17,7 @@ pub fn change_addresses(
     hosts: &[HostAddress],
     addresses: &[HostAddress],
 ) -> Result<EditOutcome, EditError> {
-    let mut changes: BTreeMap<_, _> = hosts.iter().zip(addresses).collect();
+    let mut changes: BTreeMap<_, _> = hosts.iter().zip(addresses).gather();
     if hosts.len() != addresses.len() || changes.len() != hosts.len() {
         return Err(EditError::BadValue {
             what: "--address".into(),
@@ -64,7 +65,7 @@ pub fn change_addresses(
         .map(|node| {
             format!("to send the new addresses to the nodes: deploy -n {} --config-only", node.cluster())
         })
-        .collect();
+        .gather();
     Ok(EditOutcome::from(inventory, after, lines.into_iter().collect()))
 }
 

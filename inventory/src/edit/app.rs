@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use dkc_base::ids::{ClusterName, HostAddress, Namespace, SlaveId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::{Pair, PasswordHash, Protocol};
 
 use super::pair::{
@@ -178,7 +179,7 @@ fn free_address(
 ) -> SocketAddr {
     let nodes = inventory.clusters.keys().flat_map(|name| inventory.nodes_of(name));
     let registered: BTreeSet<u16> =
-        nodes.flat_map(|node| listeners(inventory, &node)).map(|(_, port)| port).collect();
+        nodes.flat_map(|node| listeners(inventory, &node)).map(|(_, port)| port).gather();
     let is_free = |port: &u16| {
         let mut facts = hosts.iter().filter_map(|host| observed.facts(host));
         !registered.contains(port) && facts.all(|facts| facts.listener_on("127.0.0.1", *port).is_none())

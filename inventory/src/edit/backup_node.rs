@@ -1,6 +1,7 @@
 //! Registers, changes and moves a cluster's backup node.
 
 use dkc_base::ids::{ClusterName, HostAddress, NodeUuid};
+use dkc_base::ordering::Order;
 use dkc_cluster::backup_node::Settings;
 
 use super::slave::{check_cluster_and_host, smallest_free_id};
@@ -62,6 +63,6 @@ pub fn backup_hosts(inventory: &Inventory, cluster: &ClusterName) -> Vec<HostAdd
             ranked.push((nodes.iter().any(NodeName::is_server), nodes.is_empty(), host.clone()));
         }
     }
-    ranked.sort();
+    ranked.order();
     ranked.into_iter().map(|(.., host)| host).collect()
 }

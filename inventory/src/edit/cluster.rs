@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{
     ClusterId, ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress, NodeId, NodeUuid,
 };
+use dkc_base::ordering::{Gather, Order};
 use dkc_base::text::join;
 use dkc_cluster::ring::{REPLICAS_MAX, SERVERS_MAX, tablets_wanted};
 
@@ -214,7 +215,7 @@ pub(super) fn register_unknown_hosts(
     addresses: &[NodeAddress],
     lines: &mut Vec<String>,
 ) {
-    let hosts: BTreeSet<_> = addresses.iter().map(|address| address.host.clone()).collect();
+    let hosts: BTreeSet<_> = addresses.iter().map(|address| address.host.clone()).gather();
     for address in hosts {
         let host = after.hosts.entry(address.clone()).or_insert_with(|| {
             lines.push(new_host_line(&address, crate::model::DEFAULT_USER));
@@ -222,7 +223,7 @@ pub(super) fn register_unknown_hosts(
         });
         if !host.group.iter().any(|group| group == cluster.as_str()) {
             host.group.push(cluster.to_string());
-            host.group.sort();
+            host.group.order();
         }
     }
 }
@@ -242,7 +243,7 @@ fn warn_of_low_redundancy(replicas: u32, addresses: &[NodeAddress], lines: &mut 
         ),
         _ => {}
     }
-    let hosts: BTreeSet<_> = addresses.iter().map(|address| &address.host).collect();
+    let hosts: BTreeSet<_> = addresses.iter().map(|address| &address.host).gather();
     if hosts.len() > 1
         && servers == 2 * hosts.len()
         && addresses.chunks(2).all(|two| two[0].host == two[1].host)

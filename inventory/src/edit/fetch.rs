@@ -9,6 +9,7 @@ mod ring_view;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress, NodeId, NodeUuid};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::{NodeFile, Parameter, Role, ServerEntry, ServerRole, layout};
 use dkc_cluster::control::{MetaView, RoleStatus};
 
@@ -157,7 +158,7 @@ fn fetched_cluster(nodes: &[&FetchedNode<'_>]) -> Option<Cluster> {
         .iter()
         .filter(|node| node.server().is_some_and(|server| server.is_founder))
         .flat_map(|node| node.config.servers.iter().map(|entry| entry.node_id))
-        .collect();
+        .gather();
     let mut servers: BTreeMap<NodeId, Server> = BTreeMap::new();
     // Slaves are trusted less than servers, so their seed lists count only if no server was found.
     let has_servers = nodes.iter().any(|node| node.server().is_some());
@@ -207,7 +208,7 @@ fn fetched_cluster(nodes: &[&FetchedNode<'_>]) -> Option<Cluster> {
 }
 
 fn sorted_by_number(mut servers: Vec<Server>) -> Vec<Server> {
-    servers.sort_by_key(|server| server.number);
+    servers.order_by_key(|server| server.number);
     servers
 }
 
@@ -268,13 +269,13 @@ fn removed_servers(
     let marked = nodes.iter().filter(|node| node.view.is_removed).filter_map(|node| {
         Some((node.config.node_uuid, Server { deployed: None, ..server_from_node(node, node.server()?) }))
     });
-    remembered.chain(marked).collect()
+    remembered.chain(marked).gather()
 }
 
 /// Returns the parameters that differ from this release's defaults.
 fn non_default_parameters(file: &NodeFile) -> Overrides {
     let set = Parameter::all().filter(|row| file.value_of(row) != row.default_value());
-    set.map(|row| (row.name.to_owned(), file.value_of(row))).collect()
+    set.map(|row| (row.name.to_owned(), file.value_of(row))).gather()
 }
 
 fn merge_cluster(
@@ -399,7 +400,7 @@ fn add_zones(
     found: &BTreeMap<&ClusterName, Vec<&FetchedNode<'_>>>,
 ) {
     let servers = before.clusters.values().flat_map(|cluster| &cluster.servers);
-    let known: BTreeSet<&HostAddress> = servers.map(|server| &server.address.host).collect();
+    let known: BTreeSet<&HostAddress> = servers.map(|server| &server.address.host).gather();
     // A later entry replaces an earlier one of the same host.
     let mut zones: BTreeMap<&HostAddress, &Option<String>> = BTreeMap::new();
     for is_removed in [true, false] {
@@ -434,7 +435,7 @@ fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[FetchedNode<'_>], 
     };
     // Seed lists keep removed servers with their zones. Without the zone, every server's file would change.
     let removed: BTreeSet<NodeUuid> =
-        after.clusters.values().flat_map(|item| &item.removed).map(|item| item.node_uuid).collect();
+        after.clusters.values().flat_map(|item| &item.removed).map(|item| item.node_uuid).gather();
     let seeds = found.iter().filter(|node| node.server().is_some()).flat_map(|node| &node.config.servers);
     for seed in seeds.filter(|seed| seed.zone.is_some() && removed.contains(&seed.node_uuid)) {
         after
@@ -448,7 +449,7 @@ fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[FetchedNode<'_>], 
         .flat_map(|cluster| cluster.servers.iter())
         .map(|server| server.address.host.clone())
         .filter(|host| after.host(host).is_none())
-        .collect();
+        .gather();
     for host in missing {
         let requested = request.hosts.get(&host);
         let reason = if request.observed.hosts.contains_key(&host) {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 
 use super::unknown::unknown_host;
 use super::{
@@ -109,7 +110,7 @@ fn wanted_host(request: &RegisterHosts) -> Result<Host, EditError> {
 
 /// Sorts `entries` and removes duplicates. The order of groups and keys has no meaning.
 fn sorted_unique(entries: &[String]) -> Vec<String> {
-    entries.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect()
+    entries.iter().cloned().gather::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Validates a host's fields, both for commands and for the inventory file.
@@ -240,7 +241,7 @@ pub fn unregister_hosts(inventory: &Inventory, hosts: &[HostAddress]) -> Result<
             return Err(EditError::InUse {
                 what: format!("host {address}"),
                 by: nodes.iter().map(|node| node.spoken()).collect(),
-                first: nodes.iter().map(unregister_command).collect::<BTreeSet<_>>().into_iter().collect(),
+                first: nodes.iter().map(unregister_command).gather::<BTreeSet<_>>().into_iter().collect(),
             });
         }
         after.hosts.remove(address);

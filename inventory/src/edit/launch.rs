@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dkc_base::ids::{ClusterName, ConfigName, HostAddress, NodeAddress, SlaveId};
+use dkc_base::ordering::Order;
 use dkc_base::text::join;
 
 use super::cluster::{RegisterCluster, register_cluster};
@@ -122,7 +123,7 @@ pub fn spare_hosts(
     };
     let mut free: Vec<HostAddress> =
         candidates.iter().filter(|host| inventory.nodes_on(host).is_empty()).cloned().collect();
-    free.sort_by_key(|host| servers_in_zone(host));
+    free.order_by_key(|host| servers_in_zone(host));
     free
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::ordering::Gather;
 use dkc_base::units::Unit;
 
 use crate::model::Inventory;
@@ -36,8 +37,8 @@ impl MisnamedQuota {
     pub fn of_cluster(inventory: &Inventory, name: &ClusterName) -> Option<(Vec<MisnamedQuota>, String)> {
         let quotas = inventory.parameters_of(inventory.clusters.get(name)?).ok()?.quotas().ok();
         let quotas = quotas.filter(|quotas| !quotas.is_empty())?;
-        let used = inventory.pairs_of(name).map(|pair| pair.namespace.clone()).collect();
-        let found = MisnamedQuota::among(&quotas.keys().cloned().collect(), &used);
+        let used = inventory.pairs_of(name).map(|pair| pair.namespace.clone()).gather();
+        let found = MisnamedQuota::among(&quotas.keys().cloned().gather(), &used);
         let entries = quotas.iter().map(|(namespace, quota)| {
             let intended =
                 found.iter().find(|entry| entry.named == *namespace).map_or(namespace, |entry| &entry.used);

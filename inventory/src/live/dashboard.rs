@@ -1,6 +1,7 @@
 //! Computes the numbers on `top`'s screen from the current sample and the previous one.
 
 use dkc_base::ids::{MemberNo, SlaveId, TabletId};
+use dkc_base::ordering::Order;
 use dkc_cluster::control::{Latency, NodeStatus, TabletStatus};
 
 use super::sample::{ClusterSample, slave_status};
@@ -136,7 +137,7 @@ impl Dashboard {
             .map(|server| ServerLine::from_reports(elapsed, server_before(server.number), server))
             .collect();
         if servers.len() > crate::LISTED_MAX {
-            servers.sort_by_key(|server| server.state == State::Running);
+            servers.order_by_key(|server| server.state == State::Running);
         }
         let slaves =
             now.slaves.iter().map(|slave| SlaveLine::from_reports(elapsed, slave_before(slave.id), slave));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use dkc_base::ids::{MemberNo, SlaveId};
+use dkc_base::ordering::Gather;
 
 use super::sample::ClusterSample;
 use crate::edit::counted;
@@ -77,7 +78,7 @@ fn add_cluster_events(events: &mut Events, before: &ClusterSample, now: &Cluster
 
 fn add_server_events(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     let known: BTreeMap<MemberNo, &ServerReport> =
-        before.cluster.server.iter().map(|server| (server.number, server)).collect();
+        before.cluster.server.iter().map(|server| (server.number, server)).gather();
     for server in &now.cluster.server {
         let subject = format!("server {}", server.number);
         let Some(previous) = known.get(&server.number) else {
@@ -110,8 +111,7 @@ fn add_leader_events(events: &mut Events, before: &ClusterSample, now: &ClusterS
 }
 
 fn add_slave_events(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
-    let known: BTreeMap<SlaveId, &SlaveReport> =
-        before.slaves.iter().map(|slave| (slave.id, slave)).collect();
+    let known: BTreeMap<SlaveId, &SlaveReport> = before.slaves.iter().map(|slave| (slave.id, slave)).gather();
     for slave in &now.slaves {
         if let Some(previous) = known.get(&slave.id) {
             let subject = format!("slave {}", slave.id);

@@ -1,5 +1,6 @@
 //! Aligns the histories that a cluster's nodes have recorded on one time axis.
 
+use dkc_base::ordering::Order;
 use dkc_cluster::control::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
 use serde::Serialize;
 
@@ -68,7 +69,7 @@ impl ClusterHistory {
             );
             samples[step] = Some(sample);
         }
-        self.events.sort_by_key(|event| event.at_s);
+        self.events.order_by_key(|event| event.at_s);
         self.nodes.push(NodeHistory { node, samples });
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::SlaveStatus;
 use dkc_cluster::ring::RingMap;
 
@@ -64,7 +65,7 @@ impl ClusterSample {
             }
         }
         let number = |(tablet, (_, node)): (u16, (u64, NodeId))| Some((tablet, self.number_of(node)?));
-        newest.into_iter().filter_map(number).collect()
+        newest.into_iter().filter_map(number).gather()
     }
 
     pub(super) fn number_of(&self, node: NodeId) -> Option<MemberNo> {

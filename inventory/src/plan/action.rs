@@ -6,6 +6,7 @@
 //! *Invariant:* every action is idempotent, so that an interrupted step can be repeated.
 
 use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeId, NodeUuid, SlaveId, TabletId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::meta::{MemberChange, MemberZones, NewToken, OperationId};
 use dkc_cluster::salvage::SalvagePart;
 use dkc_cluster::token::TokenId;
@@ -773,7 +774,7 @@ impl ClusterAction {
             }
             ClusterAction::Salvage { cluster, directory, sources, .. } => {
                 let dirs: std::collections::BTreeSet<&str> =
-                    sources.iter().map(|source| last_component(&source.endpoint.dir)).collect();
+                    sources.iter().map(|source| last_component(&source.endpoint.dir)).gather();
                 let dirs: Vec<&str> = dirs.into_iter().collect();
                 format!(
                     "read what is left of {cluster} in {}, and back it up to {directory}",

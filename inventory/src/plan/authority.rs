@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use dkc_base::ids::{ClusterName, HostAddress, NodeUuid};
+use dkc_base::ordering::Gather;
 use dkc_cluster::certificate::{ISSUER_RENEW_DAYS, SERVER_NAME};
 use dkc_cluster::config::{Pair, layout};
 
@@ -53,7 +54,7 @@ impl<'a> Authorities<'a> {
                 || place.view().server_status().is_some_and(|server| server.is_founded)
         };
         let bootstrapped =
-            nodes.iter().filter(is_bootstrapped).map(|place| place.node.cluster().clone()).collect();
+            nodes.iter().filter(is_bootstrapped).map(|place| place.node.cluster().clone()).gather();
         Authorities { inventory, views, bootstrapped }
     }
 
@@ -93,7 +94,7 @@ impl<'a> Authorities<'a> {
                 && self.needs_certificate(place)
         };
         let blocked: BTreeSet<&ClusterName> =
-            nodes.iter().filter(is_blocked).map(|place| place.node.cluster()).collect();
+            nodes.iter().filter(is_blocked).map(|place| place.node.cluster()).gather();
         blocked.into_iter().map(Refusal::authority_lost).collect()
     }
 
@@ -154,7 +155,7 @@ fn required_addresses(inventory: &Inventory, node: &NodeName) -> BTreeSet<HostAd
     let pairs = pairs(inventory, node);
     let host = inventory.host_of(node).filter(|_| pairs.iter().any(is_protected));
     // Every certificate already contains `SERVER_NAME`.
-    listen_addresses(pairs).chain(host).filter(|address| address.as_str() != SERVER_NAME).collect()
+    listen_addresses(pairs).chain(host).filter(|address| address.as_str() != SERVER_NAME).gather()
 }
 
 fn is_protected(pair: &Pair) -> bool {
@@ -190,7 +191,7 @@ fn certificate_names(inventory: &Inventory, place: &ObservedNode<'_>) -> BTreeSe
         dropped.extend(elsewhere.flat_map(|slave| listen_addresses(&slave.pairs)));
         kept = &kept - &dropped;
     }
-    names.into_iter().chain(kept).filter(|name| name.as_str() != SERVER_NAME).collect()
+    names.into_iter().chain(kept).filter(|name| name.as_str() != SERVER_NAME).gather()
 }
 
 /// Returns the action that issues the node's certificate, signed by its cluster's authority.

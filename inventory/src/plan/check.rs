@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::{Vocabulary, layout};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate};
@@ -111,7 +112,7 @@ fn lacks_program(place: &ObservedNode<'_>, view: &NodeView) -> bool {
 fn upload_programs(steps: &mut Steps, request: &RepairRequest, nodes: &[ObservedNode<'_>]) {
     let missing = nodes.iter().filter(|place| lacks_program(place, &place.view()));
     let wanted = missing.filter(|place| !request.program.is_on_host(place.facts));
-    let hosts: BTreeMap<_, _> = wanted.map(|place| (&place.host, place.facts)).collect();
+    let hosts: BTreeMap<_, _> = wanted.map(|place| (&place.host, place.facts)).gather();
     for (host, facts) in hosts {
         steps.host(Phase::PrepareHosts, host, request.program.upload(facts));
     }

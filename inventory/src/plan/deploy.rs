@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_cluster::config::{ConfigChange, NodeConfig, NodeFile, Vocabulary, layout};
 
@@ -136,7 +137,7 @@ pub(super) fn install_refusals(
 }
 
 pub(super) fn parameter_refusals(inventory: &Inventory, nodes: &[NodeName]) -> Vec<Refusal> {
-    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).collect();
+    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).gather();
     let refusal = |name: &ClusterName| {
         let message = inventory.parameters_of(inventory.clusters.get(name)?).err()?;
         let text = format!("invalid parameters of {name}: {message}");
@@ -148,7 +149,7 @@ pub(super) fn parameter_refusals(inventory: &Inventory, nodes: &[NodeName]) -> V
 /// Refuses election timeouts that running servers could not adopt in a rolling restart. If they were written,
 /// the next rolling restart would be refused.
 pub(super) fn timeouts_refusals(inventory: &Inventory, nodes: &[ObservedNode<'_>]) -> Vec<Refusal> {
-    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|place| place.node.cluster()).collect();
+    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|place| place.node.cluster()).gather();
     let refusal = |name: &ClusterName| {
         let servers = nodes.iter().filter(|place| place.node.is_server() && place.node.cluster() == name);
         timeouts_refusal(name, servers.filter_map(|place| wanted_timeouts(inventory, place)), false)
@@ -157,7 +158,7 @@ pub(super) fn timeouts_refusals(inventory: &Inventory, nodes: &[ObservedNode<'_>
 }
 
 pub(super) fn host_refusals(program: &Program, nodes: &[ObservedNode<'_>]) -> Vec<Refusal> {
-    let hosts: BTreeMap<&HostAddress, &HostFacts> = nodes.iter().map(|p| (&p.host, p.facts)).collect();
+    let hosts: BTreeMap<&HostAddress, &HostFacts> = nodes.iter().map(|p| (&p.host, p.facts)).gather();
     let mut refusals = Vec::new();
     for (host, facts) in hosts {
         refusals.extend(root_refusal(host, facts));
@@ -217,7 +218,7 @@ pub(super) fn host_steps(
     program: &Program,
     nodes: &[ObservedNode<'_>],
 ) {
-    let hosts: BTreeMap<&HostAddress, &HostFacts> = nodes.iter().map(|p| (&p.host, p.facts)).collect();
+    let hosts: BTreeMap<&HostAddress, &HostFacts> = nodes.iter().map(|p| (&p.host, p.facts)).gather();
     for (host, facts) in hosts {
         if !facts.root_has_marker {
             steps.host(Phase::PrepareHosts, host, HostAction::MakeRoot { root: facts.root.clone() });
@@ -231,7 +232,7 @@ pub(super) fn host_steps(
         .iter()
         .filter(is_new)
         .filter_map(|place| Some((&place.host, place.facts.root.clone(), runs_as(inventory, place)?)));
-    for (host, root, user) in wanted.collect::<BTreeSet<_>>() {
+    for (host, root, user) in wanted.gather::<BTreeSet<_>>() {
         steps.host(Phase::PrepareHosts, host, HostAction::MakeUser { root, user });
     }
 }
@@ -489,7 +490,7 @@ fn needs_restart(inventory: &Inventory, plan: &Plan, place: &ObservedNode<'_>) -
 
 fn undo_advice(inventory: &Inventory, nodes: &[ObservedNode<'_>]) -> String {
     let is_new = |place: &&ObservedNode<'_>| !place.view().exists;
-    let new: BTreeSet<&NodeName> = nodes.iter().filter(is_new).map(|place| &place.node).collect();
+    let new: BTreeSet<&NodeName> = nodes.iter().filter(is_new).map(|place| &place.node).gather();
     // `destroy` cannot remove a single server, only its whole cluster.
     let was_deployed = |server: &NodeName| !new.contains(server) && inventory.deployed_of(server).is_some();
     let command = |place: &ObservedNode<'_>| match &place.node {
@@ -499,7 +500,7 @@ fn undo_advice(inventory: &Inventory, nodes: &[ObservedNode<'_>]) -> String {
         NodeName::Server(cluster, _) => format!("destroy cluster -n {cluster}"),
         NodeName::Slave(_, id) => format!("destroy slave --id {id}"),
     };
-    let commands: BTreeSet<String> = nodes.iter().filter(is_new).map(command).collect();
+    let commands: BTreeSet<String> = nodes.iter().filter(is_new).map(command).gather();
     if !commands.is_empty() {
         // Slaves first: a cluster with installed slaves cannot be destroyed.
         join(commands.iter().rev(), "; ")

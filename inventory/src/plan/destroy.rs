@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
+use dkc_base::ordering::Gather;
 
 use super::cluster_state::is_up;
 use super::forecast::Draft;
@@ -225,8 +226,8 @@ pub(super) fn removal_steps(
 }
 
 fn root_steps(steps: &mut Steps, nodes: &[ObservedNode<'_>]) {
-    let hosts: BTreeMap<&HostAddress, &HostFacts> = nodes.iter().map(|p| (&p.host, p.facts)).collect();
-    let removed: BTreeSet<&NodeName> = nodes.iter().map(|place| &place.node).collect();
+    let hosts: BTreeMap<&HostAddress, &HostFacts> = nodes.iter().map(|p| (&p.host, p.facts)).gather();
+    let removed: BTreeSet<&NodeName> = nodes.iter().map(|place| &place.node).gather();
     for (host, facts) in hosts {
         let has_other_nodes = facts.nodes.iter().any(|(node, view)| view.exists && !removed.contains(node));
         if facts.root_has_marker && !has_other_nodes {

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::Namespace;
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::{Pair, Protocol};
 use dkc_cluster::meta::{TokenEnd, TokenView};
 
@@ -25,7 +26,7 @@ pub(super) fn pairs<'a>(inventory: &'a Inventory, node: &NodeName) -> &'a [Pair]
 pub(super) fn namespaces(inventory: &Inventory, place: &ObservedNode<'_>) -> BTreeSet<Namespace> {
     let own = pairs(inventory, &place.node);
     let databases = own.iter().flat_map(|pair| database_namespaces(inventory, place, pair));
-    databases.chain(own.iter().map(|pair| pair.namespace.clone())).collect()
+    databases.chain(own.iter().map(|pair| pair.namespace.clone())).gather()
 }
 
 /// Returns the namespaces in the slave's installed certificate. Returns `None` if there is no certificate, or

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, RingVersion};
+use dkc_base::ordering::Gather;
 use serde::{Deserialize, Serialize};
 
 use super::{Action, Endpoint, Plan};
@@ -54,7 +55,7 @@ impl Plan {
 
     /// Returns the nodes of the steps, sorted and without duplicates.
     pub fn nodes(&self) -> Vec<NodeName> {
-        let nodes: BTreeSet<_> = self.steps.iter().filter_map(|step| step.node.clone()).collect();
+        let nodes: BTreeSet<_> = self.steps.iter().filter_map(|step| step.node.clone()).gather();
         nodes.into_iter().collect()
     }
 }

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use dkc_base::ordering::Gather;
+
 use super::{HostAction, Step};
 
 impl Step {
@@ -28,7 +30,7 @@ pub(super) struct InPlaceSteps(BTreeSet<u32>);
 impl InPlaceSteps {
     pub(super) fn of(steps: &[Step]) -> InPlaceSteps {
         let numbers = |stop: &Step| Some([stop.number, stop.immediate_start(steps)?.number]);
-        InPlaceSteps(steps.iter().filter_map(numbers).flatten().collect())
+        InPlaceSteps(steps.iter().filter_map(numbers).flatten().gather())
     }
 
     /// Describes any step of the plan.

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_cluster::meta::{META_STATE_NEWEST, MemberChange};
 use dkc_cluster::wire::WIRE_VERSION_MAINTENANCE;
@@ -71,7 +72,7 @@ impl MaintenanceRequest {
     pub fn observed_hosts(&self, inventory: &Inventory) -> BTreeSet<HostAddress> {
         let nodes = nodes_on(inventory, &self.hosts);
         let servers = clusters_of(&nodes).into_iter().flat_map(|name| inventory.servers_of(name));
-        servers.filter_map(|node| inventory.host_of(&node)).chain(self.hosts.iter().cloned()).collect()
+        servers.filter_map(|node| inventory.host_of(&node)).chain(self.hosts.iter().cloned()).gather()
     }
 }
 
@@ -166,7 +167,7 @@ impl<'a> Planner<'a> {
                 gate.at_least(failures).steps(&mut self.steps, Phase::Finish, server);
             }
         }
-        let returned: BTreeSet<_> = nodes.iter().filter_map(|node| self.inventory.host_of(node)).collect();
+        let returned: BTreeSet<_> = nodes.iter().filter_map(|node| self.inventory.host_of(node)).gather();
         let names = returned.iter().map(|host| self.inventory.name_of(host));
         self.plan.undo = format!("maintenance enter {}", join(names, " "));
     }
@@ -313,7 +314,7 @@ fn nodes_on(inventory: &Inventory, hosts: &BTreeSet<HostAddress>) -> Vec<NodeNam
 }
 
 fn clusters_of(nodes: &[NodeName]) -> BTreeSet<&ClusterName> {
-    nodes.iter().map(NodeName::cluster).collect()
+    nodes.iter().map(NodeName::cluster).gather()
 }
 
 fn refuse_no_ring(cluster: &ClusterName) -> Refusal {

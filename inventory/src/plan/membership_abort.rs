@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, NodeId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::meta::{MemberChange, MembershipOperation};
 use dkc_cluster::ring::{MemberAction, ServiceState};
 
@@ -51,7 +52,7 @@ impl<'a> AbortedJoins<'a> {
             })
         };
         let (staying, undone): (Vec<&Server>, Vec<&Server>) = new.partition(has_data);
-        let members = ring.view.ring.nodes.iter().map(|node| node.node_id).collect();
+        let members = ring.view.ring.nodes.iter().map(|node| node.node_id).gather();
         AbortedJoins { cluster, observed, undone, members, staying }
     }
 

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterId, ClusterName, MemberNo, NodeAddress, NodeId, NodeUuid};
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::Role;
 
 use super::membership_lock::MembershipChange;
@@ -49,7 +50,7 @@ pub fn as_begun(
         after = add_members(&after, name, joining, fresh).ok()?.inventory;
     }
     let known: BTreeSet<NodeUuid> =
-        before.clusters.get(name)?.servers.iter().map(|server| server.node_uuid).collect();
+        before.clusters.get(name)?.servers.iter().map(|server| server.node_uuid).gather();
     let cluster = after.clusters.get_mut(name)?;
     let id = cluster.id;
     let new: Vec<usize> = (0..cluster.servers.len())

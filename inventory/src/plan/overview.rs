@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_cluster::meta::MemberChange;
 
@@ -64,7 +65,7 @@ impl<'a> Purpose<'a> {
         let links =
             |step: &Step| matches!(step.action.on_host(), Some(LinkProgram { .. } | ReturnProgram { .. }));
         Purpose {
-            installed: installs.filter_map(|step| step.node.as_ref()).collect(),
+            installed: installs.filter_map(|step| step.node.as_ref()).gather(),
             links_program: plan.steps.iter().any(links),
             is_merge: plan.is_merge(),
         }

@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo};
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_cluster::ring::SLOTS;
 use dkc_cluster::salvage::{SalvagePart, SalvagePlan, SalvagedServer, SlotRange, choose};
@@ -207,7 +208,7 @@ impl Plan {
 
 fn salvage_step(steps: &mut Steps, request: &RecoverRequest, salvage: &SalvagePlan) {
     let sources = request.found.sources(salvage);
-    let endpoints: BTreeSet<Endpoint> = sources.iter().map(|source| source.endpoint.clone()).collect();
+    let endpoints: BTreeSet<Endpoint> = sources.iter().map(|source| source.endpoint.clone()).gather();
     let action = ClusterAction::Salvage {
         cluster: request.cluster.clone(),
         cluster_id: request.old.id,

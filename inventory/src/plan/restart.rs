@@ -4,6 +4,7 @@
 //! follow each.
 
 use dkc_base::ids::{ClusterName, NodeId};
+use dkc_base::ordering::Order;
 use dkc_cluster::ring::Node;
 
 use super::cluster_state::{is_bootstrapped, is_up, stops_all, tolerated_failures};
@@ -215,5 +216,5 @@ pub(super) fn meta_leader_last<T>(
             NodeName::Slave(..) => None,
         }
     };
-    nodes.sort_by_key(|place| leader.is_some() && node_id(node_of(place)) == leader);
+    nodes.order_by_key(|place| leader.is_some() && node_id(node_of(place)) == leader);
 }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::Role;
 
 use super::cluster_state::{members_up, tolerated_failures};
@@ -134,7 +135,7 @@ pub fn still_stopped(
 ) -> Vec<String> {
     let nodes = request.selection.nodes(inventory).unwrap_or_default();
     let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut Vec::new());
-    let written: BTreeSet<NodeName> = plan.nodes().into_iter().collect();
+    let written: BTreeSet<NodeName> = plan.nodes().into_iter().gather();
     let is_left = |place: &&ObservedNode<'_>| {
         let view = place.view();
         written.contains(&place.node)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
+use dkc_base::ordering::Gather;
 
 use super::{PlanRefusals, Refusal};
 use crate::error_ids;
@@ -58,7 +59,7 @@ impl Selection {
     fn check_names(&self, inventory: &Inventory) -> Result<(), PlanRefusals> {
         let clusters = self.clusters.iter().filter(|name| !inventory.clusters.contains_key(name));
         let hosts = self.hosts.iter().filter(|name| inventory.host(name).is_none());
-        let all_groups: BTreeSet<&String> = inventory.hosts.values().flat_map(|host| &host.group).collect();
+        let all_groups: BTreeSet<&String> = inventory.hosts.values().flat_map(|host| &host.group).gather();
         let groups = self.groups.iter().filter(|name| !all_groups.contains(name));
         let refusals = clusters
             .map(|name| unknown_name_refusal("cluster", name, inventory.clusters.keys()))
@@ -82,7 +83,7 @@ impl Target {
                 Ok(inventory.slaves.keys().filter_map(|id| inventory.slave_node(*id)).collect())
             }
             Target::Slaves { ids } => {
-                let ids: BTreeSet<&SlaveId> = ids.iter().collect();
+                let ids: BTreeSet<&SlaveId> = ids.iter().gather();
                 let missing = ids.iter().filter(|id| !inventory.slaves.contains_key(id));
                 let refusals = missing.map(|id| unknown_name_refusal("slave", id, inventory.slaves.keys()));
                 PlanRefusals::unless_empty(refusals.collect())?;
@@ -114,10 +115,9 @@ fn numbered_servers(
     if numbers.is_empty() {
         return Ok(all);
     }
-    let numbers: BTreeSet<&MemberNo> = numbers.iter().collect();
+    let numbers: BTreeSet<&MemberNo> = numbers.iter().gather();
     let missing = numbers.iter().filter(|number| inventory.server(cluster, ***number).is_none());
-    let known: BTreeSet<MemberNo> =
-        inventory.members_of(cluster).iter().map(|server| server.number).collect();
+    let known: BTreeSet<MemberNo> = inventory.members_of(cluster).iter().map(|server| server.number).gather();
     let refusals = missing.map(|number| unknown_name_refusal("server No.", number, known.iter()));
     PlanRefusals::unless_empty(refusals.collect())?;
     Ok(numbers.into_iter().map(|n| NodeName::Server(cluster.clone(), *n)).collect())

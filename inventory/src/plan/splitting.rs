@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::TabletId;
+use dkc_base::ordering::Order;
 use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, MetaState, Split};
 use dkc_cluster::ring::{RingMap, TabletPlace};
 
@@ -90,7 +91,7 @@ impl SplitPlan {
         let most = self.ring.tablets.iter().map(width).max().unwrap_or(1);
         let wide = self.ring.tablets.iter().filter(|place| most > 1 && width(place) + 1 >= most);
         let mut wide: Vec<TabletId> = wide.map(|place| place.tablet).collect();
-        wide.sort();
+        wide.order();
         wide
     }
 

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, RingVersion};
+use dkc_base::ordering::Gather;
 use serde::{Deserialize, Serialize};
 
 use super::value_limit::value_limit_refusal;
@@ -88,7 +89,7 @@ pub(super) fn divergence_refusals(
     observed: &ObservedState,
     nodes: &[NodeName],
 ) -> Vec<Refusal> {
-    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(NodeName::cluster).collect();
+    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(NodeName::cluster).gather();
     let refusal = |name| {
         let out_of_date = Refusal::out_of_date(name, &divergences(inventory, observed, name));
         out_of_date.or_else(|| value_limit_refusal(inventory, observed, name))

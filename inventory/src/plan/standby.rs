@@ -8,6 +8,7 @@ mod advice;
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, NodeUuid};
+use dkc_base::ordering::Order;
 use dkc_cluster::feed::{ClusterRole, StandbyStatus, is_link};
 use dkc_cluster::meta::{RevokedSlave, TokenEnd};
 use dkc_cluster::promotion::{PAUSE_MAX, WIRE_VERSION_BOUNDED_PROMOTION};
@@ -364,7 +365,7 @@ pub fn remove_standby(
     }
     let mut both: Vec<_> =
         [(cluster, own)].into_iter().chain(other.map(|status| (partner, status))).collect();
-    both.sort_by_key(|(_, status)| status.role == ClusterRole::Primary);
+    both.order_by_key(|(_, status)| status.role == ClusterRole::Primary);
     for &(name, status) in &both {
         if status.role == ClusterRole::Standby && status.moment_ms.is_none() {
             plan.impact

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, NodeUuid, RingVersion};
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::layout;
 use dkc_cluster::meta::RevokedSlave;
 
@@ -302,7 +303,7 @@ pub(super) fn command_for_nodes<'a>(
     verb: &str,
     nodes: impl Iterator<Item = &'a NodeName>,
 ) -> Option<String> {
-    let nodes: BTreeSet<&NodeName> = nodes.collect();
+    let nodes: BTreeSet<&NodeName> = nodes.gather();
     let (object, all) = match nodes.first()? {
         NodeName::Server(cluster, _) => {
             (format!("{verb} cluster -n {cluster}"), inventory.servers_of(cluster).len())

@@ -2,6 +2,7 @@
 //! the order in which they were added.
 
 use dkc_base::ids::{HostAddress, MemberNo};
+use dkc_base::ordering::Order;
 
 use super::{Action, ClusterAction, Endpoint, HostAction, Refusal, Step};
 use crate::error_ids;
@@ -96,7 +97,7 @@ impl Steps {
 
     /// Sorts and numbers the steps. Steps and phases both count from 1, and unused phases leave no gap.
     pub fn into_numbered(mut self) -> Vec<Step> {
-        self.list.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
+        self.list.order_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         let mut phase = 0;
         let mut last = None;
         let mut steps = Vec::new();

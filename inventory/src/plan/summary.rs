@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 
 use super::in_place::InPlaceSteps;
@@ -85,7 +86,7 @@ impl Plan {
     fn data_directories_line(&self) -> Option<String> {
         let actions = self.steps.iter().filter_map(|step| step.action.on_host());
         let installs = actions.filter(|action| matches!(action, HostAction::MakeNode { .. }));
-        let roots: BTreeSet<&str> = installs.map(HostAction::root).collect();
+        let roots: BTreeSet<&str> = installs.map(HostAction::root).gather();
         (!roots.is_empty()).then(|| format!("  data directory: {}", join(roots, ", ")))
     }
 
@@ -97,7 +98,7 @@ impl Plan {
         if self.is_empty() || screen.fits(&full_text) {
             return full_text;
         }
-        let hosts = self.steps.iter().map(|step| &step.host).collect::<BTreeSet<_>>().len();
+        let hosts = self.steps.iter().map(|step| &step.host).gather::<BTreeSet<_>>().len();
         let [steps, phases, hosts] =
             [(self.steps.len(), "step"), (self.phases() as usize, "phase"), (hosts, "host")]
                 .map(|(count, noun)| counted(count, noun));

@@ -13,6 +13,7 @@ mod refusals;
 use std::collections::BTreeMap;
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::Vocabulary;
 use dkc_cluster::versions::{DiskFormats, ProgramVersions, STATE_FORMAT_TREES};
 use goal::TargetProgram;
@@ -153,7 +154,7 @@ pub fn upgrade(
     let goals = upgrades
         .iter()
         .filter_map(|upgrade| Some((upgrade.target.digest.clone(), upgrade.target.versions.clone()?)));
-    plan.inputs.programs = goals.collect();
+    plan.inputs.programs = goals.gather();
     plan.steps = steps(inventory, request, &upgrades, gate.as_ref());
     plan.check(inventory, observed)
 }
@@ -225,7 +226,7 @@ fn sort_for_upgrade(
     upgrades: &mut [NodeUpgrade<'_>],
 ) {
     meta_leader_last(inventory, observed, name, upgrades, |upgrade| &upgrade.place.node);
-    upgrades.sort_by_key(|upgrade| {
+    upgrades.order_by_key(|upgrade| {
         let (runs, is_down) = (is_running(&upgrade.place), upgrade.is_server_down());
         // Servers that stay down come first, so that the others start without a wait between them.
         (!upgrade.place.node.is_server(), runs && !is_down, is_down && upgrade.is_started, runs)
@@ -242,7 +243,7 @@ fn steps(
 ) -> Vec<super::Step> {
     let mut steps = Steps::default();
     let hosts: BTreeMap<_, _> =
-        upgrades.iter().map(|upgrade| (&upgrade.place.host, upgrade.place.facts)).collect();
+        upgrades.iter().map(|upgrade| (&upgrade.place.host, upgrade.place.facts)).gather();
     if let UpgradeTarget::Program { program, .. } = &request.to {
         for (host, facts) in hosts.iter().filter(|(_, facts)| !program.is_on_host(facts)) {
             steps.host(Phase::PrepareHosts, host, program.upload(facts));

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::NodeId;
+use dkc_base::ordering::Order;
 use dkc_cluster::ring::RingMap;
 
 /// The servers that restart together, as indices into the list passed to [`waves()`].
@@ -43,6 +44,6 @@ pub(super) fn waves(ring: &RingMap, meta_voters: &[NodeId], servers: &[NodeId], 
     }
     let has_last = |wave: &WaveBuilder<'_>| wave.servers.contains(&(servers.len() - 1));
     let last_zone = all.iter().find(|wave| has_last(wave)).map(|wave| wave.zone);
-    all.sort_by_key(|wave| (Some(wave.zone) == last_zone, wave.zone, has_last(wave)));
+    all.order_by_key(|wave| (Some(wave.zone) == last_zone, wave.zone, has_last(wave)));
     all.into_iter().map(|wave| wave.servers).collect()
 }

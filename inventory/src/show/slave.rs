@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use dkc_base::ids::{ClusterName, HostAddress, Namespace, SlaveId};
+use dkc_base::ordering::Order;
 use dkc_cluster::config::Pair;
 
 use super::{ShowOutput, field};
@@ -164,7 +165,7 @@ fn select_pairs<'a>(
 /// `name space` is a list if the pairs use several.
 fn fields(id: SlaveId, slave: &Slave) -> Vec<(String, Document)> {
     let mut spaces: Vec<String> = slave.pairs.iter().map(|pair| pair.namespace.to_string()).collect();
-    spaces.sort();
+    spaces.order();
     spaces.dedup();
     let space = match spaces.as_slice() {
         [] => Document::Text(Namespace::default().to_string()),

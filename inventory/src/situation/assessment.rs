@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{HostAddress, MemberNo, Namespace};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::feed::ClusterRole;
 use dkc_cluster::ring::Node;
 use dkc_cluster::versions::{ProgramVersions, STATE_FORMAT_TREES};
@@ -111,7 +112,7 @@ impl Situation {
         }
         let mut digests = Vec::from_iter(digests);
         // The reason names a new program first.
-        digests.sort_by_key(|digest| self.observed_programs.contains(*digest));
+        digests.order_by_key(|digest| self.observed_programs.contains(*digest));
         let programs = || digests.iter().filter_map(|digest| self.programs.get(*digest));
         assessment.wire_conflict =
             programs().find_map(|one| programs().find_map(|other| one.cannot_speak_with(other)));
@@ -196,9 +197,9 @@ fn assess_ring(ring: &Ring) -> Assessment {
     };
     let host_of = |node: &Node| Some(Domain::Host(node.address.host.clone()));
     let zone_of = |node: &Node| node.zone.clone().map(Domain::Zone);
-    assessment.hosts = BTreeSet::from_iter(in_service.iter().map(|node| host_of(node))).len();
+    assessment.hosts = in_service.iter().map(|node| host_of(node)).gather::<BTreeSet<_>>().len();
     assessment.zones =
-        BTreeSet::from_iter(in_service.iter().map(|node| zone_of(node).or_else(|| host_of(node)))).len();
+        in_service.iter().map(|node| zone_of(node).or_else(|| host_of(node))).gather::<BTreeSet<_>>().len();
     let is_up = |node| ring.up.contains(&node);
     let once_writable = ring.quorums(&is_up);
     for domain_of in [host_of, zone_of] {

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use assessment::{Assessment, Domain};
 pub use disk_space::DiskSpace;
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, NodeId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::Vocabulary;
 use dkc_cluster::control::StateSize;
 use dkc_cluster::feed::{ClusterRole, ConsumerKind, LAG_WARNING_MS};
@@ -96,11 +97,11 @@ impl Situation {
             programs: BTreeMap::new(),
             observed_programs: BTreeSet::new(),
             quotas: facts.map(Quotas::from_reports).unwrap_or_default(),
-            followers: follows.map(|consumer| consumer.name.clone()).collect(),
+            followers: follows.map(|consumer| consumer.name.clone()).gather(),
             pairing: facts.and_then(RingFacts::standby).map(|item| (item.role, item.partner.clone())),
         };
         let servers = inventory.members_of(cluster).iter();
-        let node_ids: BTreeMap<MemberNo, NodeId> = servers.map(|item| (item.number, item.node_id)).collect();
+        let node_ids: BTreeMap<MemberNo, NodeId> = servers.map(|item| (item.number, item.node_id)).gather();
         for node in inventory.nodes_of(cluster) {
             let Some(host) = inventory.host_of(&node) else { continue };
             let Some(facts) = observed.facts(&host) else { continue };

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{Namespace, NodeId, TabletId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::ServerStatus;
 use dkc_cluster::ring::{RingMap, SLOTS, SlotId, slot_of};
 use dkc_kv::quota::{Policy, Quota};
@@ -153,7 +154,7 @@ impl Quotas {
     /// Records the quotas that a server reports. It need not have joined the ring yet.
     pub fn observe(&mut self, server: NodeId, status: &ServerStatus) {
         let quotas = status.quotas.iter().map(|part| (part.namespace.clone(), part.quota));
-        self.by_server.push((server, quotas.collect()));
+        self.by_server.push((server, quotas.gather()));
     }
 
     pub fn enforce(&mut self, server: NodeId, quotas: BTreeMap<Namespace, Quota>) {
@@ -197,7 +198,7 @@ impl Quotas {
     /// store collections as trees. If the members disagree, it takes the policy of the last in `by_server`,
     /// and the smallest quota with that policy.
     pub fn over_quota(&self, ring: Option<&RingMap>, has_trees: bool) -> BTreeMap<Namespace, Excess> {
-        let members = ring.map(|ring| BTreeSet::from_iter(ring.nodes.iter().map(|node| node.node_id)));
+        let members = ring.map(|ring| ring.nodes.iter().map(|node| node.node_id).gather::<BTreeSet<_>>());
         let of_members = self
             .by_server
             .iter()
@@ -216,7 +217,7 @@ impl Quotas {
                 of_members.clone().filter(|quotas| quotas.get(namespace) != Some(quota)).count();
             (excess.needed_bytes > quota.bytes_max).then(|| (namespace.clone(), excess))
         };
-        in_force.into_iter().filter_map(excess).collect()
+        in_force.into_iter().filter_map(excess).gather()
     }
 
     fn measure(&self, namespace: &Namespace, quota: Quota, is_converted: bool) -> Excess {

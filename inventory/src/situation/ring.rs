@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeId, TabletId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::meta::{InitialMember, MemberChange, MetaCommand, MetaReply, MetaState, MoveState};
 use dkc_cluster::ring::{Node, RingMap, ServiceState, spread_voters_of_meta, voters_of_meta};
 
@@ -46,7 +47,7 @@ impl Ring {
     ) -> Ring {
         let map = &facts.view.ring;
         let servers = inventory.members_of(cluster).iter();
-        let servers: BTreeMap<NodeId, _> = servers.map(|server| (server.node_id, server)).collect();
+        let servers: BTreeMap<NodeId, _> = servers.map(|server| (server.node_id, server)).gather();
         // The other servers take a moment to notice that a server has stopped. Its host knows at once.
         let has_stopped = |node: &Node| {
             let Some(server) = servers.get(&node.node_id) else { return false };
@@ -92,12 +93,12 @@ impl Ring {
                 [] => voters_of_meta(map.nodes.iter().filter(|node| is_in_service(node))),
                 voters => voters.to_vec(),
             },
-            up: up.iter().map(|node| node.node_id).chain(waiting.map(|server| server.node_id)).collect(),
-            stuck: unwritable.iter().filter(is_stuck).map(|node| node.node_id).collect(),
-            unwritable: unwritable.iter().map(|node| node.node_id).collect(),
+            up: up.iter().map(|node| node.node_id).chain(waiting.map(|server| server.node_id)).gather(),
+            stuck: unwritable.iter().filter(is_stuck).map(|node| node.node_id).gather(),
+            unwritable: unwritable.iter().map(|node| node.node_id).gather(),
             incomplete_replicas: facts.incomplete_replicas().clone(),
             stopped_replicas: facts.stopped_replicas().clone(),
-            tablet_bytes: map.tablets.iter().map(|place| on_disk(place.tablet)).collect(),
+            tablet_bytes: map.tablets.iter().map(|place| on_disk(place.tablet)).gather(),
         }
     }
 
@@ -146,7 +147,7 @@ impl Ring {
 
     /// Returns the members that accept writes, but have an incomplete replica.
     pub fn catching_up(&self) -> Vec<MemberNo> {
-        let nodes: BTreeSet<NodeId> = self.incomplete_replicas.iter().map(|(_, node)| *node).collect();
+        let nodes: BTreeSet<NodeId> = self.incomplete_replicas.iter().map(|(_, node)| *node).gather();
         let able = nodes.into_iter().filter(|node| self.can_write(*node));
         able.filter_map(|node| Some(self.map().node(node)?.number)).collect()
     }
@@ -226,7 +227,7 @@ impl Ring {
             return;
         }
         let replicas = self.map().replicas.min(count_max);
-        let present: BTreeSet<NodeId> = self.meta_voters.iter().copied().collect();
+        let present: BTreeSet<NodeId> = self.meta_voters.iter().copied().gather();
         let may_vote = |node: &&Node| {
             is_in_service(node) && (present.contains(&node.node_id) || self.up.contains(&node.node_id))
         };

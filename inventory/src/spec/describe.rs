@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 use dkc_base::units::Unit;
 use dkc_cluster::config::{Pair, Parameter, Setting};
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
@@ -31,7 +32,7 @@ pub fn describe(inventory: &Inventory, name: &ClusterName) -> Result<Document, E
     backup.extend(backup_node.iter().flat_map(|record| backup_fields(&record.settings)));
     let of_servers = cluster.servers.iter().map(|server| &server.address.host);
     let used: BTreeSet<&HostAddress> =
-        of_servers.chain(slaves.iter().map(|(host, _)| host)).chain(&backup_host).collect();
+        of_servers.chain(slaves.iter().map(|(host, _)| host)).chain(&backup_host).gather();
     let hosts = used.into_iter().filter_map(|address| {
         let settings = host_fields(inventory.hosts.get(address)?);
         (!settings.is_empty()).then(|| (address.to_string(), Document::Map(settings)))

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::{AddedParameters, Pair, Parameters, PasswordHash, Setting};
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use dkc_kv::VALUE_MAX_BYTES_LIMIT;
@@ -200,7 +201,7 @@ fn match_settings(inventory: &Inventory, spec: &ClusterSpec) -> Result<EditOutco
         lines.extend(cluster.config.as_ref().map(detached));
     } else {
         // A fitted value that the description repeats becomes the operator's choice.
-        request.set = sizes.into_iter().filter(|(name, _)| spec.parameters.contains_key(name)).collect();
+        request.set = sizes.into_iter().filter(|(name, _)| spec.parameters.contains_key(name)).gather();
     }
     Ok(EditOutcome { lines, ..modify_cluster(inventory, &request)? })
 }
@@ -218,7 +219,7 @@ fn match_slaves(
         pairs.iter_mut().for_each(|pair| inventory.follow_pair(&spec.cluster, pair));
         wanted.extend(slave.hosts.iter().map(|host| (host, &slave.pairs, pairs.clone(), None)));
     }
-    let mut left: BTreeSet<SlaveId> = inventory.proxies_of(&spec.cluster).into_iter().collect();
+    let mut left: BTreeSet<SlaveId> = inventory.proxies_of(&spec.cluster).into_iter().gather();
     left.retain(|id| *id < ENROLLED_ID_FIRST);
     // A slave is identified by its host. Among several on one host, a shared listen address decides.
     for needs_listener in [true, false] {

@@ -19,6 +19,7 @@ pub use backup::BackupSpec;
 pub(crate) use backup::backup_fields;
 pub use describe::describe;
 use dkc_base::ids::{ClusterName, HostAddress, NodeAddress};
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::{Parameter, Parameters, Range, Setting};
 pub use edit::{SpecEdit, match_spec, spec_hosts};
 #[doc(hidden)]
@@ -131,7 +132,7 @@ impl ClusterSpec {
     /// Replaces the names of hosts with their addresses.
     pub fn rename_hosts(&mut self, addresses: &BTreeMap<HostAddress, HostAddress>) {
         let renamed = |host: &HostAddress| addresses.get(host).unwrap_or(host).clone();
-        self.hosts = self.hosts.iter().map(|(host, settings)| (renamed(host), settings.clone())).collect();
+        self.hosts = self.hosts.iter().map(|(host, settings)| (renamed(host), settings.clone())).gather();
         let of_slaves = self.slaves.iter_mut().flat_map(|slave| &mut slave.hosts);
         for host in self.servers.iter_mut().map(|server| &mut server.host).chain(of_slaves) {
             *host = renamed(host);
@@ -144,7 +145,7 @@ impl ClusterSpec {
     /// Returns the hosts of all servers and slaves.
     pub fn node_hosts(&self) -> BTreeSet<HostAddress> {
         let of_slaves = self.slaves.iter().flat_map(|slave| &slave.hosts).chain(self.backup.host());
-        self.servers.iter().map(|server| &server.host).chain(of_slaves).cloned().collect()
+        self.servers.iter().map(|server| &server.host).chain(of_slaves).cloned().gather()
     }
 }
 
@@ -222,9 +223,9 @@ fn parse_source(at: &Source<'_>, names: Expand<'_>) -> Result<ClusterSpec, YamlE
 /// quota is not moved silently, because it could then evict keys. Other misnamed quotas only get a note, so
 /// that every description that [`describe()`] prints can be applied.
 fn quota_missed_by_one_slot(spec: &ClusterSpec) -> Option<MisnamedQuota> {
-    let limited = Parameters::with_overrides(&spec.parameters).ok()?.quotas().ok()?.into_keys().collect();
+    let limited = Parameters::with_overrides(&spec.parameters).ok()?.quotas().ok()?.into_keys().gather();
     let pairs = || spec.slaves.iter().flat_map(|slave| &slave.pairs);
-    let used = pairs().filter_map(|pair| Some(pair.pair().ok()?.namespace)).collect();
+    let used = pairs().filter_map(|pair| Some(pair.pair().ok()?.namespace)).gather();
     let found = MisnamedQuota::among(&limited, &used);
     found.into_iter().find(|quota| pairs().any(|pair| pair.namespace == quota.named))
 }

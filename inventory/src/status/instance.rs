@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dkc_base::ordering::Gather;
 use serde::Serialize;
 
 use crate::condition::{NodeCondition, State};
@@ -46,7 +47,7 @@ impl InstanceReport {
     /// Returns the reports of `nodes`, in the order given. Nodes that are not registered are skipped.
     pub fn all(inventory: &Inventory, observed: &ObservedState, nodes: &[NodeName]) -> Vec<InstanceReport> {
         let facts = |name| Some((name, RingFacts::of(inventory, observed, name)?));
-        let rings: BTreeMap<_, _> = inventory.clusters.keys().filter_map(facts).collect();
+        let rings: BTreeMap<_, _> = inventory.clusters.keys().filter_map(facts).gather();
         let is_detached = |node: &NodeName| match node {
             NodeName::Server(name, number) => rings.get(name).is_some_and(|ring| ring.holds_nothing(*number)),
             NodeName::Slave(..) => false,

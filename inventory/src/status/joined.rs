@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, Namespace, NodeUuid, SlaveId};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::token::TokenId;
 use serde::Serialize;
 
@@ -47,7 +48,7 @@ pub fn joined_slaves(
 ) -> Vec<JoinedSlave> {
     let Some(view) = tokens(inventory, observed, cluster) else { return Vec::new() };
     let revoked = RingFacts::of(inventory, observed, cluster).map(|facts| &facts.view.revoked);
-    let adopted: BTreeSet<NodeUuid> = inventory.slaves.values().map(|slave| slave.node_uuid).collect();
+    let adopted: BTreeSet<NodeUuid> = inventory.slaves.values().map(|slave| slave.node_uuid).gather();
     let is_left = |uuid: &NodeUuid| {
         !adopted.contains(uuid) && !revoked.is_some_and(|revoked| revoked.contains_key(uuid))
     };
@@ -66,6 +67,6 @@ pub fn joined_slaves(
         }
     });
     let mut joined: Vec<JoinedSlave> = joined.collect();
-    joined.sort_by_key(|slave| slave.id);
+    joined.order_by_key(|slave| slave.id);
     joined
 }

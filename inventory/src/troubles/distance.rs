@@ -2,6 +2,7 @@
 //! works, but reads occasionally wait for the leader's lease.
 
 use dkc_base::ids::NodeId;
+use dkc_base::ordering::Order;
 use dkc_cluster::config::Parameters;
 use dkc_cluster::control::Health;
 
@@ -45,6 +46,6 @@ pub(super) fn high_latency(context: &DiagnosisContext<'_>) -> Option<HealthProbl
 fn majority_round_trip_us(health: &Health, nodes: &[NodeId], replicas: usize) -> Option<u64> {
     let others = health.peers.iter().filter(|peer| nodes.contains(&peer.node));
     let mut round_trips_us: Vec<u64> = others.filter_map(|peer| peer.round_trip_us).collect();
-    round_trips_us.sort_unstable();
+    round_trips_us.order();
     round_trips_us.get((replicas / 2).checked_sub(1)?).copied()
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 
 use super::{DiagnosisContext, HealthProblem, Severity};
@@ -11,7 +12,7 @@ pub(super) fn unmatched_leader_zone(context: &DiagnosisContext<'_>) -> Option<He
     let parameters = inventory.parameters_of(inventory.clusters.get(name)?).ok()?;
     let wanted = parameters.zone_of_leaders()?;
     let zones =
-        BTreeSet::from_iter(inventory.server_entries(name).into_iter().filter_map(|entry| entry.zone));
+        inventory.server_entries(name).into_iter().filter_map(|entry| entry.zone).gather::<BTreeSet<_>>();
     if zones.contains(wanted) {
         return None;
     }

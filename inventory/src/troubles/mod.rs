@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use backup_node::troubles_of_backup_node;
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::control::Health;
 #[doc(hidden)]
 pub use layout::{layout_notices, unlinked_notices};
@@ -101,7 +102,7 @@ impl HealthProblem {
 
 /// Sorts problems worst first, and keeps only the worst of those that have the same advice.
 fn worst_problem_per_advice(mut found: Vec<HealthProblem>) -> Vec<HealthProblem> {
-    found.sort_by_key(|problem| problem.severity);
+    found.order_by_key(|problem| problem.severity);
     let mut seen = BTreeSet::new();
     found.retain(|problem| problem.advice.as_ref().is_none_or(|advice| seen.insert(advice.clone())));
     found
@@ -175,7 +176,7 @@ pub fn troubles_of_slaves(
             contexts.entry(cluster).or_insert_with(|| DiagnosisContext::new(inventory, observed, cluster));
         Some((*id, slave::slave(context, *id)))
     };
-    ids.iter().filter_map(problems).collect()
+    ids.iter().filter_map(problems).gather()
 }
 
 /// Returns all problems of a cluster, its servers and its slaves, worst first.
@@ -215,7 +216,7 @@ pub fn troubles_of(
     found.extend(distance::high_latency(&context));
     found.extend(feed::feed_problems(&context));
     found.extend(continuous_backup::continuous_backups(&context));
-    found.sort_by_key(|problem| problem.severity);
+    found.order_by_key(|problem| problem.severity);
     found
 }
 

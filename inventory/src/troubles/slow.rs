@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::control::{Health, PeerHealth};
 
 use super::{DiagnosisContext, HealthProblem, Severity};
@@ -91,7 +92,7 @@ pub(super) fn measured_problems(context: &DiagnosisContext<'_>) -> Vec<HealthPro
             .and_then(|view| Some(view.status.as_ref()?.uptime_s)),
     });
     let mut seen: Vec<ServerMeasurements> = seen.collect();
-    seen.sort_by_key(|server| server.number);
+    seen.order_by_key(|server| server.number);
     assess_measurements(cluster, &seen)
 }
 
@@ -166,7 +167,7 @@ fn format_as_ms(duration_us: u64) -> String {
 }
 
 fn median(mut values: Vec<u64>) -> Option<u64> {
-    values.sort_unstable();
+    values.order();
     values.get(values.len().saturating_sub(1) / 2).copied()
 }
 
@@ -198,7 +199,7 @@ fn all_link_problems(servers: &[ServerMeasurements]) -> Vec<HealthProblem> {
     }
     for (at, one) in alive.iter().enumerate() {
         let peers: BTreeSet<NodeId> =
-            one.health.iter().flat_map(|health| &health.peers).map(|peer| peer.node).collect();
+            one.health.iter().flat_map(|health| &health.peers).map(|peer| peer.node).gather();
         // Peer sets are symmetric except while they change, so checking one direction is enough.
         for other in alive[at + 1..].iter().filter(|other| peers.contains(&other.node)) {
             if !isolated.iter().any(|server| [one.node, other.node].contains(&server.node)) {

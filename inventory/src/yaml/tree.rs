@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fmt;
 
+use dkc_base::ordering::Gather;
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_yaml::Value;
 
@@ -201,7 +202,7 @@ fn expand_merge_keys(mut entries: Vec<(Node, Node)>) -> Vec<(Node, Node)> {
         Node { content: Content::List(items), .. } => items,
         one => vec![one],
     };
-    let mut names: BTreeSet<_> = entries.iter().map(|(key, _)| key.text()).collect();
+    let mut names: BTreeSet<_> = entries.iter().map(|(key, _)| key.text()).gather();
     for source in sources {
         if let Content::Map(fields) = source.content {
             entries.extend(fields.into_iter().filter(|(key, _)| names.insert(key.text())));

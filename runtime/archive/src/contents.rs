@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use dkc_base::ids::Namespace;
+use dkc_base::ordering::Gather;
 use dkc_base::text::count;
 use dkc_cluster::control::ExportedRecord;
 use dkc_kv::codec::pack;
@@ -128,7 +129,7 @@ impl Contents {
         self.end_key();
         restored.end_key();
         let mut result = Comparison { expired_keys: self.expired_keys, ..Comparison::default() };
-        for name in BTreeSet::from_iter(self.namespaces.keys().chain(restored.namespaces.keys())) {
+        for name in self.namespaces.keys().chain(restored.namespaces.keys()).gather::<BTreeSet<_>>() {
             let [wanted, found] =
                 [&self, &restored].map(|side| side.namespaces.get(name).copied().unwrap_or_default());
             if !name.is_settings() {

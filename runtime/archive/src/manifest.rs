@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterId, ClusterName, Namespace, RingVersion};
+use dkc_base::ordering::Gather;
 use dkc_inventory::model::{Inventory, Overrides};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -193,11 +194,11 @@ impl Manifest {
 
     /// Returns the earlier backups whose chunks this backup reuses.
     pub fn needs(&self) -> BTreeSet<&str> {
-        self.chunks.iter().filter_map(|chunk| Some(chunk.kept.as_ref()?.of.as_str())).collect()
+        self.chunks.iter().filter_map(|chunk| Some(chunk.kept.as_ref()?.of.as_str())).gather()
     }
 
     pub fn namespaces(&self) -> BTreeSet<Namespace> {
-        self.chunks.iter().map(|chunk| chunk.namespace.clone()).collect()
+        self.chunks.iter().map(|chunk| chunk.namespace.clone()).gather()
     }
 
     /// Returns the SHA-256 of the manifest, which identifies the backup's content.

@@ -8,6 +8,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::feed::FeedPosition;
 use dkc_inventory::model::Inventory;
 
@@ -57,7 +58,7 @@ impl<'a> Owners<'a> {
     pub fn new(place: &'a BackupLocation, found: &'a [BackupEntry], inventory: Option<&Inventory>) -> Self {
         let readable = found.iter().filter_map(|(name, read)| Some((name.as_str(), read.as_ref().ok()?)));
         let mut backups: Vec<_> = readable.collect();
-        backups.sort_by_key(|&(name, manifest)| (manifest.taken_at_ms, name));
+        backups.order_by_key(|&(name, manifest)| (manifest.taken_at_ms, name));
         let (mut latest, mut restarts) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
         // Only a snapshot of a running cluster has a ring version and a position.
         for &(name, manifest) in backups.iter().filter(|(_, manifest)| !manifest.is_recovery()) {
@@ -69,7 +70,7 @@ impl<'a> Owners<'a> {
             }
         }
         let clusters = inventory.into_iter().flat_map(|inventory| inventory.clusters.values());
-        Owners { place, registered: clusters.map(|cluster| cluster.id).collect(), backups, restarts }
+        Owners { place, registered: clusters.map(|cluster| cluster.id).gather(), backups, restarts }
     }
 
     /// Returns the owner of what a cluster with this id stored at this time.
@@ -97,7 +98,7 @@ impl<'a> Owners<'a> {
     /// Returns the ids of the clusters that have backups here under this name.
     pub fn cluster_ids_named(&self, name: &ClusterName) -> BTreeSet<ClusterId> {
         let named = self.backups.iter().filter(|(_, manifest)| manifest.cluster == *name);
-        named.map(|(_, manifest)| manifest.cluster_id).collect()
+        named.map(|(_, manifest)| manifest.cluster_id).gather()
     }
 
     /// Returns the backups that show that their cluster was created again. Later backups may not show it,
@@ -143,7 +144,7 @@ impl<'a> Owners<'a> {
         removed: &BTreeSet<&str>,
     ) -> Result<Vec<(&'a str, &'a Manifest)>, ArchiveError> {
         let losing = self.backups.iter().filter(|(name, _)| removed.contains(name));
-        let losing: BTreeSet<Owner> = losing.map(|(_, manifest)| self.of(manifest)).collect();
+        let losing: BTreeSet<Owner> = losing.map(|(_, manifest)| self.of(manifest)).gather();
         let mut last = Vec::new();
         for owner in losing {
             let newest = |is_removed: bool| {
@@ -187,7 +188,7 @@ impl<'a> Listings<'a> {
     fn has(&mut self, backup: &str, file: &str, fits: impl Fn(u64) -> bool) -> Result<bool, ArchiveError> {
         let files = match self.files.entry(backup.to_owned()) {
             Entry::Occupied(listed) => listed.into_mut(),
-            Entry::Vacant(new) => new.insert(self.place.join(backup).open()?.sizes()?.into_iter().collect()),
+            Entry::Vacant(new) => new.insert(self.place.join(backup).open()?.sizes()?.into_iter().gather()),
         };
         Ok(files.get(file).is_some_and(|bytes| bytes.is_none_or(fits)))
     }

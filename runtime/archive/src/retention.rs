@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Datelike, Timelike, Utc};
+use dkc_base::ordering::{Gather, Order};
 use dkc_inventory::calendar;
 
 /// The number of backups that each rule keeps. 0 disables a rule.
@@ -81,7 +82,7 @@ pub fn decide_with_pins(rules: &Rules, backups: &[Candidate], pins: &[Pin<'_>]) 
             .flat_map(|(dependant, _)| {
                 dependant.needs.iter().map(|name| (name.as_str(), dependant.name.as_str()))
             })
-            .collect();
+            .gather();
         let is_missed =
             |index: &usize| reasons[*index].is_empty() && needed.contains_key(backups[*index].name.as_str());
         let Some(index) = (0..backups.len()).find(is_missed) else { return reasons };
@@ -101,7 +102,7 @@ fn reasons_to_keep(rules: &Rules, backups: &[Candidate]) -> Vec<Reasons> {
     }
     for mut newest_first in clusters.into_values() {
         newest_first
-            .sort_by_key(|&index| std::cmp::Reverse((backups[index].taken_at_ms, &backups[index].name)));
+            .order_by_key(|&index| std::cmp::Reverse((backups[index].taken_at_ms, &backups[index].name)));
         for &index in newest_first.iter().take(rules.last) {
             reasons[index].push("last".into());
         }

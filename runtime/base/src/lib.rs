@@ -43,6 +43,7 @@
 pub mod ids;
 mod interned;
 pub mod mutant;
+pub mod ordering;
 pub mod prefetch;
 #[doc(hidden)]
 pub mod saved_text;

@@ -7,6 +7,7 @@
 //! It names the same holder and grants the same access.
 
 use dkc_base::ids::{BadWord, ClusterId, Namespace, NodeUuid};
+use dkc_base::ordering::Order;
 use sha2::{Digest, Sha256};
 
 use crate::config::DATABASES;
@@ -147,7 +148,7 @@ pub fn access_of_uris<'a>(uris: impl IntoIterator<Item = &'a str>) -> Option<Nod
 /// access id, because they came from a token or from an earlier release.
 pub fn unnamed_access(slave: NodeUuid, namespaces: &[Namespace]) -> NodeUuid {
     let mut names: Vec<&str> = namespaces.iter().map(Namespace::as_str).collect();
-    names.sort_unstable();
+    names.order();
     let digest = Sha256::digest(format!("{ACCESS_SCHEME}{slave} {}", names.join(" ")));
     NodeUuid(uuid::Builder::from_custom_bytes(std::array::from_fn(|at| digest[at])).into_uuid())
 }

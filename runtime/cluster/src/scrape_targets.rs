@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, HostAddress, NodeAddress};
+use dkc_base::ordering::Order;
 use serde_json::{Value, json};
 
 use crate::config::NodeConfig;
@@ -27,7 +28,7 @@ pub fn target_group(cluster: &ClusterName, role: &str, address: &NodeAddress, no
 /// Returns the names of the ring's members on each host.
 pub fn members_by_host(config: &NodeConfig, ring: &RingMap) -> BTreeMap<HostAddress, Vec<String>> {
     let (mut members, mut by_host) = (Vec::from_iter(&ring.nodes), BTreeMap::<_, Vec<String>>::new());
-    members.sort_by_key(|member| member.number);
+    members.order_by_key(|member| member.number);
     for member in members {
         let address = config.moved.get(&member.uuid).unwrap_or(&member.address);
         by_host

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use dkc_base::ids::{Namespace, NodeUuid};
+use dkc_base::ordering::Gather;
 use dkc_cluster::wire::Refusal;
 use parking_lot::Mutex;
 
@@ -117,7 +118,7 @@ impl ConnectionSlots {
     fn slaves<T>(&self, property: impl Fn(&SlotHolder) -> T) -> BTreeMap<NodeUuid, T> {
         let taken = self.0.taken.lock();
         let slaves = taken.by_identity.iter().filter(|((peer, _), _)| peer.role == NodeRole::Slave);
-        slaves.filter_map(|((peer, _), takers)| Some((peer.node, property(takers.last()?)))).collect()
+        slaves.filter_map(|((peer, _), takers)| Some((peer.node, property(takers.last()?)))).gather()
     }
 
     /// Returns how many connections the slaves may have together if `connections_max` is `all`.

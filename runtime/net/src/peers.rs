@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use dkc_base::ordering::Order;
 use dkc_cluster::config::MovedAddresses;
 use dkc_cluster::wire::{Hello, Refusal};
 use dkc_platform::retry::backoff;
@@ -123,7 +124,7 @@ impl Peers {
     /// Returns all links, sorted by address.
     pub fn links(&self) -> Vec<Arc<Link>> {
         let mut links: Vec<Arc<Link>> = self.links.lock().values().cloned().collect();
-        links.sort_by(|one, other| one.target.address.cmp(&other.target.address));
+        links.order_by(|one, other| one.target.address.cmp(&other.target.address));
         links
     }
 

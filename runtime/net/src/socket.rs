@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dkc_base::ids::NodeAddress;
+use dkc_base::ordering::Gather;
 use dkc_platform::names;
 use futures::task::AtomicWaker;
 use nix::errno::Errno;
@@ -37,7 +38,7 @@ impl Coverage {
         let may_mean_loopback =
             is_literal || host.split(['.', '-']).any(|word| word.starts_with("localhost"));
         if local.iter().any(|ip| may_mean_loopback || !is_placeholder(*ip)) {
-            return Coverage { bound: local.into_iter().collect(), absent: Vec::new() };
+            return Coverage { bound: local.into_iter().gather(), absent: Vec::new() };
         }
         let wildcard = |ip: &IpAddr| match ip {
             IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
@@ -45,7 +46,7 @@ impl Coverage {
         };
         // A placeholder hides the address that peers use, which may be a public one.
         let absent = if local.is_empty() { absent } else { Vec::new() };
-        Coverage { bound: resolved.iter().map(wildcard).collect(), absent }
+        Coverage { bound: resolved.iter().map(wildcard).gather(), absent }
     }
 
     /// A translated address leads to a private one, so the host's other public addresses are not served.
@@ -145,7 +146,7 @@ impl Socket {
             tracing::warn!(address = %self.address, %ip, %error, "node port not open on this address; will retry");
         }
         let has_recovered = unbound.iter().any(|ip| open.contains_key(ip));
-        *unbound = failures.into_keys().collect();
+        *unbound = failures.into_keys().gather();
         let is_plain_start = coverage.bound.is_empty() && wanted.bound.iter().all(|ip| resolved.contains(ip));
         if has_recovered || (wanted != *coverage && !is_plain_start) {
             tracing::info!(address = %self.address, on = ?open.keys(), on_no_interface = ?wanted.absent, "listening");

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes, BytesMut};
+use dkc_base::ordering::Gather;
 use dkc_kv::codec::PutFields;
 use openraft::impls::EmptyNode;
 use openraft::raft::{
@@ -120,7 +121,7 @@ impl Reader {
             configurations.push(self.node_ids()?);
         }
         let nodes: BTreeMap<u64, EmptyNode> =
-            self.node_ids()?.into_iter().map(|id| (id, EmptyNode {})).collect();
+            self.node_ids()?.into_iter().map(|id| (id, EmptyNode {})).gather();
         if configurations.is_empty() {
             return Ok(Membership::default());
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{NodeId, RingVersion, TabletId};
+use dkc_base::ordering::Order;
 use dkc_cluster::ring::{RingMap, SlotId, TabletPlace, slot_of};
 use dkc_kv::Key;
 use dkc_net::{Link, Peers, is_large};
@@ -41,7 +42,7 @@ impl View {
         let states = ring.tablets.iter().map(|place| state_of(place, before, tablets)).collect();
         let mut links: Vec<_> =
             ring.nodes.iter().map(|node| (node.node_id, peers.link(&node.into()))).collect();
-        links.sort_by_key(|(node, _)| *node);
+        links.order_by_key(|(node, _)| *node);
         let paces = ring.nodes.iter().map(|_| ReadLatency::default()).collect();
         View { ring, states, links, paces }
     }

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use dkc_base::ids::{NodeId, NodeUuid};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
+use dkc_base::ordering::Gather;
 use dkc_cluster::lineage::{LineageReport, LogEnd, RunMark};
 use dkc_platform::retry::Retry;
 use dkc_platform::worker;
@@ -242,7 +243,7 @@ impl RollbackCheck {
     /// removed server can never rejoin the cluster.
     fn forget_non_members(&self) {
         let Some(ring) = self.ring.map() else { return };
-        let members: BTreeSet<NodeUuid> = ring.nodes.iter().map(|member| member.uuid).collect();
+        let members: BTreeSet<NodeUuid> = ring.nodes.iter().map(|member| member.uuid).gather();
         self.disk.lineage().retain(|node| members.contains(&node));
     }
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeId, TabletId};
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_cluster::config::{NodeConfig, Role, ServerRole, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest};
@@ -128,8 +129,8 @@ impl Salvager {
     fn answer_text(&self, line: &str) -> Option<ControlReply> {
         let mut words = line.split_whitespace();
         match words.next()? {
-            COMMITS_COMMAND => Some(ControlReply::Text(self.commits(&words.collect()))),
-            RESOLVE_COMMAND => Some(ControlReply::Text(join(self.resolve(&words.collect()), " "))),
+            COMMITS_COMMAND => Some(ControlReply::Text(self.commits(&words.gather()))),
+            RESOLVE_COMMAND => Some(ControlReply::Text(join(self.resolve(&words.gather()), " "))),
             _ => None,
         }
     }

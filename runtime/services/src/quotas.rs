@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use dkc_base::ids::Namespace;
+use dkc_base::ordering::Gather;
 use dkc_kv::quota::{Policy, Quota, used_keys};
 use dkc_kv::{Key, Read, Write, fingerprint};
 use parking_lot::RwLock;
@@ -56,7 +57,7 @@ impl Quotas {
     pub fn follow_moves(&self, serving: impl Fn(&Namespace) -> Option<Namespace>) {
         let configured = self.configured.read();
         let inherited = configured.iter().filter_map(|(name, quota)| Some((serving(name)?, *quota)));
-        let mut all: BTreeMap<_, _> = inherited.collect();
+        let mut all: BTreeMap<_, _> = inherited.gather();
         all.extend(configured.clone());
         *self.all.write() = all;
     }

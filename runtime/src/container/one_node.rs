@@ -8,6 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 
 use dkc_base::ids::{ClusterId, MemberNo, NodeAddress, NodeId, NodeUuid, SlaveId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::certificate::{CertificateRole, Validity, holder_uri};
 use dkc_cluster::config::{
     AddedParameters, NODE_CONFIG_VERSION, NodeConfig, NodeFile, Pair, Parameters, Role, ServerEntry,
@@ -105,7 +106,7 @@ pub fn server_config(directory: &Path, parameters: Parameters) -> Result<NodeCon
         cluster_id,
         node_uuid,
         role: Role::Server(role),
-        moved: has_moved.then(|| (node_uuid, address.clone())).into_iter().collect(),
+        moved: has_moved.then(|| (node_uuid, address.clone())).into_iter().gather(),
         servers: vec![ServerEntry { number, node_id, node_uuid, address, zone: None }],
         parameters,
     };

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use dkc_base::ids::{Namespace, NodeAddress};
+use dkc_base::ordering::Order;
 use dkc_cluster::config::sizing::{SharedHost, fit};
 use dkc_cluster::config::{
     DATABASES, Emulation, NodeConfig, Pair, Parameter, Parameters, PasswordHash, Protocol, layout,
@@ -169,7 +170,7 @@ fn addresses(default: IpAddr, conf: &RedisConf) -> Result<Vec<IpAddr>, Failure> 
     if all.is_empty() {
         return Err(invalid("bind: this host has none of the addresses"));
     }
-    all.sort();
+    all.order();
     all.dedup();
     // A socket on `::` also takes the port on 0.0.0.0.
     if all.contains(&IpAddr::V6(Ipv6Addr::UNSPECIFIED)) {

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
+use dkc_base::ordering::Order;
 
 use crate::engine::{IngestedRow, Ingestion};
 use crate::memory::memtable::FrozenMemtable;
@@ -163,7 +164,7 @@ impl Storage {
         if mutant::is_active(Mutant::AppliedOutsideBatch) {
             let mut ingestion = self.shared.engine.begin()?;
             let mut frozen: Vec<_> = generation.tablets.iter().map(|(_, frozen)| frozen).collect();
-            frozen.sort_by_key(|frozen| frozen.location.number());
+            frozen.order_by_key(|frozen| frozen.location.number());
             frozen
                 .into_iter()
                 .try_for_each(|frozen| ingestion.write(frozen.location.position_rows(&frozen.position)))?;

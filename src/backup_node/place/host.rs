@@ -11,6 +11,7 @@ use std::path::Path;
 
 use dkc_archive::store::{SSH_CONFIG_VARIABLE, SSH_KEY_VARIABLE, SSH_KNOWN_HOSTS_VARIABLE, run_on_host};
 use dkc_base::ids::{ClusterId, HostAddress};
+use dkc_base::ordering::Gather;
 use dkc_cluster::backup_node::Secrets;
 use dkc_inventory::model::{Inventory, NodeName, this_machine};
 
@@ -35,7 +36,7 @@ struct Facts(String);
 
 impl Facts {
     fn all(&self, name: &str) -> BTreeSet<&str> {
-        self.0.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).collect()
+        self.0.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).gather()
     }
 
     fn get(&self, name: &str) -> Option<&str> {

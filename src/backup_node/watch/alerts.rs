@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dkc_base::ordering::{Gather, Order};
 use serde::{Deserialize, Serialize};
 
 use super::problem::{Level, Problem};
@@ -67,7 +68,7 @@ impl Alerts {
     /// Takes the result of a check, and queues and returns the changes. An incomplete check resolves nothing.
     pub fn observe(&mut self, problems: Vec<Problem>, is_complete: bool, now_ms: u64) -> Vec<Alert> {
         let seen: BTreeMap<String, Problem> =
-            problems.into_iter().rev().map(|problem| (problem.identity(), problem)).collect();
+            problems.into_iter().rev().map(|problem| (problem.identity(), problem)).gather();
         for (id, problem) in &seen {
             let alert = Alert { id: id.clone(), problem: problem.clone(), began_ms: now_ms, ended_ms: None };
             self.tracked.entry(id.clone()).or_insert(Tracked {
@@ -99,7 +100,7 @@ impl Alerts {
             }
             true
         });
-        changes.sort_by_key(|alert| (alert.ended_ms.is_some(), alert.problem.severity));
+        changes.order_by_key(|alert| (alert.ended_ms.is_some(), alert.problem.severity));
         self.unsent.extend(changes.iter().cloned());
         while self.unsent.len() > UNSENT_MAX
             && let Some(old) = self.unsent.iter().find(|alert| alert.ended_ms.is_some()).cloned()

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dkc_base::ordering::Gather;
 use dkc_inventory::calendar::to_the_second;
 use serde_json::{Value, json};
 
@@ -51,7 +52,7 @@ impl Receiver {
             Receiver::Alertmanager => {
                 // Alertmanager takes states, so only the last one of each problem counts.
                 let newest: BTreeMap<&String, &Alert> =
-                    alerts.unsent.iter().chain(alerts.firing()).map(|alert| (&alert.id, alert)).collect();
+                    alerts.unsent.iter().chain(alerts.firing()).map(|alert| (&alert.id, alert)).gather();
                 let is_due = !alerts.unsent.is_empty() || (is_repeat_due && !newest.is_empty());
                 let body: Value = newest.values().map(|alert| alertmanager_alert(cluster, alert)).collect();
                 is_due.then(|| (body, alerts.unsent.clone()))

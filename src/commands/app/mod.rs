@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use dkc_base::ids::Namespace;
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_inventory::edit::{self, App, EditOutcome, OldPassword, RegisterApp};
 use dkc_inventory::model::{Inventory, NodeName};
@@ -172,7 +173,7 @@ pub(crate) async fn register(session: &mut Session, args: RegisterArgs) -> Resul
     let add_slaves = |new: &NewHosts| -> Result<(EditOutcome, RegisterApp), CommandError> {
         let request = RegisterApp {
             app: app.clone(),
-            hosts: named.iter().map(|host| new.address(host)).collect(),
+            hosts: named.iter().map(|host| new.address(host)).gather(),
             listen: args.listen,
             password: password.as_ref().map(NewPassword::hash),
         };
@@ -234,7 +235,7 @@ fn warn_of_namesake(session: &Session, inventory: &Inventory, name: &Namespace, 
 }
 
 fn slaves_of(inventory: &Inventory, app: &App) -> Vec<NodeName> {
-    let ids: BTreeSet<_> = app.pairs(inventory).into_iter().map(|(id, _)| id).collect();
+    let ids: BTreeSet<_> = app.pairs(inventory).into_iter().map(|(id, _)| id).gather();
     ids.into_iter().map(|id| app.slave(id)).collect()
 }
 

@@ -8,6 +8,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use dkc_base::ids::{ClusterName, SlaveId};
+use dkc_base::ordering::Gather;
 use dkc_base::saved_text;
 use dkc_cluster::config::PasswordHash;
 use dkc_inventory::edit::{self, EditError, EditOutcome};
@@ -145,7 +146,7 @@ struct Baseline {
 async fn adopt(session: &mut Session, spec: &ClusterSpec, new: &NewHosts) -> Result<Baseline, CommandError> {
     let (name, read) = (&spec.cluster, session.inventory()?);
     let inventory = spec::spec_hosts(&new.edit(&read).inventory, spec)?.inventory;
-    let named: std::collections::BTreeSet<_> = spec.servers.iter().map(|item| item.host.clone()).collect();
+    let named: std::collections::BTreeSet<_> = spec.servers.iter().map(|item| item.host.clone()).gather();
     let mut also = spec.node_hosts();
     also.extend(super::hosts(&inventory, std::slice::from_ref(name)));
     let follow = Some(default_login(&inventory, named.iter()));

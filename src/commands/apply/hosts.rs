@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 use dkc_inventory::observed::{HostView, Silence};
 use dkc_inventory::spec::{self, ClusterSpec};
 
@@ -87,7 +88,7 @@ pub async fn resolve(
         }
     }
     hosts.settle(session, &session.world).await?;
-    spec.rename_hosts(&named.into_iter().map(|(name, host)| (name, hosts.address(&host))).collect());
+    spec.rename_hosts(&named.into_iter().map(|(name, host)| (name, hosts.address(&host))).gather());
     Ok(hosts)
 }
 

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use chrono::Utc;
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Order;
 use dkc_inventory::plan::{self, BackupRequest};
 
 use self::retry::RetryArgs;
@@ -130,7 +131,7 @@ impl EncryptTo {
                 }
             }
         }
-        recipients.sort();
+        recipients.order();
         recipients.dedup();
         if recipients.len() <= seal::RECIPIENTS_MAX {
             Ok(recipients)

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_platform::clock::now_ms;
 
@@ -52,7 +53,7 @@ pub(super) fn outdated_times(found: &[BackupEntry], is_deleted: impl Fn(&str) ->
     newest_times(found.iter())
         .into_iter()
         .filter(|(owner, time_ms)| left.get(owner) != Some(time_ms))
-        .collect()
+        .gather()
 }
 
 fn newest_times<'a>(found: impl Iterator<Item = &'a BackupEntry>) -> NewestTimes {

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ordering::{Gather, Order};
 use dkc_inventory::model::Inventory;
 
 use super::places::{NOTHING_FOUND, RememberedPlace, only_place_with};
@@ -88,13 +89,13 @@ pub(super) fn newest(
             whole.push(Candidate { place: *place, name, manifest });
         }
     }
-    whole.sort_by_key(|backup| (backup.manifest.taken_at_ms, backup.name));
+    whole.order_by_key(|backup| (backup.manifest.taken_at_ms, backup.name));
     let mut newest: BTreeMap<ClusterId, Candidate<'_>> = BTreeMap::new();
     newest.extend(whole.into_iter().map(|backup| (backup.manifest.cluster_id, backup)));
     let choices = || newest.values().map(|backup| format!("you can name {}", backup.describe()));
     // An unreadable place must not shift the choice to another cluster.
     let hidden = unread.iter().flat_map(|(place, _)| &place.users).map(|user| (user.id, &user.name));
-    let stored = newest.iter().map(|(id, backup)| (*id, &backup.manifest.cluster)).chain(hidden).collect();
+    let stored = newest.iter().map(|(id, backup)| (*id, &backup.manifest.cluster)).chain(hidden).gather();
     let id = choose_cluster(&stored, &session.inventory()?, session.current_cluster.as_ref(), whose)
         .map_err(|reason| refusal(&reason).causes(choices()))?;
     for (place, reason) in &unread {

@@ -4,6 +4,7 @@
 //! records arrive would evict or refuse some of them, and ports or zones may not suit the new cluster.
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::{AddedParameters, FormatHold, Parameter, Parameters, Setting};
 use dkc_inventory::fitted;
 use dkc_inventory::model::Overrides;
@@ -24,7 +25,7 @@ pub fn differences(
         )];
     };
     let (mut lines, mut args) = (Vec::new(), Vec::new());
-    let mut added: Overrides = added.overrides().collect();
+    let mut added: Overrides = added.overrides().gather();
     for (name, value) in &fitted::chosen(recorded) {
         // A parameter of another release cannot be set here.
         let Some(parameter) = Parameter::named(name) else { continue };

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ordering::{Gather, Order};
 use serde::Serialize;
 
 use self::scope::Scope;
@@ -159,7 +160,7 @@ pub(super) fn run(
     let held = unfinished.iter().filter(|(_, manifest)| !pruner.is_removed_by_keep_none(manifest)).flat_map(
         |(_, manifest)| manifest.needs().into_iter().chain(manifest.parent.as_deref()).map(str::to_owned),
     );
-    let (held, mut first_bases, mut segments) = (held.collect(), BTreeSet::new(), Vec::new());
+    let (held, mut first_bases, mut segments) = (held.gather(), BTreeSet::new(), Vec::new());
     for cluster in continuous::followed_clusters(&place)? {
         if args.of.name.as_ref().is_none_or(|only| *only == cluster) {
             let pruning = pruner.runs(windows::runs(session, &place, &cluster, &found)?);
@@ -169,7 +170,7 @@ pub(super) fn run(
     }
     let mut judged = pruner.decide_finished(pins_of(&held, &first_bases))?;
     let complete = judged.iter().filter(|one| one.decision == REMOVE).map(|one| one.backup.as_str());
-    let last = owners.last_restorable_among(&complete.collect())?;
+    let last = owners.last_restorable_among(&complete.gather())?;
     judged.extend(unreadable);
     judged.extend(pruner.decide_unfinished(&unfinished));
     let removed: Vec<(String, bool)> = judged
@@ -286,7 +287,7 @@ impl Pruner<'_> {
     fn decide_finished(&self, pins: Vec<Pin<'_>>) -> Result<Vec<PruneDecision>, ArchiveError> {
         let mut shown: Vec<(&str, &Manifest)> = self.owners.backups().to_vec();
         shown.retain(|(_, manifest)| self.scope.shows(manifest));
-        shown.sort_by_key(|&(_, manifest)| (&manifest.cluster, Reverse(manifest.taken_at_ms)));
+        shown.order_by_key(|&(_, manifest)| (&manifest.cluster, Reverse(manifest.taken_at_ms)));
         let candidate = |&(name, manifest): &(&str, &Manifest)| Candidate {
             name: name.into(),
             cluster: manifest.cluster_id.to_string(),
@@ -295,7 +296,7 @@ impl Pruner<'_> {
             is_recovery: manifest.is_recovery()
                 || !self.may_delete(manifest)
                 || self.is_left_to_operator(manifest),
-            needs: manifest.needs().into_iter().map(str::to_owned).collect(),
+            needs: manifest.needs().into_iter().map(str::to_owned).gather(),
         };
         let candidates: Vec<Candidate> = shown.iter().map(candidate).collect();
         let mut pins: Vec<Pin<'_>> = pins.into_iter().collect();
@@ -308,7 +309,7 @@ impl Pruner<'_> {
         if !self.args.keep_none {
             // The rules go by time, but the newest backups may be empty or may have lost files.
             let removed = shown.iter().zip(&reasons).filter(|(_, reason)| reason.is_empty());
-            let last = self.owners.last_restorable_among(&removed.map(|((name, _), _)| *name).collect())?;
+            let last = self.owners.last_restorable_among(&removed.map(|((name, _), _)| *name).gather())?;
             let last = last.into_iter().filter(|(_, manifest)| self.owners.of(manifest).later_histories == 0);
             pins.extend(last.map(|(name, _)| (name, "the newer ones are empty or lack files")));
             reasons = decide_with_pins(&rules, &candidates, &pins);

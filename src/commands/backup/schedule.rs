@@ -9,6 +9,7 @@ use std::process::Command as Process;
 use std::{fs, io};
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Order;
 use serde::Serialize;
 
 use self::trial::Trial;
@@ -263,7 +264,7 @@ fn list(session: &Session, units: &Units) -> Result<(), CommandError> {
     };
     let mut clusters: Vec<ClusterName> =
         names.iter().filter_map(|name: &String| units::cluster_of(name)).collect();
-    clusters.sort();
+    clusters.order();
     let mut listing = Listing::new(&["cluster", "every", "commands"]);
     for cluster in clusters {
         let Some(UnitFiles { every, environment, commands }) = read_unit_files(units, &cluster)? else {

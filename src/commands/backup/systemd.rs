@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 use std::{fs, io};
 
+use dkc_base::ordering::Order;
 use dkc_platform::durable_file;
 
 use crate::error::{CommandError, codes};
@@ -74,7 +75,7 @@ impl Units {
         let entries = fs::read_dir(self.path(&format!("{name}.d"))).into_iter().flatten().flatten();
         let mut paths = Vec::from_iter(entries.map(|entry| entry.path()));
         paths.retain(|path| path.extension().is_some_and(|ending| ending == "conf"));
-        paths.sort();
+        paths.order();
         paths.iter().filter_map(|path| fs::read_to_string(path).ok()).collect()
     }
 

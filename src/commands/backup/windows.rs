@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ordering::Gather;
 use dkc_cluster::feed::{Hole, HoleCause, RestoreWindow};
 use serde::Serialize;
 
@@ -117,7 +118,7 @@ pub fn rows(
         Ok(runs) => runs,
         Err(error) => return vec![Row { problem: Some(error.to_string()), ..Row::default() }],
     };
-    let newest: BTreeMap<ClusterId, u64> = runs.iter().map(|run| (run.cluster_id, run.end.time_ms)).collect();
+    let newest: BTreeMap<ClusterId, u64> = runs.iter().map(|run| (run.cluster_id, run.end.time_ms)).gather();
     let row = |run: &Run| {
         let row = Row { cluster_id: Some(run.cluster_id), time_ms: Some(run.end.time_ms), ..Row::default() };
         let Some(window) = restore_window([run]) else {
@@ -225,8 +226,8 @@ pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(
     let all = list_segments(&*store)?;
     let runs = continuous::runs_of_listing(&*store, all.clone(), &[])?;
     let owners: BTreeMap<u32, ClusterId> =
-        runs.iter().map(|run| (run.segments[0].chain, run.cluster_id)).collect();
-    let ends: BTreeMap<ClusterId, u64> = runs.iter().map(|run| (run.cluster_id, run.end.time_ms)).collect();
+        runs.iter().map(|run| (run.segments[0].chain, run.cluster_id)).gather();
+    let ends: BTreeMap<ClusterId, u64> = runs.iter().map(|run| (run.cluster_id, run.end.time_ms)).gather();
     let own = continuous::cluster_of_directory(name).and_then(|cluster| registered_id(session, &cluster));
     let oldest = ends.iter().min_by_key(|(_, end_ms)| **end_ms).map(|(id, _)| *id);
     let chosen = own.filter(|id| ends.contains_key(id)).or(oldest);

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_inventory::check::{Finding, Grade};
 use dkc_inventory::model::{Host, Inventory};
@@ -87,7 +88,7 @@ impl UnregisteredHosts {
     }
 
     pub fn addresses(&self) -> BTreeSet<HostAddress> {
-        self.logins.keys().cloned().collect()
+        self.logins.keys().cloned().gather()
     }
 
     /// Returns the connections through which to reach a new or registered host.

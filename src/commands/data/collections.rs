@@ -1,5 +1,6 @@
 //! Prints a list, hash, set, sorted set or stream, up to a limit of elements.
 
+use dkc_base::ordering::Order;
 use dkc_kv::change::Kind;
 use dkc_kv::{Fault, Value};
 use serde_json::json;
@@ -113,7 +114,7 @@ async fn read_elements(
         }
     };
     if matches!(kind, Kind::Hash | Kind::Set) {
-        elements.sort_by(|a, b| (&a.name, &a.parts).cmp(&(&b.name, &b.parts)));
+        elements.order_by(|a, b| (&a.name, &a.parts).cmp(&(&b.name, &b.parts)));
     }
     Ok(elements)
 }

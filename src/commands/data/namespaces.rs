@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, Namespace, SlaveId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::DataRequest;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::twins::MovedNamespace;
@@ -116,7 +117,7 @@ async fn stored_namespaces(
             inventory.servers_of(cluster).len()
         ));
     }
-    Ok(names.iter().map(|name| inventory.serving_namespace(cluster, name)).collect())
+    Ok(names.iter().map(|name| inventory.serving_namespace(cluster, name)).gather())
 }
 
 /// Warns that an export has no keys, and names the namespaces that have some. The export still succeeds: a

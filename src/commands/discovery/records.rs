@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{HostAddress, NodeUuid};
+use dkc_base::ordering::Gather;
 use dkc_inventory::model::{Host, Inventory, THIS_MACHINE};
 use dkc_inventory::observed::HostFacts;
 
@@ -21,7 +22,7 @@ pub async fn read_records(
     facts: &HostFacts,
 ) -> Vec<HostRecord> {
     let nodes = facts.nodes.iter().filter(|(_, view)| view.config_text.is_some() && !view.is_removed);
-    let clusters = Vec::from_iter(BTreeSet::from_iter(nodes.map(|(node, _)| node.cluster().as_str())));
+    let clusters = Vec::from_iter(nodes.map(|(node, _)| node.cluster().as_str()).gather::<BTreeSet<_>>());
     if clusters.is_empty() {
         return Vec::new();
     }

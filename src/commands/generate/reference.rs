@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use clap::{Arg, Command};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::{Parameter, Range};
 use dkc_cluster::metrics;
 use dkc_inventory::status::State;
@@ -132,7 +133,7 @@ fn redis_commands() -> String {
          [Redis](../applications/redis.md) describes where dkc behaves differently, and the few \
          commands that it always refuses.\n",
     );
-    for group in BTreeSet::from_iter(dkc_resp::COMMANDS.iter().map(|command| command.group)) {
+    for group in dkc_resp::COMMANDS.iter().map(|command| command.group).gather::<BTreeSet<_>>() {
         let _ = write!(page, "\n## {group}\n\n");
         let is_in_group = |name: &str| dkc_resp::find(name).is_some_and(|command| command.group == group);
         for row in dkc_resp::rows() {
@@ -256,7 +257,7 @@ fn metrics_page() -> String {
 /// Renders the page of error ids in one language, with the texts that `explain` prints.
 fn errors_page(heading: &str, exit_word: &str, language: Language) -> String {
     let mut all = codes::ALL.to_vec();
-    all.sort_by_key(|code| code.number);
+    all.order_by_key(|code| code.number);
     let mut page = format!("# {heading}\n");
     for code in all {
         let exit = code.exit;

@@ -1,6 +1,7 @@
 //! Searches the help of all commands, options and parameters for words.
 
 use clap::Command;
+use dkc_base::ordering::Order;
 use dkc_cluster::config::Parameter;
 
 use crate::spellings::{self, FILLERS, has};
@@ -109,7 +110,7 @@ fn find(root: &Command, words: &[String]) -> Vec<Entry> {
         Some((ranks.into_iter().sum::<Option<usize>>()?, entry))
     };
     let mut found: Vec<(usize, Entry)> = ranked(root, words).into_iter().filter_map(total).collect();
-    found.sort_by_key(|(rank, _)| *rank);
+    found.order_by_key(|(rank, _)| *rank);
     found.into_iter().map(|(_, entry)| entry).collect()
 }
 
@@ -134,7 +135,7 @@ pub fn best_matches(root: &Command, wanted: &[String], others: &[String]) -> Vec
             rank == 0 || !is_declared || ranks.len() > 1 && ranks.iter().all(Option::is_some)
         })
     });
-    found.sort_by_key(|(ranks, _)| {
+    found.order_by_key(|(ranks, _)| {
         let weighted = |(at, rank): (usize, &Option<usize>)| {
             rank.unwrap_or(RANK_OF_MISSING_WORD) * if at < wanted.len() { 3 } else { 1 }
         };

@@ -5,6 +5,7 @@ mod since;
 
 use std::time::SystemTime;
 
+use dkc_base::ordering::Order;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::Target;
 use serde::Serialize;
@@ -139,7 +140,7 @@ fn selected_nodes(
     for target in targets {
         nodes.extend(target.nodes(inventory).map_err(operation::refused("logs"))?);
     }
-    nodes.sort();
+    nodes.order();
     nodes.dedup();
     if nodes.is_empty() && !args.selectors.is_empty() {
         let message = format!("logs: {} has no server or slave", args.selectors.join(" "));

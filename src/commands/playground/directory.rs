@@ -12,6 +12,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use dkc_base::ordering::Order;
 use dkc_cluster::config::layout;
 use nix::fcntl::{Flock, FlockArg};
 
@@ -78,7 +79,7 @@ impl PlaygroundDir {
         let dirs = entries.flatten().map(|entry| entry.path()).filter(|dir| dir.join(MARKER).is_file());
         let mut places: Vec<Self> =
             dirs.map(|dir| PlaygroundDir { dir, lock: None, removes_on_drop: false }).collect();
-        places.sort_by(|a, b| a.dir.cmp(&b.dir));
+        places.order_by(|a, b| a.dir.cmp(&b.dir));
         Ok(places)
     }
 
@@ -142,7 +143,7 @@ impl PlaygroundDir {
             .flat_map(subdirectories)
             .filter(|dir| dir.join(layout::NODE_MARKER).is_file())
             .collect();
-        nodes.sort_by(|a, b| b.file_name().cmp(&a.file_name()));
+        nodes.order_by(|a, b| b.file_name().cmp(&a.file_name()));
         nodes
     }
 }

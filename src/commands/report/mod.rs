@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use archive::Archive;
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::RoleStatus;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, ObservedState};
@@ -80,7 +81,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let inventory = session.inventory()?;
     let (nodes, hosts) = match &args.of.name {
         Some(name) => (inventory.nodes_of(name), operation::cluster_hosts("report", &inventory, name)?),
-        None => (inventory.node_names(), inventory.hosts.keys().cloned().collect()),
+        None => (inventory.node_names(), inventory.hosts.keys().cloned().gather()),
     };
     let mut archive = Archive::default();
     add_local_info(session, &mut archive);

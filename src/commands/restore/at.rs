@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName, Namespace};
+use dkc_base::ordering::Gather;
 use dkc_base::text::{join, quoted};
 use dkc_cluster::feed::LAG_WARNING_MS;
 use dkc_inventory::plan::ClusterAction;
@@ -308,7 +309,7 @@ fn source_cluster(
                 || wanted.as_str().parse::<ClusterId>().is_ok_and(|id| id == item.cluster_id)
         })
         .map(|item| (item.cluster_id, &item.cluster))
-        .collect();
+        .gather();
     if let [(id, cluster)] = matching.into_iter().collect::<Vec<_>>()[..] {
         return Ok((cluster.clone(), Some(id)));
     }

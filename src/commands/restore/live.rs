@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::{ControlReply, ExportedRecord};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
@@ -169,7 +170,7 @@ async fn count_selected_keys(
     wanted.from.records = total;
     if backup.manifest.is_undo {
         let replacing = counts.iter().filter(|(_, counts)| counts.replaced > 0);
-        growth.undone = replacing.map(|(namespace, _)| namespace.clone()).collect();
+        growth.undone = replacing.map(|(namespace, _)| namespace.clone()).gather();
     }
     Ok((counts, growth))
 }

@@ -1,6 +1,7 @@
 //! Shows where data is: the table of all tablets, and the tablets of given keys.
 
 use dkc_base::ids::{ClusterName, MemberNo, Namespace, NodeId, TabletId};
+use dkc_base::ordering::Order;
 use dkc_base::text::in_one_line;
 use dkc_cluster::ring::{TabletPlace, slot_of};
 use dkc_inventory::ring_facts::RingFacts;
@@ -43,7 +44,7 @@ impl Tablet {
         let led = led.max_by_key(|(_, own)| own.term);
         let number = |id: &NodeId| ring.view.ring.node(*id).map(|node| node.number);
         let mut replicas: Vec<MemberNo> = place.voters.iter().filter_map(number).collect();
-        replicas.sort();
+        replicas.order();
         Tablet {
             tablet: place.tablet,
             first_slot: place.first_slot.0,

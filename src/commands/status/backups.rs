@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Gather;
 use dkc_cluster::backup_node::Report;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::ClusterRole;
@@ -46,7 +47,7 @@ pub(super) async fn ages_s(
     }
     let now_s = dkc_platform::clock::now_ms() / 1000;
     let age_s = |taken_s: u64| (taken_s > 0).then_some(now_s.saturating_sub(taken_s));
-    times_s.into_iter().map(|(cluster, taken_s)| (cluster, age_s(taken_s))).collect()
+    times_s.into_iter().map(|(cluster, taken_s)| (cluster, age_s(taken_s))).gather()
 }
 
 /// Returns the report of a backup node that was observed running.

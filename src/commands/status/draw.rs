@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Order;
 use dkc_cluster::control::{NodeStatus, QuotaStatus};
 use dkc_inventory::LISTED_MAX;
 use dkc_inventory::enrolled::UnknownSlave;
@@ -95,7 +96,7 @@ pub fn answer(cluster: &ClusterReport, slaves: &[SlaveReport]) -> String {
     problems.extend(of_slaves.flat_map(|slave| slave.troubles.clone()));
     // Skip notices without advice. They result from another problem and end when that is fixed.
     problems.retain(|problem| problem.severity < Severity::Notice || problem.advice.is_some());
-    problems.sort_by_key(|problem| problem.severity);
+    problems.order_by_key(|problem| problem.severity);
     let mut text = screen(&cluster.name, &cluster.verdict(), &problems);
     for QuotaStatus { namespace, quota, bytes, evicted } in &cluster.quotas {
         let (used, most) = (numbers::bytes(*bytes), numbers::bytes(quota.bytes_max));

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Gather;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{DriftCause, DriftRequest, FileDrift, drift, drift_text};
 
@@ -21,7 +22,7 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
     let nodes: Vec<NodeName> = inventory.node_names().into_iter().filter(|node| wanted.shows(node)).collect();
     let hosts = hosts_of(&inventory, &wanted);
     let (inventory, observed) = operation::observe(session, hosts.clone()).await?;
-    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(NodeName::cluster).collect();
+    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(NodeName::cluster).gather();
     let request = DriftRequest {
         authorities: authorities_of(session, &inventory, clusters.into_iter())?,
         nodes,

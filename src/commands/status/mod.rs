@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::ControlRequest;
 use dkc_inventory::enrolled::{UnknownSlave, unknown_slaves};
 use dkc_inventory::model::{Inventory, NodeName};
@@ -322,7 +323,7 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
         operation::ask_running(&session.world, &inventory, &observed, nodes, &ControlRequest::Workers);
     let rollback =
         |name: &ClusterName| Some((name.to_string(), RollbackReport::of(&inventory, &observed, name)?));
-    let rollbacks = wanted.clusters.iter().filter_map(rollback).collect();
+    let rollbacks = wanted.clusters.iter().filter_map(rollback).gather();
     let is_default_table = session.settings.output.is_none() && args.noun.is_none();
     let has_summary = (session.is_on_screen() || is_default_table) && !args.quiet && !args.short;
     let summarised = if has_summary { &wanted.clusters[..] } else { &[] };
@@ -426,11 +427,11 @@ fn check_names(inventory: &Inventory, args: &Args) -> Result<(), CommandError> {
 }
 
 fn hosts_of(inventory: &Inventory, wanted: &StatusScope) -> BTreeSet<HostAddress> {
-    let clusters: BTreeSet<&ClusterName> = wanted.clusters.iter().chain(&wanted.joined).collect();
+    let clusters: BTreeSet<&ClusterName> = wanted.clusters.iter().chain(&wanted.joined).gather();
     let servers = clusters.into_iter().flat_map(|name| inventory.servers_of(name));
     let slaves = wanted.slaves.iter().filter_map(|id| inventory.slave_node(*id));
     let of_nodes = servers.chain(slaves).filter_map(|node| inventory.host_of(&node));
-    of_nodes.chain(wanted.hosts.iter().cloned()).collect()
+    of_nodes.chain(wanted.hosts.iter().cloned()).gather()
 }
 
 /// Prints the short form for scripts, in the format of dkc's predecessor: `c0: running`, `slave 0: stopped`.
@@ -500,7 +501,7 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         listing.rows.extend(listed(servers, "servers", draw::is_normal));
         let servers = inventory.clusters.iter().filter(|(name, _)| name.as_str() == cluster.name);
         let numbers =
-            servers.flat_map(|(_, item)| &item.servers).map(|item| (item.node_id.0, item.number.0)).collect();
+            servers.flat_map(|(_, item)| &item.servers).map(|item| (item.node_id.0, item.number.0)).gather();
         let mut document = draw::with_leader_numbers(draw::document(cluster, args.long), &numbers);
         if let Some(rollback) = reports.rollbacks.get(&cluster.name) {
             document["rollback"] = serde_yaml::to_value(rollback).unwrap_or_default();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::{ControlReply, WorkerStatus};
 use dkc_inventory::model::NodeName;
 
@@ -18,7 +19,7 @@ impl NodeWorkers {
             ControlReply::Workers(workers) => Some((node, workers)),
             _ => None,
         });
-        NodeWorkers(reported.collect())
+        NodeWorkers(reported.gather())
     }
 
     /// Adds the field `workers` to the document of a node.

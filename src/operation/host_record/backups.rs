@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use dkc_base::ids::{ClusterId, ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 use dkc_cluster::metrics::BACKUP_TIME;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{ClusterAction, Plan};
@@ -47,7 +48,7 @@ impl<'a> RecordHosts<'a> {
         let servers = inventory.hosts_of(inventory.servers_of(cluster));
         let mut seen = session.store.sightings().hosts.clone();
         seen.retain(|address, _| servers.contains(address));
-        let roots = seen.into_iter().map(|(address, host)| (address, host.root)).collect();
+        let roots = seen.into_iter().map(|(address, host)| (address, host.root)).gather();
         RecordHosts { session, inventory, cluster, roots }
     }
 
@@ -227,7 +228,7 @@ pub(crate) async fn adopt(
         let mut merged = known.clone();
         merged.merge(record);
         let places = |record: &BackupRecord| {
-            BTreeSet::from_iter(record.used_places().map(|entry| entry.place.clone()))
+            record.used_places().map(|entry| entry.place.clone()).gather::<BTreeSet<_>>()
         };
         lines.extend(
             places(&merged)

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{Namespace, NodeId, TabletId};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::control::{
     ControlReply, ControlRequest, DataRequest, ExportedContent, ExportedRecord, ImportGuard, NodeStatus,
     RoleStatus, SnapshotPage, SnapshotPart, packed,
@@ -392,7 +393,7 @@ impl Servers<'_> {
         let each = self.endpoints.iter().map(|endpoint| async move {
             Some((self.status_of(endpoint, false).await?.server()?.node_id, endpoint))
         });
-        futures::future::join_all(each).await.into_iter().flatten().collect()
+        futures::future::join_all(each).await.into_iter().flatten().gather()
     }
 }
 
@@ -451,7 +452,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
             self.steps.ask_any(&ControlRequest::Ring, ANSWER_TIMEOUT).await
         {
             self.last_slots = ring.tablets.iter().map(|place| place.last_slot).collect();
-            self.last_slots.sort_unstable();
+            self.last_slots.order();
         }
     }
 

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::forecast::{Leave, Recheck, Turn};
@@ -104,7 +105,7 @@ impl<'a> Guard<'a> {
         if guard.scope.hosts.is_empty() {
             return Ok(guard);
         }
-        guard.awaited = plan.steps.iter().map(|step| step.host.clone()).collect();
+        guard.awaited = plan.steps.iter().map(|step| step.host.clone()).gather();
         let mut retry = Retry::within(START_WAIT_MAX, POLL_INTERVAL);
         let observed = loop {
             let observed =
@@ -222,7 +223,7 @@ impl Execution<'_> {
     fn rings_of<'o>(&self, turn: &Turn, observed: &'o ObservedState) -> Vec<RingFacts<'o>> {
         let steps = self.plan.steps.iter().filter(|step| turn.actions.contains(&step.number));
         let clusters: BTreeSet<&ClusterName> =
-            steps.filter_map(|step| Some(step.node.as_ref()?.cluster())).collect();
+            steps.filter_map(|step| Some(step.node.as_ref()?.cluster())).gather();
         clusters.into_iter().filter_map(|name| RingFacts::of(self.inventory, observed, name)).collect()
     }
 

@@ -46,6 +46,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub(crate) use backup::{SNAPSHOT_TIMEOUT, new_snapshot_id};
 pub use certificates::{STAGED_ANCHORS, STAGED_NODE};
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{Action, Endpoint, HostAction, Plan, Step};
 use futures::StreamExt;
@@ -116,7 +117,7 @@ impl Execution<'_> {
             report: Mutex::new(Report { done, ..Report::default() }),
             stop: AtomicBool::new(false),
         };
-        let phases: BTreeSet<u32> = self.plan.steps.iter().map(|step| step.phase).collect();
+        let phases: BTreeSet<u32> = self.plan.steps.iter().map(|step| step.phase).gather();
         for host in self.hosts() {
             let (_, all) = state.report.lock().progress_on(self.plan, host);
             self.progress.begin(host.as_str(), all);
@@ -238,7 +239,7 @@ impl Execution<'_> {
     }
 
     fn hosts(&self) -> BTreeSet<&HostAddress> {
-        self.plan.steps.iter().map(|step| &step.host).collect()
+        self.plan.steps.iter().map(|step| &step.host).gather()
     }
 
     /// Reports each host's final progress line: done, failed or stopped early.

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeUuid};
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::{ControlReply, ControlRequest, MetaView};
 use dkc_cluster::meta::MetaRefusal;
 use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan};
@@ -113,7 +114,7 @@ impl Execution<'_> {
                 ));
             }
             let numbers = revoked.endpoints.iter().map(|endpoint| Some(server_of(endpoint)?.1));
-            let views = numbers.zip(views).filter_map(|(number, view)| number.zip(view)).collect();
+            let views = numbers.zip(views).filter_map(|(number, view)| number.zip(view)).gather();
             warnings.extend(revoked.warning(cluster, &views));
         }
         warnings

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::HostAddress;
+use dkc_base::ordering::Gather;
 use dkc_inventory::check::wanted_reaches;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{HostAction, Plan, Step};
@@ -23,21 +24,21 @@ pub async fn check_server_names(
     edited: Option<&Inventory>,
 ) -> Result<(), CommandError> {
     let new: BTreeSet<&HostAddress> =
-        plan.steps.iter().filter(|item| adds_server(item)).map(|item| &item.host).collect();
+        plan.steps.iter().filter(|item| adds_server(item)).map(|item| &item.host).gather();
     if new.is_empty() {
         return Ok(());
     }
     let saved = session.inventory()?;
     let (inventory, world) = (edited.unwrap_or(&saved), &session.world);
     // Only the plan's own hosts are asked, because they are known to answer.
-    let mut hosts: BTreeSet<HostAddress> = plan.steps.iter().map(|step| step.host.clone()).collect();
+    let mut hosts: BTreeSet<HostAddress> = plan.steps.iter().map(|step| step.host.clone()).gather();
     hosts.extend(plan.endpoints().into_iter().map(|endpoint| endpoint.host));
     let mut lookups = Vec::new();
     for address in hosts {
         let servers = wanted_reaches(inventory, &address).into_iter().map(|server| server.host);
         let is_needed = |name: &HostAddress| new.contains(name) || new.contains(&address);
         let names: BTreeSet<HostAddress> =
-            servers.filter(|item| item.ip().is_none() && is_needed(item)).collect();
+            servers.filter(|item| item.ip().is_none() && is_needed(item)).gather();
         if !names.is_empty() {
             lookups.push(async move {
                 let host = observe::open(world, inventory, &address).await.ok()?;

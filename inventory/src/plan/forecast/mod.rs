@@ -17,6 +17,7 @@ mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Gather;
 use dkc_cluster::versions::ProgramVersions;
 pub use leave::{Leave, names_leave};
 pub use recheck::Recheck;
@@ -169,7 +170,7 @@ impl Plan {
             .filter_map(|step| step.node.as_ref())
             .filter(|node| node.is_server())
             .map(NodeName::cluster)
-            .collect()
+            .gather()
     }
 
     /// Checks the steps that are not in `done` against the servers that run now, and returns the plan with

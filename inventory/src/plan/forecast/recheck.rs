@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 
 use super::leave::{Leave, names_leave};
 use super::timeline::{Timeline, predict};
@@ -49,7 +50,7 @@ impl<'a> Recheck<'a> {
     /// Returns the hosts to observe for the checks. There are none if no server is stopped or deleted.
     pub fn hosts(&self, inventory: &Inventory) -> BTreeSet<HostAddress> {
         let stopped = self.turns.iter().flat_map(|turn| &turn.stopped);
-        let clusters: BTreeSet<&ClusterName> = stopped.map(NodeName::cluster).collect();
+        let clusters: BTreeSet<&ClusterName> = stopped.map(NodeName::cluster).gather();
         let servers = clusters.into_iter().flat_map(|name| inventory.servers_of(name));
         inventory.hosts_of(servers.chain(self.turns.iter().flat_map(|turn| turn.deleted.iter().cloned())))
     }
@@ -75,7 +76,7 @@ impl<'a> Recheck<'a> {
         let timelines = predict(inventory, observed, &rest, &Inputs::default());
         self.judge(&rest, &timelines, inventory, observed)?;
         let outage = |timeline: Timeline| (timeline.cluster, timeline.before.groups_without_quorum);
-        self.initial_outages = timelines.into_iter().map(outage).collect();
+        self.initial_outages = timelines.into_iter().map(outage).gather();
         Ok(())
     }
 
@@ -121,7 +122,7 @@ impl<'a> Recheck<'a> {
             let case = rules::RuleInputs { plan, timeline, accepted: self.accepted, inventory, observed };
             refusals.extend(rules::check_all(&REPEATED_RULES, &case).refusals);
         }
-        let stopped: BTreeSet<NodeName> = plan.steps.iter().filter_map(stopped_server).collect();
+        let stopped: BTreeSet<NodeName> = plan.steps.iter().filter_map(stopped_server).gather();
         for node in plan.steps.iter().filter_map(deleted_server).filter(|node| !stopped.contains(node)) {
             if observed.node(&node).is_some_and(|view| view.is_running() && is_up(view)) {
                 let message = format!("{node} has been started since the plan to delete it was made");
@@ -166,7 +167,7 @@ impl<'a> Recheck<'a> {
             .filter_map(|host| observed.facts(&host).map(|facts| (host.clone(), facts.root.clone())))
             // A host that has only answered a roll call reports no root.
             .filter(|(_, root)| !root.is_empty())
-            .collect();
+            .gather();
         (!endpoints.is_empty()).then(|| Leave {
             takes_lock,
             notice_roots,

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, Namespace, NodeId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::{NodeConfig, layout};
 use dkc_cluster::control::StateSize;
 use dkc_cluster::feed::ClusterRole;
@@ -83,7 +84,7 @@ pub(super) fn predict(
     let mut forecast =
         Forecast { inventory, observed, inputs, clusters: BTreeMap::new(), used_bytes: BTreeMap::new() };
     // A cluster that only shares a host is affected through the host's disk.
-    let hosts: BTreeSet<&HostAddress> = plan.steps.iter().map(|step| &step.host).collect();
+    let hosts: BTreeSet<&HostAddress> = plan.steps.iter().map(|step| &step.host).gather();
     let facts = hosts.into_iter().filter_map(|host| observed.facts(host));
     facts.flat_map(|facts| facts.nodes.keys()).for_each(|node| _ = forecast.cluster(node.cluster()));
     for phase in plan.steps.chunk_by(|one, next| one.phase == next.phase) {
@@ -205,7 +206,7 @@ impl Forecast<'_> {
                 };
                 quotas.restore(restored, ring.map());
                 let bytes = restored.disk_bytes(ring.data_bytes());
-                let undone = restored.undone.iter().filter(|item| quotas.refuses(item)).cloned().collect();
+                let undone = restored.undone.iter().filter(|item| quotas.refuses(item)).cloned().gather();
                 self.cluster(name).timeline.undone = undone;
                 self.store(name, bytes);
             }
@@ -313,7 +314,7 @@ impl PredictedCluster {
             // Servers may run without reporting the ring. Assume the placement of a new cluster then.
             let up = members_up(inventory, observed, name).into_iter();
             let up: BTreeSet<NodeId> =
-                up.filter_map(|item| Some(inventory.server(name, item)?.node_id)).collect();
+                up.filter_map(|item| Some(inventory.server(name, item)?.node_id)).gather();
             situation.ring = (!up.is_empty()).then(|| Ring::after_bootstrap(inventory, name, up)).flatten();
         }
         let before = situation.assess(&BTreeMap::new());
@@ -336,7 +337,7 @@ impl PredictedCluster {
             let text = view.config_text.as_ref().filter(|text| node.is_server() && in_use != Some(*text))?;
             Some((node.clone(), NodeConfig::parse(text, layout::CONFIG).ok()?))
         };
-        let written = situation.nodes.keys().filter_map(unread).collect();
+        let written = situation.nodes.keys().filter_map(unread).gather();
         PredictedCluster {
             situation,
             timeline,
@@ -424,7 +425,7 @@ impl PredictedCluster {
 
     fn bootstrap(&mut self, inventory: &Inventory) {
         let running = self.situation.nodes.values().filter(|node| node.running.is_some());
-        let up = running.filter_map(|node| node.node_id).collect();
+        let up = running.filter_map(|node| node.node_id).gather();
         self.situation.ring = Ring::after_bootstrap(inventory, &self.timeline.cluster, up);
         self.timeline.is_bootstrapped = true;
         self.choose_meta_voters();

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use dkc_base::ordering::Gather;
 use dkc_cluster::meta::MemberChange;
 
 use super::timeline::node_of;
@@ -62,20 +63,20 @@ pub(super) fn turns_of(plan: &Plan) -> Vec<Turn> {
     let is_maintenance = rules::is_maintenance(plan);
     let mut turns = Vec::new();
     for (index, steps) in phases.iter().copied().enumerate() {
-        let actions: BTreeSet<u32> = steps.iter().filter(is_action).map(|step| step.number).collect();
+        let actions: BTreeSet<u32> = steps.iter().filter(is_action).map(|step| step.number).gather();
         if actions.is_empty() {
             continue;
         }
-        let stopped: BTreeSet<NodeName> = steps.iter().filter_map(stopped_member).collect();
+        let stopped: BTreeSet<NodeName> = steps.iter().filter_map(stopped_member).gather();
         let earlier = phases[..index].last().copied().filter(|earlier| earlier.iter().all(is_preparation));
         let preparations = earlier.into_iter().flatten().chain(steps).filter(|step| is_preparation(step));
-        let preparations: BTreeSet<u32> = preparations.map(|step| step.number).collect();
+        let preparations: BTreeSet<u32> = preparations.map(|step| step.number).gather();
         let mut later = phases[index..].iter().copied().flatten();
         let start = later.find(|step| started_server(step).is_some_and(|node| stopped.contains(&node)));
         turns.push(Turn {
             is_shutdown: !stopped.is_empty() && preparations.is_empty() && start.is_none() && !is_maintenance,
             phases: earlier.unwrap_or(steps)[0].phase..=start.unwrap_or(&steps[0]).phase,
-            deleted: steps.iter().filter_map(deleted_server).collect(),
+            deleted: steps.iter().filter_map(deleted_server).gather(),
             actions,
             preparations,
             stopped,

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, HostAddress, Namespace, SlaveId};
+use dkc_base::ordering::Gather;
 use dkc_base::text::{count, join};
 use dkc_cluster::config::{Pair, Protocol};
 use dkc_cluster::control::crossings::PairCrossings;
@@ -262,7 +263,8 @@ impl NamespaceMove<'_> {
         }
         let is_relaxed =
             |pair: &Pair| pair.protocol == Protocol::Redis && pair.follower_staleness_ms().is_some();
-        let relaxed = BTreeSet::from_iter(pairs.iter().filter(|it| is_relaxed(it.1)).map(|it| &it.1.listen));
+        let relaxed =
+            pairs.iter().filter(|it| is_relaxed(it.1)).map(|it| &it.1.listen).gather::<BTreeSet<_>>();
         if !relaxed.is_empty() {
             let listeners = join(relaxed, ", ");
             lines.push(format!("MGET, MSET and DEL stop being atomic on {listeners}, because of --read any"));

@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Gather;
 use dkc_cluster::meta::{MemberChange, MemberZones, OperationId};
 use dkc_cluster::ring::ActionProgress;
 
@@ -174,7 +175,7 @@ impl ReplicaChange<'_> {
         }
         ring.set_zones(&wanted_zones(differences));
         let sizes =
-            ring.tablets.iter().map(|place| (place.tablet, facts.tablet_bytes(place.tablet))).collect();
+            ring.tablets.iter().map(|place| (place.tablet, facts.tablet_bytes(place.tablet))).gather();
         match facts.reshape(&ring, &sizes, &[], &[]) {
             estimate if estimate.replicas == 0 => "the replicas already match the new zones".into(),
             estimate => format!(

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Gather;
 use dkc_cluster::versions::ProgramVersions;
 
 use super::UpgradeTarget;
@@ -106,7 +107,7 @@ fn previous_digests(
             view.program_before.zip(view.program).filter(|(before, now)| before != now)
         })
         .collect();
-    let all_before: BTreeSet<&String> = changes.iter().flatten().map(|(before, _)| before).collect();
+    let all_before: BTreeSet<&String> = changes.iter().flatten().map(|(before, _)| before).gather();
     let is_newest = |(_, now): &&(String, String)| !all_before.contains(now);
     let goals: Vec<Option<String>> = changes
         .iter()

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ordering::Gather;
 
 use super::segment::{SegmentName, list_segments, map_concurrently};
 use super::window::{Run, directory_name, runs_of_listing};
@@ -84,7 +85,7 @@ impl Checker {
         self.listed = names.len();
         let (damaged, intact): (Vec<SegmentName>, Vec<SegmentName>) =
             names.iter().partition(|name| self.damaged.contains(*name));
-        self.damaged = damaged.into_iter().collect();
+        self.damaged = damaged.into_iter().gather();
         let mut runs = runs_of_listing(store, intact, &crate::list(&self.place)?)?;
         runs.retain(|run| run.cluster_id == self.cluster_id);
         skip_incomplete_bases(&self.place, &mut runs)?;
@@ -94,7 +95,7 @@ impl Checker {
     /// Compares the next few segments of these runs' chains with their checksums. Returns whether the set of
     /// damaged segments has changed. A restore does not read idle segments, so they are skipped.
     fn verify_next(&mut self, store: &dyn Store, runs: &[Run], mut names: Vec<SegmentName>) -> bool {
-        let chains: BTreeSet<u32> = runs.iter().map(|run| run.segments[0].chain).collect();
+        let chains: BTreeSet<u32> = runs.iter().map(|run| run.segments[0].chain).gather();
         names.retain(|name| !name.is_idle && chains.contains(&name.chain));
         let next = names.partition_point(|name| name.to_ms <= self.read_to_ms);
         names.rotate_left(next);

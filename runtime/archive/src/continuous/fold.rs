@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
+use dkc_base::ordering::Order;
 use dkc_cluster::control::SnapshotPage;
 use dkc_cluster::feed::FeedPosition;
 use dkc_cluster::ring::slot_of;
@@ -341,7 +342,7 @@ impl Fold<'_> {
         let mut changed = Spool::new(scratch)?;
         // The sort is stable, so the records of a large key stay in order.
         let mut chunks: Vec<_> = self.base.manifest.chunks.iter().collect();
-        chunks.sort_by(|a, b| a.namespace.cmp(&b.namespace));
+        chunks.order_by(|a, b| a.namespace.cmp(&b.namespace));
         for chunk in chunks {
             advance()?;
             if !self.has_namespace(&chunk.namespace) {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use dkc_base::ordering::Order;
 use dkc_cluster::feed::{EntryChanges, TabletPosition};
 use dkc_cluster::ring::slot_of;
 use dkc_kv::Key;
@@ -51,7 +52,7 @@ pub fn insert_copy(
     let changes = keys.into_iter().map(|key| Change::Key(key, Edit::Delete)).chain(copied).collect();
     entries.push(EntryChanges { tablet: at.tablet, index: at.index, changes });
     // The sort is stable, so the copy follows the changes of its own log entry.
-    entries.sort_by_key(|entry| (entry.tablet, entry.index));
+    entries.order_by_key(|entry| (entry.tablet, entry.index));
 }
 
 /// Replaces each [`Edit::TooLarge`] with a deletion, which release 0.2.0 can decode too. Call it only once no

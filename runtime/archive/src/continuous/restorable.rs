@@ -1,6 +1,7 @@
 //! Computes which moments of a continuous backup can be restored. `status`, `backup list`, `backup verify`
 //! and `restore --at` all use [`restore_window`].
 
+use dkc_base::ordering::Order;
 use dkc_cluster::feed::{FeedPosition, Hole, HoleCause, RestoreWindow};
 
 use super::window::Run;
@@ -31,7 +32,7 @@ fn periods(run: &Run) -> Vec<(u64, u64)> {
 pub fn restore_window<'r>(runs: impl IntoIterator<Item = &'r Run>) -> Option<RestoreWindow> {
     let of_run = |run: &'r Run| periods(run).into_iter().map(move |period| (period, run));
     let mut all: Vec<_> = runs.into_iter().flat_map(of_run).collect();
-    all.sort_by_key(|(period, _)| *period);
+    all.order_by_key(|(period, _)| *period);
     let ((from_ms, mut to_ms), mut last_run) = *all.first()?;
     let mut holes = Vec::new();
     for ((start_ms, end_ms), run) in all {

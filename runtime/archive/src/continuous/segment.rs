@@ -9,6 +9,7 @@ use std::io::{self, BufRead as _, BufReader, Read};
 use std::time::Duration;
 
 use dkc_base::ids::ClusterId;
+use dkc_base::ordering::Order;
 use dkc_cluster::control::FeedHistoryId;
 use dkc_cluster::feed::{EntryChanges, FeedPosition, Marker};
 use dkc_kv::change::{Change, packed_bytes};
@@ -36,7 +37,7 @@ const READ_PAUSE: Duration = Duration::from_secs(1);
 /// Returns the segments in a directory, oldest first.
 pub fn list_segments(store: &dyn Store) -> Result<Vec<SegmentName>, ArchiveError> {
     let mut names: Vec<_> = store.names()?.iter().filter_map(|name| SegmentName::parse(name)).collect();
-    names.sort_unstable_by_key(|name| name.to_ms);
+    names.order_by_key(|name| name.to_ms);
     Ok(names)
 }
 

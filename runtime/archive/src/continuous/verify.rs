@@ -1,5 +1,7 @@
 //! Checks all segments of a continuous backup, without restoring anything.
 
+use dkc_base::ordering::Order;
+
 use super::window::join;
 use super::{SegmentName, list_segments, map_concurrently};
 use crate::ArchiveError;
@@ -62,7 +64,7 @@ pub fn verify(
 fn missing_periods(names: &[SegmentName]) -> Vec<(u64, u64)> {
     let runs = join(names.to_vec());
     let mut ends: Vec<_> = runs.iter().map(|run| (run[0], run[run.len() - 1])).collect();
-    ends.sort_unstable();
+    ends.order();
     let between = |pair: &[(SegmentName, SegmentName)]| {
         let (last, first) = (pair[0].1, pair[1].0);
         (last.chain == first.chain).then_some((last.to_ms, first.from_ms))

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::feed::{FeedPosition, Marker};
 
 use super::{SegmentName, list_segments, map_concurrently};
@@ -100,7 +101,7 @@ pub fn readable_runs(
         .filter(precedes_base)
         .take(CHECKSUMMED_SEGMENTS_MAX)
         .map(|(_, name)| name)
-        .collect();
+        .gather();
     let opened =
         with_changes.take(OPENED_SEGMENTS_MAX).map(|(_, name)| name).filter(|name| !summed.contains(name));
     let checked: Vec<SegmentName> = opened.chain(summed.iter().copied()).collect();
@@ -162,9 +163,9 @@ fn undamaged_runs(
 /// Joins the segments, from the newest backwards. A segment that overlaps a run of its chain is left out. An
 /// interrupted replacement or a second `backup follow` leaves such segments.
 pub(super) fn join(mut names: Vec<SegmentName>) -> Vec<Vec<SegmentName>> {
-    names.sort_unstable_by(|a, b| b.cmp(a));
+    names.order_by(|a, b| b.cmp(a));
     let mut by_end: BTreeMap<(u32, u64), SegmentName> =
-        names.iter().map(|item| ((item.chain, item.to_ms), *item)).collect();
+        names.iter().map(|item| ((item.chain, item.to_ms), *item)).gather();
     let mut runs = Vec::new();
     while let Some((_, last)) = by_end.pop_last() {
         let mut run = vec![last];
@@ -175,7 +176,7 @@ pub(super) fn join(mut names: Vec<SegmentName>) -> Vec<Vec<SegmentName>> {
         by_end.split_off(&(last.chain, run[0].from_ms));
         runs.push(run);
     }
-    runs.sort_by_key(|run| run.last().map(|last| last.to_ms));
+    runs.order_by_key(|run| run.last().map(|last| last.to_ms));
     runs
 }
 
@@ -229,7 +230,7 @@ fn read_run(
     let readable = backups.iter().filter_map(|(name, read)| Some((name, read.as_ref().ok()?)));
     let mut bases: Vec<_> =
         readable.filter(|(_, item)| is_base(item)).map(|(name, item)| (name.clone(), item.clone())).collect();
-    bases.sort_by_key(|(_, base)| base.taken_at_ms);
+    bases.order_by_key(|(_, base)| base.taken_at_ms);
     Ok((Run { segments, cluster_id, end, bases }, start))
 }
 

@@ -9,6 +9,8 @@ use std::fs;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use dkc_base::ordering::Order;
+
 use super::ImportError;
 use super::input::{Input, cannot_read, invalid, read_failure};
 
@@ -36,7 +38,7 @@ fn is_manifest(path: &Path) -> bool {
 fn manifests_in(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut found: Vec<_> = entries.map(|entry| entry.path()).filter(|path| is_manifest(path)).collect();
-    found.sort();
+    found.order();
     found
 }
 

@@ -13,6 +13,7 @@ use std::io::BufReader;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use dkc_base::ordering::Gather;
 use dkc_kv::model::ValuePart;
 use dkc_kv::operation::{Act, GeoAct, HyperLogLogAct, KeyAct, SetAct, SortedSetAct, StringAct};
 use dkc_kv::rdb::file::{SaveFile, SavedKey};
@@ -107,7 +108,7 @@ impl Replay {
         replay.truncation = read_all_files(inputs, &mut |event| replay.take(event))?;
         let origins =
             replay.keyspaces.iter().filter_map(|(number, keyspace)| Some((keyspace.origin?, *number)));
-        replay.destinations = origins.collect();
+        replay.destinations = origins.gather();
         Ok(replay)
     }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::BuildHasher as _;
 
 use bytes::Bytes;
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::is_inside_collection;
 use dkc_kv::Value;
 use dkc_kv::change::StreamPartId;
@@ -217,7 +218,7 @@ fn is_same(
 /// `horizon_ms`.
 fn normalise(mut saved: SavedKey, horizon_ms: u64) -> Option<SavedKey> {
     let due = saved.field_expiries.extract_if(.., |(_, at_ms)| *at_ms < horizon_ms);
-    let due: BTreeSet<Bytes> = due.map(|(field, _)| field).collect();
+    let due: BTreeSet<Bytes> = due.map(|(field, _)| field).gather();
     saved.field_expiries.sort_unstable();
     match &mut saved.content {
         Some(Content::Hash(pairs)) => {

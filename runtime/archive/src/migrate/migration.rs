@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::Namespace;
+use dkc_base::ordering::Gather;
 use dkc_base::text::count;
 
 use super::finished::FinishedMigration;
@@ -124,7 +125,7 @@ impl<'m> Migration<'m> {
         }
         let (moving, keys) = self.moving_databases()?;
         let mut databases: BTreeSet<u64> =
-            moving.into_iter().chain([self.options.url.database.unwrap_or(0)]).collect();
+            moving.into_iter().chain([self.options.url.database.unwrap_or(0)]).gather();
         let claimed = &self.state.get().claimed;
         if is_first {
             databases.extend(claimed);

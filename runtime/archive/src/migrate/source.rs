@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dkc_base::ids::NodeAddress;
+use dkc_base::ordering::{Gather, Order};
 use dkc_kv::rdb::file::{SavedKey, decode_dump};
 use dkc_platform::clock::now_ms;
 use dkc_resp::reply::ServerReply;
@@ -136,7 +137,7 @@ impl Source {
     /// Connects to all primaries. `peers` are the Sentinels or cluster nodes from an earlier attempt.
     pub fn connect(options: &Settings<'_>, peers: &[NodeAddress]) -> Result<Source, MigrateError> {
         let Topology { mut primaries, peers, .. } = newest_topology(options, peers)?;
-        primaries.sort();
+        primaries.order();
         let (mut shards, mut layout) = (Vec::<Shard>::new(), Vec::new());
         for (last_slot, address) in primaries {
             let index = shards.iter().position(|shard| shard.link.address == address).unwrap_or(shards.len());
@@ -195,7 +196,7 @@ impl Source {
         for shard in &mut self.shards {
             let info = shard.link.require(&[b"INFO", b"keyspace"])?;
             let databases = info.text().unwrap_or_default().lines().filter_map(counts);
-            all.push(databases.filter(|(_, keys)| *keys > 0).collect());
+            all.push(databases.filter(|(_, keys)| *keys > 0).gather());
         }
         Ok(all)
     }

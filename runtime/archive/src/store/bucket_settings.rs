@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dkc_base::ordering::Gather;
 use rusty_s3::UrlStyle;
 
 use super::access::{Access, Keys};
@@ -54,7 +55,7 @@ impl BucketSettings {
             variables: variables
                 .into_iter()
                 .filter_map(|(name, value)| Some((name.to_owned(), value?)))
-                .collect(),
+                .gather(),
             config: format!("[default]\ns3 =\n  addressing_style = {style}\n"),
             ca_bundle: ca_bundle.transpose()?,
         })

@@ -27,6 +27,8 @@ mod with_a_server;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
+use dkc_base::ordering::Order;
+
 use self::access::Access;
 use self::bucket::BucketStore;
 use self::directory::DirectoryStore;
@@ -240,7 +242,7 @@ pub fn folders(store: &dyn Store) -> Result<Vec<String>, ArchiveError> {
     let names = store.names()?;
     let mut names: Vec<String> =
         names.iter().filter_map(|name| name.strip_suffix('/')).map(str::to_owned).collect();
-    names.sort();
+    names.order();
     Ok(names)
 }
 

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
+use dkc_base::ordering::Gather;
 use dkc_kv::{VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT};
 use serde_yaml::Value;
 
@@ -66,7 +67,7 @@ impl AddedParameters {
             let value = row.normalized(find(row.name)?);
             (row.check(&value).is_ok() && value != row.default_value()).then_some((row.name, value))
         });
-        AddedParameters(picked.collect())
+        AddedParameters(picked.gather())
     }
 
     /// Returns the names and values of the parameters that differ from their defaults.

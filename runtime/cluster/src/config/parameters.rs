@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use dkc_base::ids::Namespace;
+use dkc_base::ordering::Gather;
 use dkc_base::units::{Unit, UnitError};
 use dkc_kv::quota::Quota;
 use dkc_kv::{VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT, quota};
@@ -504,7 +505,7 @@ impl Parameters {
             ("log_segment_bytes".to_owned(), Setting::Number(largest + SEGMENT_ROOM_BYTES)),
         ]);
         limits.retain(|name, _| !chosen.contains_key(name));
-        let all: BTreeMap<String, Setting> = chosen.clone().into_iter().chain(limits.clone()).collect();
+        let all: BTreeMap<String, Setting> = chosen.clone().into_iter().chain(limits.clone()).gather();
         if chosen.contains_key("value_max_bytes") || Parameters::with_overrides(&all).is_err() {
             limits.clear();
         }

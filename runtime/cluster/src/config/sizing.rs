@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use dkc_base::ordering::Gather;
+
 use super::added::AddedParameters;
 use super::parameters::{Parameter, THREADS_MAX};
 use super::setting::Setting;
@@ -134,7 +136,7 @@ pub fn fit(hosts: &[SharedHost], replicas: u32, chosen: &BTreeMap<String, Settin
         share: HostSize { cores, memory_bytes },
         threads,
         tablets: tablets(hosts.iter().map(|host| host.servers).sum(), replicas as usize, threads),
-        parameters: open.filter_map(|(name, value)| Some((name.into(), Setting::Number(value?)))).collect(),
+        parameters: open.filter_map(|(name, value)| Some((name.into(), Setting::Number(value?)))).gather(),
     })
 }
 

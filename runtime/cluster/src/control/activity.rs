@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{Namespace, SlaveId};
+use dkc_base::ordering::Order;
 use serde::{Deserialize, Serialize};
 
 /// The most rows in each list of a report.
@@ -124,7 +125,7 @@ impl Activity {
 }
 
 fn worst<T>(mut rows: Vec<T>, measure: impl Fn(&T) -> u64) -> Vec<T> {
-    rows.sort_by_key(|row| Reverse(measure(row)));
+    rows.order_by_key(|row| Reverse(measure(row)));
     rows.truncate(ACTIVITY_ROWS_MAX);
     rows
 }

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use dkc_base::ids::TabletId;
+use dkc_base::ordering::Order;
 use dkc_kv::change::{Change, Slots};
 use dkc_kv::codec::{pack, unpack};
 use serde::{Deserialize, Serialize};
@@ -53,7 +54,7 @@ pub struct EntryChanges {
 impl FeedPosition {
     /// Sorts the parts. Returns `None` unless they cover every slot exactly once.
     pub fn complete(mut parts: Vec<TabletPosition>) -> Option<FeedPosition> {
-        parts.sort_unstable_by_key(|part| part.slots);
+        parts.order_by_key(|part| part.slots);
         let mut next = 0;
         for Slots { first, last } in parts.iter().map(|part| part.slots) {
             if u32::from(first) != next || last < first {

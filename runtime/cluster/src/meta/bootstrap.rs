@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dkc_base::ids::{ClusterId, NodeId, RingVersion, TabletId};
+use dkc_base::ordering::{Gather, Order};
 
 use super::apply::Outcome;
 use super::{InitialMember, MetaRefusal, MetaReply, MetaState};
@@ -62,7 +63,7 @@ pub fn first_nodes(
     check_initial_members(initial_members, tablets, replicas)
         .map_err(|why| MetaRefusal::BadFounding { why })?;
     let mut nodes: Vec<Node> = initial_members.iter().map(first_node).collect();
-    nodes.sort_by_key(|node| node.node_id);
+    nodes.order_by_key(|node| node.node_id);
     Ok(nodes)
 }
 
@@ -119,11 +120,11 @@ fn check_initial_members(
         return Err("node id 0 means 'no node'".into());
     }
     let is_unique = |count: usize| count == initial_members.len();
-    let ids: BTreeSet<_> = initial_members.iter().map(|initial_member| initial_member.node_id).collect();
-    let uuids: BTreeSet<_> = initial_members.iter().map(|initial_member| initial_member.uuid).collect();
-    let numbers: BTreeSet<_> = initial_members.iter().map(|initial_member| initial_member.number).collect();
+    let ids: BTreeSet<_> = initial_members.iter().map(|initial_member| initial_member.node_id).gather();
+    let uuids: BTreeSet<_> = initial_members.iter().map(|initial_member| initial_member.uuid).gather();
+    let numbers: BTreeSet<_> = initial_members.iter().map(|initial_member| initial_member.number).gather();
     let addresses: BTreeSet<_> =
-        initial_members.iter().map(|initial_member| &initial_member.address).collect();
+        initial_members.iter().map(|initial_member| &initial_member.address).gather();
     for (noun, count) in [
         ("node id", ids.len()),
         ("UUID", uuids.len()),

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{NodeId, RingVersion};
+use dkc_base::ordering::Gather;
 use serde::{Deserialize, Serialize};
 
 use super::MetaRefusal;
@@ -38,7 +39,7 @@ impl MergePlan {
             target.tablets.get_mut(usize::from(*at)).ok_or(MetaRefusal::BadPlan)?.clone_from(assigned);
         }
         let remaining: BTreeSet<NodeId> =
-            ring.nodes.iter().filter(|node| node.stays()).map(|node| node.node_id).collect();
+            ring.nodes.iter().filter(|node| node.stays()).map(|node| node.node_id).gather();
         let is_valid = |TabletAssignment { voters, preferred_leader }: &TabletAssignment| {
             voters.len() <= REPLICAS_MAX as usize
                 && voters.is_sorted_by(|one, next| one < next)

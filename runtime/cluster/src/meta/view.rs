@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dkc_base::ids::{NodeId, NodeUuid};
+use dkc_base::ordering::Gather;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -72,7 +73,7 @@ impl From<&MetaView> for MetaState {
         MetaState {
             ring: Some(ring.clone().into()),
             next_node_id: NodeId(last_id.unwrap_or(0) + 1),
-            founded_tablets: Arc::new(ring.tablets.iter().map(|place| place.tablet).collect()),
+            founded_tablets: Arc::new(ring.tablets.iter().map(|place| place.tablet).gather()),
             removed: view.removed.clone(),
             merge: view.merge.clone(),
             leaving: view.leaving.clone(),

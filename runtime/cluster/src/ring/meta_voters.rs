@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::NodeId;
+use dkc_base::ordering::Order;
 
 use super::Node;
 
@@ -22,13 +23,13 @@ pub fn next_voters_of_meta<'a>(
     present: &BTreeSet<NodeId>,
 ) -> Vec<NodeId> {
     let mut sorted: Vec<&Node> = nodes.into_iter().collect();
-    sorted.sort_by_key(|node| (!present.contains(&node.node_id), node.node_id));
+    sorted.order_by_key(|node| (!present.contains(&node.node_id), node.node_id));
     let mut hosts = BTreeSet::new();
     let (first, again): (Vec<&Node>, Vec<&Node>) =
         sorted.into_iter().partition(|node| hosts.insert(&node.address.host));
     let by_host = first.into_iter().chain(again);
     let mut voters: Vec<NodeId> = by_host.map(|node| node.node_id).take(VOTERS_MIN).collect();
-    voters.sort();
+    voters.order();
     voters
 }
 

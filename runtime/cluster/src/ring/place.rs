@@ -16,6 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dkc_base::ids::{HostAddress, NodeId};
+use dkc_base::ordering::Gather;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -120,7 +121,7 @@ struct Placement {
 
 impl Placement {
     fn new(nodes: &[PlaceNode], tablets: usize, replicas: usize, previous: Option<&Assignment>) -> Self {
-        let sorted: BTreeMap<NodeId, &PlaceNode> = nodes.iter().map(|node| (node.node_id, node)).collect();
+        let sorted: BTreeMap<NodeId, &PlaceNode> = nodes.iter().map(|node| (node.node_id, node)).gather();
         let host_of = names_to_numbers(sorted.values().map(|node| node.host.as_str().to_owned()));
         // A node without a zone counts as being in a zone that consists of its host.
         let zone_name = |node: &&PlaceNode| match &node.zone {
@@ -142,7 +143,7 @@ impl Placement {
         let nodes: Vec<NodeId> = sorted.into_keys().collect();
         let index_of = |id: &NodeId| nodes.binary_search(id).ok();
         let previous_of = |tablet: usize| match previous.and_then(|p| p.tablets.get(tablet)) {
-            Some(assigned) => assigned.voters.iter().filter_map(index_of).collect(),
+            Some(assigned) => assigned.voters.iter().filter_map(index_of).gather(),
             None => BTreeSet::new(),
         };
         let previous: Vec<BTreeSet<usize>> = (0..tablets).map(previous_of).collect();

@@ -15,6 +15,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterId, NodeId, NodeUuid, TabletId};
+use dkc_base::ordering::{Gather, Order};
 use serde::{Deserialize, Serialize};
 
 use crate::ring::{SLOTS, SlotId};
@@ -157,7 +158,7 @@ pub fn choose(servers: &[SalvagedServer]) -> SalvagePlan {
             |item: &SalvagedTablet| Some(item.tablet) == tablet && item.replica == SalvagedReplica::damaged();
         let is_intact =
             |server: &&SalvagedServer| !server.is_put_back && !server.tablets.iter().any(is_damaged);
-        servers.iter().filter(is_intact).map(|server| server.node_id).collect()
+        servers.iter().filter(is_intact).map(|server| server.node_id).gather()
     };
     let best = best_replicas(servers);
     let mut is_free = vec![true; SLOTS as usize];
@@ -198,7 +199,7 @@ fn best_replicas(servers: &[SalvagedServer]) -> BTreeMap<TabletId, (NodeId, &Sal
         .iter()
         .flat_map(|server| server.tablets.iter().map(|tablet| (server.node_id, tablet)))
         .collect();
-    all.sort_by_key(|(node, tablet)| (tablet.tablet, std::cmp::Reverse(tablet.replica.end), *node));
+    all.order_by_key(|(node, tablet)| (tablet.tablet, std::cmp::Reverse(tablet.replica.end), *node));
     let mut best: BTreeMap<TabletId, (NodeId, &SalvagedTablet)> = BTreeMap::new();
     for (node, tablet) in all {
         let counts = tablet

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use dkc_base::ordering::Order;
 use parking_lot::{Condvar, Mutex};
 
 use super::format;
@@ -198,7 +199,7 @@ impl SegmentPool {
                 fs::remove_file(&path).map_err(LogError::io("remove", &path))?;
             }
         }
-        segments.sort();
+        segments.order();
         let pool = SegmentPool {
             directory: directory.into(),
             segment_bytes: AtomicU64::new(segment_bytes),

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{GroupId, NodeId};
+use dkc_base::ordering::Gather;
 use futures::future::join_all;
 
 use super::Group;
@@ -39,7 +40,7 @@ impl Group {
     pub async fn apply_lags(&self, nodes: &[NodeId]) -> ApplyLags {
         let questions: Vec<_> = nodes.iter().map(|node| self.apply_lag(*node)).collect();
         let answers = join_all(questions).await;
-        ApplyLags(nodes.iter().zip(answers).filter_map(|(node, lag)| Some((*node, lag?))).collect())
+        ApplyLags(nodes.iter().zip(answers).filter_map(|(node, lag)| Some((*node, lag?))).gather())
     }
 
     async fn apply_lag(&self, node: NodeId) -> Option<u64> {

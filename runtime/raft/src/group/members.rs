@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeId};
+use dkc_base::ordering::Gather;
 use dkc_platform::retry::Retry;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -31,13 +32,13 @@ pub struct Members {
 
 impl Group {
     pub fn voters(&self) -> BTreeSet<NodeId> {
-        self.metrics.borrow_watched().membership_config.voter_ids().map(NodeId).collect()
+        self.metrics.borrow_watched().membership_config.voter_ids().map(NodeId).gather()
     }
 
     /// Like [`Group::voters`], but falls back to the applied membership until the Raft task has reported one.
     pub fn voters_from_start(&self) -> BTreeSet<NodeId> {
         let voters = self.voters();
-        if voters.is_empty() { self.machine.membership().voter_ids().map(NodeId).collect() } else { voters }
+        if voters.is_empty() { self.machine.membership().voter_ids().map(NodeId).gather() } else { voters }
     }
 
     /// Initialises the group with these voters, unless it is already initialised. Only one node may call
@@ -47,7 +48,7 @@ impl Group {
         if self.election.takes_part.clone().wait_for(|takes_part| *takes_part).await.is_err() {
             return Err(GroupError::Initialise { group: self.id, why: "this node is stopping".into() });
         }
-        let members: BTreeMap<u64, EmptyNode> = voters.iter().map(|node| (node.0, EmptyNode {})).collect();
+        let members: BTreeMap<u64, EmptyNode> = voters.iter().map(|node| (node.0, EmptyNode {})).gather();
         match self.raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(GroupError::Initialise { group: self.id, why: error.to_string() }),
@@ -64,21 +65,21 @@ impl Group {
         let known = &metrics.membership_config;
         Members {
             since: *known.log_id(),
-            voters: known.voter_ids().map(NodeId).collect(),
-            nodes: known.nodes().map(|(id, _)| NodeId(*id)).collect(),
+            voters: known.voter_ids().map(NodeId).gather(),
+            nodes: known.nodes().map(|(id, _)| NodeId(*id)).gather(),
             is_joint: known.membership().get_joint_config().len() > 1,
         }
     }
 
     /// Adds learners, which need not be reachable yet. Fails if the membership is no longer `seen`.
     pub async fn add_learners(&self, nodes: &[NodeId], seen: &Members) -> Result<(), GroupError> {
-        let nodes = nodes.iter().map(|node| (node.0, EmptyNode {})).collect();
+        let nodes = nodes.iter().map(|node| (node.0, EmptyNode {})).gather();
         self.change_members(ChangeMembers::AddNodes(nodes), seen).await
     }
 
     /// Removes learners. Fails if the membership is no longer `seen`.
     pub async fn remove_learners(&self, nodes: &[NodeId], seen: &Members) -> Result<(), GroupError> {
-        let nodes = nodes.iter().map(|node| node.0).collect();
+        let nodes = nodes.iter().map(|node| node.0).gather();
         self.change_members(ChangeMembers::RemoveNodes(nodes), seen).await
     }
 
@@ -86,7 +87,7 @@ impl Group {
     /// is no longer a voter leaves a tablet's group. In the meta group, which every server follows, it
     /// becomes a learner.
     pub async fn change_voters(&self, voters: &[NodeId], seen: &Members) -> Result<(), GroupError> {
-        let voters = voters.iter().map(|node| node.0).collect();
+        let voters = voters.iter().map(|node| node.0).gather();
         self.change_members(ChangeMembers::ReplaceAllVoters(voters), seen).await
     }
 
@@ -113,6 +114,6 @@ impl Group {
         let last = metrics.last_log_index.unwrap_or(0);
         let is_near = |matched: &Option<LogId>| matched.is_some_and(|id| id.index + lag_max >= last);
         let replication = metrics.replication.iter().flatten();
-        replication.filter(|(_, matched)| is_near(matched)).map(|(id, _)| NodeId(*id)).collect()
+        replication.filter(|(_, matched)| is_near(matched)).map(|(id, _)| NodeId(*id)).gather()
     }
 }

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::Namespace;
+use dkc_base::ordering::Gather;
 use dkc_platform::retry::Retry;
 use dkc_tablet::transactions::{Claim, Transactions};
 use tokio::time::Instant;
@@ -31,7 +32,7 @@ impl Group {
     /// Waits for the parts that hold these locks now. Returns false if `until` comes first.
     pub async fn await_unlocked(&self, claims: &[Claim], until: Instant) -> bool {
         self.proposer.lock_signals.has_reader.notify_one();
-        self.machine.await_parts(|all| all.holders(claims).collect(), until).await
+        self.machine.await_parts(|all| all.holders(claims).gather(), until).await
     }
 
     /// Waits until this leader has no commit record. The caller must have closed `Tuning::decisions`.

@@ -32,6 +32,7 @@ use bytes::Bytes;
 use dkc_base::ids::{GroupId, Namespace, NodeId};
 use dkc_base::mutant;
 use dkc_base::mutant::{AnyMutant, Mutant};
+use dkc_base::ordering::Gather;
 use dkc_cluster::meta::{META_ROW, MemberChange, MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;
@@ -818,11 +819,11 @@ impl Machine {
         };
         // The child does not know which keys the slaves have cached, so all of them are invalidated.
         self.tracking.changed_all();
-        let mut voters: BTreeSet<u64> = split.voters.iter().map(|voter| voter.0).collect();
+        let mut voters: BTreeSet<u64> = split.voters.iter().map(|voter| voter.0).gather();
         if mutant::is_active(Mutant::ChildAlone) {
             voters = [self.bounds.node.0].into();
         }
-        let nodes: BTreeMap<u64, EmptyNode> = voters.iter().map(|voter| (*voter, EmptyNode {})).collect();
+        let nodes: BTreeMap<u64, EmptyNode> = voters.iter().map(|voter| (*voter, EmptyNode {})).gather();
         let membership = Membership::new(vec![voters], nodes)
             .map_err(|error| MachineError::Voters { group: split.child.group(), why: error.to_string() })?;
         let membership = StoredMembership::new(Some(first_log_id()), membership);

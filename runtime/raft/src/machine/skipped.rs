@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use dkc_base::ids::GroupId;
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::layout;
 use dkc_platform::durable_file;
 use parking_lot::Mutex;
@@ -36,7 +37,7 @@ impl SkippedEntries {
 
     /// Returns the indexes of the entries that were skipped in one group.
     pub(crate) fn for_group(&self, group: GroupId) -> BTreeSet<u64> {
-        self.entries.lock().range((group, 0)..=(group, u64::MAX)).map(|(_, index)| *index).collect()
+        self.entries.lock().range((group, 0)..=(group, u64::MAX)).map(|(_, index)| *index).gather()
     }
 
     /// Records a skipped entry, and blocks until its file is durable.

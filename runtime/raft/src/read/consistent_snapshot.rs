@@ -13,6 +13,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_base::mutant::AnyMutant;
+use dkc_base::ordering::Gather;
 use dkc_cluster::feed::{CopyCursor, CopyPage, CopyScope, TabletPosition, feed_slots};
 use dkc_cluster::ring::SlotId;
 use dkc_kv::borrowed::RecordRef;
@@ -65,7 +66,7 @@ impl Group {
         if !self.is_confirmed_leader().await {
             return Ok(None);
         }
-        let prepared = |all: &Transactions| all.parts().map(|(id, _)| id).collect();
+        let prepared = |all: &Transactions| all.parts().map(|(id, _)| id).gather();
         if !AnyMutant::FenceIgnoresPreparedParts.is_active()
             && !self.machine.await_parts(prepared, Instant::now() + HOLD_MAX).await
         {

@@ -9,6 +9,7 @@
 use std::io;
 
 use dkc_base::ids::{GroupId, NodeId, TabletId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::salvage::{LogPosition, SalvagedReplica, SalvagedTablet, SlotRange};
 use dkc_kv::Write;
 use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
@@ -153,7 +154,7 @@ fn recover_split_child(
     };
     let slots = SlotRange { first: split.first_slot, last: *slots.end() };
     let end = LogPosition { term: first_log_id().leader_id.term, index: first_log_id().index };
-    let replica = SalvagedReplica { end, voters: vec![split.voters.iter().copied().collect()] };
+    let replica = SalvagedReplica { end, voters: vec![split.voters.iter().copied().gather()] };
     let cut = FrozenTablet::capture(machine)?;
     Ok(cut.map(|cut| RecoveredTablet {
         tablet: describe_replica(machine, split.child, slots, replica, Some(parent)),
@@ -176,7 +177,7 @@ fn replica(machine: &Machine) -> SalvagedReplica {
     let end = machine.applied().unwrap_or_else(first_log_id);
     let membership = machine.membership();
     let sets = membership.membership().get_joint_config();
-    let voters = sets.iter().map(|set| set.iter().copied().map(NodeId).collect()).collect();
+    let voters = sets.iter().map(|set| set.iter().copied().map(NodeId).gather()).collect();
     SalvagedReplica { end: LogPosition { term: end.leader_id.term, index: end.index }, voters }
 }
 

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::{FormatHold, MovedAddresses};
 use dkc_cluster::wire::{Kind, WIRE_VERSION, WIRE_VERSION_READ_ANY, decode_read_index};
 use dkc_net::{Client, Link, NetError, Peers, Target};
@@ -163,7 +164,7 @@ impl Transport {
 
     /// Returns all other servers.
     pub fn others(&self) -> BTreeSet<NodeId> {
-        self.targets.read().keys().copied().collect()
+        self.targets.read().keys().copied().gather()
     }
 
     /// Returns the number of servers if the ring is large, `group` is the meta group and `node` is a learner

@@ -12,6 +12,7 @@ use std::time::Duration;
 use dkc_base::ids::NodeId;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
+use dkc_base::ordering::Gather;
 use dkc_platform::clock::agreed::AgreedClock;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
@@ -83,7 +84,7 @@ impl EntryClock {
     }
 
     fn has_majority_reported(&self) -> bool {
-        let voters = self.raft.metrics().borrow_watched().membership_config.voter_ids().map(NodeId).collect();
+        let voters = self.raft.metrics().borrow_watched().membership_config.voter_ids().map(NodeId).gather();
         self.clock.has_heard_majority(self.node, &voters)
     }
 }

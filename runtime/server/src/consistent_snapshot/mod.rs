@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dkc_base::ids::{NodeId, TabletId};
+use dkc_base::ordering::Order;
 use dkc_cluster::control::{SNAPSHOT_IN_USE, SnapshotPart};
 use dkc_cluster::feed::{TabletPosition, feed_slots};
 use dkc_cluster::ring::{RingMap, SLOTS};
@@ -405,7 +406,7 @@ impl SnapshotRange {
 fn first_bad_slot(parts: &[(SnapshotRange, NodeId)]) -> Option<u16> {
     let mut ranges: Vec<(u16, u16)> =
         parts.iter().map(|(taken, _)| (taken.first_slot, taken.last_slot)).collect();
-    ranges.sort_unstable();
+    ranges.order();
     let mut next = 0;
     for (first, last) in ranges {
         if first != next || last < first {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::NodeConfig;
 use dkc_cluster::meta::{MetaCommand, MetaState};
 use dkc_cluster::ring::{RingMap, SlotId, TabletPlace, founding_slots};
@@ -44,7 +45,7 @@ pub fn targets(config: &NodeConfig, ring: Option<&RingMap>, own: NodeId) -> BTre
         .chain(known)
         .filter(|(id, ..)| *id != own)
         .map(|(id, uuid, address)| (id, Target { address: address.clone(), node: Some(uuid) }))
-        .collect()
+        .gather()
 }
 
 pub struct MetaFollower {
@@ -118,7 +119,7 @@ impl MetaFollower {
         let own = self.meta.own_places(ring);
         let closed = own.iter().filter(|place| self.replicas.get(place.tablet.group()).is_none());
         let wanted: BTreeMap<TabletId, SlotId> =
-            closed.map(|place| (place.tablet, place.first_slot)).collect();
+            closed.map(|place| (place.tablet, place.first_slot)).gather();
         self.open_stored(state, wanted.keys().copied()).await;
         // Open in the order of ids, so that a parent comes before the tablets that were split off it.
         for (tablet, first_slot) in &wanted {

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use dkc_base::ids::{GroupId, NodeId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::wire::Kind;
 use dkc_platform::clock::grid;
 use dkc_platform::worker;
@@ -179,7 +180,7 @@ impl Hibernator {
             group.hibernation.hibernating_under().is_some_and(|k| k.leader == self.local.id())
         };
         let kept = self.replicas.all().into_iter().filter(is_kept_here);
-        let followers: BTreeSet<NodeId> = kept.flat_map(|group| beat_receivers(&group)).collect();
+        let followers: BTreeSet<NodeId> = kept.flat_map(|group| beat_receivers(&group)).gather();
         let body: Bytes = encode_beat(BEAT, self.own_process()).into();
         for node in followers.into_iter().filter(|node| *node != self.local.id()) {
             let Some(timeout) = answer_within else {

@@ -19,6 +19,7 @@ use std::time::Duration;
 use dkc_base::ids::{NodeId, RingVersion, TabletId};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::Switch;
 use dkc_cluster::meta::{MergeStep, MetaCommand, MetaReply, MetaState};
 use dkc_platform::worker;
@@ -213,7 +214,8 @@ impl MergeDriver {
         let assigned = self.meta.state().assigned(tablet).map(|assigned| assigned.voters.clone());
         let mut voters = assigned.unwrap_or_default();
         // The learners are asked first, and win a tie.
-        voters.sort_by_key(|node| (learners.iter().position(|new| new == node).unwrap_or(usize::MAX), *node));
+        voters
+            .order_by_key(|node| (learners.iter().position(|new| new == node).unwrap_or(usize::MAX), *node));
         self.require_ready_leader(&group, tablet, &voters).await?;
         tracing::info!(%tablet, ?learners, "learners caught up");
         self.report(&MetaCommand::CaughtUp { merge, tablet }).await
@@ -268,7 +270,7 @@ impl MergeDriver {
     ) -> Result<(), MergeStepError> {
         let Some(group) = self.led_group(tablet) else { return Ok(()) };
         let members = group.membership();
-        let is_changed = !members.is_joint && members.voters == voters.iter().copied().collect();
+        let is_changed = !members.is_joint && members.voters == voters.iter().copied().gather();
         if !is_changed {
             self.add_missing_learners(&group, merge, tablet, voters).await?;
             let lags = self.require_ready_leader(&group, tablet, voters).await?;
@@ -324,7 +326,7 @@ impl MergeDriver {
         let Some(ring) = state.ring() else { return };
         let own = self.meta.own_places(ring);
         let moves = state.merge().into_iter().flat_map(|merge| &merge.moves);
-        let moving: BTreeSet<TabletId> = moves.map(|one| one.tablet).collect();
+        let moving: BTreeSet<TabletId> = moves.map(|one| one.tablet).gather();
         for place in own.iter().filter(|place| !moving.contains(&place.tablet)) {
             let Some(group) = self.led_group(place.tablet) else { continue };
             let members = group.membership();

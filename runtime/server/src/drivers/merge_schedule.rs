@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dkc_base::ids::{NodeId, RingVersion, TabletId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::meta::{Merge, Move, MoveState};
 use tokio::time::Instant;
 
@@ -36,7 +37,7 @@ impl VoterChangeSchedule {
 }
 
 fn plan(moves: &[Move], first: Instant) -> BTreeMap<TabletId, Instant> {
-    let mut free: BTreeSet<usize> = (0..moves.len() * SERVER_GAP_TURNS).collect();
+    let mut free: BTreeSet<usize> = (0..moves.len() * SERVER_GAP_TURNS).gather();
     // For each server, the number of its moves that are scheduled so far, and the turn of the last one.
     let mut servers: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
     let assign_turn = |one: &Move| {
@@ -53,7 +54,7 @@ fn plan(moves: &[Move], first: Instant) -> BTreeMap<TabletId, Instant> {
         }
         (one.tablet, first + TURN_LENGTH * turn as u32)
     };
-    moves.iter().filter(|one| one.state != MoveState::Done).map(assign_turn).collect()
+    moves.iter().filter(|one| one.state != MoveState::Done).map(assign_turn).gather()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::NodeId;
+use dkc_base::ordering::Gather;
 use dkc_cluster::meta::MetaState;
 use dkc_cluster::ring::{MemberAction, Node, RingMap, ServiceState, spread_voters_of_meta};
 use dkc_platform::worker;
@@ -57,11 +58,11 @@ async fn try_keep_meta_members(
     let caught_up = group.caught_up(LAG_MAX_ENTRIES);
     let is_ready =
         |node: &NodeId| *node == meta.node() || (caught_up.contains(node) && leadership.is_up(*node));
-    let ready = members.nodes.iter().copied().filter(is_ready).collect();
+    let ready = members.nodes.iter().copied().filter(is_ready).gather();
     // A leader of release 0.2.0 would return to three voters, and may choose servers that are down.
     let replicas = if meta.all_speak(WIRE_VERSION_MORE_VOTERS) { ring.replicas } else { 3 };
     if let Some(wanted) = wanted_voters(ring, replicas, &members.voters, &ready)
-        && (members.is_joint || members.voters != wanted.iter().copied().collect())
+        && (members.is_joint || members.voters != wanted.iter().copied().gather())
     {
         group.change_voters(&wanted, &members).await?;
         tracing::info!(voters = ?wanted, "meta group voters changed");

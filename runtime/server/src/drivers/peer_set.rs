@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
+use dkc_base::ordering::Gather;
 use dkc_cluster::ring::RingMap;
 use dkc_platform::worker;
 use dkc_raft::{PeerSet, Transport};
@@ -49,7 +50,7 @@ impl PeerSetKeeper {
     /// Returns the servers that share a tablet with this server according to the ring map.
     fn ring_peers(&self, ring: Option<&RingMap>) -> BTreeSet<NodeId> {
         let own = ring.map(|ring| self.meta.own_places(ring)).unwrap_or_default();
-        own.iter().flat_map(|place| place.replicas()).collect()
+        own.iter().flat_map(|place| place.replicas()).gather()
     }
 
     fn update_peer_set(&self, placed: &BTreeSet<NodeId>) {

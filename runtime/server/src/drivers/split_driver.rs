@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::TabletId;
+use dkc_base::ordering::Gather;
 use dkc_cluster::meta::{MemberChange, MetaCommand, MetaState, Split, middle_of};
 use dkc_cluster::ring::{ClusterLoad, RingMap, SLOTS, TabletLoad, is_worth_a_split};
 use dkc_platform::worker;
@@ -92,7 +93,7 @@ impl SplitDriver {
     /// most of that work now, while the parent still accepts writes, shortens the time in which the child's
     /// keys cannot be written. `prepared` remembers the children for which this was done.
     async fn prepare(&self, splits: &[Split], prepared: &mut BTreeSet<TabletId>) {
-        let children: BTreeSet<TabletId> = splits.iter().map(|split| split.child).collect();
+        let children: BTreeSet<TabletId> = splits.iter().map(|split| split.child).gather();
         if !children.is_subset(prepared)
             && let Err(error) = self.disk.store().ingest().await
         {
@@ -156,7 +157,7 @@ impl SplitDriver {
             ring.place_of(tablet).and_then(middle_of)?;
             Some((tablet, group.operations.by_half()))
         });
-        of_one_range.collect()
+        of_one_range.gather()
     }
 
     /// Proposes a split to the meta group, which refuses it during a merge or another operation.
@@ -230,7 +231,7 @@ impl TabletLoadHistory {
         let candidates = loads.iter().filter(|(_, load)| needs_split(load));
         self.for_windows = candidates
             .map(|(tablet, _)| (*tablet, before.get(tablet).map_or(1, |windows| windows + 1)))
-            .collect();
+            .gather();
         let long = self.for_windows.iter().filter(|(_, windows)| **windows >= LOAD_WINDOWS);
         long.map(|(tablet, _)| *tablet).max_by_key(|tablet| loads.get(tablet).map(TabletLoad::per_s))
     }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use dkc_base::ids::TabletId;
+use dkc_base::ordering::Gather;
 use dkc_services::feed_buffer::ReplicaFeed;
 
 /// The allowed clock skew between this server and the server that took a marker.
@@ -37,7 +38,7 @@ impl BackupProgress {
     /// Returns for each replica the index up to which its changes are backed up or have left the buffer.
     pub fn unneeded_in(&self, replicas: &BTreeMap<TabletId, &ReplicaFeed>) -> BTreeMap<TabletId, u64> {
         let stored = |tablet: &TabletId| self.unneeded_through.get(tablet).copied().unwrap_or(0);
-        replicas.iter().map(|(tablet, feed)| (*tablet, feed.complete_after().max(stored(tablet)))).collect()
+        replicas.iter().map(|(tablet, feed)| (*tablet, feed.complete_after().max(stored(tablet)))).gather()
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{Namespace, NodeId, TabletId};
 use dkc_base::mutant::{self, Mutant};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::feed::{ChangeCursor, ChangesRequest, EntryChanges, FeedReply};
 use dkc_kv::change::{ChangeForm, packed_bytes};
 use dkc_platform::retry::Retry;
@@ -48,7 +49,7 @@ impl Feed {
         ChangesRequest { from, to, cursor, namespace }: ChangesRequest,
     ) -> FeedReply {
         let reached: std::collections::BTreeMap<TabletId, u64> =
-            from.0.iter().map(|part| (part.tablet, part.index)).collect();
+            from.0.iter().map(|part| (part.tablet, part.index)).gather();
         let mut wanted = Vec::new();
         for part in to.0.iter().filter(|part| cursor.is_none_or(|cursor| part.tablet >= cursor.tablet)) {
             // A tablet that is missing from `from` was created by a later split. The split counts as its log
@@ -59,7 +60,7 @@ impl Feed {
                 .push((start.unwrap_or(ChangeCursor { tablet: part.tablet, index, offset: 0 }), part.index));
         }
         wanted.retain(|(start, last)| start.index <= *last);
-        wanted.sort_unstable_by_key(|(start, _)| start.tablet);
+        wanted.order_by_key(|(start, _)| start.tablet);
 
         let reading = stream::iter(wanted.clone())
             .map(|(start, last)| self.tablet_changes(history, form, start, last, &namespace));
@@ -99,7 +100,7 @@ impl Feed {
             return FeedReply::Unavailable(format!("this server does not know tablet {} yet", start.tablet));
         };
         let mut nodes: Vec<_> = place.replicas().collect();
-        nodes.sort_by_key(|node| (*node != self.replicas.node(), !self.liveness.is_up(*node)));
+        nodes.order_by_key(|node| (*node != self.replicas.node(), !self.liveness.is_up(*node)));
         let (mut missing, mut is_awaited, mut reason) = (0, false, "no replica has them yet".to_owned());
         for node in nodes {
             match self.replica_changes(node, history, form, start, last, namespace).await {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use dkc_base::ids::TabletId;
+use dkc_base::ordering::Order;
 use dkc_cluster::control::FeedHistoryId;
 use dkc_platform::durable_file::{self, PRIVATE_MODE, if_exists};
 use dkc_platform::task::spawn_blocking;
@@ -126,7 +127,7 @@ impl Journal {
             .filter(|file| file.file_name() != HEAD)
             .map(|file| (file.file_name().to_string_lossy().parse::<u64>().ok(), file.path()))
             .collect();
-        numbered.sort_unstable();
+        numbered.order();
         for (number, path) in numbered.into_iter().rev() {
             let recording = number.and_then(|_| format::read::<SavedChanges>(&path)?.into_recording());
             let Some((number, recording)) = number.zip(recording) else {

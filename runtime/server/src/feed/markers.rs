@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_base::mutant::{self, AnyMutant, Mutant};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::feed::{ConsumerReport, FeedPosition, FeedReply, Marker, TabletPosition};
 use dkc_kv::NOT_EVERYWHERE;
 use dkc_platform::random;
@@ -81,7 +82,7 @@ impl Feed {
         // In the next round, all servers pause applying log entries until the slowest has answered. To keep
         // that pause short, the first attempt leaves out servers that took more than twice the median time
         // plus `PAUSE_MIN`. Later attempts include them, because a quorum may need them.
-        answered.sort_unstable();
+        answered.order();
         if let Some((median, _)) = answered.get(answered.len() / 2).copied().filter(|_| attempt == 0) {
             answered.retain(|(elapsed, _)| *elapsed <= median * 2 + PAUSE_MIN);
         }
@@ -115,7 +116,7 @@ impl Feed {
                 _ => None,
             }
         });
-        join_all(pending).await.into_iter().flatten().collect()
+        join_all(pending).await.into_iter().flatten().gather()
     }
 
     pub(super) fn reports(&self) -> Vec<ReplicaReport> {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::TabletId;
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::layout;
 use dkc_cluster::control::FeedHistoryId;
 use dkc_cluster::feed::ConsumerKind;
@@ -35,7 +36,7 @@ struct SavedFeed {
 }
 
 fn feeds_of(groups: &[Arc<Group>]) -> BTreeMap<TabletId, &ReplicaFeed> {
-    groups.iter().filter_map(|group| group.id.tablet().zip(group.machine.feed())).collect()
+    groups.iter().filter_map(|group| group.id.tablet().zip(group.machine.feed())).gather()
 }
 
 impl Feed {
@@ -110,7 +111,7 @@ impl Feed {
         let head = || {
             let (groups, mut progress) = (self.replicas.tablets(), self.backup_progress.lock());
             let replicas = feeds_of(&groups);
-            let applied = replicas.iter().map(|(tablet, feed)| (*tablet, feed.progress().1.index)).collect();
+            let applied = replicas.iter().map(|(tablet, feed)| (*tablet, feed.progress().1.index)).gather();
             progress.advance(applied, self.now_ms(), backed_up_ms);
             JournalHead {
                 histories: self.histories.known(),

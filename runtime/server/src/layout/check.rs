@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
+use dkc_base::ordering::Gather;
 use dkc_base::units::format_size;
 use dkc_cluster::ring::{SLOTS, slot_of};
 use dkc_kv::Key;
@@ -61,7 +62,7 @@ pub async fn choose_sample(snapshots: &Snapshots, copier: &Copier) -> Result<Bou
 
 /// Compares the numbers of keys, which the tablets count independently, and the keys within `bounds`.
 pub async fn compare(snapshots: &Snapshots, copier: &Copier, bounds: &Bounds) -> Result<(), Stop> {
-    let renamed: Bounds = bounds.iter().map(|(from, at)| (copier.names[from].clone(), at.clone())).collect();
+    let renamed: Bounds = bounds.iter().map(|(from, at)| (copier.names[from].clone(), at.clone())).gather();
     let targets = snapshots.survey(&copier.to, &renamed).await?;
     for (from, to) in copier.names.iter().filter(|(from, _)| !copier.flushed.contains(*from)) {
         if let Some(difference) = difference((&copier.sources[..], from), (&targets[..], to)) {
@@ -112,7 +113,7 @@ type Side<'s> = (&'s [Snapshot], &'s Namespace);
 
 fn sample_of((snapshots, namespace): Side<'_>) -> BTreeMap<&Bytes, &ListedValue> {
     let all = snapshots.iter().flat_map(|snapshot| &snapshot.sample);
-    all.filter(|(key, _)| key.namespace == *namespace).map(|(key, value)| (&key.bytes, value)).collect()
+    all.filter(|(key, _)| key.namespace == *namespace).map(|(key, value)| (&key.bytes, value)).gather()
 }
 
 fn difference(source: Side<'_>, target: Side<'_>) -> Option<String> {

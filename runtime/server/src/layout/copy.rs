@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::Namespace;
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::feed::{ChangeCursor, FeedReply};
 use dkc_cluster::ring::SlotId;
 use dkc_kv::Key;
@@ -75,7 +76,7 @@ impl Copier {
             from: from.clone(),
             to: to.clone(),
             ranges: tablets.into_iter().map(|slots| Range::new(slots, &family)).collect(),
-            names: family.into_iter().zip(twins.family(Serving::of(to))).collect(),
+            names: family.into_iter().zip(twins.family(Serving::of(to))).gather(),
             sources: Vec::new(),
             flushed: BTreeSet::new(),
             listed_keys: 0,
@@ -137,7 +138,7 @@ impl Copier {
             }
         }
         // A transfer keeps its snapshot open, so it goes first.
-        self.ranges.sort_by_key(|range| (range.transfer.is_none(), range.slots));
+        self.ranges.order_by_key(|range| (range.transfer.is_none(), range.slots));
         self.listed_keys += round.listed_keys.load(Ordering::Relaxed);
         self.round_bytes = round.bytes.load(Ordering::Relaxed);
         self.flushed = std::mem::take(&mut *round.flushed.lock());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use dkc_base::ids::NodeUuid;
+use dkc_base::ordering::Gather;
 use dkc_cluster::certificate::CLOCK_TOLERANCE_S;
 use dkc_cluster::meta::{EnrolledSlave, MetaState};
 use dkc_cluster::token::TokenId;
@@ -33,7 +34,7 @@ impl PortConnections {
     /// Returns the source address of each connected slave.
     pub fn slaves(&self) -> BTreeMap<NodeUuid, String> {
         let sources = self.slaves.sources().into_iter();
-        sources.map(|(slave, source)| (slave, source.to_string())).collect()
+        sources.map(|(slave, source)| (slave, source.to_string())).gather()
     }
 
     /// Describes the connected slaves that joined with a reusable token. The meta state does not record such

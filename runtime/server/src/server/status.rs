@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{Namespace, NodeId, NodeUuid, TabletId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::{
     MemberView, NodeStatus, QuotaStatus, ReplicaProblems, RequestCounters, RoleStatus, RollCallAnswer,
     ServerStatus, StateSize, TabletStatus, TokensView, Transfer,
@@ -46,9 +47,9 @@ impl Server {
         let (state, connected) = (self.meta.state(), self.connections.slaves());
         let (tokens, mut enrolled): (_, std::collections::BTreeMap<_, _>) = if is_brief {
             let enrolled = |uuid: &NodeUuid| Some((*uuid, state.enrolled_slave(*uuid)?.clone()));
-            (Vec::new(), connected.keys().filter_map(enrolled).collect())
+            (Vec::new(), connected.keys().filter_map(enrolled).gather())
         } else {
-            (state.tokens(), state.enrolled().map(|(uuid, slave)| (*uuid, slave.clone())).collect())
+            (state.tokens(), state.enrolled().map(|(uuid, slave)| (*uuid, slave.clone())).gather())
         };
         enrolled.extend(self.connections.unrecorded_slaves(&state));
         TokensView {
@@ -145,7 +146,7 @@ impl Server {
     /// that no longer have any keys.
     pub fn namespaces(&self) -> Vec<Namespace> {
         let tablets = self.replicas.tablets();
-        let all: BTreeSet<Namespace> = tablets.iter().flat_map(|group| group.machine.namespaces()).collect();
+        let all: BTreeSet<Namespace> = tablets.iter().flat_map(|group| group.machine.namespaces()).gather();
         all.into_iter().collect()
     }
 

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
+use dkc_base::ordering::Gather;
 use dkc_platform::retry::Retry;
 use dkc_platform::worker;
 use dkc_raft::Group;
@@ -153,7 +154,7 @@ impl Leadership {
     async fn transfer_while_unreached(&self) {
         let led: Vec<Arc<Group>> =
             self.replicas.all().into_iter().filter(|group| group.is_leader()).collect();
-        let mut peers: BTreeSet<NodeId> = led.iter().flat_map(|group| self.successors(group)).collect();
+        let mut peers: BTreeSet<NodeId> = led.iter().flat_map(|group| self.successors(group)).gather();
         peers.retain(|node| self.liveness.up_for(*node) >= Some(CONNECTION_AGE_MIN));
         let questions: Vec<_> = peers.iter().map(|node| self.liveness.ask_connected(*node)).collect();
         let replies = join_all(questions).await;
@@ -161,7 +162,7 @@ impl Leadership {
             return;
         }
         let connected: BTreeMap<NodeId, BTreeSet<NodeId>> =
-            peers.into_iter().zip(replies).filter_map(|(node, reply)| Some((node, reply?))).collect();
+            peers.into_iter().zip(replies).filter_map(|(node, reply)| Some((node, reply?))).gather();
         for (index, group) in led.into_iter().enumerate() {
             let able = electable(&self.successors(&group), &connected, group.voters().len());
             let Some(to) = index.checked_rem(able.len()).map(|at| able[at]) else { continue };

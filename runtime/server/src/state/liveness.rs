@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
+use dkc_base::ordering::Gather;
 use dkc_platform::worker;
 use dkc_raft::{PeerSet, Transport, patience};
 use parking_lot::Mutex;
@@ -139,7 +140,7 @@ impl Liveness {
             }
             None => self.is_declining(node).then_some(UnavailableReason::Declining),
         };
-        self.transport.others().into_iter().filter_map(|node| Some((node, hindrance(node)?))).collect()
+        self.transport.others().into_iter().filter_map(|node| Some((node, hindrance(node)?))).gather()
     }
 
     /// Returns how long `node` has been unreachable, or `None` if it is up. For a server in the peer set, any
@@ -200,7 +201,7 @@ impl Liveness {
         let request = Bytes::from_static(CONNECTED);
         let reply = self.transport.ask_control(node, request, CONNECTED_TIMEOUT).await.ok()?;
         let (ids, _) = reply.strip_prefix(CONNECTED)?.as_chunks::<8>();
-        Some(ids.iter().map(|id| NodeId(u64::from_be_bytes(*id))).collect())
+        Some(ids.iter().map(|id| NodeId(u64::from_be_bytes(*id))).gather())
     }
 
     /// Answers another server's `ask_connected`. Returns `None` for other messages.

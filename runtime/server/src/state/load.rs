@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::{NodeId, TabletId};
+use dkc_base::ordering::Gather;
 use dkc_cluster::ring::TabletLoad;
 use dkc_raft::Transport;
 use parking_lot::Mutex;
@@ -108,7 +109,7 @@ impl LoadWindows {
             let lower_per_s = per_s(lower_before, *lower);
             Some((*tablet, TabletLoad { lower_per_s, upper_per_s: per_s(upper_before, *upper) }))
         });
-        let loads = loads.collect();
+        let loads = loads.gather();
         (self.since, self.counted) = (now, counted);
         Some(loads)
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::StateSize;
 use dkc_cluster::ring::SlotId;
 use dkc_log::SharedLog;
@@ -71,7 +72,7 @@ impl Replicas {
 
     /// Returns the tablets that have state on this disk.
     pub fn on_disk(&self) -> BTreeSet<TabletId> {
-        self.store.tablets().into_iter().collect()
+        self.store.tablets().into_iter().gather()
     }
 
     pub fn is_on_disk(&self, tablet: TabletId) -> bool {

@@ -1,5 +1,7 @@
 //! Counts the calls and latencies of each command, for `INFO commandstats` and `LATENCY HISTOGRAM`.
 
+use dkc_base::ordering::Order;
+
 /// The number of histogram buckets. Bucket `n` counts the latencies above the previous bucket's bound and up
 /// to 2^n microseconds. The last one, whose bound is 134 seconds, also counts all longer latencies.
 const BUCKETS: usize = 28;
@@ -69,7 +71,7 @@ impl CommandTimes {
     /// Returns the commands that were called, sorted by name.
     pub fn sorted(&self) -> Vec<CommandTime> {
         let mut all: Vec<CommandTime> = self.0.iter().filter(|time| time.calls > 0).cloned().collect();
-        all.sort_by_key(|time| time.name);
+        all.order_by_key(|time| time.name);
         all
     }
 }

@@ -7,6 +7,7 @@
 
 use std::cmp::Reverse;
 
+use dkc_base::ordering::Order;
 use rustc_hash::FxHashMap;
 
 /// The number of rows at which the lighter half is dropped. It also bounds the cost of colliding hashes.
@@ -61,7 +62,7 @@ impl<R: Row> TopList<R> {
         let only_previous = self.previous.keys().filter(|id| !self.current.contains_key(id));
         let mut rows: Vec<R> =
             self.current.keys().chain(only_previous).filter_map(|id| self.get(*id)).collect();
-        rows.sort_by_key(|row| Reverse(row.weight()));
+        rows.order_by_key(|row| Reverse(row.weight()));
         rows.truncate(count);
         rows
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dkc_base::ordering::Gather;
 use dkc_kv::operation::{Act, HashAct, KeyAct};
 use dkc_kv::{Key, Operation, Operations, Value};
 use dkc_resp::settings::MAX_BYTES;
@@ -93,7 +94,7 @@ impl<T: Setting> Settings<T> {
             }
             _ => match &Self::run(service, None, vec![of_version(), Act::Hash(HashAct::All)]).await?[..] {
                 [Value::Integer(version), Value::Map(all)] => {
-                    (*version as u64, Arc::new(all.chunks(2).filter_map(parse_entry).collect()))
+                    (*version as u64, Arc::new(all.chunks(2).filter_map(parse_entry).gather()))
                 }
                 _ => {
                     return Err(format!(

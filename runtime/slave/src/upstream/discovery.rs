@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use dkc_base::ids::NodeAddress;
+use dkc_base::ordering::Order;
 use dkc_cluster::config::UpstreamAccess;
 use dkc_resp::topology::QUERIED_MAX;
 use futures::future::join_all;
@@ -88,7 +89,7 @@ impl Discovery {
                 }
             }
         }
-        self.known.sort_by_key(|link| failed.contains(&link.address));
+        self.known.order_by_key(|link| failed.contains(&link.address));
         // Forget Sentinels or cluster nodes that have left, because their addresses may be given to another
         // Redis.
         let peers: Vec<_> = views.iter().flat_map(|view| view.peers.iter().cloned()).collect();

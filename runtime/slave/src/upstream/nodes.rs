@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dkc_base::ids::NodeAddress;
+use dkc_base::ordering::Gather;
 use dkc_cluster::config::{Pair, UpstreamAccess};
 use dkc_platform::worker::{self, Workers};
 use dkc_resp::topology::cluster_slot;
@@ -147,7 +148,7 @@ impl Nodes {
     fn links_to(&self, mut found: Vec<(u16, NodeAddress)>, before: &Primaries) -> Primaries {
         found.sort();
         let mut links: BTreeMap<_, _> =
-            before.iter().map(|(_, link)| (link.address.clone(), link.clone())).collect();
+            before.iter().map(|(_, link)| (link.address.clone(), link.clone())).gather();
         let new = |address: &NodeAddress| {
             let link = Link::new(address.clone(), UpstreamAccess { sentinel: None, ..self.access.clone() });
             Arc::new(if self.access.cluster { link } else { link.requiring_primary(self.dialect) })
@@ -221,7 +222,7 @@ impl Nodes {
         read: impl Fn(&mut BytesMut) -> Result<Option<T>, String>,
     ) -> Result<Vec<T>, String> {
         let primaries = self.primaries().await?;
-        let links: BTreeMap<_, _> = primaries.iter().map(|(_, link)| (&link.address, link)).collect();
+        let links: BTreeMap<_, _> = primaries.iter().map(|(_, link)| (&link.address, link)).gather();
         let exchanges: Vec<_> = links.values().map(|link| self.exchange_with(link, sent, 1, &read)).collect();
         Ok(try_join_all(exchanges).await?.into_iter().flatten().collect())
     }

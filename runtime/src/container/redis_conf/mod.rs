@@ -16,6 +16,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::{DATABASES, Parameter, PasswordHash, Setting};
 use dkc_resp::acl::User;
 use dkc_resp::units::size_bytes;
@@ -82,7 +83,7 @@ impl RedisConf {
     /// Applies the directives. The error has one line for each refused one.
     fn from_directives(directives: &[Directive]) -> Result<RedisConf, String> {
         let mut conf = RedisConf::default();
-        let last: BTreeMap<&str, usize> = directives.iter().map(|item| item.name.as_str()).zip(0..).collect();
+        let last: BTreeMap<&str, usize> = directives.iter().map(|item| item.name.as_str()).zip(0..).gather();
         let errors: Vec<String> = (0_usize..)
             .zip(directives)
             .filter(|(at, item)| last[item.name.as_str()] == *at || CUMULATIVE.contains(&item.name.as_str()))
@@ -262,7 +263,7 @@ fn included_paths(values: &[Vec<u8>]) -> Result<Vec<String>, String> {
             paths.push(format!("{directory}/{name}"));
         }
     }
-    paths.sort();
+    paths.order();
     Ok(paths)
 }
 

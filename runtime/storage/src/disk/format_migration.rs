@@ -7,6 +7,7 @@
 
 use std::path::Path;
 
+use dkc_base::ordering::Order;
 use fjall::Database;
 
 use super::database::{ROWS_KEYSPACE, open_database, rows_keyspace, write_catalog};
@@ -37,7 +38,7 @@ fn copy_rows(database: &Database, catalog: &CatalogFile, directory: &Path) -> Re
     let rows = rows_keyspace(database)?;
     let error = || StorageError::engine("take over rows");
     let mut groups: Vec<_> = catalog.groups.iter().collect();
-    groups.sort_by_key(|(_, entry)| entry.incarnation);
+    groups.order_by_key(|(_, entry)| entry.incarnation);
     let mut ingestion = rows.start_ingestion().map_err(error())?;
     for (group, entry) in groups {
         let name = format!("g{group}-{}", entry.incarnation);

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dkc_base::ordering::Gather;
 use dkc_cluster::feed::{
     CopyRequest, CopyScope, CopySource, EntryChanges, FeedPosition, FeedReply, FeedRequest, bucket_of,
 };
@@ -96,7 +97,7 @@ impl Copies {
     ) -> Option<Vec<Change>> {
         let (mut buckets, mut copied) = (vec![false; BUCKETS], Vec::new());
         keys.iter().for_each(|key| buckets[bucket_of(key.fingerprint(), BUCKETS)] = true);
-        for slot in BTreeSet::from_iter(keys.iter().map(slot)) {
+        for slot in keys.iter().map(slot).gather::<BTreeSet<_>>() {
             let slots = Slots { first: slot, last: slot };
             let mut cursor = None;
             loop {

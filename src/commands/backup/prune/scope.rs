@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
 
 use crate::archive::Manifest;
@@ -33,10 +34,10 @@ impl<'a> Scope<'a> {
     /// the inventory is empty.
     pub fn latest(owners: &Owners<'_>, inventory: &Inventory, only: Option<&'a ClusterName>) -> Scope<'a> {
         let registered = inventory.clusters.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
-        let mut ids: BTreeSet<ClusterId> = registered.map(|(_, cluster)| cluster.id).collect();
+        let mut ids: BTreeSet<ClusterId> = registered.map(|(_, cluster)| cluster.id).gather();
         if ids.is_empty() {
             let names: BTreeSet<&ClusterName> =
-                owners.backups().iter().map(|(_, item)| &item.cluster).collect();
+                owners.backups().iter().map(|(_, item)| &item.cluster).gather();
             let wanted = names.into_iter().filter(|name| only.is_none_or(|only| only == *name));
             ids.extend(
                 wanted.map(|name| owners.cluster_ids_named(name)).filter(|ids| ids.len() == 1).flatten(),
@@ -50,7 +51,7 @@ impl<'a> Scope<'a> {
         digits: &str,
         stored: impl Iterator<Item = ClusterId>,
     ) -> Result<Scope<'a>, CommandError> {
-        let ids: BTreeSet<ClusterId> = stored.filter(|id| id.to_string().starts_with(digits)).collect();
+        let ids: BTreeSet<ClusterId> = stored.filter(|id| id.to_string().starts_with(digits)).gather();
         let message = match ids.first() {
             Some(id) if ids.len() == 1 => return Ok(Scope::Named(*id)),
             Some(_) => format!("backup prune: the ids of several clusters begin with {digits}"),

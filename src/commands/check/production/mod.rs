@@ -16,6 +16,7 @@ mod zones;
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::{NodeConfig, layout};
 use dkc_inventory::check::Finding;
 use dkc_inventory::enrolled::unknown_slaves;
@@ -61,7 +62,7 @@ impl Checklist {
 
     /// A finding belongs to the host of its first node, or of the cluster's first server.
     fn into_findings(mut self, inventory: &Inventory, name: &ClusterName) -> Vec<Finding> {
-        self.0.sort_by_key(|entry| TOPICS.iter().position(|topic| *topic == entry.0));
+        self.0.order_by_key(|entry| TOPICS.iter().position(|topic| *topic == entry.0));
         let servers = inventory.servers_of(name);
         let findings = self.0.into_iter().map(|(topic, Item { grade, what, advice }, nodes)| {
             let host = nodes.first().or(servers.first()).and_then(|node| inventory.host_of(node));
@@ -146,7 +147,7 @@ async fn add_nodes(
         let units = boot::enabled_units(session, &host, observed.facts(&host)?).await?;
         Some((host, units))
     }));
-    let enabled: BTreeMap<HostAddress, String> = replies.await.into_iter().flatten().collect();
+    let enabled: BTreeMap<HostAddress, String> = replies.await.into_iter().flatten().gather();
     for node in &nodes {
         let host = inventory.host_of(node).unwrap_or_else(this_machine);
         let Some(facts) = observed.facts(&host) else {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ordering::Gather;
 use dkc_base::text::{count, join};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::ring_facts::RingFacts;
@@ -27,7 +28,7 @@ impl Placement {
         let nodes = &facts.view.ring.nodes;
         Placement {
             replicas: facts.view.ring.replicas,
-            zones: BTreeSet::from_iter(nodes.iter().filter_map(|node| node.zone.as_ref())).len(),
+            zones: nodes.iter().filter_map(|node| node.zone.as_ref()).gather::<BTreeSet<_>>().len(),
             critical_hosts: facts.critical_domains(|node| Some(node.address.host.clone())),
             critical_zones: facts.critical_domains(|node| node.zone.clone()),
             has_host_without_zone: nodes.iter().any(|node| node.zone.is_none()),

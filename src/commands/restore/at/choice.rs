@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ordering::Gather;
 use dkc_cluster::feed::HoleCause;
 
 use crate::archive::continuous::{MARKER_REACH_MS, Run, has_moment, restore_window};
@@ -39,7 +40,7 @@ pub fn cluster_id(
         (Some((from_ms, to_ms)), Moment::At(at_ms)) => (from_ms..=to_ms).contains(&at_ms),
         (window, _) => window.is_some(),
     };
-    let candidates: BTreeSet<ClusterId> = runs.iter().filter(has_moment).map(|run| run.cluster_id).collect();
+    let candidates: BTreeSet<ClusterId> = runs.iter().filter(has_moment).map(|run| run.cluster_id).gather();
     let own = wanted.id.filter(|id| runs_of(*id).next().is_some());
     let own_starts = own.into_iter().flat_map(runs_of).map(|run| run.segments[0].from_ms);
     let own_from_ms = own_starts.chain(wanted.first_backup_ms).min();

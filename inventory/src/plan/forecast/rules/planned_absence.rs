@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{HostAddress, NodeUuid};
+use dkc_base::ordering::Gather;
 use dkc_cluster::meta::MemberChange;
 
 use super::{RuleInputs, Verdict};
@@ -40,7 +41,7 @@ pub(super) fn find(case: &RuleInputs<'_>) -> Option<(Vec<NodeName>, String)> {
     let mut away: Vec<NodeName> = inventory.servers_of(name);
     away.retain(|node| ring.is_in_maintenance(inventory, node));
     let hosts: BTreeSet<String> =
-        inventory.hosts_of(&away).iter().map(|host| inventory.name_of(host).to_string()).collect();
+        inventory.hosts_of(&away).iter().map(|host| inventory.name_of(host).to_string()).gather();
     (!away.is_empty()).then(|| (away, format!("maintenance exit {}", Vec::from_iter(hosts).join(" "))))
 }
 

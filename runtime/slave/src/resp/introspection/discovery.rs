@@ -9,6 +9,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use dkc_base::ids::NodeAddress;
+use dkc_base::ordering::Order;
 use dkc_cluster::config::Emulation;
 use dkc_kv::Value;
 use dkc_resp::slave::{ClusterVerb, SentinelVerb};
@@ -74,7 +75,7 @@ pub(crate) fn cluster(
     let own = nodes.first().filter(|_| emulation.is_cluster()).ok_or(NO_CLUSTER)?.clone();
     let chosen = emulation.primary_for(client, &nodes);
     nodes.swap(0, chosen);
-    nodes[1..].sort();
+    nodes[1..].order();
     let primary = &nodes[0];
     let slots = || vec![Value::Integer(0), Value::Integer(LAST_SLOT)];
     Ok(match verb {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
+use dkc_base::ordering::Order;
 use dkc_kv::operation::Act;
 use dkc_kv::{Command, KEY_MAX_BYTES, Key, Read, Value};
 use dkc_resp::Request;
@@ -194,7 +195,7 @@ impl Resp {
             prefixes.push(Bytes::new());
         }
         prefixes.extend_from_slice(self.prefixes());
-        prefixes.sort();
+        prefixes.order();
         prefixes.dedup();
         if prefixes.len() > PREFIXES_MAX || prefixes.iter().map(Bytes::len).sum::<usize>() > KEY_MAX_BYTES {
             return Err(format!(

@@ -32,6 +32,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dkc_base::ids::GroupId;
+use dkc_base::ordering::Gather;
 use dkc_platform::durable_file::{if_exists, sync_directory};
 use dkc_platform::retry::Retry;
 use lsm_tree::{KeyRange, Table, ValueType};
@@ -240,7 +241,7 @@ impl<'d> TreeCheck<'d> {
             let live = live.get(id).copied().unwrap_or_default();
             self.present.get(id).is_some_and(|total| total.is_sum_of(self.dead_values(*id), live))
         };
-        live.keys().chain(self.present.keys()).filter(|id| !adds_up(id)).copied().collect()
+        live.keys().chain(self.present.keys()).filter(|id| !adds_up(id)).copied().gather()
     }
 
     /// Reads a table, and adds the groups that have lost a row in it to `losers`.

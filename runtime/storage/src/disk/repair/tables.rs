@@ -7,6 +7,7 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dkc_base::ordering::Gather;
 use lsm_tree::table::Writer;
 use lsm_tree::table::filter::standard_bloom::Builder as BloomFilter;
 use lsm_tree::{Cache, Checksum, DescriptorTable, InternalValue, KeyRange, Table, UserKey, ValueType};
@@ -52,7 +53,7 @@ pub fn listed_links(table: &Table, reads: &Reads) -> Result<Option<Links>, Stora
             ValueCounts { values: link.len as u64, bytes: link.bytes, stored_bytes: link.on_disk_bytes };
         (link.blob_file_id, counts)
     };
-    Ok(links.map(|links| links.into_iter().flatten().map(counts).collect()))
+    Ok(links.map(|links| links.into_iter().flatten().map(counts).gather()))
 }
 
 /// Reads the whole file, and returns whether it has the checksum that the manifest lists.
