@@ -7,7 +7,7 @@ use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, MaintenanceAction, MaintenanceRequest, PlanRefusals};
-use futures::StreamExt;
+use dkc_platform::concurrent::join_limited;
 
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
@@ -166,7 +166,7 @@ async fn own_machine<'a>(
         let host = session.world.host(address, &entry).await.ok()?;
         host.is_this_machine().await.ok()?.then_some(address)
     });
-    let answers: Vec<_> = futures::stream::iter(asking).buffered(CONCURRENT_HOSTS_MAX).collect().await;
+    let answers: Vec<_> = join_limited(CONCURRENT_HOSTS_MAX, asking).await;
     answers.into_iter().flatten().next()
 }
 

@@ -10,6 +10,7 @@ use dkc_inventory::edit::{self, RecoverCluster};
 use dkc_inventory::model::{Cluster, Inventory};
 use dkc_inventory::observed::{HostView, ObservedState};
 use dkc_inventory::plan::{self, Endpoint, RecoverRequest, SalvageFindings, Survivors};
+use dkc_platform::concurrent::join_all;
 use uuid::Uuid;
 
 use super::backup::create::{EncryptTo, SharedBackupArgs};
@@ -298,7 +299,7 @@ async fn inspect_survivors(
         (number, endpoint, found)
     });
     let (mut read, mut damaged) = (BTreeMap::new(), BTreeMap::new());
-    for (number, endpoint, found) in futures::future::join_all(each).await {
+    for (number, endpoint, found) in join_all(each).await {
         match found {
             Ok(found) => drop(read.insert(number, (endpoint, found))),
             Err(reason) => drop(damaged.insert(number, reason)),

@@ -20,6 +20,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest, ProgramView};
 use dkc_cluster::token::JoinToken;
 use dkc_inventory::model::{Inventory, NodeName, node_dir};
 use dkc_inventory::observed::ObservedState;
+use dkc_platform::concurrent::join_all;
 use dkcd::join::{JoinError, read_token};
 
 use super::join::PairArguments;
@@ -157,7 +158,7 @@ async fn program_of(
         .map(|node| async move { (ask_program(session, inventory, observed, &node).await, node) });
     let mut by_digest: BTreeMap<String, (ProgramView, Vec<NodeAddress>)> = BTreeMap::new();
     let mut causes = Vec::new();
-    for (answer, node) in futures::future::join_all(queries).await {
+    for (answer, node) in join_all(queries).await {
         match answer {
             Ok(program) => {
                 let (_, servers) = by_digest.entry(program.digest.clone()).or_insert((program, Vec::new()));

@@ -23,7 +23,7 @@ use dkc_base::ids::{HostAddress, NodeAddress};
 use dkc_inventory::edit::EditOutcome;
 use dkc_inventory::model::{DEFAULT_USER, Inventory};
 use dkc_inventory::observed::{HostView, Silence};
-use futures::StreamExt;
+use dkc_platform::concurrent::join_limited;
 use newcomer::{Contact, Newcomer};
 use peers::Peers;
 
@@ -337,6 +337,6 @@ impl NewHosts {
     }
 }
 
-async fn run_all(tasks: impl Iterator<Item = impl Future<Output = ()>>) {
-    futures::stream::iter(tasks).buffer_unordered(WIDTH).collect::<()>().await;
+async fn run_all(tasks: impl Iterator<Item = impl Future<Output = ()> + Send>) {
+    join_limited(WIDTH, tasks).await;
 }

@@ -10,7 +10,7 @@ use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_inventory::model::Inventory;
 use dkc_net::is_private;
-use futures::StreamExt;
+use dkc_platform::concurrent::join_limited;
 
 use super::choice::{self, Network, Options, host_address};
 use super::newcomer::Newcomer;
@@ -49,7 +49,7 @@ impl Peers<'_> {
             let neighbour = hosts[(at + 1) % hosts.len()].1;
             options_of(*host, member.as_ref().map_or(neighbour, |(host, _)| host))
         });
-        let mut options: Vec<Options> = futures::stream::iter(lookups).buffered(WIDTH).collect().await;
+        let mut options: Vec<Options> = join_limited(WIDTH, lookups).await;
         let mut network = self.network;
         let surveys = hosts.iter().map(|host| host.2).chain(member.iter().map(|(_, survey)| survey));
         drop_shared_addresses(&mut options, surveys);
@@ -199,7 +199,7 @@ async fn test_addresses(
         let targets = targets_of(hosts[at], &options[at]);
         async move { (at, survey::reaches(from, &targets).await) }
     });
-    let results: Vec<_> = futures::stream::iter(tests).buffer_unordered(WIDTH).collect().await;
+    let results: Vec<_> = join_limited(WIDTH, tests).await;
     for (at, answers) in results {
         for (address, is_reached) in answers {
             *options[at].reached.entry(address).or_insert(true) &= is_reached;

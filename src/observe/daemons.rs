@@ -9,6 +9,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus}
 use dkc_inventory::model::node_dir;
 use dkc_inventory::observed::{HostFacts, NodeView};
 use dkc_inventory::plan::forecast::names_leave;
+use dkc_platform::concurrent::join_all;
 use tokio::sync::Mutex;
 
 use crate::world::{ControlClient, Host};
@@ -29,7 +30,7 @@ impl Daemons {
     pub async fn query(&self, host: &Host, facts: &mut HostFacts) {
         let root = facts.root.clone();
         let running = facts.nodes.iter_mut().filter(|(_, view)| view.is_running());
-        futures::future::join_all(running.map(|(name, view)| {
+        join_all(running.map(|(name, view)| {
             let dir = node_dir(&root, name);
             async move { self.query_one(host, &dir, view).await }
         }))

@@ -26,8 +26,8 @@ use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::check::wanted_reaches;
 use dkc_inventory::model::{Host as HostEntry, Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, HostView, NodeView, ObservedState, Silence};
+use dkc_platform::concurrent::join_limited;
 use down_hosts::DownHostDetector;
-use futures::StreamExt;
 pub use node_location::{home_of, open, root_of};
 use roll_call::{RollCallViews, RollCaller};
 
@@ -144,7 +144,7 @@ pub(crate) async fn observe_awaiting(
             (address.clone(), view)
         }
     });
-    let hosts = futures::stream::iter(questions).buffer_unordered(WIDTH).collect::<Vec<_>>().await;
+    let hosts = join_limited(WIDTH, questions).await;
     ObservedState { hosts: hosts.into_iter().gather() }
 }
 

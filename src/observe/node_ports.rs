@@ -8,6 +8,7 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::config::layout;
 use dkc_inventory::model::{DEPLOYED_UNSEEN, Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, NodeView, RunState, Silence};
+use dkc_platform::concurrent::join_all;
 
 use super::daemons::Daemons;
 use super::facts::empty_facts;
@@ -27,7 +28,7 @@ pub(super) async fn facts_of(
     for node in &nodes {
         queries.push(view_of(inventory, &host, node, daemons));
     }
-    let views = futures::future::join_all(queries).await;
+    let views = join_all(queries).await;
     if let Some(NodeView { run: RunState::Failing { message }, .. }) = views.first()
         && !views.iter().any(NodeView::is_running)
     {

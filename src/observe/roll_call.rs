@@ -17,6 +17,7 @@ use dkc_cluster::control::{
 use dkc_inventory::model::{Inventory, NodeName, Server};
 use dkc_inventory::observed::{NodeView, RunState};
 use dkc_net::is_large;
+use dkc_platform::concurrent::join_all;
 
 use super::node_location::home_of;
 use crate::authority;
@@ -38,7 +39,7 @@ impl RollCaller<'_> {
         let calls = self.inventory.clusters.iter().map(|(name, cluster)| {
             self.call_cluster(name, cluster.servers.iter().filter(|server| is_wanted(server)).collect())
         });
-        futures::future::join_all(calls).await.into_iter().flatten().gather()
+        join_all(calls).await.into_iter().flatten().gather()
     }
 
     async fn call_cluster(&self, cluster: &ClusterName, servers: Vec<&Server>) -> RollCallViews {

@@ -11,7 +11,7 @@ use dkc_inventory::edit;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, ObservedState};
 use dkc_inventory::plan::{HostAction, Plan, Step};
-use futures::StreamExt;
+use dkc_platform::concurrent::join_limited;
 
 use super::host_record::{HostRecord, RecordedHost, SCRIPT_TIMEOUT, is_machine_id};
 use super::journal::JournalContent;
@@ -122,7 +122,7 @@ pub(super) async fn write_records(session: &Session, inventory: &Inventory, clus
             session.ui.warn(&format!("the list of hosts on {address} is out of date ({cause})"));
         });
     }
-    futures::stream::iter(writes).buffer_unordered(WIDTH).collect::<()>().await;
+    join_limited(WIDTH, writes).await;
 }
 
 /// Saves the confirmed facts that no plan has saved with its result. This waits for the end of the command,

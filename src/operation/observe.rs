@@ -12,6 +12,7 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{HostView, ObservedState, Silence};
 use dkc_inventory::plan::{self, Action, ClusterAction, Endpoint, Plan};
 use dkc_inventory::ring_facts::RingFacts;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 
 use super::claims::cluster_at;
@@ -141,7 +142,7 @@ pub async fn ring_version_now(session: &Session, inventory: &Inventory, plan: &P
     let queries = own_endpoints(plan).into_iter().map(|endpoint| async move {
         Some(status_of(session, inventory, &endpoint, RING_VERSION_TIMEOUT).await?.ring_version)
     });
-    futures::future::join_all(queries).await.into_iter().flatten().max()
+    join_all(queries).await.into_iter().flatten().max()
 }
 
 /// Returns the plan's servers without the servers of a partner cluster, whose ring has unrelated versions. A

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan, Step};
+use dkc_platform::concurrent::join_all;
 
 use super::observe::status_of;
 use crate::error::{CommandError, codes};
@@ -39,7 +40,7 @@ pub async fn pair_generation(session: &Session, inventory: &Inventory, plan: &Pl
         let status = status_of(session, inventory, endpoint, session.timeout()).await?;
         Some(status.server()?.feed.standby.as_ref()?.generation)
     });
-    futures::future::join_all(queries).await.into_iter().flatten().max().unwrap_or(0)
+    join_all(queries).await.into_iter().flatten().max().unwrap_or(0)
 }
 
 /// Returns the refusal of `verb` for a plan whose pair has moved on.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dkc_base::ids::{HostAddress, NodeAddress};
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::{Inventory, NodeName};
-use futures::StreamExt;
+use dkc_platform::concurrent::join_limited;
 
 use super::links::Link;
 use super::machine::Machine;
@@ -162,6 +162,6 @@ pub async fn run(host: &Host, text: &str, arguments: Vec<String>) -> Option<Stri
     Some(host.must(script).await.ok()?.text())
 }
 
-pub async fn concurrently<T>(jobs: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
-    futures::stream::iter(jobs).buffer_unordered(WIDTH).collect().await
+pub async fn concurrently<T: Send>(jobs: impl Iterator<Item = impl Future<Output = T> + Send>) -> Vec<T> {
+    join_limited(WIDTH, jobs).await
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
 use dkc_inventory::model;
-use futures::StreamExt;
+use dkc_platform::concurrent::join_limited;
 
 use super::login::{KeyVerdict, Login};
 use super::{Host, World, master};
@@ -82,8 +82,7 @@ impl World {
                 _ => None,
             }
         });
-        let shown =
-            futures::stream::iter(probes).buffer_unordered(CONCURRENT_HOSTS_MAX).collect::<Vec<_>>().await;
+        let shown = join_limited(CONCURRENT_HOSTS_MAX, probes).await;
         let shown: BTreeMap<HostAddress, String> = shown.into_iter().flatten().gather();
         if shown.len() >= COMBINED_QUESTION_KEYS_MIN {
             self.prompts.ask_about_keys(&shown).await;

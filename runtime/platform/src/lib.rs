@@ -56,6 +56,7 @@ pub mod activity;
 pub mod background;
 pub mod blocking;
 pub mod clock;
+pub mod concurrent;
 pub mod confine;
 pub mod contain;
 #[cfg(feature = "testing")]

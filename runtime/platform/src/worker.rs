@@ -61,13 +61,18 @@ impl Workers {
 
     /// Returns a worker that the caller must poll, for workers that share a task.
     pub fn register<F: Future>(&self, name: &str, work: F) -> impl Future<Output = F::Output> + use<F> {
+        CURRENT.scope(self.add(name), work)
+    }
+
+    /// Adds the status of a new worker.
+    fn add(&self, name: &str) -> Arc<Mutex<Progress>> {
         let progress = Arc::<Mutex<Progress>>::default();
         if let Some(earlier) = self.0.lock().insert(name.to_owned(), progress.clone()) {
             let (earlier, mut progress) = (earlier.lock(), progress.lock());
             progress.errors = earlier.errors;
             progress.last_error.clone_from(&earlier.last_error);
         }
-        CURRENT.scope(progress, work)
+        progress
     }
 
     /// Returns the status of every worker, sorted by name.

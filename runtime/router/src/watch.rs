@@ -15,8 +15,8 @@ use dkc_base::ids::{GroupId, NodeId, RingVersion};
 use dkc_cluster::ring::{RingMap, voters_of_meta};
 use dkc_cluster::wire::{Kind, decode_ring, decode_ring_difference, encode_ring_watch};
 use dkc_net::{Client, Link, NetError, Target};
+use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
-use futures::future::join_all;
 use tokio::time::Instant;
 
 use crate::Shared;

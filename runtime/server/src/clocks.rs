@@ -9,6 +9,7 @@ use bytes::Bytes;
 use dkc_base::ids::NodeId;
 use dkc_platform::clock::agreed::AgreedClock;
 use dkc_platform::clock::now_ms;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
 use dkc_raft::Transport;
 use parking_lot::Mutex;
@@ -45,7 +46,7 @@ impl Clocks {
             self.agreed.retain(|node| peer_set.is_near(node));
             self.last_contact.lock().retain(|node, _| peer_set.is_near(*node));
             let due = peer_set.near().filter(|node| self.is_due(*node));
-            futures::future::join_all(due.map(|node| self.query_time(node, ASK_TIMEOUT))).await;
+            join_all(due.map(|node| self.query_time(node, ASK_TIMEOUT))).await;
             replicas
                 .tablets()
                 .iter()

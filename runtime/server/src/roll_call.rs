@@ -13,6 +13,7 @@ use dkc_base::ids::NodeId;
 use dkc_cluster::config::layout;
 use dkc_cluster::control::{ControlReply, ROLL_CALL_MAX};
 use dkc_node::directory_lock::read_pid;
+use dkc_platform::concurrent::join_all;
 use dkc_raft::Transport;
 use sha2::{Digest, Sha256};
 
@@ -35,9 +36,7 @@ pub async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
         let answer = transport.ask_control(*node, body, ANSWER_TIMEOUT).await.ok()?;
         serde_json::from_slice(&answer).ok()
     };
-    ControlReply::Roll(
-        futures::future::join_all(nodes.iter().map(query)).await.into_iter().flatten().collect(),
-    )
+    ControlReply::Roll(join_all(nodes.iter().map(query)).await.into_iter().flatten().collect())
 }
 
 /// The directory of this node, and how its last process ended.

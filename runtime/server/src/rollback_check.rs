@@ -20,6 +20,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_base::ordering::Gather;
 use dkc_cluster::lineage::{LineageReport, LogEnd, RunMark};
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 use dkc_platform::worker;
 use dkc_raft::Transport;
@@ -128,7 +129,7 @@ impl RollbackCheck {
                 self.reported.lock().clear();
             }
             let due = peer_set.near().filter(|node| self.is_due(*node, peer_set.partners.contains(node)));
-            futures::future::join_all(due.map(|node| self.report_to(node, REPORT_TIMEOUT))).await;
+            join_all(due.map(|node| self.report_to(node, REPORT_TIMEOUT))).await;
             if persisted.elapsed() >= PERSIST {
                 self.forget_non_members();
                 self.disk.lineage().persist().await;
@@ -139,7 +140,7 @@ impl RollbackCheck {
 
     async fn query_all(&self) {
         let peer_set = self.transport.peer_set();
-        let silent = futures::future::join_all(peer_set.near().map(|node| self.query_peer(node))).await;
+        let silent = join_all(peer_set.near().map(|node| self.query_peer(node))).await;
         let silent: Vec<u64> = silent.into_iter().flatten().map(|node| node.0).collect();
         if !silent.is_empty() {
             tracing::info!(nodes = ?silent, "joining without having checked this server's lineage with these servers");

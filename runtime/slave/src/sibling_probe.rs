@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::NodeAddress;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
-use futures::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::{Pair, PasswordHash};
+use dkc_platform::concurrent::join_all;
 use dkc_router::{RouteError, Router};
-use futures::future::join_all;
 use parking_lot::Mutex;
 
 use crate::credentials::Credentials;

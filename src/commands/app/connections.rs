@@ -10,7 +10,7 @@ use dkc_cluster::config::{Pair, layout};
 use dkc_inventory::edit::App;
 use dkc_inventory::model::{Inventory, NodeName, node_dir};
 use dkc_inventory::observed::ObservedState;
-use futures::StreamExt;
+use dkc_platform::concurrent::join_limited;
 
 use crate::commands::register::NewPassword;
 use crate::commands::status::client_address;
@@ -95,7 +95,7 @@ impl<'a> Connections<'a> {
             };
         });
         tokio::select! {
-            () = futures::stream::iter(tests).buffer_unordered(WIDTH).collect::<()>() => {}
+            _ = join_limited(WIDTH, tests) => {}
             _ = session.interrupt.pressed(1) => {}
         }
     }

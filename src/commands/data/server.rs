@@ -11,6 +11,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, VERSION_WO
 use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutRequest, reply_of_control};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
+use dkc_platform::concurrent::join_all;
 
 use super::quoted;
 use crate::archive::twins::Moves;
@@ -232,7 +233,7 @@ pub async fn evicted_count(session: &Session, server: &Server) -> Option<u64> {
         let quotas = status.server()?.quotas.iter().filter(|quota| quota.namespace == *namespace);
         Some(quotas.map(|quota| quota.evicted).sum::<u64>())
     });
-    futures::future::join_all(each).await.into_iter().sum()
+    join_all(each).await.into_iter().sum()
 }
 
 /// Converts a server's error reply into an error.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use dkc_base::ids::{ClusterName, MemberNo, TabletId};
 use dkc_cluster::control::{ControlReply, ReplicaRequest};
 use dkc_inventory::replicas::{listed, number_of};
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 
 use super::servers::Servers;
@@ -57,7 +58,7 @@ pub async fn compare(
             }
             replies
         };
-        let replies = futures::future::join_all(by_leader.into_iter().map(in_turn)).await;
+        let replies = join_all(by_leader.into_iter().map(in_turn)).await;
         for (tablet, reply) in replies.into_iter().flatten() {
             let comparison = match reply {
                 Ok(ControlReply::Compared(comparison)) => comparison,

@@ -15,7 +15,7 @@ use dkc_cluster::metrics::BACKUP_TIME;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{ClusterAction, Plan};
 use dkc_platform::clock::now_ms;
-use futures::StreamExt;
+use dkc_platform::concurrent::join_limited;
 use serde::{Deserialize, Serialize};
 
 use super::{SCRIPT_TIMEOUT, read_lines, write_line};
@@ -83,7 +83,7 @@ impl<'a> RecordHosts<'a> {
                 None
             });
         }
-        futures::stream::iter(tasks).buffered(WIDTH).collect().await
+        join_limited(WIDTH, tasks).await
     }
 
     /// Merges the hosts' copies. Returns `None` if no host replies.

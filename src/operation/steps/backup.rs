@@ -22,6 +22,7 @@ use dkc_cluster::ring::SlotId;
 use dkc_inventory::plan::{ClusterAction, Endpoint, Restoration};
 use dkc_kv::Reply;
 use dkc_kv::quota::Policy;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 use futures::StreamExt as _;
 use tokio::sync::mpsc;
@@ -182,7 +183,7 @@ impl Servers<'_> {
             all.retain(|kept| parts.iter().any(|part| (part.tablet, part.node) == (kept.tablet, node)));
             Some(all)
         };
-        let answers = futures::future::join_all(by_node.into_iter().map(query)).await;
+        let answers = join_all(by_node.into_iter().map(query)).await;
         FeedPosition::complete(answers.into_iter().flatten().flatten().collect())
     }
 
@@ -263,8 +264,7 @@ impl Servers<'_> {
     async fn report_backup(&self, taken_at_ms: u64) {
         let request = ControlRequest::BackupDone { taken_at_ms };
         let recorders = self.endpoints.iter().take(BACKUP_RECORDERS);
-        futures::future::join_all(recorders.map(|endpoint| self.request(endpoint, &request, ANSWER_TIMEOUT)))
-            .await;
+        join_all(recorders.map(|endpoint| self.request(endpoint, &request, ANSWER_TIMEOUT))).await;
     }
 
     /// Releases the snapshot. A failure does not fail the backup, because servers drop an idle snapshot
@@ -393,7 +393,7 @@ impl Servers<'_> {
         let each = self.endpoints.iter().map(|endpoint| async move {
             Some((self.status_of(endpoint, false).await?.server()?.node_id, endpoint))
         });
-        futures::future::join_all(each).await.into_iter().flatten().gather()
+        join_all(each).await.into_iter().flatten().gather()
     }
 }
 

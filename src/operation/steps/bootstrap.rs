@@ -3,6 +3,7 @@
 use dkc_base::ids::ClusterName;
 use dkc_cluster::backup_node::FIRST_START_WORD;
 use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_platform::concurrent::join_all;
 
 use super::servers::{ANSWER_TIMEOUT, Servers};
 use crate::archive::Bootstrap;
@@ -15,7 +16,7 @@ impl Servers<'_> {
     pub(super) async fn last_bootstrap(&self, cluster: &ClusterName) -> Option<Bootstrap> {
         let request = ControlRequest::Word { line: FIRST_START_WORD.into() };
         let queries = self.endpoints.iter().map(|endpoint| self.request(endpoint, &request, ANSWER_TIMEOUT));
-        let replies = futures::future::join_all(queries).await;
+        let replies = join_all(queries).await;
         let times_ms = replies.into_iter().filter_map(|reply| match reply {
             Ok(ControlReply::Text(text)) => text.trim().parse::<u64>().ok(),
             _ => None,

@@ -15,6 +15,7 @@ use dkc_cluster::ring::{MemberAction, ServiceState};
 use dkc_inventory::plan::ClusterAction;
 use dkc_inventory::plan::forecast::names_leave;
 use dkc_inventory::ring_facts::RingFacts;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 
 use super::catch_up_wait::CatchUpWait;
@@ -166,7 +167,7 @@ impl Servers<'_> {
             let status = self.status_of(endpoint, true).await?;
             Some((self.view_of(endpoint).await?, status))
         });
-        EndpointViews(futures::future::join_all(each).await.into_iter().flatten().collect())
+        EndpointViews(join_all(each).await.into_iter().flatten().collect())
     }
 
     /// Waits until the new tablets are in the ring map. The cluster completes splits automatically.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::meta::{HOLDER_SILENT_MS, OperationId};
 use dkc_inventory::plan::forecast::Leave;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::random;
 
 use super::servers::{ANSWER_TIMEOUT, CHANGE_ANSWER_TIMEOUT, Servers};
@@ -120,7 +121,7 @@ impl Servers<'_> {
             let arguments = [action, root, leave.cluster.as_str(), id, valid_s];
             Some(host.must(Script::new("the notice", NOTICE, &arguments, limit)).await.ok()?.text())
         });
-        futures::future::join_all(each).await.into_iter().flatten().collect()
+        join_all(each).await.into_iter().flatten().collect()
     }
 
     pub(super) async fn end_abandoned_leave(&self) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use dkc_cluster::control::ControlRequest;
 use dkc_cluster::meta::{HOLDER_SPEAKS_MS, OperationId};
 use dkc_inventory::plan::{Action, ClusterAction, HolderState};
+use dkc_platform::concurrent::join_all;
 
 use super::joined_servers::with_joined;
 use super::servers::{ANSWER_TIMEOUT, Servers};
@@ -20,7 +21,7 @@ impl Servers<'_> {
         let request = ControlRequest::HoldOperation { id };
         let heartbeats =
             self.endpoints.iter().map(|endpoint| self.request(endpoint, &request, ANSWER_TIMEOUT));
-        futures::future::join_all(heartbeats).await;
+        join_all(heartbeats).await;
     }
 
     /// Releases the lock of an abandoned operation. If its holder has sent a heartbeat since the plan was
@@ -61,8 +62,7 @@ impl Execution<'_> {
             let beats = begins
                 .iter()
                 .map(|(endpoints, id)| async { self.servers(endpoints).send_lock_heartbeat(*id).await });
-            futures::future::join(futures::future::join_all(beats), futures::future::join_all(renewals))
-                .await;
+            futures::future::join(join_all(beats), join_all(renewals)).await;
         }
     }
 }

@@ -15,6 +15,7 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::control::{ControlReply, ControlRequest, MetaView};
 use dkc_cluster::meta::MetaRefusal;
 use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan};
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 
 use super::servers::{ANSWER_TIMEOUT, Servers};
@@ -103,8 +104,7 @@ impl Execution<'_> {
         let mut warnings = Vec::new();
         for (cluster, revoked) in revocations(self.plan) {
             let servers = self.servers(&[]);
-            let views =
-                futures::future::join_all(revoked.endpoints.iter().map(|at| servers.view_of(at))).await;
+            let views = join_all(revoked.endpoints.iter().map(|at| servers.view_of(at))).await;
             let mut answers = views.iter().flatten();
             if let Err(error) =
                 answers.try_for_each(|view| save_revocations(self.authority_dir, cluster, &view.revoked))
@@ -170,7 +170,7 @@ impl Servers<'_> {
         let mut is_listed = false;
         loop {
             let queries = lagging.iter().map(|endpoint| self.lists_as_revoked(endpoint, uuid));
-            let answers = futures::future::join_all(queries).await;
+            let answers = join_all(queries).await;
             is_listed |= answers.contains(&Some(true));
             let outdated = lagging.into_iter().zip(answers).filter(|(_, answer)| *answer == Some(false));
             lagging = outdated.map(|(endpoint, _)| endpoint).collect();

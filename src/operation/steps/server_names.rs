@@ -8,7 +8,7 @@ use dkc_base::ordering::Gather;
 use dkc_inventory::check::wanted_reaches;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{HostAction, Plan, Step};
-use futures::StreamExt;
+use dkc_platform::concurrent::join_limited;
 
 use super::CONCURRENT_HOSTS_MAX;
 use crate::error::{CommandError, codes};
@@ -46,7 +46,7 @@ pub async fn check_server_names(
             });
         }
     }
-    let answers: Vec<_> = futures::stream::iter(lookups).buffered(CONCURRENT_HOSTS_MAX).collect().await;
+    let answers: Vec<_> = join_limited(CONCURRENT_HOSTS_MAX, lookups).await;
     let mut unknown: BTreeMap<HostAddress, Vec<String>> = BTreeMap::new();
     for (address, found) in answers.into_iter().flatten() {
         found.into_iter().for_each(|name| unknown.entry(name).or_default().push(address.to_string()));

@@ -11,6 +11,7 @@ use dkc_cluster::promotion::HEARTBEAT_INTERVAL;
 use dkc_cluster::token::JoinToken;
 use dkc_inventory::plan::{Endpoint, link_token_label};
 use dkc_kv::standby::staging;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 
 use super::StepError;
@@ -91,7 +92,7 @@ impl Servers<'_> {
             biased;
             result = self.send_numbered_order(number, Order::Promote) => result,
             () = self.interrupt.pressed(1) => Err(StepError::Interrupted),
-            _ = futures::future::join_all(heartbeats) => Err(StepError::Interrupted),
+            _ = join_all(heartbeats) => Err(StepError::Interrupted),
         };
         if matches!(result, Err(StepError::Interrupted)) {
             (self.on_progress)("cancelling the promotion");
@@ -159,7 +160,7 @@ impl Servers<'_> {
         let mut retry = Retry::within(STUCK_TIMEOUT, POLL_INTERVAL);
         loop {
             let queries = self.endpoints.iter().map(|endpoint| self.status_of(endpoint, false));
-            let answers = futures::future::join_all(queries).await;
+            let answers = join_all(queries).await;
             let status = answers.iter().flatten().find_map(|status| status.server()?.feed.standby.clone());
             match status.map_or(Err(WaitReason::Stuck("no server reports the cluster's role".into())), &check)
             {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_base::ordering::Gather;
-use futures::future::join_all;
+use dkc_platform::concurrent::join_all;
 
 use super::Group;
 use super::repair_state::{RepairQuery, ReplicaView};

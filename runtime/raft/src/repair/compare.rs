@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::control::{Comparison, ReplicaChecksum};
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 use tokio::time::Instant;
 
@@ -41,7 +42,7 @@ impl Group {
         let index = self.propose_marker(Marker::Checksum).await?;
         let nodes = self.membership().nodes;
         let collecting = nodes.iter().map(|node| self.collect_checksum(*node, index, is_background));
-        let collected = futures::future::join_all(collecting).await;
+        let collected = join_all(collecting).await;
         let mut comparison = Comparison { tablet, index, checksums: Vec::new(), missing: Vec::new() };
         for (node, checksum) in nodes.into_iter().zip(collected) {
             match checksum {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
+use dkc_platform::concurrent::join_all;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -66,7 +67,7 @@ impl Group {
             Some((node, view))
         };
         let others = self.membership().nodes.into_iter().filter(|node| *node != self.node);
-        futures::future::join_all(others.map(exchange)).await.into_iter().flatten().collect()
+        join_all(others.map(exchange)).await.into_iter().flatten().collect()
     }
 
     /// Returns whether `node` has recently reported that its replica has stopped.

@@ -20,6 +20,7 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::config::{FormatHold, MovedAddresses};
 use dkc_cluster::wire::{Kind, WIRE_VERSION, WIRE_VERSION_READ_ANY, decode_read_index};
 use dkc_net::{Client, Link, NetError, Peers, Target};
+use dkc_platform::concurrent::join_all;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -280,7 +281,7 @@ impl Transport {
             let pending = self.ask_control(node, body.clone(), REPORT_TIMEOUT);
             tokio::time::timeout(REPORT_TIMEOUT, pending)
         });
-        futures::future::join_all(sends).await;
+        join_all(sends).await;
     }
 }
 

@@ -34,6 +34,7 @@ use dkc_base::ordering::Order;
 use dkc_cluster::control::{SNAPSHOT_IN_USE, SnapshotPart};
 use dkc_cluster::feed::{TabletPosition, feed_slots};
 use dkc_cluster::ring::{RingMap, SLOTS};
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::{Retry, backoff};
 use dkc_platform::worker;
 use dkc_raft::Transport;
@@ -208,7 +209,7 @@ impl ConsistentSnapshots {
             .nodes
             .iter()
             .map(|node| async move { (node.node_id, self.send_step(node.node_id, step, id).await) });
-        futures::future::join_all(each).await
+        join_all(each).await
     }
 
     async fn send_step(
@@ -268,7 +269,7 @@ impl ConsistentSnapshots {
         let led: Vec<_> = self.replicas.tablets().into_iter().filter(|group| group.is_leader()).collect();
         let snapshots = led.iter().map(|group| async { (group.id, group.cut().await) });
         let mut tablets = BTreeMap::new();
-        for (group, snapshot) in futures::future::join_all(snapshots).await {
+        for (group, snapshot) in join_all(snapshots).await {
             match (group.tablet(), snapshot) {
                 (Some(tablet), Ok(Some(snapshot))) => drop(tablets.insert(tablet, Arc::new(snapshot))),
                 (_, Ok(_)) => {}
@@ -308,7 +309,7 @@ impl ConsistentSnapshots {
             let group = self.replicas.get(tablet.group())?;
             group.confirm_and_resume(&snapshot).await.then(|| SnapshotRange::new(tablet, &snapshot))
         });
-        futures::future::join_all(each).await.into_iter().flatten().collect()
+        join_all(each).await.into_iter().flatten().collect()
     }
 
     /// Opens one tablet of the consistent snapshot `id` for reading, and restarts the idle timeout. Fails

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use dkc_cluster::meta::{
     HOLDER_SILENT_MS, HOLDER_SPEAKS_MS, LEAVE_TEXT, MetaCommand, MetaState, OperationId,
 };
+use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
 use dkc_raft::Transport;
-use futures::future::join_all;
 
 use crate::lock_holders::LockHeartbeats;
 use crate::state::local_node::LocalNode;

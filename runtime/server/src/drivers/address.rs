@@ -8,9 +8,9 @@ use std::time::Duration;
 use dkc_base::ids::NodeAddress;
 use dkc_cluster::meta::{MetaCommand, MetaReply};
 use dkc_cluster::wire::WIRE_VERSION_MOVED;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
 use dkc_raft::Transport;
-use futures::future::join_all;
 
 use crate::state::meta_group::MetaGroup;
 

@@ -14,12 +14,12 @@ use dkc_base::ids::{GroupId, Namespace};
 use dkc_kv::layout::Serving;
 use dkc_kv::quota::{Policy, Quota};
 use dkc_kv::{Command, Operations, Write};
+use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
 use dkc_raft::Group;
 use dkc_router::Router;
 use dkc_services::quotas::{Excess, Quotas};
 use dkc_tablet::eviction::{EvictionHand, Usage};
-use futures::future::join_all;
 use tokio::time::Instant;
 
 use crate::state::replicas::Replicas;

@@ -13,6 +13,7 @@ use dkc_cluster::config::NodeConfig;
 use dkc_cluster::meta::{MetaCommand, MetaState};
 use dkc_cluster::ring::{RingMap, SlotId, TabletPlace, founding_slots};
 use dkc_net::Target;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
 use dkc_raft::{TabletBounds, Transport};
 use parking_lot::Mutex;
@@ -153,7 +154,7 @@ impl MetaFollower {
             .collect();
         // Ignore the results. A task is cancelled only when this server is shutting down, and a replica that
         // cannot be opened ends the process.
-        futures::future::join_all(opening).await;
+        join_all(opening).await;
     }
 
     async fn open_tablet(&self, state: &MetaState, tablet: TabletId, first_slot: SlotId) {
@@ -198,7 +199,7 @@ impl MetaFollower {
                 worker::failed!(debug, ?error, "tablet not reported as founded; will retry", %tablet);
             }
         };
-        futures::future::join_all(led.into_iter().map(report)).await;
+        join_all(led.into_iter().map(report)).await;
     }
 }
 

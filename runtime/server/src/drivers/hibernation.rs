@@ -22,6 +22,7 @@ use dkc_base::ids::{GroupId, NodeId};
 use dkc_base::ordering::Gather;
 use dkc_cluster::wire::Kind;
 use dkc_platform::clock::grid;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
 use dkc_raft::hibernate::LeaderProcess;
 use dkc_raft::types::{LogId, log_id};
@@ -242,7 +243,7 @@ impl Hibernator {
             for some in idle.chunks(HIBERNATIONS_AT_ONCE) {
                 let hibernate =
                     async |group: &Arc<Group>| self.try_hibernate(group, group.settled(&empty), &empty).await;
-                futures::future::join_all(some.iter().map(hibernate)).await;
+                join_all(some.iter().map(hibernate)).await;
             }
         }
     }
@@ -320,7 +321,7 @@ impl Hibernator {
             }
         };
         let others = members.into_iter().filter(|node| *node != self.local.id());
-        futures::future::join_all(others.map(request)).await.into_iter().all(|is_agreed| is_agreed)
+        join_all(others.map(request)).await.into_iter().all(|is_agreed| is_agreed)
     }
 
     /// Answers a beat or a request to hibernate. Returns `None` for other messages.

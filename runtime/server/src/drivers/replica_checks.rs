@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_cluster::control::{Comparison, FREQUENT_ELECTIONS, ReplicaProblems};
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 use dkc_platform::worker;
 use dkc_raft::{Group, RepairError, ReplicaMessage};
@@ -139,7 +140,7 @@ impl ReplicaChecks {
                     }
                 }
             };
-            futures::future::join_all(self.replicas.tablets().into_iter().map(report)).await;
+            join_all(self.replicas.tablets().into_iter().map(report)).await;
         }
     }
 

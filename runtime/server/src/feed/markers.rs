@@ -23,9 +23,9 @@ use dkc_base::mutant::{self, AnyMutant, Mutant};
 use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::feed::{ConsumerReport, FeedPosition, FeedReply, Marker, TabletPosition};
 use dkc_kv::NOT_EVERYWHERE;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::random;
 use dkc_platform::retry::{Retry, backoff};
-use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::messages::{PeerReply, PeerRequest, ReplicaReport};

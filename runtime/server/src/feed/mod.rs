@@ -30,6 +30,7 @@ use dkc_kv::change::ChangeForm;
 use dkc_kv::codec::{pack, unpack};
 use dkc_kv::standby::Mode;
 use dkc_platform::clock::agreed::AgreedClock;
+use dkc_platform::concurrent::join_all;
 use dkc_raft::Transport;
 use dkc_services::feed_buffer::FeedBuffer;
 pub use histories::Histories;
@@ -119,7 +120,7 @@ impl Feed {
         let ring = self.ring.map();
         let nodes = ring.iter().flat_map(|ring| &ring.nodes);
         let pending: Vec<_> = nodes.map(|node| self.request(node.node_id, request, timeout)).collect();
-        futures::future::join_all(pending).await
+        join_all(pending).await
     }
 
     async fn request(

@@ -9,6 +9,7 @@ use std::time::Duration;
 use dkc_base::ids::NodeAddress;
 use dkc_cluster::ring::RingMap;
 use dkc_net::MemberSources;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
 use dkc_raft::Transport;
 use tokio::sync::watch;
@@ -32,7 +33,7 @@ pub async fn learn_member_sources(
         let watched = peer_set.borrow_and_update().watched.clone();
         let addresses = watched.into_iter().filter_map(|node| Some(transport.target(node)?.address));
         let new: Vec<NodeAddress> = addresses.filter(|address| learnt.insert(address.clone())).collect();
-        futures::future::join_all(new.iter().map(|address| sources.learn_name(address))).await;
+        join_all(new.iter().map(|address| sources.learn_name(address))).await;
         tokio::select! {
             biased;
             Ok(()) = ring.changed() => {}

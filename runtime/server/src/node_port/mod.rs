@@ -35,6 +35,7 @@ use dkc_kv::codec::pack;
 use dkc_kv::{Capability, Read};
 use dkc_net::certificates::{Certificates, chain_until_s};
 use dkc_net::{Alpn, ConnectedSlaves, Connection, LargeFrames, Peer, Sender, refusal_words};
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 use dkc_raft::Group;
 use dkc_raft::inbound::{messages, snapshots};
@@ -192,8 +193,7 @@ async fn on_reconnect(port: Arc<NodePort>, node: NodeId) {
         led().for_each(|group| group.hibernation.wake());
     }
     if port.liveness.has_come_back(node).await {
-        futures::future::join_all(led().map(|group| async move { group.replicate_at_once(node).await }))
-            .await;
+        join_all(led().map(|group| async move { group.replicate_at_once(node).await })).await;
     }
 }
 

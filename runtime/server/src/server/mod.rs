@@ -15,6 +15,7 @@ use dkc_net::certificates::Certificates;
 use dkc_net::{Alpn, Listener, Peers, Tls};
 use dkc_platform::clock::agreed::AgreedClock;
 use dkc_platform::clock::standstill::Standstill;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::task::of_this_node;
 use dkc_platform::worker::Workers;
 use dkc_raft::snapshot::sends::SnapshotSends;
@@ -396,7 +397,7 @@ impl Server {
         // group would never close.
         self.disk.store().stop_waiting();
         let groups = self.replicas.all();
-        let closing = futures::future::join_all(groups.iter().map(|group| group.close()));
+        let closing = join_all(groups.iter().map(|group| group.close()));
         if tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_err() {
             tracing::warn!("groups did not stop in time");
         }

@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeId;
 use dkc_base::ordering::Gather;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 use dkc_platform::worker;
 use dkc_raft::Group;
-use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -14,6 +14,7 @@ use dkc_cluster::meta::{
 use dkc_cluster::ring::{ALL_SLOTS, RingMap, TabletPlace};
 use dkc_cluster::wire::{Kind, WIRE_VERSION_PLANS};
 use dkc_log::SharedLog;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 use dkc_raft::{Group, GroupContext, Machine, ProposeError, TabletBounds, Transport};
 use dkc_storage::Storage;
@@ -115,7 +116,7 @@ impl MetaGroup {
         let queried: Vec<_> = others
             .map(|node| self.transport.is_known_to_speak(node, version, FIRST_CONNECT_TIMEOUT))
             .collect();
-        futures::future::join_all(queried).await.into_iter().all(|can| can)
+        join_all(queried).await.into_iter().all(|can| can)
     }
 
     /// Returns the error for a command that would raise the meta format above the held one.

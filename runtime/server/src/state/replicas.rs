@@ -15,6 +15,7 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::control::StateSize;
 use dkc_cluster::ring::SlotId;
 use dkc_log::SharedLog;
+use dkc_platform::concurrent::join_all;
 use dkc_raft::election::vote_floor::{VoteFloor, VoteFloorError};
 use dkc_raft::{Group, GroupContext, Machine, TabletBounds};
 use dkc_storage::Storage;
@@ -36,7 +37,7 @@ impl Replicas {
     /// waits at most `limit` until the committed ones are resolved. The pause ends after twice that time.
     pub(crate) async fn pause_decisions(&self, number: u64, limit: Duration) {
         self.context.tuning.decisions.close(number, 2 * limit);
-        futures::future::join_all(self.tablets().iter().map(|group| group.drain_commits(limit))).await;
+        join_all(self.tablets().iter().map(|group| group.drain_commits(limit))).await;
     }
 
     pub(crate) fn resume_decisions(&self, number: u64) {

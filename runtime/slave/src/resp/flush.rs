@@ -4,8 +4,8 @@
 
 use dkc_base::ids::Namespace;
 use dkc_kv::Value;
+use dkc_platform::concurrent::join_all;
 use dkc_router::RouteError;
-use futures::future::join_all;
 
 use super::Resp;
 use super::connection::permission_probe;

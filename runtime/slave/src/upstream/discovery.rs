@@ -10,8 +10,8 @@ use std::time::Duration;
 use dkc_base::ids::NodeAddress;
 use dkc_base::ordering::Order;
 use dkc_cluster::config::UpstreamAccess;
+use dkc_platform::concurrent::join_all;
 use dkc_resp::topology::QUERIED_MAX;
-use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::dialect::{Dialect, Topology};

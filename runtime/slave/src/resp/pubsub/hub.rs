@@ -21,10 +21,10 @@ use dkc_kv::channels::{Delivery, LeaderQuery, LeaderQueryKind, Listen, Message, 
 use dkc_kv::glob::topics_of;
 use dkc_kv::layout::SINCE_SWITCH;
 use dkc_kv::{Command, Read, Value};
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::backoff;
 use dkc_platform::{random, worker};
 use dkc_router::{RouteError, Router};
-use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
