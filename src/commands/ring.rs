@@ -284,7 +284,7 @@ async fn query(
     match control.ask(&ControlRequest::Word { line: word.to_owned() }, limit).await? {
         ControlReply::Text(text) => Ok(text),
         ControlReply::Error { message, .. } => Ok(message),
-        other => Ok(serde_json::to_string(&other).unwrap_or_default()),
+        other => Ok(other.to_json().unwrap_or_default()),
     }
 }
 

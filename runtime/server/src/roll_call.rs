@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
 use dkc_cluster::config::layout;
-use dkc_cluster::control::{ControlReply, ROLL_CALL_MAX};
+use dkc_cluster::control::{ControlReply, ROLL_CALL_MAX, RollCallAnswer};
 use dkc_node::directory_lock::read_pid;
 use dkc_platform::concurrent::join_all;
 use dkc_raft::Transport;
@@ -34,7 +34,7 @@ pub async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
         transport.link(*node).filter(|link| link.state().is_connected)?;
         let body = Bytes::from_static(ROLL_CALL);
         let answer = transport.ask_control(*node, body, ANSWER_TIMEOUT).await.ok()?;
-        serde_json::from_slice(&answer).ok()
+        RollCallAnswer::from_json(str::from_utf8(&answer).ok()?).ok()?
     };
     ControlReply::Roll(join_all(nodes.iter().map(query)).await.into_iter().flatten().collect())
 }

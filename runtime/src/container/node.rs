@@ -88,9 +88,9 @@ pub fn write_config(directory: &Path, file: &NodeFile) -> Result<(), Failure> {
 
 /// Sends a request to the node in this directory. Returns `None` if it does not answer.
 pub fn send_request(directory: &Path, request: &ControlRequest, timeout: Duration) -> Option<ControlReply> {
-    let line = serde_json::to_string(request).ok()?;
+    let line = request.to_json().ok()?;
     let reply = dkc_node::control::ask(&directory.join(layout::CONTROL_SOCKET), &line, timeout).ok()?;
-    serde_json::from_str(&reply).ok()
+    ControlReply::from_json(&reply).ok()
 }
 
 /// Returns the status of a slave, and whether it has a ring map.

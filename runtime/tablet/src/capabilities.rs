@@ -95,7 +95,7 @@ pub fn adds_large_elements(operation: &Operation) -> bool {
         Act::Key(KeyAct::Restore { content, .. }) => !matches!(content, Content::String(_)),
         _ => act.is_for_collection() && dkc_kv::quota::may_grow(act),
     };
-    adds_elements && postcard::experimental::serialized_size(act).unwrap_or(0) > KEPT_VALUE_MAX_BYTES
+    adds_elements && act.encoded_bytes() > KEPT_VALUE_MAX_BYTES
 }
 
 /// Whether the action removes and returns several elements, which can make a large reply together.

@@ -8,7 +8,7 @@ use dkc_base::ids::Namespace;
 use serde::Deserialize;
 
 use super::exported::plain::PlainRecord;
-use super::{ControlReply, ControlRequest};
+use super::{ControlReply, ControlRequest, RollCallAnswer};
 
 /// Parses an import of plain strings in one pass. For a tagged enum, serde would buffer all records first.
 fn parse_plain_import(line: &str) -> Option<ControlRequest> {
@@ -50,5 +50,13 @@ impl ControlReply {
     #[inline(never)]
     pub fn to_json(&self) -> serde_json::Result<String> {
         serde_json::to_string(self)
+    }
+}
+
+impl RollCallAnswer {
+    /// Parses a server's reply to a roll call, which is `null` if the server gives no status.
+    #[inline(never)]
+    pub fn from_json(text: &str) -> serde_json::Result<Option<RollCallAnswer>> {
+        serde_json::from_str(text)
     }
 }

@@ -243,7 +243,21 @@ impl Act {
     }
 }
 
+impl Act {
+    /// Returns the size of the action in a log entry.
+    #[inline(never)]
+    pub fn encoded_bytes(&self) -> usize {
+        postcard::experimental::serialized_size(self).unwrap_or(0)
+    }
+}
+
 impl Operation {
+    /// Returns the size of the operation in a log entry.
+    #[inline(never)]
+    pub fn encoded_bytes(&self) -> usize {
+        postcard::experimental::serialized_size(self).unwrap_or(0)
+    }
+
     /// Returns every key that the operation names.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         std::iter::once(&self.key).chain(self.act.usage().other_keys())
@@ -302,6 +316,7 @@ impl Operations {
     }
 
     /// Returns the approximate size of the operations in a log entry.
+    #[inline(never)]
     pub fn payload_bytes(&self) -> usize {
         // This measures the same serialisation that `encode` writes.
         postcard::experimental::serialized_size(self).unwrap_or(0)

@@ -43,6 +43,7 @@ use dkc_platform::histogram::Histogram;
 use dkc_services::quotas::Excess;
 use dkc_services::scripts::ScriptEvaluator;
 use dkc_services::space::Space;
+use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 use openraft::{RaftMetrics, ServerState, SnapshotPolicy};
@@ -259,7 +260,7 @@ impl Group {
             .await
             .map_err(|error| GroupError::Start { group: id, why: error.to_string() })?;
         let log_ends = Arc::<LogEnds>::default();
-        let (raft, applier) = start_raft(context, &machine, log, log_ends.clone(), &election).await?;
+        let (raft, applier) = start_raft_boxed(context, &machine, log, log_ends.clone(), &election).await?;
         let metrics = raft.metrics();
         let (proposer, queue) = ProposerHandle::new();
         let hibernation = Arc::new(Hibernation::new(raft.clone(), context.node));
@@ -421,6 +422,18 @@ impl Group {
             tracing::warn!(group = %self.id, %to, %error, "leadership transfer failed");
         }
     }
+}
+
+/// The box makes this crate compile openraft. Otherwise every crate and test program that opens a group would.
+#[inline(never)]
+fn start_raft_boxed<'a>(
+    context: &'a GroupContext,
+    machine: &'a Arc<Machine>,
+    log: GroupLog,
+    ends: Arc<LogEnds>,
+    election: &'a ElectionState,
+) -> BoxFuture<'a, Result<(Raft, Arc<Applier>), GroupError>> {
+    Box::pin(start_raft(context, machine, log, ends, election))
 }
 
 /// Connects openraft to the log, the state machine and the network, and starts its task.

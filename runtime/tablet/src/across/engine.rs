@@ -116,7 +116,7 @@ impl<'e> Engine<'e> {
 
     pub fn charge(&mut self, operation: &Operation) -> Result<(), ScriptAbort> {
         self.calls += 1;
-        self.call_bytes += postcard::experimental::serialized_size(operation).unwrap_or(0);
+        self.call_bytes += operation.encoded_bytes();
         if self.calls <= CALLS_MAX && self.call_bytes <= OPERATIONS_MAX_BYTES {
             return Ok(());
         }

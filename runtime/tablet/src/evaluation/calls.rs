@@ -175,7 +175,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     /// Charges an operation to the script's limits on write commands and on added data. Aborts the script if
     /// it exceeds one.
     fn count(&mut self, operation: &Operation) -> Result<(), ScriptAbort> {
-        self.written_bytes += postcard::experimental::serialized_size(operation).unwrap_or(0);
+        self.written_bytes += operation.encoded_bytes();
         if (self.may_expand && self.written_bytes > OPERATIONS_MAX_BYTES)
             || self.written.len() >= BULK_OPERATIONS_MAX
         {

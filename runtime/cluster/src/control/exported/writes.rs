@@ -109,7 +109,7 @@ impl Packer<'_> {
         let mut bytes = write.payload_bytes() + 2;
         for act in acts {
             let operation = Operation { key: key.bytes.clone(), act };
-            let more = postcard::experimental::serialized_size(&operation).unwrap_or(0);
+            let more = operation.encoded_bytes();
             if bytes + more > self.bytes_max && !write.all.is_empty() {
                 self.all.push(std::mem::replace(&mut write, begin(Vec::new())));
                 bytes = write.payload_bytes() + 2;
