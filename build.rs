@@ -1,6 +1,6 @@
 //! The commit that this build is of, for `--version`: `DKC_COMMIT` if it is set, otherwise what git says,
-//! otherwise none. And static linking where cargo does not read `.cargo/config.toml`, as in
-//! `cargo install --git`.
+//! otherwise none. It also sets the linker's options that depend on the machine, or that must apply where
+//! cargo does not read `.cargo/config.toml`, as in `cargo install --git`.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,11 +16,32 @@ fn main() {
     let version = if shown.is_empty() { version.to_owned() } else { format!("{version} ({shown})") };
     println!("cargo:rustc-env=DKC_VERSION={version}");
     link_statically();
+    fold_identical_functions();
+}
+
+/// Lets the linker merge functions with identical machine code, which are a tenth of the program. GNU's linker
+/// lacks this option, so an empty program is linked first as a test.
+fn fold_identical_functions() {
+    const OPTION: &str = "-Wl,--icf=all";
+    let source = format!("{}/empty.rs", variable("OUT_DIR"));
+    std::fs::write(&source, "fn main() {}").expect("cargo's directory takes files");
+    let linked = Command::new(variable("RUSTC"))
+        .args([&source, "--target", &variable("TARGET"), "--out-dir", &variable("OUT_DIR")])
+        .args(std::env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")))
+        .args(variable("CARGO_ENCODED_RUSTFLAGS").split_terminator('\x1f'))
+        .arg(format!("-Clink-arg={OPTION}"))
+        .output();
+    if linked.is_ok_and(|linked| linked.status.success()) {
+        println!("cargo:rustc-link-arg-bins={OPTION}");
+    }
+}
+
+fn variable(name: &str) -> String {
+    std::env::var(name).unwrap_or_default()
 }
 
 /// The libraries that Rust's standard library asks for become scripts of the linker that name their archives.
 fn link_statically() {
-    let variable = |name| std::env::var(name).unwrap_or_default();
     if !variable("TARGET").ends_with("-linux-gnu")
         || variable("CARGO_CFG_TARGET_FEATURE").contains("crt-static")
     {
