@@ -333,7 +333,9 @@ impl Session {
         self.large_bytes += kept.row_bytes();
         if self.answers.back().is_none_or(|(last, _)| *last < sequence) {
             self.answers.push_back((sequence, kept));
-        } else if let Err(at) = self.answers.binary_search_by_key(&sequence, |(kept, _)| *kept) {
+            return;
+        }
+        if let Err(at) = self.answers.binary_search_by_key(&sequence, |(kept, _)| *kept) {
             self.answers.insert(at, (sequence, kept));
         }
         debug_assert!(
