@@ -29,3 +29,12 @@ fn the_changelog_names_every_new_command_and_parameter() {
     names.retain(|name| !['`', ' ', '='].iter().any(|end| newer.contains(&format!("`{name}{end}"))));
     assert!(names.is_empty(), "name these in CHANGELOG.md, in backticks: {names:#?}");
 }
+
+/// Any commit of the main branch may become a release, and would keep such a sentence.
+#[test]
+fn the_changelog_calls_no_version_unreleased() {
+    let changelog = std::fs::read_to_string("CHANGELOG.md").expect("the changelog").to_lowercase();
+    for words in ["not been released", "unreleased"] {
+        assert!(!changelog.contains(words), "{words}");
+    }
+}

@@ -17,6 +17,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::loopback::Loopback;
+use crate::support::advice::passes_batch_check;
 use crate::transcripts::Stage;
 
 const PROMPT: &str = "(dkc) ";
@@ -29,8 +30,8 @@ fn is_corrected(line: &str) -> bool {
     CORRECTED.iter().any(|(begin, _)| line.starts_with(begin))
 }
 
-/// Returns the files of the releases. Each holds commands with their flags, lines that must parse, or
-/// sessions with the fields that each line printed.
+/// Returns the files of the releases. Each holds commands with their flags, lines that must parse, short
+/// forms, and sessions with the fields that each line printed.
 fn releases() -> Vec<(PathBuf, String)> {
     let files = std::fs::read_dir(RELEASES).expect("releases").map(|entry| entry.expect("an entry").path());
     let mut all: Vec<_> =
@@ -81,11 +82,15 @@ fn parses(root: &clap::Command, line: &str) -> bool {
 fn every_command_and_flag_of_earlier_releases_is_accepted() {
     let mut refused = String::new();
     let root = dkc::cli::line();
+    // A short form needs the names of the manual's examples.
+    let registered = Loopback::registered(3);
     for (path, text) in releases() {
         for line in text.lines() {
             let reason = match line.split_once(' ') {
                 Some(("command", words)) => refusal(&root, words),
                 Some(("typed", words)) => (!parses(&root, words)).then(|| "it does not parse".to_owned()),
+                Some(("short", words)) => (!passes_batch_check(&registered.stage.inventory(), words))
+                    .then(|| "it is not understood".to_owned()),
                 _ => None,
             };
             if let Some(reason) = reason.filter(|_| !is_corrected(line.split_once(' ').expect("words").1)) {
@@ -179,12 +184,14 @@ fn play(session: &str) -> String {
 
 #[test]
 fn sessions_of_earlier_releases_keep_their_exit_statuses_and_output_fields() {
-    let mut broken = String::new();
+    let (mut broken, mut known) = (String::new(), BTreeSet::new());
     for (path, text) in releases() {
-        let sessions: Vec<&str> = text.split("\nsession ").skip(1).collect();
+        let mut sessions: Vec<&str> = text.split("\nsession ").skip(1).collect();
         assert!(!sessions.is_empty());
+        // Most sessions are the same in several releases.
+        sessions.retain(|session| known.insert(session.trim().to_owned()));
         let played: Vec<String> = std::thread::scope(|scope| {
-            let halves = sessions.chunks(sessions.len().div_ceil(2));
+            let halves = sessions.chunks(sessions.len().div_ceil(2).max(1));
             let running: Vec<_> = halves
                 .map(|half| scope.spawn(|| half.iter().map(|one| play(one)).collect::<String>()))
                 .collect();
@@ -323,10 +330,11 @@ fn write_the_compatibility_file_of_a_release() {
     for path in listed.lines().filter(|path| path.starts_with("man/dkc-")) {
         of_page(&text_of(path), &mut out);
     }
+    let root = dkc::cli::line();
     let is_page = |path: &&str| path.starts_with("docs/src/") && path.ends_with(".md");
     for path in listed.lines().filter(is_page).filter(|path| !path.contains("reference")) {
         for line in text_of(path).lines().filter_map(|line| line.strip_prefix(PROMPT)) {
-            let _ = writeln!(out, "typed {line}");
+            let _ = writeln!(out, "{} {line}", if parses(&root, line) { "typed" } else { "short" });
         }
     }
     // List each command only once.

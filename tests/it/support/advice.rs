@@ -4,6 +4,7 @@
 //! ends with an unknown command. dkc then checks the line, stops at that command, and runs nothing.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use parking_lot::Mutex;
@@ -38,13 +39,16 @@ fn is_accepted(line: &str) -> bool {
     if line.split(' ').any(|word| is_placeholder(word) || ["or", "then", "the"].contains(&word)) {
         return false;
     }
-    *CHECKED_LINES.lock().entry(line.to_owned()).or_insert_with(|| passes_batch_check(line))
+    *CHECKED_LINES
+        .lock()
+        .entry(line.to_owned())
+        .or_insert_with(|| passes_batch_check(tempfile::tempdir().expect("a directory").path(), line))
 }
 
-fn passes_batch_check(line: &str) -> bool {
-    let inventory = tempfile::tempdir().expect("a directory");
+/// Returns whether dkc accepts a line with this inventory. The line does not run.
+pub fn passes_batch_check(inventory: &Path, line: &str) -> bool {
     let mut dkc = Command::new(env!("CARGO_BIN_EXE_dkc"));
-    dkc.env("DKC_INVENTORY", inventory.path()).arg("-c").arg(format!("{line}\n{LAST_COMMAND}"));
+    dkc.env("DKC_INVENTORY", inventory).arg("-c").arg(format!("{line}\n{LAST_COMMAND}"));
     let output = dkc.stdin(Stdio::null()).output().expect("the program runs");
     String::from_utf8_lossy(&output.stderr).contains("-c:2: stopped here (exit 2); no command was run")
 }
