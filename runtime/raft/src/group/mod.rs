@@ -424,7 +424,7 @@ impl Group {
     }
 }
 
-/// The box makes this crate compile openraft. Otherwise every crate and test program that opens a group would.
+/// The box makes this crate compile openraft. Otherwise every crate that opens a group would.
 #[inline(never)]
 fn start_raft_boxed<'a>(
     context: &'a GroupContext,
