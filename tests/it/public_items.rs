@@ -20,16 +20,20 @@ fn every_crate_says_that_it_is_internal_and_hides_its_items() {
         ] {
             assert!(text.contains(line), "{} lacks: {line}", root.display());
         }
+        // Such a sentence would be wrong as soon as the next release is made.
+        assert!(!text.contains("are stable"), "{} limits its promise to some items", root.display());
     }
 }
 
-/// Compiles one version of the sample crates as the gate does, and runs `tests/types` on them.
+/// Compiles one version of the sample crates as those of a release, and runs `tests/types` on them.
 fn check_samples(folder: &Path, version: &str, options: &[&str]) -> Ran {
     let mut messages = String::new();
     let metadata = |name: &str| format!("{}/lib{name}-{version}.rmeta", folder.display());
     for name in ["sample_base", "sample"] {
-        let mut compiler = Command::new("tests/rustc-optimised");
+        let mut compiler = Command::new("tests/rustc");
+        compiler.env("DKC_LINTS", "released");
         compiler.env("CARGO_PKG_NAME", name).args(["rustc", "--emit=metadata", "--crate-type", "lib"]);
+        compiler.args(["--crate-name", name]);
         compiler.args(["--edition=2024", "--cfg", version, "-C"]).arg(format!("extra-filename=-{version}"));
         compiler.arg("--out-dir").arg(folder).arg(format!("tests/types.d/{name}.rs"));
         if name == "sample" {
@@ -38,7 +42,7 @@ fn check_samples(folder: &Path, version: &str, options: &[&str]) -> Ran {
         Ran::of(format!("compile {name}"), &compiler.output().unwrap()).ok();
         let message = serde_json::json!({
             "reason": "compiler-artifact",
-            "package_id": "path+file:///sample",
+            "package_id": format!("path+file:///{name}"),
             "target": { "kind": ["lib"] },
             "profile": { "test": false },
             "filenames": [metadata(name)],
@@ -79,6 +83,8 @@ fn released_items_may_move_but_not_change() {
         "sample::LIMIT has lost or changed: const: u32",
         "sample::parse() has lost or changed: fn(&str) -> Result<u8, State>",
         "sample::removed() is missing",
+        "sample::NewChoice is new and cannot grow",
+        "sample::NewRecord is new and cannot grow",
         "Receipt has lost or changed: field number: u8",
     ] {
         broken = broken.says(message);

@@ -100,3 +100,17 @@ pub fn parse(_text: &[u8]) -> Result<u8, State> {
 
 #[cfg(released)]
 pub fn removed() {}
+
+#[cfg(not(released))]
+#[cfg_attr(moved, non_exhaustive)]
+pub enum NewChoice {
+    First,
+}
+
+#[cfg(not(released))]
+#[doc(hidden)]
+pub struct NewRecord {
+    pub number: u8,
+    #[cfg(moved)]
+    _private: u8,
+}
