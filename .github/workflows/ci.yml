@@ -44,7 +44,7 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
-      - run: sudo -E env "PATH=$PATH" .ci/run
+      - run: sudo -E env "PATH=$PATH" .ci/run all
       - if: failure()
         uses: actions/upload-artifact@v7
         with:
