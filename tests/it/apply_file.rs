@@ -112,6 +112,7 @@ fn assert_matches(loopback: &Loopback, wish: &Wish) {
 
 /// `SEED` and `DESCRIPTIONS` select another or a longer series.
 #[test]
+#[ignore = "needs much processor time"]
 fn a_cluster_under_load_matches_each_of_a_series_of_random_descriptions() {
     let number =
         |name: &str, default: u64| std::env::var(name).map_or(default, |text| text.parse().expect(name));

@@ -113,7 +113,7 @@ fn key(name: &str, tablet: u16) -> String {
 }
 
 #[test]
-#[ignore = "needs procps"]
+#[ignore = "needs much processor time"]
 fn an_entry_that_panics_stops_one_tablet_until_it_is_skipped() {
     let cluster = Cluster::start("panic-apply poison\npanic-read unreadable\npanic-rehearsal unscriptable");
     let (loopback, kept, other, bad) = (&cluster.loopback, key("kept", 0), key("other", 1), key("bad", 0));
@@ -234,7 +234,7 @@ fn an_entry_that_panics_on_only_some_replicas_is_repaired_by_rebuilding() {
 }
 
 #[test]
-#[ignore = "needs procps"]
+#[ignore = "needs much processor time"]
 fn a_flipped_value_in_one_replica_is_found_and_the_replica_is_rebuilt() {
     let cluster = Cluster::start("");
     let (loopback, key) = (&cluster.loopback, key("k", 1));

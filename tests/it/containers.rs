@@ -320,7 +320,6 @@ fn transactions_work_in_a_recreated_cluster(sidecar: &Foreground<'_>) {
 
 /// Process 1 gets only the signals that it handles. An exit status shows that the program has handled one.
 #[test]
-#[ignore = "needs procps"]
 fn serve_and_sidecar_exit_on_a_signal_while_their_start_is_blocked() {
     let loopback = Loopback::bare(0);
     for signal in [Signal::SIGTERM, Signal::SIGINT] {

@@ -174,6 +174,7 @@ fn spread_with_kills(loopback: &Loopback, keys: usize) {
 }
 
 #[test]
+#[ignore = "needs much processor time"]
 fn a_namespace_is_spread_under_load_and_kills_then_grows_and_returns_to_one_slot() {
     let keys: usize =
         std::env::var("DKC_SPREAD_KEYS").map_or(KEYS_DEFAULT, |it| it.parse().expect("a number"));

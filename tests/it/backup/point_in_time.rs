@@ -185,7 +185,7 @@ fn a_restore_to_the_second_before_a_flush_under_load_has_every_type() {
 }
 
 #[test]
-#[ignore = "needs procps"]
+#[ignore = "needs much processor time"]
 fn consumers_continue_after_a_restart_and_get_a_gap_in_a_recreated_cluster() {
     let loopback = Loopback::running(1);
     let watch = |from: &str| format!("data watch -n c0 --once --from {from}");
@@ -284,7 +284,7 @@ fn restored_value(loopback: &Loopback, options: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs procps"]
+#[ignore = "needs much processor time"]
 fn status_shows_an_absent_follower_and_removed_files_and_the_follower_repairs_the_backup() {
     let loopback = Loopback::running(1);
     loopback.ok("data set -n c0 k early");
@@ -323,7 +323,7 @@ fn status_shows_an_absent_follower_and_removed_files_and_the_follower_repairs_th
 }
 
 #[test]
-#[ignore = "needs procps"]
+#[ignore = "needs much processor time"]
 fn a_running_follower_survives_destroy_and_recover_and_each_history_stays_restorable() {
     let ring = Ring::started(2);
     let loopback = &ring.loopback;
@@ -376,7 +376,7 @@ fn a_running_follower_survives_destroy_and_recover_and_each_history_stays_restor
 }
 
 #[test]
-#[ignore = "needs procps"]
+#[ignore = "needs much processor time"]
 fn a_restore_window_survives_a_crash_and_ends_at_a_gap_and_prune_keeps_it_by_default() {
     let loopback = Loopback::running(1);
     let follower = Follower::start(&loopback, "");

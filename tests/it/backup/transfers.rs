@@ -106,7 +106,7 @@ impl Bank {
 }
 
 #[test]
-#[ignore = "needs procps"]
+#[ignore = "needs much processor time"]
 fn bank_transfers_stay_atomic_in_backups_restores_and_a_standby_while_servers_are_killed() {
     let loopback = Loopback::bare(3);
     let bank = Bank { ports: create(&loopback, None), acknowledged: AtomicI64::new(0) };

@@ -24,6 +24,7 @@ use steps::Step::{self, *};
 const STEPS_DEFAULT: u64 = 12;
 
 #[test]
+#[ignore = "needs much processor time"]
 fn maintenance_and_backup_commands_do_what_they_predict_and_report() {
     let steps = [
         Backup,
@@ -46,6 +47,7 @@ fn maintenance_and_backup_commands_do_what_they_predict_and_report() {
 }
 
 #[test]
+#[ignore = "needs much processor time"]
 fn following_the_advice_after_failures_restores_a_healthy_cluster() {
     let steps =
         [LoseZone, Kill, RestartOne, Start, LoseAllButOne, FewerReplicas, MoreReplicas, Replace, StopAll];

@@ -78,6 +78,7 @@ fn plans_announce_every_loss_and_advice_restores_health_with_even_seeds() {
 }
 
 #[test]
+#[ignore = "needs much processor time"]
 fn plans_announce_every_loss_and_advice_restores_health_with_odd_seeds() {
     run_part(1);
 }

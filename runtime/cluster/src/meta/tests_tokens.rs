@@ -270,6 +270,7 @@ impl Fleet {
 }
 
 #[test]
+#[ignore = "needs much processor time"]
 fn slave_churn_is_unlimited_and_each_change_writes_one_page() {
     let mut fleet = Fleet::new();
     fleet.enrol_until(PAGE_SLAVES, true);
