@@ -89,7 +89,7 @@ fn every_command_and_flag_of_earlier_releases_is_accepted() {
             let reason = match line.split_once(' ') {
                 Some(("command", words)) => refusal(&root, words),
                 Some(("typed", words)) => (!parses(&root, words)).then(|| "it does not parse".to_owned()),
-                Some(("short", words)) => (!passes_batch_check(&registered.stage.inventory(), words))
+                Some(("short", words)) => (!passes_batch_check(registered.stage.inventory(), words))
                     .then(|| "it is not understood".to_owned()),
                 _ => None,
             };

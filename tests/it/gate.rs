@@ -11,7 +11,7 @@ fn compile(source: &str, kind: &str) -> Ran {
     let file = directory.path().join("lib.rs");
     std::fs::write(&file, source).unwrap();
     let mut compiler = Command::new("tests/rustc");
-    compiler.env("DKC_LINTS", "yes");
+    compiler.env("DKC_LINTS", "yes").env("CARGO_CRATE_NAME", "sample");
     compiler.env("CARGO_PKG_NAME", "sample").args(["rustc", "--emit=metadata"]).args(kind.split(' '));
     Ran::of(
         format!("{kind}: {source}"),

@@ -31,7 +31,7 @@ fn check_samples(folder: &Path, version: &str, options: &[&str]) -> Ran {
     let metadata = |name: &str| format!("{}/lib{name}-{version}.rmeta", folder.display());
     for name in ["sample_base", "sample"] {
         let mut compiler = Command::new("tests/rustc");
-        compiler.env("DKC_LINTS", "released");
+        compiler.env("DKC_LINTS", "released").env("CARGO_CRATE_NAME", name);
         compiler.env("CARGO_PKG_NAME", name).args(["rustc", "--emit=metadata", "--crate-type", "lib"]);
         compiler.args(["--crate-name", name]);
         compiler.args(["--edition=2024", "--cfg", version, "-C"]).arg(format!("extra-filename=-{version}"));
