@@ -98,7 +98,6 @@ pub use cached_reads::CachedReads;
 use continuity::ConnectedPeriod;
 use dkc_base::ids::{MemberNo, NodeId, RingVersion, TabletId};
 use dkc_base::mutant::AnyMutant;
-use dkc_base::ordering::Order;
 use dkc_cluster::config::ServerEntry;
 use dkc_cluster::control::ServerLink;
 use dkc_cluster::ring::RingMap;
@@ -490,7 +489,7 @@ impl Router {
             Ok(Ok(ring)) => {
                 let ring = ring.as_ref().expect("waited for it");
                 let mut tablets: Vec<TabletId> = ring.tablets.iter().map(|place| place.tablet).collect();
-                tablets.order();
+                tablets.sort();
                 Ok(tablets)
             }
             _ => {
