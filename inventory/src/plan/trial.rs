@@ -30,7 +30,10 @@ pub fn upgrade_with_parameters(
         servers.iter().filter_map(|node| installed_versions(inventory, observed, node)).collect();
     let state = installed.iter().map(|versions| versions.state.newest).min().unwrap_or(0);
     let meta = installed.iter().map(|versions| versions.meta.newest).min().unwrap_or(0);
-    let possible = FormatHold::within(state, meta).filter(|_| target.is_some());
+    let possible = FormatHold::within(state, meta).filter(|hold| {
+        let value = Setting::Text(hold.release().to_owned());
+        target.is_some_and(|target| target.vocabulary.has_setting(FormatHold::PARAMETER, &value))
+    });
     let present = inventory.clusters.get(name).and_then(|it| inventory.added_parameters_of(it).format_hold());
 
     let mut change = ModifyCluster::parameters(name.clone(), Overrides::new(), Vec::new());
@@ -39,7 +42,8 @@ pub fn upgrade_with_parameters(
         let hold = possible.ok_or_else(|| {
             let refusal =
                 Refusal::new(error_ids::PARAMETERS, format!("the formats of {name} cannot be held"));
-            let reason = "that needs an upgrade from 0.2.0 or later to 0.4.0 or later";
+            let reason =
+                "that needs an upgrade from 0.2.0 or later to 0.4.0 or later, and to a newer release";
             refusal.because(reason).advise([format!("upgrade -n {name}")])
         })?;
         change.set.insert(FormatHold::PARAMETER.to_owned(), Setting::Text(hold.release().to_owned()));

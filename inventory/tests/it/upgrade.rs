@@ -549,6 +549,16 @@ fn a_node_of_0_4_0_gets_only_the_holds_that_it_knows() {
 }
 
 #[test]
+fn a_hold_that_the_new_program_does_not_know_is_refused() {
+    let ((inventory, observed), mut target) = (running(), new_program());
+    plan::upgrade_with_parameters(&inventory, &observed, &request(new_program()), true).unwrap();
+    let UpgradeTarget::Program { versions, .. } = &mut target else { panic!("not a program") };
+    versions.vocabulary = dkc_cluster::config::Vocabulary::NINTH;
+    let refusal = plan::upgrade_with_parameters(&inventory, &observed, &request(target), true).unwrap_err();
+    assert!(refusal.to_string().contains("cannot be held"), "{refusal}");
+}
+
+#[test]
 fn status_says_whether_the_previous_program_can_read_the_data() {
     let (inventory, mut observed) = running();
     let words = |observed: &ObservedState| {
