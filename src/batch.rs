@@ -97,7 +97,7 @@ async fn run_piped(
 
 /// Checks and runs the commands that follow `lines` earlier lines. Breaks at a failure and at `quit`.
 async fn run_part(session: &mut Session, source: &Source, bytes: &[u8], lines: usize) -> ControlFlow<Exit> {
-    let context = Context::from_session(session);
+    let context = session.context();
     let found = statements(bytes, matches!(source, Source::Text(_)), &|words| {
         grammar::read(words, &context).ok()?.pop()
     });

@@ -30,7 +30,7 @@ const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs one line and returns its exit status, or `None` for `quit`. An interactive session shows the full
 /// form of a line that was typed in another.
 pub async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit> {
-    let reading = match grammar::interpret(&words, &Context::from_session(session)) {
+    let reading = match grammar::interpret(&words, &session.context()) {
         Ok(reading) => reading,
         Err(error) => {
             session.ui.error(&error, crate::cli::asked_output(&words).or(session.defaults.output));
@@ -105,11 +105,7 @@ async fn run_and_report(session: &mut Session, (command, added): (AnyCommand, Ad
         session.ui.dismiss_questions();
     }
     if let Err(error) = &result {
-        session.report(&grammar::advice::complete_advice_for_line(
-            error.clone(),
-            &line,
-            &Context::from_session(session),
-        ));
+        session.report(&grammar::advice::complete_advice_for_line(error.clone(), &line, &session.context()));
     }
     if is_recorded {
         append_audit_entry(session, &line, &result, before);

@@ -17,6 +17,7 @@ use crate::arguments::{ConfigOrCluster, ConfigTarget, NodeTarget, Settings};
 use crate::error::{CommandError, Exit, changes, codes, remedy};
 use crate::interrupt::Interrupt;
 use crate::store::{InventoryGuard, Store};
+use crate::syntax::Context;
 use crate::target::Resolver;
 use crate::ui::{Answer, Format, HostNames, Listing, Ui};
 use crate::world::{HostDetails, World};
@@ -276,6 +277,19 @@ impl Session {
             several => Err(no_cluster_error("no cluster specified")
                 .cause(format!("registered are {}", join(several, ", ")))
                 .next("add -n NAME, or set a default: use cluster NAME")),
+        }
+    }
+
+    /// Returns the context in which the next line is read. An unreadable inventory counts as empty, and the
+    /// command reports it.
+    pub(crate) fn context(&self) -> Context {
+        Context {
+            inventory: self.store.load().unwrap_or_default(),
+            cluster: self.current_cluster.clone(),
+            is_terminal: self.is_interactive && self.ui.columns().is_some(),
+            is_in_transaction: self.console.is_in_transaction,
+            is_script: !self.is_interactive && !self.ui.is_remote(),
+            is_strict: self.ui.is_strict(),
         }
     }
 

@@ -25,7 +25,7 @@ use super::rotation::{self, Rotation};
 use super::{
     Authority, AuthorityError, CERTIFICATE, COMMON_NAME_PREFIX, KEY, make_directory, read, write_atomically,
 };
-use crate::archive::seal::{EncryptingWriter, Identities};
+use dkc_archive::seal::{EncryptingWriter, Identities};
 
 const CLUSTER: &str = "cluster: ";
 /// Starts the line of a revocation, which continues with the identity and its record as JSON.
@@ -253,7 +253,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
-    use crate::archive::seal;
+    use dkc_archive::seal;
 
     const ID: &str = "0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a11";
 

@@ -29,11 +29,12 @@ use dkc_inventory::render;
 use dkc_net::certificates::params::params;
 use dkc_platform::durable_file;
 use rcgen::{BasicConstraints, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256};
-pub use read::{days_left, days_until, view};
 pub use revoked::{save_revocations, saved_revocations};
 pub use rotation::{begin_rotation, end_rotation, switch};
 pub use sign::Subject;
 pub(crate) use token::new_token;
+
+use crate::observe::certificates::{days_left, view};
 
 use crate::error::{CommandError, codes, remedy};
 

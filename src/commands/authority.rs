@@ -9,7 +9,6 @@ use dkc_inventory::model::{Inventory, NodeName};
 use zeroize::Zeroizing;
 
 use super::backup::create::EncryptTo;
-use crate::archive::seal::Identities;
 use crate::arguments::OptionalCluster;
 use crate::authority::{Authority, AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith};
 use crate::error::{CommandError, Exit, codes, remedy};
@@ -18,6 +17,7 @@ use crate::store::Claim;
 use crate::syntax::{Shape, Syntax};
 use crate::world::{STEP_LIMIT, Script, Secret, World, WorldError};
 use crate::{observe, operation, passphrase};
+use dkc_archive::seal::Identities;
 
 const FILE_MODE: u32 = 0o600;
 const ANCHORS: &str = include_str!("scripts/trust_anchors.sh");

@@ -38,14 +38,16 @@ pub(crate) use self::schedule::{TimerState, timer_state, units};
 pub use self::source::{CheckedBackup, Source};
 pub(crate) use self::source::{warn_of_other_databases, with_moves_of};
 use self::windows::Window;
-use crate::archive::owners::Owners;
-use crate::archive::{self, ArchiveError, Backup, BackupLocation, Chunk, Manifest, Selection, continuous};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes, remedy};
 use crate::operation::loss::ShownBackups;
 use crate::session::Session;
 use crate::syntax::{Clues, Context, Implied, Mark, Shape, Syntax};
 use crate::ui::{Format, Listing, numbers};
+use dkc_archive::owners::Owners;
+use dkc_archive::{
+    self as archive, ArchiveError, Backup, BackupLocation, Chunk, Manifest, Selection, continuous,
+};
 
 /// Back up a cluster, and list, check or delete backups
 ///

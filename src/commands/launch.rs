@@ -17,7 +17,6 @@ use self::hosts::{HOSTS_FILE, HostsFileArgs, LoginArgs, NewHostArgs, SiteArgs};
 use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, find};
 use super::register::{one_slot, parse_config};
 use super::{change_members, deploy, start, status};
-use crate::archive::{self, BackupLocation, Selection};
 use crate::arguments::{Added, NewCluster, NewClusterSettings};
 use crate::error::CommandError;
 use crate::new_hosts::{Destination, HostRef, NewHosts, split_user};
@@ -28,6 +27,7 @@ use crate::session::Session;
 use crate::spellings::ADD_VERBS;
 use crate::syntax::{Mark, Shape, Syntax};
 use crate::target::{Resolver, SelectorMatches};
+use dkc_archive::{self as archive, BackupLocation, Selection};
 
 /// Launch a new cluster, from its hosts to its clients' addresses
 ///

@@ -15,7 +15,6 @@ use uuid::Uuid;
 
 use super::backup::create::{EncryptTo, SharedBackupArgs};
 use super::{backup, deploy, partner, status};
-use crate::archive::{self, BackupLocation};
 use crate::arguments::NamedCluster;
 use crate::error::{CommandError, Exit};
 use crate::observe::{self, Scope};
@@ -24,6 +23,7 @@ use crate::session::Session;
 use crate::syntax::{Mark, Syntax};
 use crate::target::Kind;
 use crate::ui::Answer;
+use dkc_archive::{self as archive, BackupLocation};
 
 /// Recover the remaining data of a cluster that has permanently lost its quorum
 ///

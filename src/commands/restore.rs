@@ -17,8 +17,6 @@ use super::data::Server;
 use super::launch;
 use super::launch::hosts::{NewHostArgs, server_address, typed_servers};
 use super::register::parse_config;
-use crate::archive::twins::Moves;
-use crate::archive::{self, BackupLocation, Selection};
 use crate::arguments::{Added, NamedCluster, NewClusterSettings};
 use crate::error::{CommandError, codes, remedy};
 use crate::moment::{self, Moment};
@@ -27,6 +25,8 @@ use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::syntax::{Mark, Shape, Syntax};
 use crate::target::Kind;
+use dkc_archive::twins::Moves;
+use dkc_archive::{self as archive, BackupLocation, Selection};
 
 /// Stands for the backup that `--at` computes.
 const NO_BACKUP: &str = "none";

@@ -10,7 +10,7 @@ use dkc_inventory::observed::{
     CronProblem, Exposure, Firewall, HostFacts, KEEPS_CRASHING, NodeView, Obstacle, RunState, ServiceManager,
 };
 
-use crate::authority;
+use super::certificates;
 
 /// Parses the facts of one host. Fails if the output is truncated or invalid.
 pub fn parse(text: &str, nodes: &[NodeName]) -> Result<HostFacts, String> {
@@ -175,9 +175,9 @@ impl NodeLines {
         let join_lines = |lines: &[String]| lines.iter().map(|line| format!("{line}\n")).collect::<String>();
         self.view.config_text = (!self.config.is_empty()).then(|| join_lines(&self.config));
         self.view.unit_text = (!self.unit_text.is_empty()).then(|| join_lines(&self.unit_text));
-        self.view.certificate_days = authority::days_left(&join_lines(&self.certificate));
-        self.view.certificate = authority::view(&join_lines(&self.certificate));
-        self.view.issuer_days = authority::days_left(&join_lines(&self.issuer));
+        self.view.certificate_days = certificates::days_left(&join_lines(&self.certificate));
+        self.view.certificate = certificates::view(&join_lines(&self.certificate));
+        self.view.issuer_days = certificates::days_left(&join_lines(&self.issuer));
         self.view.run = self.run();
         let gave_up =
             self.gave_up.is_some() || self.unit.get("ActiveState").is_some_and(|state| state == "failed");

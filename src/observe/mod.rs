@@ -4,6 +4,7 @@
 //! It does not make the observation fail.
 
 pub(crate) mod addresses;
+pub(crate) mod certificates;
 mod clock;
 mod daemons;
 mod down_hosts;

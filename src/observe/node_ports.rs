@@ -10,10 +10,10 @@ use dkc_inventory::model::{DEPLOYED_UNSEEN, Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, NodeView, RunState, Silence};
 use dkc_platform::concurrent::join_all;
 
+use super::certificates;
 use super::daemons::Daemons;
 use super::facts::empty_facts;
 use super::node_location::open;
-use crate::authority;
 use crate::world::{Host, World, WorldError};
 
 /// Fails if no node of the host answers.
@@ -57,7 +57,7 @@ async fn view_of(inventory: &Inventory, host: &Host, node: &NodeName, daemons: &
     };
     let status = view.status.as_deref();
     view.certificate_days =
-        status.and_then(|status| authority::days_until(status.certificate.as_ref()?.until_s));
+        status.and_then(|status| certificates::days_until(status.certificate.as_ref()?.until_s));
     view.run = status.map_or(RunState::Failing { message }, |status| RunState::Running { pid: status.pid });
     view
 }

@@ -19,8 +19,8 @@ use dkc_inventory::observed::{NodeView, RunState};
 use dkc_net::is_large;
 use dkc_platform::concurrent::join_all;
 
+use super::certificates;
 use super::node_location::home_of;
-use crate::authority;
 use crate::world::{ControlClient, World};
 
 /// The servers whose roll call answers suffice, so that their hosts need not be queried.
@@ -104,7 +104,7 @@ fn view_of(
     let reported = status.server()?;
     let is_as_deployed = server.deployed.as_ref().is_none_or(|deployed| *deployed == config_digest);
     let is_normal = reported.is_brief && reported.trouble.is_none() && reported.address == server.address;
-    let certificate_days = authority::days_until(status.certificate.as_ref()?.until_s)?;
+    let certificate_days = certificates::days_until(status.certificate.as_ref()?.until_s)?;
     (is_as_deployed && is_normal).then(|| NodeView {
         exists: true,
         identity: Some(status.node_uuid),

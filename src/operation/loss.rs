@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use dkc_base::ordering::Gather;
 
-use crate::archive::{self, BackupLocation};
 use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
+use dkc_archive::{self as archive, BackupLocation};
 
 /// Returns whether a confirmation word would be asked for. A word on the command line causes no wait.
 pub(crate) fn asks_for_word(session: &Session) -> bool {

@@ -53,7 +53,7 @@ pub async fn interact(session: &mut Session) -> Exit {
         let helper = LineHelper {
             has_color: session.ui.has_color(),
             before: implicit_words(session),
-            context: Context::from_session(session),
+            context: session.context(),
             indent: prompt.chars().count(),
         };
         let mut reading = std::pin::pin!(reader.read(prompt, helper));
@@ -208,7 +208,7 @@ fn full_form(session: &Session, context: &Context, words: &[String]) -> Option<V
 async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()> {
     use std::ops::ControlFlow::{Break, Continue};
     session.ui.allow_questions();
-    let context = Context::from_session(session);
+    let context = session.context();
     let found = statements(text.as_bytes(), true, &|words| full_form(session, &context, words));
     let is_paste = found.windows(2).any(|pair| pair[0].line != pair[1].line);
     if is_paste && !confirm_commands(session, &context, &found) {
@@ -229,7 +229,7 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
         }
         if expanded.is_changed || !is_alone {
             // An earlier command may have changed the inventory.
-            let line = line_for_display(session, &Context::from_session(session), &expanded.words);
+            let line = line_for_display(session, &session.context(), &expanded.words);
             session.ui.say(&format!("{}{line}", prompt(session)));
         }
         let words = complete_line(session, expanded.words);
@@ -272,7 +272,7 @@ fn expand_and_check(
 /// Returns the form of a typed text to store in the history file. Returns `None` if a command cannot be read,
 /// because its secrets cannot be identified.
 fn text_for_history(session: &Session, text: &str) -> Option<String> {
-    let context = Context::from_session(session);
+    let context = session.context();
     let found = statements(text.as_bytes(), true, &|words| full_form(session, &context, words));
     let mut commands = Vec::new();
     for (expand::ExpandedLine { words, .. }, _) in expand_and_check(session, &context, found).ok()? {

@@ -10,7 +10,7 @@ use dkc_platform::retry::Retry;
 use crate::batch::{self, Statement};
 use crate::behaviour::Effect;
 use crate::error::{CommandError, Exit, codes};
-use crate::grammar::{self, Context};
+use crate::grammar;
 use crate::runner::run_words;
 use crate::session::Session;
 
@@ -49,7 +49,7 @@ impl Output {
 
     /// Runs a line like [`run_words`], with standard output redirected.
     pub async fn run(&self, session: &mut Session, words: Vec<String>) -> Option<Exit> {
-        let mut full = grammar::read(&words, &Context::from_session(session)).into_iter().flatten();
+        let mut full = grammar::read(&words, &session.context()).into_iter().flatten();
         let result = match self {
             _ if full.any(|item| {
                 crate::cli::parse_any_line(&item).is_ok_and(|item| item.command.kind() == Effect::Nested)
@@ -89,7 +89,7 @@ async fn run_into_pipe(session: &mut Session, words: Vec<String>, program: &str)
     let mut child = Command::new("sh").args(["-c", program]).stdin(Stdio::piped()).spawn()?;
     let redirection = session.ui.redirect_to(child.stdin.take().expect("a pipe").into());
     let (ui, interrupt) = (session.ui.clone(), session.interrupt.clone());
-    let is_reading = grammar::only_reads(&words, &Context::from_session(session));
+    let is_reading = grammar::only_reads(&words, &session.context());
     // A command such as `logs --follow` would otherwise continue without a reader.
     let ends_with_reader = async {
         let retry = Retry::unlimited(std::time::Duration::from_millis(100));

@@ -14,8 +14,8 @@ use dkc_base::ordering::Order;
 use serde::{Deserialize, Serialize};
 
 use super::{Store, files};
-use crate::archive::{BackupLocation, seal};
 use crate::error::CommandError;
+use dkc_archive::{BackupLocation, seal};
 
 /// File in the inventory's directory that lists the default recipients of encrypted backups.
 pub(crate) const RECIPIENTS_FILE: &str = "backup-recipients.txt";

@@ -3,7 +3,6 @@
 use dkc_base::ids::ClusterName;
 use dkc_inventory::model::Inventory;
 
-use crate::session::Session;
 use crate::target::{Kind, Resolver};
 
 /// Everything besides its words on which the meaning of a line depends.
@@ -23,18 +22,6 @@ pub struct Context {
 }
 
 impl Context {
-    /// An unreadable inventory counts as empty. The command reports it.
-    pub fn from_session(session: &Session) -> Context {
-        Context {
-            inventory: session.store.load().unwrap_or_default(),
-            cluster: session.current_cluster.clone(),
-            is_terminal: session.is_interactive && session.ui.columns().is_some(),
-            is_in_transaction: session.console.is_in_transaction,
-            is_script: !session.is_interactive && !session.ui.is_remote(),
-            is_strict: session.ui.is_strict(),
-        }
-    }
-
     pub fn resolver(&self) -> Resolver<'_> {
         Resolver::new(&self.inventory, self.cluster.as_ref())
     }

@@ -15,10 +15,10 @@ use tokio::time::{sleep, timeout};
 use super::command::{self, Failure};
 use super::node::Node;
 use super::schedule::{Outcome, Task};
-use crate::archive::seal;
 use crate::backup_node::{NODE_DESCRIPTION, place};
 use crate::error::codes;
 use crate::store::Store;
+use dkc_archive::seal;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A job that takes longer is killed, because it blocks the other jobs.

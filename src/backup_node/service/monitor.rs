@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use super::command::{self, Failure};
 use super::node::Node;
-use crate::archive::BackupLocation;
 use crate::backup_node::watch::{Level, Problem, Receiver, request};
+use dkc_archive::BackupLocation;
 
 const CHECK_PAUSE: Duration = Duration::from_secs(5);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);

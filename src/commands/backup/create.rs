@@ -14,14 +14,14 @@ use super::{
     DEFAULT_DIRECTORY, absolute_text, describe, format_from_option, location, location_text, parent,
     path_text,
 };
-use crate::archive::owners::{Owners, short_id};
-use crate::archive::{self, ArchiveError, Backup, BackupLocation, seal};
 use crate::arguments::{CLUSTER, OptionalCluster};
 use crate::backup_node::place::for_admin;
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::store::RECIPIENTS_FILE;
+use dkc_archive::owners::{Owners, short_id};
+use dkc_archive::{self as archive, ArchiveError, Backup, BackupLocation, seal};
 
 /// File in the inventory's directory with the key that incremental backups use to recognise unchanged blocks.
 /// If it is lost, no data is lost, but the next backup is a full one.

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use crate::archive::{BackupLocation, Manifest};
 use crate::error::CommandError;
 use crate::spellings::{FILLERS, has};
 use crate::syntax::{Context, Outline, slots};
+use dkc_archive::{BackupLocation, Manifest};
 
 /// Reads the path for a command whose argument is the backup.
 pub(super) fn existing(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
@@ -56,7 +56,7 @@ fn take_backup(outline: &mut Outline, takes_latest: bool) -> Option<String> {
 fn place_and_name(path: &Path) -> Option<(String, String)> {
     let store = path.is_dir().then(|| BackupLocation::Directory(path.into()))?.open().ok()?;
     // A damaged backup is a backup too.
-    if matches!(Manifest::read(&*store), Err(crate::archive::ArchiveError::NoBackup { .. })) {
+    if matches!(Manifest::read(&*store), Err(dkc_archive::ArchiveError::NoBackup { .. })) {
         return None;
     }
     let path = std::path::absolute(path).ok()?;

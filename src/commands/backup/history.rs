@@ -4,8 +4,8 @@
 use dkc_cluster::control::FeedHistoryId;
 use serde::Deserialize;
 
-use crate::archive::ArchiveError;
-use crate::archive::store::{Store, read_small};
+use dkc_archive::ArchiveError;
+use dkc_archive::store::{Store, read_small};
 
 const FILE: &str = "history.json";
 const FILE_BYTES_MAX: u64 = 64 * 1024;

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 
-use crate::archive::{ArchiveError, seal};
 use crate::error::CommandError;
 use crate::session::Session;
 use crate::ui::{Format, Listing};
+use dkc_archive::{ArchiveError, seal};
 
 #[derive(Debug, clap::Args)]
 #[command(

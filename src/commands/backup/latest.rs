@@ -14,10 +14,10 @@ use dkc_inventory::model::Inventory;
 
 use super::places::{NOTHING_FOUND, RememberedPlace, only_place_with};
 use super::{format_from_option, location, time_of};
-use crate::archive::owners::short_id;
-use crate::archive::{self, BackupEntry, BackupLocation, Manifest};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
+use dkc_archive::owners::short_id;
+use dkc_archive::{self as archive, BackupEntry, BackupLocation, Manifest};
 
 pub(super) const LATEST: &str = "latest";
 /// Another machine may have written to a remote place since this inventory last heard of it. Such a place

@@ -3,10 +3,10 @@
 use dkc_base::ids::ClusterName;
 
 use super::{Whose, location, real_name};
-use crate::archive::owners::Owners;
-use crate::archive::{self, Backup, BackupLocation, Manifest};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
+use dkc_archive::owners::Owners;
+use dkc_archive::{self as archive, Backup, BackupLocation, Manifest};
 
 /// Returns the name of the parent: `named` if given, otherwise the newest suitable backup, or `None` if there
 /// is none. Fails if `named` is not suitable.

@@ -1,4 +1,4 @@
-//! `backup prune` deletes the backups that no retention rule keeps. [`crate::archive::retention`] makes the
+//! `backup prune` deletes the backups that no retention rule keeps. [`dkc_archive::retention`] makes the
 //! decisions. This module prints them, asks for confirmation and deletes.
 //!
 //! *Invariant:* without `--cluster-id`, every cluster and history that has a restorable backup keeps one.
@@ -17,10 +17,6 @@ use self::scope::Scope;
 use super::deleted::{NewestTimes, outdated_times};
 use super::windows::{self, PruneEffect};
 use super::{Location, format_from_option, location, time_of, warn_of_last_backups};
-use crate::archive::continuous::{self, Run, SegmentName};
-use crate::archive::owners::{Owners, short_id};
-use crate::archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
-use crate::archive::{self, ArchiveError, BackupEntry, Manifest};
 use crate::arguments::ClusterNameFilter;
 use crate::backup_node::{BASE_DESCRIPTION, NODE_DESCRIPTION};
 use crate::error::changes::{self, Change};
@@ -28,6 +24,10 @@ use crate::error::{CommandError, remedy};
 use crate::operation::loss::ShownBackups;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
+use dkc_archive::continuous::{self, Run, SegmentName};
+use dkc_archive::owners::{Owners, short_id};
+use dkc_archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
+use dkc_archive::{self as archive, ArchiveError, BackupEntry, Manifest};
 
 /// The word that `--confirm` expects. It is fixed so that a timer can pass it.
 pub const CONFIRM: &str = "prune";

@@ -18,13 +18,13 @@ use super::create::{SharedBackupArgs, recipients_of_cluster, warn_if_exposed};
 use super::prune::{self, KeepArgs};
 use super::systemd::{Units, UnitsArg, file_error};
 use super::{absolute_text, backup_command_line, cluster_id, location, location_text};
-use crate::archive::retention::Rules;
 use crate::arguments::{NamedCluster, OptionalCluster};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
 use crate::syntax::{Mark, Syntax};
 use crate::ui::{Format, Listing};
+use dkc_archive::retention::Rules;
 
 /// With the default pause, the retries of an hourly backup end long before the next one is due.
 const RETRIES: u32 = 3;

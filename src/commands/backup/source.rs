@@ -12,14 +12,14 @@ use super::{
     IdentityArgs, absolute_text, location, location_text, open, parameters, read_all_files, time_of, unlock,
     warn_of_name_clash,
 };
-use crate::archive::owners::Owners;
-use crate::archive::survey::Survey;
-use crate::archive::twins::{BackupTwins, Moves};
-use crate::archive::{self, Backup, BackupLocation, Chunk, RecordCounts, Selection};
 use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
 use crate::store::RECIPIENTS_FILE;
 use crate::ui::numbers;
+use dkc_archive::owners::Owners;
+use dkc_archive::survey::Survey;
+use dkc_archive::twins::{BackupTwins, Moves};
+use dkc_archive::{self as archive, Backup, BackupLocation, Chunk, RecordCounts, Selection};
 
 /// A backup and the selection of its records, as given on the command line.
 pub struct Source<'a> {

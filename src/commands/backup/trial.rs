@@ -13,10 +13,6 @@ use super::{
     ExistingBackupArgs, IdentityArgs, Location, VerifyArgs, Whose, find, format_from_option, forms, location,
     location_text, open, read_all_files, unlock, verify, windows,
 };
-use crate::archive::contents::{Comparison, Contents};
-use crate::archive::live::quota_bytes;
-use crate::archive::twins::BackupTwins;
-use crate::archive::{self, Backup, Pieces, Selection};
 use crate::arguments::OptionalCluster;
 use crate::commands::playground::ScratchStore;
 use crate::error::{CommandError, codes, remedy};
@@ -25,6 +21,10 @@ use crate::session::Session;
 use crate::store::BackupTest;
 use crate::syntax::{Mark, Shape, Syntax};
 use crate::ui::{Format, Listing, numbers};
+use dkc_archive::contents::{Comparison, Contents};
+use dkc_archive::live::quota_bytes;
+use dkc_archive::twins::BackupTwins;
+use dkc_archive::{self as archive, Backup, Pieces, Selection};
 
 /// Restore a backup into a scratch store, compare the two, and record the result
 ///
@@ -186,7 +186,7 @@ impl Summary {
     fn read(session: &Session, task: &str, backup: &Backup, at_ms: u64) -> Result<Summary, CommandError> {
         let (mut contents, mut malformed, mut data_bytes) = (Contents::at(at_ms), None, 0);
         let (mut pieces, twins) = (BTreeMap::new(), BackupTwins::read(backup)?);
-        let add_file = |chunk: &crate::archive::Chunk, ()| {
+        let add_file = |chunk: &dkc_archive::Chunk, ()| {
             let is_restored = twins.is_restored(&chunk.namespace);
             let read = backup.read_each(chunk, Selection::default(), &mut |record| {
                 if !is_restored {

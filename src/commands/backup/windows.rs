@@ -9,16 +9,16 @@ use dkc_cluster::feed::{Hole, HoleCause, RestoreWindow};
 use serde::Serialize;
 
 use super::IdentityArgs;
-use crate::archive::continuous::{
-    self, Run, SegmentName, directory_name, list_segments, map_concurrently, restore_window,
-};
-use crate::archive::owners::short_id;
-use crate::archive::seal::Identities;
-use crate::archive::{self, ArchiveError, BackupEntry, BackupLocation};
 use crate::error::{CommandError, codes};
 use crate::moment;
 use crate::session::Session;
 use crate::ui::numbers::count;
+use dkc_archive::continuous::{
+    self, Run, SegmentName, directory_name, list_segments, map_concurrently, restore_window,
+};
+use dkc_archive::owners::short_id;
+use dkc_archive::seal::Identities;
+use dkc_archive::{self as archive, ArchiveError, BackupEntry, BackupLocation};
 
 /// The number of damaged files that an error names.
 const DAMAGE_SHOWN: usize = 10;

@@ -17,7 +17,6 @@ use dkc_platform::clock::now_ms;
 use uuid::Uuid;
 
 use super::proof;
-use crate::archive::BackupLocation;
 use crate::backup_node::{self, place};
 use crate::error::CommandError;
 use crate::observe::home_of;
@@ -25,6 +24,7 @@ use crate::operation::host_record::backups::RecordHosts;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::world::{STEP_LIMIT, Script, WorldError};
+use dkc_archive::BackupLocation;
 
 const READ_IF_PRESENT: &str = r#"[ ! -e "$1" ] || cat "$1""#;
 /// A server passes the end of a continuous backup on to all others, so a few are enough.

@@ -16,7 +16,6 @@ use uuid::Uuid;
 pub(crate) use self::change::NodeChange;
 use self::change::SecretOptions;
 use super::backup::create::EncryptTo;
-use crate::archive::{BackupLocation, seal};
 use crate::arguments::{OptionalCluster, SecretText};
 use crate::commands::launch::destinations;
 use crate::commands::launch::hosts::NewHostArgs;
@@ -26,6 +25,7 @@ use crate::new_hosts::NewHosts;
 use crate::operation;
 use crate::session::Session;
 use crate::syntax::{Mark, Shape, Syntax};
+use dkc_archive::{BackupLocation, seal};
 
 const ENABLE: &str = "backup enable";
 const DISABLE: &str = "backup disable";

@@ -10,12 +10,12 @@ use dkc_kv::rdb::file_writer::Audience;
 use super::export_sink::{Sink, warn_of_flags};
 use super::namespaces::warn_of_empty_export;
 use super::{Server, export_rdb};
-use crate::archive::commands::{self, RedisCommands, STREAM_MAX_BYTES};
-use crate::archive::lines;
-use crate::archive::rdb_export::RdbExport;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::numbers;
+use dkc_archive::commands::{self, RedisCommands, STREAM_MAX_BYTES};
+use dkc_archive::lines;
+use dkc_archive::rdb_export::RdbExport;
 
 /// Time allowed for one page, long enough for a slow link.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -13,12 +13,12 @@ use dkc_inventory::model::{Inventory, NodeName};
 use super::export_sink::{Sink, warn_of_flags};
 use super::namespaces::warn_of_empty_export;
 use super::server::{self, Server};
-use crate::archive::rdb_export::RdbExport;
 use crate::error::{CommandError, codes, remedy};
 use crate::operation::{SNAPSHOT_TIMEOUT, new_snapshot_id, world_error};
 use crate::session::Session;
 use crate::ui::numbers;
 use crate::world::ControlClient;
+use dkc_archive::rdb_export::RdbExport;
 
 /// Time allowed for one page, long enough for a slow link.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);

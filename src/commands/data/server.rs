@@ -14,12 +14,12 @@ use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
 use dkc_platform::concurrent::join_all;
 
 use super::quoted;
-use crate::archive::twins::Moves;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 pub(super) use crate::ui::word;
 use crate::world::{ControlClient, WorldError};
 use crate::{observe, operation};
+use dkc_archive::twins::Moves;
 
 /// Time to wait for a reply. It exceeds the server's request deadline, so that the server's own timeout error
 /// arrives first.

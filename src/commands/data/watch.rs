@@ -9,12 +9,12 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::server::Server;
-use crate::archive::Selection;
-use crate::archive::continuous::events::event;
 use crate::commands::feed_client::{Checkpoint, FeedClient, NewMarker, Page, Pages};
 use crate::error::{CommandError, codes};
 use crate::moment;
 use crate::session::Session;
+use dkc_archive::Selection;
+use dkc_archive::continuous::events::event;
 
 #[derive(Debug, clap::Args)]
 #[command(

@@ -14,13 +14,6 @@ use dkc_inventory::plan::ClusterAction;
 use sha2::{Digest as _, Sha256};
 
 use super::Args;
-use crate::archive::continuous::{self, Fold, Folded, Run};
-use crate::archive::owners::{SHORT_ID_DIGITS, short_id};
-use crate::archive::seal::Identities;
-use crate::archive::twins::{BackupTwins, Moves};
-use crate::archive::{
-    self, ArchiveError, Backup, BackupEntry, BackupLocation, Manifest, Selection, UnfinishedBackup,
-};
 use crate::commands::backup::{
     DEFAULT_DIRECTORY, location, places, warn_of_other_databases, windows, with_moves_of,
 };
@@ -28,6 +21,13 @@ use crate::error::{CommandError, codes};
 use crate::moment::{self, Moment};
 use crate::session::Session;
 use crate::ui::numbers;
+use dkc_archive::continuous::{self, Fold, Folded, Run};
+use dkc_archive::owners::{SHORT_ID_DIGITS, short_id};
+use dkc_archive::seal::Identities;
+use dkc_archive::twins::{BackupTwins, Moves};
+use dkc_archive::{
+    self as archive, ArchiveError, Backup, BackupEntry, BackupLocation, Manifest, Selection, UnfinishedBackup,
+};
 
 const MISMATCHES_SHOWN: usize = 20;
 

@@ -12,9 +12,6 @@ use dkc_inventory::plan::forecast::Growth;
 use dkc_inventory::plan::{self, KeyCounts, LiveRestoration, LiveRestoreRequest};
 
 use super::Args;
-use crate::archive::live::{Batches, quota_bytes, size_in, size_request};
-use crate::archive::twins::Moves;
-use crate::archive::{Backup, Selection};
 use crate::commands::backup::{DEFAULT_DIRECTORY, Source, create};
 use crate::commands::data::Server;
 use crate::error::{CommandError, codes};
@@ -22,6 +19,9 @@ use crate::operation::load::{check_eviction, reported_quotas};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::ui::numbers;
+use dkc_archive::live::{Batches, quota_bytes, size_in, size_request};
+use dkc_archive::twins::Moves;
+use dkc_archive::{Backup, Selection};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 

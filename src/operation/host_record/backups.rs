@@ -19,12 +19,12 @@ use dkc_platform::concurrent::join_limited;
 use serde::{Deserialize, Serialize};
 
 use super::{SCRIPT_TIMEOUT, read_lines, write_line};
-use crate::archive::{BackupLocation, Manifest};
 use crate::error::CommandError;
 use crate::observe::{self, WIDTH};
 use crate::session::Session;
 use crate::store::{BackupRecord, RECIPIENTS_FILE};
 use crate::world::WorldError;
+use dkc_archive::{BackupLocation, Manifest};
 
 const KIND: &str = "backups";
 

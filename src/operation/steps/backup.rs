@@ -31,14 +31,14 @@ use super::StepError;
 use super::backup_writer::{BackupWriter, SharedProgress};
 use super::overlap::store_overlapping;
 use super::servers::{ANSWER_TIMEOUT, Servers};
-use crate::archive::parallel::read_chunks;
-use crate::archive::table_load::TableLoad;
-use crate::archive::twins::BackupTwins;
-use crate::archive::{
+use crate::world::ControlClient;
+use dkc_archive::parallel::read_chunks;
+use dkc_archive::table_load::TableLoad;
+use dkc_archive::twins::BackupTwins;
+use dkc_archive::{
     ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, Chunk, ChunkBatches, KeyCounter,
     Manifest, Pieces, Selection, UnfinishedBackup,
 };
-use crate::world::ControlClient;
 
 /// The timeout for one page or batch. It allows for slow networks and slow disks.
 pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(60);

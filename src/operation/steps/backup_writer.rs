@@ -9,7 +9,7 @@ use dkc_cluster::control::SnapshotPage;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use crate::archive::{
+use dkc_archive::{
     ArchiveError, Backup, BackupProgress, BlocksKey, Chunk, ChunkOptions, TabletWriter, UnfinishedBackup,
 };
 

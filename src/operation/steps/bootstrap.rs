@@ -6,9 +6,9 @@ use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_platform::concurrent::join_all;
 
 use super::servers::{ANSWER_TIMEOUT, Servers};
-use crate::archive::Bootstrap;
 use crate::operation::journal;
 use crate::store;
+use dkc_archive::Bootstrap;
 
 impl Servers<'_> {
     /// Prefers the servers' record, which all operators and the backup node share. Without an initial member

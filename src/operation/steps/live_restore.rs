@@ -13,8 +13,8 @@ use dkc_kv::quota::{DISKS_FULL, NO_SPACE};
 use super::StepError;
 use super::backup::{BatchImporter, PAGE_TIMEOUT, parse_location, planned_backup, unexpected_reply};
 use super::servers::Servers;
-use crate::archive::live::{Batches, delete_request, quota_bytes, size_in, size_request, tombstone};
-use crate::archive::{Backup, Manifest, TabletWriter, UnfinishedBackup};
+use dkc_archive::live::{Batches, delete_request, quota_bytes, size_in, size_request, tombstone};
+use dkc_archive::{Backup, Manifest, TabletWriter, UnfinishedBackup};
 
 /// The number of deleted keys that an error names.
 const DELETED_SHOWN: usize = 10;

@@ -53,7 +53,7 @@ mod tests {
     use dkc_cluster::control::Blob;
 
     use super::*;
-    use crate::archive::live::tombstone;
+    use dkc_archive::live::tombstone;
 
     /// Stores four batches. In the result, `r` is a read, and brackets enclose the cluster's work on a batch.
     async fn events_of(is_undo: bool, is_one_collection: bool) -> String {

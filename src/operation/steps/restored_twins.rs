@@ -10,8 +10,8 @@ use dkc_platform::retry::Retry;
 
 use super::StepError;
 use super::servers::Servers;
-use crate::archive::Selection;
-use crate::archive::twins::{BackupTwins, Moves};
+use dkc_archive::Selection;
+use dkc_archive::twins::{BackupTwins, Moves};
 
 const ATTEMPTS_MAX: u32 = 6;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);

@@ -21,11 +21,11 @@ use dkc_inventory::plan::{Action, ClusterAction, Endpoint, SalvageSource};
 use super::backup::{PAGE_TIMEOUT, parse_location, unexpected_reply};
 use super::servers::Servers;
 use super::{Execution, StepError};
-use crate::archive::seal::{self, Identities};
-use crate::archive::{
+use crate::world::salvage::Salvager;
+use dkc_archive::seal::{self, Identities};
+use dkc_archive::{
     Backup, BackupProgress, ChunkOptions, Manifest, Selection, TabletWriter, UnfinishedBackup,
 };
-use crate::world::salvage::Salvager;
 
 /// The start of the line that a manifest gets for a tablet whose prepared parts could not be applied.
 const UNRESOLVED: &str = "committed transactions may lack their writes to tablet";

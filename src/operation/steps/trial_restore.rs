@@ -12,9 +12,9 @@ use dkc_platform::clock::now_ms;
 use super::StepError;
 use super::backup::{PAGE_TIMEOUT, SNAPSHOT_TIMEOUT, new_snapshot_id, unexpected_reply};
 use super::servers::Servers;
-use crate::archive::contents::Contents;
-use crate::archive::{Backup, Chunk, Pieces, Selection};
 use crate::session::Session;
+use dkc_archive::contents::Contents;
+use dkc_archive::{Backup, Chunk, Pieces, Selection};
 
 /// Runs the step of a real restore on the only server of a cluster, and returns the server's contents.
 /// `checked` must have the pieces of every file of the backup, by the file's checksum.

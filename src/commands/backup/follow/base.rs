@@ -11,12 +11,12 @@ use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
 use super::evidence::Verdict;
-use crate::archive::continuous::{Segment, SegmentName};
-use crate::archive::owners::short_id;
-use crate::archive::{self, Backup, BackupLocation};
 use crate::backup_node::BASE_DESCRIPTION;
 use crate::commands::backup::create::default_name;
 use crate::ui::Ui;
+use dkc_archive::continuous::{Segment, SegmentName};
+use dkc_archive::owners::short_id;
+use dkc_archive::{self as archive, Backup, BackupLocation};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// The pause doubles up to this limit while backups succeed but are useless, because each one takes space.

@@ -13,9 +13,9 @@ use dkc_kv::Key;
 use dkc_kv::change::{Change, Edit, Slots, packed_bytes};
 use tokio::time::Instant;
 
-use crate::archive::continuous::large_keys::{insert_copy, unknown_keys};
 use crate::commands::feed_client::FeedClient;
 use crate::interrupt::Interrupt;
+use dkc_archive::continuous::large_keys::{insert_copy, unknown_keys};
 
 /// The limits of one step. The step is held in memory, and the servers' buffers fill while it is copied.
 const BYTES_MAX: u64 = 256 * 1024 * 1024;

@@ -10,8 +10,8 @@ use dkc_cluster::feed::BackupCheck;
 use dkc_platform::clock::now_ms;
 use tokio::time::Instant;
 
-use crate::archive::ArchiveError;
-use crate::archive::continuous::{Checker, Run, SegmentName, can_restore, restore_window};
+use dkc_archive::ArchiveError;
+use dkc_archive::continuous::{Checker, Run, SegmentName, can_restore, restore_window};
 
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);

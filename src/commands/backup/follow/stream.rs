@@ -15,9 +15,6 @@ use super::base::BaseBackup;
 use super::copies::Copies;
 use super::evidence::RestorabilityMonitor;
 use super::upload::Uploads;
-use crate::archive::continuous::{Checker, MARKER_REACH_MS, Run, Segment, Step, directory_name, large_keys};
-use crate::archive::store::Store;
-use crate::archive::{ArchiveError, BackupLocation};
 use crate::commands::backup::create::{SharedBackupArgs, recipients};
 use crate::commands::backup::history::ChainHistory;
 use crate::commands::feed_client::{Checkpoint, FeedClient, NewMarker, Page, Pages};
@@ -25,6 +22,9 @@ use crate::error::{CommandError, codes};
 use crate::moment;
 use crate::session::Session;
 use crate::ui::Ui;
+use dkc_archive::continuous::{Checker, MARKER_REACH_MS, Run, Segment, Step, directory_name, large_keys};
+use dkc_archive::store::Store;
+use dkc_archive::{ArchiveError, BackupLocation};
 
 /// A segment ends before it would span more than this time, or when it has this size.
 const SEGMENT_SPAN: Duration = Duration::from_millis(5_500);

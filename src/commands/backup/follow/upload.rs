@@ -8,9 +8,9 @@ use dkc_cluster::control::FeedHistoryId;
 use dkc_cluster::feed::Marker;
 use tokio::task::JoinHandle;
 
-use crate::archive::ArchiveError;
-use crate::archive::continuous::{Segment, SegmentName};
-use crate::archive::store::Store;
+use dkc_archive::ArchiveError;
+use dkc_archive::continuous::{Segment, SegmentName};
+use dkc_archive::store::Store;
 
 pub struct Uploads {
     store: Arc<dyn Store>,

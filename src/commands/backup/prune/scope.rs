@@ -6,9 +6,9 @@ use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
 
-use crate::archive::Manifest;
-use crate::archive::owners::{Owner, Owners, SHORT_ID_DIGITS};
 use crate::error::{CommandError, codes, remedy};
+use dkc_archive::Manifest;
+use dkc_archive::owners::{Owner, Owners, SHORT_ID_DIGITS};
 
 pub enum Scope<'a> {
     /// The latest histories of these clusters. Other backups with the name `only` are shown, and stay.

@@ -15,12 +15,12 @@ use dkc_platform::retry::Retry;
 use serde::Deserialize;
 
 use super::units;
-use crate::archive::BackupLocation;
 use crate::commands::backup::absolute_text;
 use crate::commands::backup::systemd::{Units, file_error};
 use crate::commands::feed_client::FeedClient;
 use crate::error::{CommandError, codes, remedy};
 use crate::session::Session;
+use dkc_archive::BackupLocation;
 
 const SCRIPT: &str = include_str!("trial.sh");
 /// The last line of the log of a successful trial.

@@ -10,13 +10,13 @@ use dkc_inventory::ring_facts::RingFacts;
 
 use super::item::Item;
 use super::node::Node;
-use crate::archive::{self, BackupLocation};
 use crate::commands::backup::{self, TimerState};
 use crate::error::CommandError;
 use crate::preflight;
 use crate::session::Session;
 use crate::store::BackupTest;
 use crate::ui::{numbers, word};
+use dkc_archive::{self as archive, BackupLocation};
 
 const HOUR_MS: u64 = 3_600_000;
 /// The alert `DkcBackupOld` has the same limit.

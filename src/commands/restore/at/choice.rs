@@ -8,10 +8,10 @@ use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_base::ordering::Gather;
 use dkc_cluster::feed::HoleCause;
 
-use crate::archive::continuous::{MARKER_REACH_MS, Run, has_moment, restore_window};
 use crate::commands::backup::windows;
 use crate::error::{CommandError, codes, remedy};
 use crate::moment::{self, Moment};
+use dkc_archive::continuous::{MARKER_REACH_MS, Run, has_moment, restore_window};
 
 /// The cluster that the operator means by a name.
 pub struct WantedCluster<'a> {
@@ -121,7 +121,7 @@ mod tests {
     use dkc_cluster::feed::Marker;
 
     use super::*;
-    use crate::archive::continuous::SegmentName;
+    use dkc_archive::continuous::SegmentName;
 
     fn id(number: u128) -> ClusterId {
         ClusterId(uuid::Uuid::from_u128(number))
