@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
-use crate::error::{CommandError, Exit};
+use crate::errors::{CommandError, Exit};
 
 /// The interrupt state, shared by the signal handler, the running command and the questions that it asks.
 #[derive(Clone)]

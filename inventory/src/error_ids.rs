@@ -1,6 +1,6 @@
 //! Defines the ids of the errors that this crate reports.
 //!
-//! The shell's registry (`src/error/codes.rs`) has a row of the same name for each id, with its explanation
+//! The shell's registry (`src/errors/codes.rs`) has a row of the same name for each id, with its explanation
 //! and its exit status. The row takes its number from here.
 
 #![expect(missing_docs, reason = "the shell's registry explains each id")]

@@ -11,12 +11,12 @@ use dkc_inventory::observed::{HostView, NodeView, ObservedState};
 
 use super::joined_slave;
 use super::token::tokens_of;
-use crate::arguments::OptionalCluster;
-use crate::error::{CommandError, codes};
-use crate::observe::{self, Scope};
-use crate::operation;
-use crate::session::Session;
-use crate::syntax::{Context, Outline, Shape, Syntax};
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe::{self, Scope};
+use crate::words::arguments::OptionalCluster;
+use crate::words::syntax::{Context, Outline, Shape, Syntax};
 
 /// Take a slave that joined with a token into the inventory
 ///
@@ -34,7 +34,7 @@ pub enum Args {
         #[arg(long, value_name = "ID")]
         id: SlaveId,
         /// The host it runs on (default: this machine)
-        #[arg(long, value_name = "HOST", add = crate::complete::hosts())]
+        #[arg(long, value_name = "HOST", add = crate::words::complete::hosts())]
         host: Option<HostAddress>,
         /// The directory of a stopped slave that is not below the host's data directory; it is moved there
         #[arg(long, value_name = "DIR")]

@@ -14,11 +14,11 @@ use dkc_inventory::show;
 
 use super::change_members::new_lock;
 use super::deploy::authorities_of;
-use crate::arguments::{ConfigOrCluster, ConfigTarget};
-use crate::error::CommandError;
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
-use crate::syntax::{Clues, Context, Implied, Syntax};
+use crate::errors::CommandError;
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
+use crate::words::arguments::{ConfigOrCluster, ConfigTarget};
+use crate::words::syntax::{Clues, Context, Implied, Syntax};
 
 /// Make a cluster match a file, or apply changed parameters to running nodes
 ///

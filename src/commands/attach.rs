@@ -6,10 +6,10 @@ use dkc_inventory::ring_facts::RingFacts;
 
 use super::apply;
 use super::change_members::{self, MemberChanges};
-use crate::arguments::OptionalCluster;
-use crate::error::CommandError;
-use crate::operation;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::words::arguments::OptionalCluster;
 
 /// Bring detached or new servers into the ring
 ///
@@ -22,10 +22,10 @@ pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
     /// Detached member; repeatable
-    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members(), required_unless_present = "servers")]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::words::complete::members(), required_unless_present = "servers")]
     pub no: Vec<MemberNo>,
     /// New servers (default port: 8020)
-    #[arg(value_name = "HOST:PORT", add = crate::complete::hosts())]
+    #[arg(value_name = "HOST:PORT", add = crate::words::complete::hosts())]
     pub servers: Vec<NodeAddress>,
     /// Proceed although a member is down and no further failure is tolerated
     #[arg(long)]

@@ -1,10 +1,10 @@
 //! `audit` lists and verifies the audit log, which records every change and every refused command.
 
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::store::audit::{AuditEntry, AuditLog};
-use crate::syntax::{Shape, Syntax};
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::local::store::audit::{AuditEntry, AuditLog};
 use crate::ui::{Format, Listing, numbers};
+use crate::words::syntax::{Shape, Syntax};
 
 /// Show the audit log and verify that it is intact
 #[derive(Debug, clap::Subcommand)]

@@ -9,14 +9,17 @@ use dkc_inventory::model::{Inventory, NodeName};
 use zeroize::Zeroizing;
 
 use super::backup::create::EncryptTo;
-use crate::arguments::OptionalCluster;
-use crate::authority::{Authority, AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith};
-use crate::error::{CommandError, Exit, codes, remedy};
-use crate::session::Session;
-use crate::store::Claim;
-use crate::syntax::{Shape, Syntax};
-use crate::world::{STEP_LIMIT, Script, Secret, World, WorldError};
-use crate::{observe, operation, passphrase};
+use crate::errors::{CommandError, Exit, codes, remedy};
+use crate::execution::session::Session;
+use crate::execution::{operation, passphrase};
+use crate::hosts::observe;
+use crate::hosts::world::{STEP_LIMIT, Script, Secret, World, WorldError};
+use crate::local::authority::{
+    Authority, AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith,
+};
+use crate::local::store::Claim;
+use crate::words::arguments::OptionalCluster;
+use crate::words::syntax::{Shape, Syntax};
 use dkc_archive::seal::Identities;
 
 const FILE_MODE: u32 = 0o600;

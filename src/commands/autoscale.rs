@@ -19,14 +19,14 @@ use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan};
 use serde::Serialize;
 
 use super::change_members::{self, MemberChanges};
-use crate::arguments::{OptionalCluster, parse_duration};
-use crate::error::{CommandError, Exit, codes, remedy};
-use crate::operation::{self, JournalContent};
-use crate::session::Session;
-use crate::syntax::{Mark, Shape, Syntax};
-use crate::target::{Resolver, SelectorMatches};
+use crate::errors::{CommandError, Exit, codes, remedy};
+use crate::execution::operation::{self, JournalContent};
+use crate::execution::session::Session;
 use crate::ui::numbers::count;
 use crate::ui::{Format, Listing};
+use crate::words::arguments::{OptionalCluster, parse_duration};
+use crate::words::syntax::{Mark, Shape, Syntax};
+use crate::words::target::{Resolver, SelectorMatches};
 
 /// Suffix of each step's command in the audit log and in journals. `autoscale` resumes only operations that
 /// have this suffix.
@@ -65,7 +65,7 @@ pub struct Args {
     pub max: usize,
     /// Registered hosts for new servers: HOST or @GROUP; repeatable. Hosts that already have a node are
     /// skipped
-    #[arg(long, required = true, num_args = 1.., value_name = "SELECTOR", add = crate::complete::selectors())]
+    #[arg(long, required = true, num_args = 1.., value_name = "SELECTOR", add = crate::words::complete::selectors())]
     pub spares: Vec<String>,
     /// Node port of new servers
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_NODE_PORT,

@@ -38,12 +38,12 @@ pub(crate) use self::schedule::{TimerState, timer_state, units};
 pub use self::source::{CheckedBackup, Source};
 pub(crate) use self::source::{warn_of_other_databases, with_moves_of};
 use self::windows::Window;
-use crate::behaviour::{Behaviour, DryRun, Read, Remote};
-use crate::error::{CommandError, codes, remedy};
-use crate::operation::loss::ShownBackups;
-use crate::session::Session;
-use crate::syntax::{Clues, Context, Implied, Mark, Shape, Syntax};
+use crate::errors::{CommandError, codes, remedy};
+use crate::execution::operation::loss::ShownBackups;
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing, numbers};
+use crate::words::behaviour::{Behaviour, DryRun, Read, Remote};
+use crate::words::syntax::{Clues, Context, Implied, Mark, Shape, Syntax};
 use dkc_archive::owners::Owners;
 use dkc_archive::{
     self as archive, ArchiveError, Backup, BackupLocation, Chunk, Manifest, Selection, continuous,
@@ -263,7 +263,7 @@ async fn run_subcommand(session: &mut Session, args: Args) -> Result<(), Command
 }
 
 /// Default location of backups, relative to the inventory's directory.
-pub const DEFAULT_DIRECTORY: &str = crate::store::BACKUPS_DIRECTORY;
+pub const DEFAULT_DIRECTORY: &str = crate::local::store::BACKUPS_DIRECTORY;
 
 /// Returns the given backup location or the default one. A local path is made absolute, because an operation
 /// may be resumed from another working directory.

@@ -13,12 +13,12 @@ use dkc_inventory::ring_facts::RebalanceEstimate;
 use uuid::Uuid;
 
 use super::{deploy, status};
-use crate::error::CommandError;
-use crate::new_hosts::{Destination, HostSettings, Network, NewHosts};
-use crate::observe::Scope;
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
-use crate::store::holder;
+use crate::errors::CommandError;
+use crate::execution::new_hosts::{Destination, HostSettings, Network, NewHosts};
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
+use crate::hosts::observe::Scope;
+use crate::local::store::holder;
 
 /// The servers that join (`come`) and leave a cluster in one operation.
 #[derive(Debug, Clone)]

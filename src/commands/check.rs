@@ -17,18 +17,18 @@ use self::new_hosts::UnregisteredHosts;
 use super::launch::hosts::{HostsFileArgs, NewHostArgs};
 use super::shared_forms;
 use super::{deploy, repair, slowed_writes};
-use crate::arguments::{Added, ClusterNameFilter, Noun};
-use crate::authority;
-use crate::behaviour::{Behaviour, DryRun, Read, Remote};
-use crate::error::{CommandError, Exit, codes};
-use crate::observe::{self, Scope};
-use crate::operation::{self, InventoryChanges};
-use crate::preflight;
-use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
-use crate::target::{Resolver, SelectorMatches};
+use crate::errors::{CommandError, Exit, codes};
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::preflight;
+use crate::execution::session::Session;
+use crate::hosts::observe::{self, Scope};
+use crate::hosts::world::names;
+use crate::local::authority;
 use crate::ui::{Format, Listing, numbers};
-use crate::world::names;
+use crate::words::arguments::{Added, ClusterNameFilter, Noun};
+use crate::words::behaviour::{Behaviour, DryRun, Read, Remote};
+use crate::words::syntax::{Mark, Syntax};
+use crate::words::target::{Resolver, SelectorMatches};
 
 /// Check that hosts are ready: login, host key, disk, clock, ports, connections between members
 ///
@@ -62,12 +62,12 @@ pub struct Args {
     #[arg(value_name = "NOUN")]
     pub noun: Option<Noun>,
     /// Only these: hosts, groups, clusters, servers or slaves
-    #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
+    #[arg(value_name = "SELECTOR", add = crate::words::complete::selectors())]
     pub selectors: Vec<String>,
     #[command(flatten)]
     pub of: ClusterNameFilter,
     /// Only hosts in this group
-    #[arg(short = 'g', long, value_name = "GROUP", add = crate::complete::groups())]
+    #[arg(short = 'g', long, value_name = "GROUP", add = crate::words::complete::groups())]
     pub group: Vec<String>,
     /// Repair the problems that can be repaired safely, after confirmation
     #[arg(long)]
@@ -100,7 +100,7 @@ impl Args {
     fn selects(&self, inventory: &Inventory, cluster: &str) -> bool {
         let mut words: Vec<&str> = self.selectors.iter().map(String::as_str).collect();
         words.extend(self.of.name.iter().map(|name| name.as_str()));
-        let is_cluster = |word: &&str| crate::target::Resolver::new(inventory, None).is_cluster(word);
+        let is_cluster = |word: &&str| crate::words::target::Resolver::new(inventory, None).is_cluster(word);
         let is_for_hosts = matches!(self.noun, Some(Noun::Host)) || !self.group.is_empty();
         is_for_hosts || words.is_empty() || !words.iter().all(is_cluster) || words.contains(&cluster)
     }

@@ -41,11 +41,11 @@ pub use server::Server;
 pub use sub::TREE_KEYS_MAX;
 use values::{Style, ValueArgs};
 
-use crate::arguments::{CLUSTER, OptionalCluster};
-use crate::behaviour::{Behaviour, DryRun, Nested, NoDryRun, Read, Remote};
-use crate::error::{CommandError, codes};
-use crate::session::Session;
-use crate::syntax::{Mark, Owner, Shape, Syntax};
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
+use crate::words::arguments::{CLUSTER, OptionalCluster};
+use crate::words::behaviour::{Behaviour, DryRun, Nested, NoDryRun, Read, Remote};
+use crate::words::syntax::{Mark, Owner, Shape, Syntax};
 
 /// Maximum number of keys in one request for a key listing.
 const KEYS_PAGE: u32 = 1000;
@@ -131,12 +131,12 @@ pub enum DataCommand {
     )]
     #[command(add = Syntax::new().verbs("put").shares("set", forms::owner_of_set).search("write insert"))]
     Set {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         key: String,
         #[command(flatten)]
         given: ValueArgs,
         /// Time to live, such as 60s
-        #[arg(long, alias = "ttl", value_name = "TIME", value_parser = crate::arguments::parse_time_to_live)]
+        #[arg(long, alias = "ttl", value_name = "TIME", value_parser = crate::words::arguments::parse_time_to_live)]
         expires: Option<std::time::Duration>,
         /// Client flags stored with the value
         #[arg(long, default_value_t = 0)]
@@ -165,7 +165,7 @@ pub enum DataCommand {
     )]
     #[command(add = Syntax::new().verbs("print").search("read lookup"))]
     Print {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         key: String,
         /// Include version, flags and expiry
         #[arg(long, conflicts_with_all = ["raw", "hex"])]
@@ -184,7 +184,7 @@ pub enum DataCommand {
     /// Remove keys
     #[command(add = Syntax::new().shares("del", |_, keys, _| Owner::redis_if(!keys.is_empty())))]
     Rm {
-        #[arg(required = true, value_name = "KEY", add = crate::complete::keys())]
+        #[arg(required = true, value_name = "KEY", add = crate::words::complete::keys())]
         keys: Vec<String>,
         /// Also remove their sub-keys, and theirs
         #[arg(long)]
@@ -195,14 +195,14 @@ pub enum DataCommand {
         after_help = "EXAMPLES\n  data rename -n c0 {u1}old {u1}new\n  data rename -n c0 {u1}old {u1}new --parent users"
     )]
     Rename {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         old: String,
         new: String,
         /// Only if no key has the new name
         #[arg(long)]
         keep_existing: bool,
         /// Also change the name in this key's list of sub-keys
-        #[arg(long, value_name = "KEY", add = crate::complete::keys())]
+        #[arg(long, value_name = "KEY", add = crate::words::complete::keys())]
         parent: Option<String>,
     },
     /// Show a key's attributes: type, size, version, times, cipher, number of sub-keys and earlier values
@@ -211,13 +211,13 @@ pub enum DataCommand {
         after_help = "EXAMPLES\n  data attr -n c0 k\n  data attr -n c0 jobs -o json"
     )]
     Attr {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         key: String,
     },
     /// Print the values that `data set --history` replaced, the latest first
     #[command(after_help = "EXAMPLES\n  data set -n c0 k v2 --history 10\n  data history -n c0 k")]
     History {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         key: String,
         #[command(flatten)]
         style: Style,
@@ -233,24 +233,24 @@ pub enum DataCommand {
     Cas(cas::Args),
     /// Add to a number
     Incr {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         key: String,
         #[arg(default_value_t = 1, allow_negative_numbers = true, value_parser = parse_unsigned)]
         by: u64,
     },
     /// Subtract from a number; the result is never below 0
     Decr {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         key: String,
         #[arg(default_value_t = 1, allow_negative_numbers = true, value_parser = parse_unsigned)]
         by: u64,
     },
     /// Change when a key expires
     Touch {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         key: String,
         /// Time to live, such as 60s; omit it to remove the expiry
-        #[arg(value_name = "TIME", value_parser = crate::arguments::parse_time_to_live)]
+        #[arg(value_name = "TIME", value_parser = crate::words::arguments::parse_time_to_live)]
         expires: Option<std::time::Duration>,
     },
     /// List keys
@@ -284,7 +284,7 @@ pub enum DataCommand {
     #[command(after_help = "EXAMPLES\n  data locate -n c0 user:1")]
     #[command(add = Syntax::new().verbs("locate where which whereis").synonyms("where which whereis owner"))]
     Locate {
-        #[arg(required = true, value_name = "KEY", add = crate::complete::keys())]
+        #[arg(required = true, value_name = "KEY", add = crate::words::complete::keys())]
         keys: Vec<String>,
     },
     /// Send any Redis command, as redis-cli does

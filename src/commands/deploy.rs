@@ -9,16 +9,16 @@ use dkc_inventory::edit::EditOutcome;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, AuthorityView, DeployRequest, Evidence, Program, Selection};
 
-use crate::arguments::{CLUSTER, ClusterNameFilter};
-use crate::authority;
-use crate::error::CommandError;
-use crate::observe::{DOWN_TIMEOUT, Scope};
-use crate::operation::{self, InventoryChanges};
-use crate::preflight::fit_new_cluster;
-use crate::session::Session;
-use crate::syntax::Syntax;
-use crate::target::{Resolver, SelectorMatches};
-use crate::world::builds;
+use crate::errors::CommandError;
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::preflight::fit_new_cluster;
+use crate::execution::session::Session;
+use crate::hosts::observe::{DOWN_TIMEOUT, Scope};
+use crate::hosts::world::builds;
+use crate::local::authority;
+use crate::words::arguments::{CLUSTER, ClusterNameFilter};
+use crate::words::syntax::Syntax;
+use crate::words::target::{Resolver, SelectorMatches};
 
 /// Time that the servers need to notice that a peer's address no longer answers.
 const FAILURE_DETECTION_DELAY: std::time::Duration = std::time::Duration::from_secs(4);
@@ -37,12 +37,12 @@ const FAILURE_DETECTION_DELAY: std::time::Duration = std::time::Duration::from_s
 pub struct Args {
     /// Only the hosts of these: hosts, groups, clusters, servers or slaves (default: every host of a cluster
     /// or slave)
-    #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
+    #[arg(value_name = "SELECTOR", add = crate::words::complete::selectors())]
     pub hosts: Vec<String>,
     #[command(flatten)]
     pub of: ClusterNameFilter,
     /// Only hosts in this group
-    #[arg(short = 'g', long, value_name = "GROUP", add = crate::complete::groups())]
+    #[arg(short = 'g', long, value_name = "GROUP", add = crate::words::complete::groups())]
     pub group: Vec<String>,
     /// Only configuration and certificates, not the program
     #[arg(long)]

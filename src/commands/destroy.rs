@@ -5,14 +5,14 @@ use dkc_base::ids::SlaveId;
 use dkc_inventory::plan::{self, DestroyRequest, DestroyTarget};
 use dkc_inventory::ring_facts::RingFacts;
 
-use crate::arguments::{Added, NamedCluster};
-use crate::authority::save_revocations;
-use crate::error::CommandError;
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
-use crate::spellings::REMOVE_VERBS;
-use crate::syntax::{Mark, Syntax};
-use crate::target::Kind;
+use crate::errors::CommandError;
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
+use crate::local::authority::save_revocations;
+use crate::words::arguments::{Added, NamedCluster};
+use crate::words::spellings::REMOVE_VERBS;
+use crate::words::syntax::{Mark, Syntax};
+use crate::words::target::Kind;
 
 /// Remove a cluster and all its data, or a slave, from the hosts
 ///
@@ -45,7 +45,7 @@ pub enum Args {
     #[command(add = Syntax::new().phrase(REMOVE_VERBS, "slave"))]
     Slave {
         /// Slave id
-        #[arg(long, value_name = "ID", add = crate::complete::slaves())]
+        #[arg(long, value_name = "ID", add = crate::words::complete::slaves())]
         id: SlaveId,
         /// Also remove the program if no other node is left on the host
         #[arg(long)]

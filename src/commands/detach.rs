@@ -3,11 +3,11 @@
 use dkc_base::ids::MemberNo;
 
 use super::change_members::{self, MemberChanges};
-use crate::arguments::NamedCluster;
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
-use crate::target::Kind;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::arguments::NamedCluster;
+use crate::words::syntax::{Mark, Syntax};
+use crate::words::target::Kind;
 
 /// Take servers out of the ring and leave them running
 ///
@@ -21,7 +21,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,
     /// Member to detach; repeatable
-    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members(), required = true)]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::words::complete::members(), required = true)]
     pub no: Vec<MemberNo>,
     /// Proceed although a remaining member is down and no further failure is tolerated
     #[arg(long)]

@@ -5,12 +5,12 @@ use dkc_inventory::model::NodeName;
 
 use super::apply::{clusters, hosts};
 use super::show::with_unit;
-use crate::arguments::ConfigOrCluster;
-use crate::error::{CommandError, Exit};
-use crate::operation;
-use crate::session::Session;
-use crate::syntax::Syntax;
+use crate::errors::{CommandError, Exit};
+use crate::execution::operation;
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
+use crate::words::arguments::ConfigOrCluster;
+use crate::words::syntax::Syntax;
 
 /// Compare the parameters in use on the nodes with the inventory
 ///

@@ -21,12 +21,12 @@ use dkc_inventory::observed::{HostView, ObservedState};
 use records::RecordedHosts;
 pub use records::{is_free_name, read_records};
 
-use crate::error::CommandError;
-use crate::observe::Scope;
-use crate::operation;
-use crate::operation::host_record::is_machine_id;
-use crate::session::Session;
-use crate::world::HostDetails;
+use crate::errors::CommandError;
+use crate::execution::operation;
+use crate::execution::operation::host_record::is_machine_id;
+use crate::execution::session::Session;
+use crate::hosts::observe::Scope;
+use crate::hosts::world::HostDetails;
 
 /// Maximum number of rounds. Each round adds the hosts that the previous one discovered.
 const ROUNDS_MAX: usize = 8;

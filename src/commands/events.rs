@@ -6,12 +6,12 @@ use dkc_base::ordering::Order;
 use dkc_inventory::calendar;
 use serde::Serialize;
 
-use crate::error::CommandError;
-use crate::operation;
-use crate::session::Session;
-use crate::syntax::Syntax;
-use crate::target::SelectorMatches;
+use crate::errors::CommandError;
+use crate::execution::operation;
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
+use crate::words::syntax::Syntax;
+use crate::words::target::SelectorMatches;
 
 /// The number of time steps to ask for. A node keeps a limited number of events in each step.
 const TIME_STEPS: u64 = 24 * 60;
@@ -24,10 +24,10 @@ const TIME_STEPS: u64 = 24 * 60;
 #[command(add = syntax())]
 pub struct Args {
     /// Only these clusters, servers, slaves, hosts or groups
-    #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
+    #[arg(value_name = "SELECTOR", add = crate::words::complete::selectors())]
     pub selectors: Vec<String>,
     /// The period to list, such as 30m
-    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = crate::arguments::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = crate::words::arguments::parse_duration)]
     pub since: Duration,
     /// List at most the newest COUNT events
     #[arg(long, value_name = "COUNT", default_value_t = 50)]

@@ -7,14 +7,14 @@ use dkc_base::ids::HostAddress;
 use dkc_inventory::model::Inventory;
 use serde::Serialize;
 
-use crate::arguments::Secret;
-use crate::error::{CommandError, codes};
-use crate::operation;
-use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
-use crate::target::SelectorMatches;
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::world::{Host, Output, Script};
 use crate::ui::{Listing, numbers};
-use crate::world::{Host, Output, Script};
+use crate::words::arguments::Secret;
+use crate::words::syntax::{Mark, Syntax};
+use crate::words::target::SelectorMatches;
 
 /// Default time limit. `exec` is meant for short commands, and longer ones belong in a login session on the
 /// host.
@@ -28,7 +28,7 @@ const EXEC: &str = r#"exec "$@""#;
 #[command(add = Syntax::new().verbs("ssh run").mark(Mark::Disruptive).search("shell login"))]
 pub struct Args {
     /// Hosts, groups, clusters, servers or slaves
-    #[arg(required = true, value_name = "SELECTOR", add = crate::complete::selectors())]
+    #[arg(required = true, value_name = "SELECTOR", add = crate::words::complete::selectors())]
     pub selectors: Vec<String>,
     /// The program and its arguments, after --
     #[arg(last = true, required = true, value_name = "PROGRAM", add = Secret::ProgramArguments)]

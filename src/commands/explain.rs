@@ -1,7 +1,7 @@
 //! `explain` prints what an error id means and what to do about it, in the operator's language.
 
-use crate::error::{Code, CommandError, Language, codes};
-use crate::session::Session;
+use crate::errors::{Code, CommandError, Language, codes};
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
 
 /// Explain an error id, in English or Japanese
@@ -9,7 +9,7 @@ use crate::ui::{Format, Listing};
 #[command(after_help = "EXAMPLES\n  explain DKC-E0810\n  explain DKC-E0810 --language ja\n  explain")]
 pub struct Args {
     /// Error id (default: list all)
-    #[arg(value_name = "CODE", add = crate::complete::codes())]
+    #[arg(value_name = "CODE", add = crate::words::complete::codes())]
     pub code: Option<String>,
     /// Language (default: Japanese where LC_ALL, LC_MESSAGES or LANG asks for it, else English)
     #[arg(long, value_name = "LANGUAGE")]

@@ -12,10 +12,11 @@ use dkc_kv::NOT_EVERYWHERE;
 use dkc_kv::change::ChangeForm;
 use dkc_platform::retry::Retry;
 
-use crate::error::{CommandError, codes};
-use crate::session::Session;
-use crate::world::ControlClient;
-use crate::{observe, operation};
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe;
+use crate::hosts::world::ControlClient;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);

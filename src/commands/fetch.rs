@@ -13,13 +13,13 @@ use dkc_inventory::observed::{HostView, ObservedState};
 use named::NamedHosts;
 
 use super::discovery::{Discovery, Search, default_login, discover};
-use crate::arguments::{Added, ClusterNameFilter};
-use crate::error::{CommandError, codes};
-use crate::new_hosts::{Destination, Network, NewHosts, key_path};
-use crate::operation::{self, host_record};
-use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
+use crate::errors::{CommandError, codes};
+use crate::execution::new_hosts::{Destination, Network, NewHosts, key_path};
+use crate::execution::operation::{self, host_record};
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing, numbers};
+use crate::words::arguments::{Added, ClusterNameFilter};
+use crate::words::syntax::{Mark, Syntax};
 
 /// Adopt other operators' changes, or rebuild the inventory from hosts
 ///
@@ -44,7 +44,7 @@ use crate::ui::{Format, Listing, numbers};
 #[command(args = Added::arguments::<KeyArgs>())]
 pub struct Args {
     /// Hosts with nodes, as HOST, USER@HOST or SSH aliases (default: all hosts of the registered clusters)
-    #[arg(value_name = "HOST", value_parser = host_name, add = crate::complete::hosts())]
+    #[arg(value_name = "HOST", value_parser = host_name, add = crate::words::complete::hosts())]
     pub hosts: Vec<HostAddress>,
     #[command(flatten)]
     pub of: ClusterNameFilter,

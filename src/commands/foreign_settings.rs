@@ -17,8 +17,8 @@ use dkc_kv::events::KeyEvents;
 use dkc_kv::quota::{self, Policy, Quota};
 
 use self::table::{Equivalent, SETTINGS, TUNING};
-use crate::arguments::ConfigTarget;
-use crate::error::CommandError;
+use crate::errors::CommandError;
+use crate::words::arguments::ConfigTarget;
 
 const EXAMPLE_QUOTA_BYTES: u64 = 1 << 30;
 
@@ -51,7 +51,7 @@ impl Typed {
             has_redis_spelling
                 && dkcd::container::is_tuning_directive(&name)
                 && nearest(&name, parameters).is_empty()
-                && crate::legacy_commands::advice(std::slice::from_ref(&name)).is_none()
+                && crate::words::legacy_commands::advice(std::slice::from_ref(&name)).is_none()
         };
         let (sentence, equivalent) =
             row.map(|row| (row.1, row.2)).or_else(|| is_tuning().then_some(TUNING))?;
@@ -62,7 +62,7 @@ impl Typed {
 /// Returns the help for a setting of Redis or memcached, or `None` if the name is not one.
 pub(crate) fn explanation(name: &str) -> Option<String> {
     let typed = [Typed::find(name, "")?];
-    let inventory = &crate::complete::inventory().unwrap_or_default();
+    let inventory = &crate::words::complete::inventory().unwrap_or_default();
     let only = inventory.clusters.keys().next().filter(|_| inventory.clusters.len() == 1);
     let target = only.cloned().map(ConfigTarget::Cluster);
     let line = Subject { inventory, target: target.as_ref(), namespace: None }.line(&typed[0], &typed);

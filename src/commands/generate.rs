@@ -11,9 +11,9 @@ mod reference;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use crate::complete::{Shell, completion_script};
-use crate::error::{CommandError, codes};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
+use crate::words::complete::{Shell, completion_script};
 
 /// Write completion scripts, man pages and the book's reference into a directory
 #[derive(Debug, clap::Args)]
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_man_page_has_the_notes_and_options_of_every_level_once() {
-        let program = crate::cli::program();
+        let program = crate::line::cli::program();
         let page = verb_page(program.find_subcommand("data").expect("a verb")).expect("generated");
         for text in ["Without an operation", "A queue is a list", "DKC DATA QUEUE PUSH", "EXIT STATUS"] {
             assert_eq!(page.matches(text).count(), 1, "{text}");
@@ -179,7 +179,7 @@ mod tests {
     /// `UPDATE=1 cargo test` writes the files instead of comparing them.
     #[test]
     fn the_committed_completions_man_pages_and_reference_are_up_to_date() {
-        let files = files(&crate::cli::program()).expect("generated");
+        let files = files(&crate::line::cli::program()).expect("generated");
         let is_update = std::env::var_os("UPDATE").is_some();
         for (path, text) in &files {
             if is_update {

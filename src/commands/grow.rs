@@ -5,13 +5,13 @@ use dkc_base::ordering::Gather;
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
 use super::launch::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs, server_address, typed_servers};
-use crate::arguments::{Added, OptionalCluster};
-use crate::error::{CommandError, codes, remedy};
-use crate::new_hosts::Destination;
-use crate::session::Session;
-use crate::spellings::ADD_VERBS;
-use crate::syntax::{Context, Outline, Syntax};
-use crate::target::{Entity, Kind};
+use crate::errors::{CommandError, codes, remedy};
+use crate::execution::new_hosts::Destination;
+use crate::execution::session::Session;
+use crate::words::arguments::{Added, OptionalCluster};
+use crate::words::spellings::ADD_VERBS;
+use crate::words::syntax::{Context, Outline, Syntax};
+use crate::words::target::{Entity, Kind};
 
 /// Add servers to a running cluster
 ///
@@ -29,7 +29,7 @@ pub struct Args {
     pub of: OptionalCluster,
     /// New servers (default port: 8020). A host may be USER@HOST, an alias, an ssh:// URL or a range
     #[arg(required = true, value_name = "HOST:PORT", value_parser = server_address, conflicts_with = HOSTS_FILE,
-        add = crate::complete::hosts())]
+        add = crate::words::complete::hosts())]
     pub servers: Vec<NodeAddress>,
     #[command(flatten)]
     pub how: MemberChangeArgs,

@@ -7,10 +7,10 @@ use dkc_base::ordering::Order;
 use dkc_cluster::config::Parameter;
 
 pub use self::search::{best_matches, is_declared, is_mentioned};
-use crate::error::{CommandError, Exit, codes, remedy};
-use crate::session::Session;
-use crate::spellings::{self, has};
-use crate::syntax::{Form, Mark, Syntax, commands_below};
+use crate::errors::{CommandError, Exit, codes, remedy};
+use crate::execution::session::Session;
+use crate::words::spellings::{self, has};
+use crate::words::syntax::{Form, Mark, Syntax, commands_below};
 
 /// List commands by task, show help for one, or search all help
 #[derive(Debug, clap::Args)]
@@ -194,8 +194,11 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
                     shown.is_none() && (!word.starts_with(char::is_uppercase) || redis.is_none())
                 });
                 shown = shown.or_else(|| {
-                    crate::legacy_commands::advice_for(&args.topic, crate::complete::inventory())
-                        .map(|legacy_advice| format!("here: {legacy_advice}\n"))
+                    crate::words::legacy_commands::advice_for(
+                        &args.topic,
+                        crate::words::complete::inventory(),
+                    )
+                    .map(|legacy_advice| format!("here: {legacy_advice}\n"))
                 });
                 let parts: Vec<String> = [shown, foreign, redis, found].into_iter().flatten().collect();
                 shown = (!parts.is_empty()).then(|| parts.join("\n"));
@@ -222,7 +225,8 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
 fn command_of_phrase<'c>(root: &'c clap::Command, topic: &[String]) -> Option<(String, &'c clap::Command)> {
     let [verb, noun] = topic else { return None };
     // A predecessor's command of two words, such as `add parameter`, keeps its own advice.
-    let is_legacy = crate::legacy_commands::advice(topic) != crate::legacy_commands::advice(&topic[..1]);
+    let is_legacy =
+        crate::words::legacy_commands::advice(topic) != crate::words::legacy_commands::advice(&topic[..1]);
     if is_legacy || root.find_subcommand(verb).is_some() {
         return None;
     }
@@ -274,7 +278,7 @@ fn value_help(topic: &[String], page: &clap::Command, word: &str) -> Option<Stri
 fn unknown_topic(word: &str, within: &clap::Command) -> CommandError {
     let topics: Vec<&str> =
         within.get_subcommands().filter(|s| !s.is_hide_set()).map(|s| s.get_name()).collect();
-    let similar_words = crate::complete::similar_subcommands(within, word);
+    let similar_words = crate::words::complete::similar_subcommands(within, word);
     CommandError::new(&codes::UNKNOWN_COMMAND, format!("no help for '{word}'")).next(
         match similar_words.is_empty() {
             false => remedy::replace(word, &similar_words),
@@ -375,7 +379,7 @@ mod tests {
     fn the_overview_has_every_verb_and_no_other() {
         let shown: BTreeSet<String> =
             TASKS.iter().flat_map(|(_, verbs)| verbs.iter()).map(|(verb, _)| verb.to_string()).collect();
-        let defined: BTreeSet<String> = crate::cli::line()
+        let defined: BTreeSet<String> = crate::line::cli::line()
             .get_subcommands()
             .filter(|sub| !sub.is_hide_set())
             .map(|sub| sub.get_name().to_owned())
@@ -386,7 +390,7 @@ mod tests {
 
     #[test]
     fn a_short_form_gets_the_page_of_its_command() {
-        let mut root = crate::cli::line();
+        let mut root = crate::line::cli::line();
         root.build();
         let name = |topic: &str| command_of_phrase(&root, &shlex::split(topic).unwrap()).map(|found| found.0);
         assert_eq!(name("add pair").as_deref(), Some("register pair"));
@@ -406,7 +410,7 @@ mod tests {
     #[test]
     fn every_example_parses() {
         let mut examples = Vec::new();
-        let mut commands = vec![crate::cli::line()];
+        let mut commands = vec![crate::line::cli::line()];
         while let Some(sub) = commands.pop() {
             commands.extend(sub.get_subcommands().cloned());
             let page = sub.get_after_help().map(|text| text.to_string()).unwrap_or_default();
@@ -417,9 +421,9 @@ mod tests {
         for example in examples {
             let words = shlex::split(&example).unwrap();
             assert!(
-                crate::cli::parse_any_line(&words).is_ok(),
+                crate::line::cli::parse_any_line(&words).is_ok(),
                 "{example}: {:?}",
-                crate::cli::parse_any_line(&words).err()
+                crate::line::cli::parse_any_line(&words).err()
             );
         }
     }

@@ -4,10 +4,10 @@ use dkc_inventory::generation::Generation;
 use dkc_inventory::model::Inventory;
 use serde::Serialize;
 
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::syntax::Syntax;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
+use crate::words::syntax::Syntax;
 
 /// List the inventory's generations, newest last
 #[derive(Debug, clap::Args)]
@@ -18,7 +18,7 @@ pub struct Args {}
 fn syntax() -> Syntax {
     Syntax::new()
         .nouns("history")
-        .mark(crate::syntax::Mark::AllClusters)
+        .mark(crate::words::syntax::Mark::AllClusters)
         .idiom("rollout|#config history CLUSTER?", "CLUSTER")
         .topic("changed changes revision generation", "recent last", "")
 }

@@ -26,11 +26,11 @@ use uuid::Uuid;
 
 use super::deploy::own_program;
 use super::register::pair::protocol;
-use crate::error::{CommandError, codes};
-use crate::observe::{self, Scope};
-use crate::operation::{self, InventoryChanges, STAGED_ANCHORS, STAGED_NODE};
-use crate::session::Session;
-use crate::syntax::{Shape, Syntax};
+use crate::errors::{CommandError, codes};
+use crate::execution::operation::{self, InventoryChanges, STAGED_ANCHORS, STAGED_NODE};
+use crate::execution::session::Session;
+use crate::hosts::observe::{self, Scope};
+use crate::words::syntax::{Shape, Syntax};
 
 /// Subdirectory of the inventory's directory, with one staging directory for each token that this machine
 /// joined with.

@@ -6,15 +6,15 @@ use dkc_inventory::model::{NodeName, node_dir};
 use dkc_inventory::observed::ServiceManager;
 use dkc_inventory::status::{JoinedSlave, joined_slaves};
 
-use crate::error::{CommandError, codes};
-use crate::observe;
-use crate::operation::{self, world_error};
-use crate::session::Session;
-use crate::world::{Host, STEP_LIMIT, Script};
+use crate::errors::{CommandError, codes};
+use crate::execution::operation::{self, world_error};
+use crate::execution::session::Session;
+use crate::hosts::observe;
+use crate::hosts::world::{Host, STEP_LIMIT, Script};
 
 /// Shell script that prints the process, the service manager and the directory of a slave.
 const FIND: &str =
-    concat!(include_str!("../world/scripts/in_container.sh"), include_str!("scripts/joined.sh"));
+    concat!(include_str!("../hosts/world/scripts/in_container.sh"), include_str!("scripts/joined.sh"));
 const END_PROCESS: &str = include_str!("scripts/end_process.sh");
 const MOVE: &str = include_str!("scripts/move_slave.sh");
 

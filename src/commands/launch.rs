@@ -17,16 +17,16 @@ use self::hosts::{HOSTS_FILE, HostsFileArgs, LoginArgs, NewHostArgs, SiteArgs};
 use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, find};
 use super::register::{one_slot, parse_config};
 use super::{change_members, deploy, start, status};
-use crate::arguments::{Added, NewCluster, NewClusterSettings};
-use crate::error::CommandError;
-use crate::new_hosts::{Destination, HostRef, NewHosts, split_user};
-use crate::observe::Scope;
-use crate::operation::{self, InventoryChanges};
-use crate::preflight::fit_new_cluster;
-use crate::session::Session;
-use crate::spellings::ADD_VERBS;
-use crate::syntax::{Mark, Shape, Syntax};
-use crate::target::{Resolver, SelectorMatches};
+use crate::errors::CommandError;
+use crate::execution::new_hosts::{Destination, HostRef, NewHosts, split_user};
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::preflight::fit_new_cluster;
+use crate::execution::session::Session;
+use crate::hosts::observe::Scope;
+use crate::words::arguments::{Added, NewCluster, NewClusterSettings};
+use crate::words::spellings::ADD_VERBS;
+use crate::words::syntax::{Mark, Shape, Syntax};
+use crate::words::target::{Resolver, SelectorMatches};
 use dkc_archive::{self as archive, BackupLocation, Selection};
 
 /// Launch a new cluster, from its hosts to its clients' addresses
@@ -77,13 +77,13 @@ pub struct ClusterArgs {
     /// The servers' hosts: HOST, USER@HOST, an alias of ~/.ssh/config, ssh://USER@HOST:PORT, a range such as
     /// db[1-3], or @GROUP. New hosts are registered
     #[arg(value_name = "HOST", required_unless_present_any = ["from", "servers", HOSTS_FILE], conflicts_with = "from",
-        add = crate::complete::hosts())]
+        add = crate::words::complete::hosts())]
     pub hosts: Vec<String>,
     /// Number of servers (default: one on each host)
     #[arg(long, value_name = "COUNT")]
     pub servers: Option<usize>,
     /// Registered hosts to choose from: HOST, @GROUP or all; repeatable. Hosts that have a node are skipped
-    #[arg(long, num_args = 1.., value_name = "SELECTOR", conflicts_with = HOSTS_FILE, add = crate::complete::selectors())]
+    #[arg(long, num_args = 1.., value_name = "SELECTOR", conflicts_with = HOSTS_FILE, add = crate::words::complete::selectors())]
     pub from: Vec<String>,
     /// Node port of the servers
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_NODE_PORT,
@@ -91,7 +91,7 @@ pub struct ClusterArgs {
     pub port: u16,
     /// The applications' hosts, which each get a slave (default with HOST: the servers' hosts). Each slave
     /// serves memcached clients on 127.0.0.1:11211
-    #[arg(long, visible_alias = "apps", num_args = 1.., value_name = "SELECTOR", add = crate::complete::selectors())]
+    #[arg(long, visible_alias = "apps", num_args = 1.., value_name = "SELECTOR", add = crate::words::complete::selectors())]
     pub slaves: Vec<String>,
     /// Launch only the servers
     #[arg(long, conflicts_with_all = ["slaves", "redis"])]

@@ -4,10 +4,10 @@ use dkc_cluster::config::Parameter;
 use dkc_inventory::show;
 
 use super::show::Args as What;
-use crate::arguments::{Added, ConfigTarget};
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::syntax::Syntax;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::arguments::{Added, ConfigTarget};
+use crate::words::syntax::Syntax;
 
 /// List registered names, one per line
 #[derive(Debug, clap::Args)]

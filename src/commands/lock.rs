@@ -1,12 +1,12 @@
 //! `lock` shows who holds the inventory lock or a claim on a cluster, and breaks them for an operation that
 //! hangs.
 
-use crate::behaviour::{Behaviour, DryRun, Local, NoDryRun, Read};
-use crate::error::CommandError;
-use crate::operation::loss;
-use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
+use crate::errors::CommandError;
+use crate::execution::operation::loss;
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
+use crate::words::behaviour::{Behaviour, DryRun, Local, NoDryRun, Read};
+use crate::words::syntax::{Mark, Syntax};
 
 /// Show who holds the inventory lock, or break it
 ///

@@ -9,11 +9,11 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, MaintenanceAction, MaintenanceRequest, PlanRefusals};
 use dkc_platform::concurrent::join_limited;
 
-use crate::error::CommandError;
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
-use crate::target::Entity;
+use crate::errors::CommandError;
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
+use crate::words::syntax::{Mark, Syntax};
+use crate::words::target::Entity;
 
 /// The most hosts that are asked for their identity at once.
 const CONCURRENT_HOSTS_MAX: usize = 16;
@@ -102,7 +102,7 @@ fn syntax() -> Syntax {
 #[derive(Debug, clap::Args)]
 pub struct Hosts {
     /// Hosts, groups, clusters, servers or slaves
-    #[arg(required = true, value_name = "SELECTOR", add = crate::complete::selectors())]
+    #[arg(required = true, value_name = "SELECTOR", add = crate::words::complete::selectors())]
     pub selectors: Vec<String>,
 }
 
@@ -111,7 +111,7 @@ pub struct RollArgs {
     #[command(flatten)]
     pub hosts: Hosts,
     /// Time limit for the program on each host, and again for its reboot
-    #[arg(long, value_name = "TIME", default_value = "30m", value_parser = crate::arguments::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "30m", value_parser = crate::words::arguments::parse_duration)]
     pub limit: Duration,
 }
 

@@ -5,13 +5,14 @@ use dkc_inventory::model::{Inventory, NodeName};
 use serde::Serialize;
 
 use super::shared_forms;
-use crate::arguments::NodeTarget;
-use crate::error::{CommandError, codes};
-use crate::session::Session;
-use crate::syntax::Syntax;
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe;
+use crate::hosts::world::{WorldError, no_daemon};
 use crate::ui::{Format, Listing};
-use crate::world::{WorldError, no_daemon};
-use crate::{observe, operation};
+use crate::words::arguments::NodeTarget;
+use crate::words::syntax::Syntax;
 
 /// Show the metrics of servers or slaves in Prometheus' text format
 ///

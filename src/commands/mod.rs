@@ -52,7 +52,6 @@ pub mod push;
 pub mod quit;
 pub mod recover;
 pub mod register;
-mod released;
 pub mod repair;
 pub mod replace;
 pub mod report;

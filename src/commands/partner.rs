@@ -11,10 +11,10 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::ring_facts::RingFacts;
 
-use crate::error::CommandError;
-use crate::observe::Scope;
-use crate::operation;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe::Scope;
 
 /// Observes a cluster's servers, and the servers and slaves of its partner if it has one. A silent cluster
 /// cannot name its partner, so the servers of all other clusters are observed then.

@@ -6,13 +6,13 @@ use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 
 use super::change_members::{self, MemberChanges, PreparedChange};
-use crate::arguments::{CLUSTER, OptionalCluster};
-use crate::behaviour::{Behaviour, DryRun, Local, Read, Remote};
-use crate::error::{CommandError, codes, remedy};
-use crate::session::Session;
-use crate::store::StagedChange;
-use crate::syntax::Syntax;
+use crate::errors::{CommandError, codes, remedy};
+use crate::execution::session::Session;
+use crate::local::store::StagedChange;
 use crate::ui::{Format, Listing, numbers};
+use crate::words::arguments::{CLUSTER, OptionalCluster};
+use crate::words::behaviour::{Behaviour, DryRun, Local, Read, Remote};
+use crate::words::syntax::Syntax;
 
 /// Show, apply or discard membership changes staged with --stage
 ///

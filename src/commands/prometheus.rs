@@ -13,11 +13,11 @@ use dkc_platform::durable_file::{self, PUBLIC_MODE};
 
 use super::authority::read_trust_anchors;
 use super::register::NewPassword;
-use crate::arguments::OptionalCluster;
-use crate::error::{CommandError, Exit, codes};
-use crate::operation;
-use crate::session::Session;
-use crate::syntax::{Shape, Syntax};
+use crate::errors::{CommandError, Exit, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::words::arguments::OptionalCluster;
+use crate::words::syntax::{Shape, Syntax};
 
 const SERVER_PORT: u16 = 9620;
 const SLAVE_PORT: u16 = 9621;

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use super::push::{report, split};
-use crate::error::CommandError;
-use crate::operation;
-use crate::session::Session;
-use crate::syntax::{Context, Outline, Syntax};
+use crate::errors::CommandError;
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::world::{Host, OnBytes};
 use crate::ui::Transfers;
-use crate::world::{Host, OnBytes};
+use crate::words::syntax::{Context, Outline, Syntax};
 
 /// Copy a file from hosts
 ///
@@ -23,7 +23,7 @@ use crate::world::{Host, OnBytes};
 pub struct Args {
     /// Hosts, groups, clusters, servers or slaves; then the file on the hosts, and the directory
     /// here
-    #[arg(required = true, num_args = 3.., value_name = "SELECTOR FILE DIR", add = crate::complete::selectors())]
+    #[arg(required = true, num_args = 3.., value_name = "SELECTOR FILE DIR", add = crate::words::complete::selectors())]
     pub words: Vec<String>,
 }
 

@@ -4,13 +4,13 @@ use std::path::Path;
 
 use serde::Serialize;
 
-use crate::error::{CommandError, codes};
-use crate::operation::{self, HostResults};
-use crate::session::Session;
-use crate::syntax::{Context, Outline, Syntax};
+use crate::errors::{CommandError, codes};
+use crate::execution::operation::{self, HostResults};
+use crate::execution::session::Session;
+use crate::hosts::world::copy::LocalFile;
+use crate::hosts::world::{Host, OnBytes};
 use crate::ui::{Listing, Transfers};
-use crate::world::copy::LocalFile;
-use crate::world::{Host, OnBytes};
+use crate::words::syntax::{Context, Outline, Syntax};
 
 /// Copy a file to hosts
 ///
@@ -24,7 +24,7 @@ use crate::world::{Host, OnBytes};
 #[command(add = Syntax::new().verbs("upload").prepare(with_scp_path).search("cp scp"))]
 pub struct Args {
     /// Hosts, groups, clusters, servers or slaves; then the file here, and its path on the hosts
-    #[arg(required = true, num_args = 3.., value_name = "SELECTOR FILE DEST", add = crate::complete::selectors())]
+    #[arg(required = true, num_args = 3.., value_name = "SELECTOR FILE DEST", add = crate::words::complete::selectors())]
     pub words: Vec<String>,
 }
 

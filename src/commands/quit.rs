@@ -1,8 +1,8 @@
 //! `quit` (or `exit`) leaves the prompt. In a batch, it ends the batch without an error.
 
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::syntax::{Context, Mark, Outline, Syntax};
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::syntax::{Context, Mark, Outline, Syntax};
 
 /// Leave the prompt (also: exit, Ctrl-D)
 #[derive(Debug, clap::Args)]

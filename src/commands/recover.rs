@@ -15,14 +15,14 @@ use uuid::Uuid;
 
 use super::backup::create::{EncryptTo, SharedBackupArgs};
 use super::{backup, deploy, partner, status};
-use crate::arguments::NamedCluster;
-use crate::error::{CommandError, Exit};
-use crate::observe::{self, Scope};
-use crate::operation::{self, InventoryChanges, loss};
-use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
-use crate::target::Kind;
+use crate::errors::{CommandError, Exit};
+use crate::execution::operation::{self, InventoryChanges, loss};
+use crate::execution::session::Session;
+use crate::hosts::observe::{self, Scope};
 use crate::ui::Answer;
+use crate::words::arguments::NamedCluster;
+use crate::words::syntax::{Mark, Syntax};
+use crate::words::target::Kind;
 use dkc_archive::{self as archive, BackupLocation};
 
 /// Recover the remaining data of a cluster that has permanently lost its quorum
@@ -48,7 +48,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,
     /// Servers of the new cluster, on registered hosts (default: those whose data is read)
-    #[arg(value_name = "HOST:PORT", add = crate::complete::hosts())]
+    #[arg(value_name = "HOST:PORT", add = crate::words::complete::hosts())]
     pub servers: Vec<NodeAddress>,
     /// A server that is permanently lost; repeatable
     #[arg(long, value_name = "NO")]
@@ -320,5 +320,5 @@ async fn inspect_server(
         salvager.end().await;
         Ok(found)
     };
-    inspection.await.map_err(|error: crate::world::WorldError| error.to_string())
+    inspection.await.map_err(|error: crate::hosts::world::WorldError| error.to_string())
 }

@@ -4,10 +4,10 @@ use dkc_base::ids::{MemberNo, NodeAddress};
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
 use super::launch::hosts::{NewHostArgs, server_address, typed_servers};
-use crate::arguments::{Added, OptionalCluster};
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::syntax::{Context, Outline, Shape, Syntax, slots};
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::arguments::{Added, OptionalCluster};
+use crate::words::syntax::{Context, Outline, Shape, Syntax, slots};
 
 /// Replace a server with a new one
 ///
@@ -22,10 +22,10 @@ pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
     /// Member to replace
-    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::words::complete::members())]
     pub no: MemberNo,
     /// New server (default port: 8020). Its host may be USER@HOST, an alias or an ssh:// URL
-    #[arg(short = 'a', long, value_name = "HOST:PORT", value_parser = server_address, add = crate::complete::hosts())]
+    #[arg(short = 'a', long, value_name = "HOST:PORT", value_parser = server_address, add = crate::words::complete::hosts())]
     pub address: NodeAddress,
     #[command(flatten)]
     pub how: MemberChangeArgs,

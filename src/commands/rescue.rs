@@ -5,12 +5,12 @@ use dkc_base::ids::MemberNo;
 use dkc_inventory::plan::{self, RescueRequest};
 
 use super::change_members::{self, MemberChanges};
-use crate::arguments::OptionalCluster;
-use crate::error::CommandError;
-use crate::operation;
-use crate::session::Session;
-use crate::store::holder;
-use crate::syntax::{Mark, Syntax};
+use crate::errors::CommandError;
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::local::store::holder;
+use crate::words::arguments::OptionalCluster;
+use crate::words::syntax::{Mark, Syntax};
 
 /// Bring a damaged server back on its own host
 ///
@@ -29,7 +29,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
     /// The damaged server
-    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::words::complete::members())]
     pub no: MemberNo,
     /// Port of the new server (default: the next one that is free on the host)
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]

@@ -17,14 +17,14 @@ use super::data::Server;
 use super::launch;
 use super::launch::hosts::{NewHostArgs, server_address, typed_servers};
 use super::register::parse_config;
-use crate::arguments::{Added, NamedCluster, NewClusterSettings};
-use crate::error::{CommandError, codes, remedy};
-use crate::moment::{self, Moment};
-use crate::new_hosts::NewHosts;
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
-use crate::syntax::{Mark, Shape, Syntax};
-use crate::target::Kind;
+use crate::errors::{CommandError, codes, remedy};
+use crate::execution::new_hosts::NewHosts;
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
+use crate::words::arguments::{Added, NamedCluster, NewClusterSettings};
+use crate::words::moment::{self, Moment};
+use crate::words::syntax::{Mark, Shape, Syntax};
+use crate::words::target::Kind;
 use dkc_archive::twins::Moves;
 use dkc_archive::{self as archive, BackupLocation, Selection};
 
@@ -69,7 +69,7 @@ pub struct Args {
     pub of: NamedCluster,
     /// Create a new cluster on these servers (default port: 8020); omit them to restore into an existing
     /// cluster
-    #[arg(value_name = "HOST:PORT", value_parser = server_address, add = crate::complete::hosts())]
+    #[arg(value_name = "HOST:PORT", value_parser = server_address, add = crate::words::complete::hosts())]
     pub servers: Vec<NodeAddress>,
     /// The backup's name, or latest for the newest one
     #[arg(long, value_name = "BACKUP", value_parser = archive::check_name, required_unless_present = "at",

@@ -3,11 +3,11 @@
 use dkc_inventory::plan::{AddedAction, ClusterAction, PastPlan, Plan, layout};
 
 use super::namespace;
-use crate::error::{CommandError, codes};
-use crate::operation;
-use crate::operation::JournalContent;
-use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::operation::JournalContent;
+use crate::execution::session::Session;
+use crate::words::syntax::{Mark, Syntax};
 
 /// Continue an operation that was interrupted
 #[derive(Debug, clap::Args)]

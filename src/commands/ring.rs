@@ -17,15 +17,15 @@ use uuid::Uuid;
 
 pub use self::tablets::locate;
 use super::change_members::{new_lock, observe_with_new_members};
-use crate::arguments::OptionalCluster;
-use crate::behaviour::{Behaviour, DryRun, Read, Remote};
-use crate::error::{CommandError, Exit, codes};
-use crate::observe;
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
-use crate::syntax::{Context, Outline, Owner, Syntax};
+use crate::errors::{CommandError, Exit, codes};
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
+use crate::hosts::observe;
+use crate::hosts::world::{World, WorldError};
 use crate::ui::{Format, Listing};
-use crate::world::{World, WorldError};
+use crate::words::arguments::OptionalCluster;
+use crate::words::behaviour::{Behaviour, DryRun, Read, Remote};
+use crate::words::syntax::{Context, Outline, Owner, Syntax};
 
 /// Query the ring, or change it step by step
 ///
@@ -47,7 +47,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
     /// Member; repeatable (default for queries: all)
-    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::words::complete::members())]
     pub no: Vec<MemberNo>,
     /// With split: the tablet (default: the one with the most data)
     #[arg(long, value_name = "ID")]

@@ -2,12 +2,12 @@
 
 use dkc_inventory::names::{is_one_edit, nearest};
 
-use crate::arguments::{Added, parse_switch};
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::spellings::{self, has};
-use crate::syntax::{Context, Owner, Syntax, is_parameter};
+use crate::errors::CommandError;
+use crate::execution::session::Session;
 use crate::ui::Listing;
+use crate::words::arguments::{Added, parse_switch};
+use crate::words::spellings::{self, has};
+use crate::words::syntax::{Context, Owner, Syntax, is_parameter};
 use serde::Serialize;
 
 /// Change a setting for this session, or show all
@@ -107,7 +107,7 @@ pub(crate) async fn run(session: &mut Session, _: Args, added: &Added) -> Result
             session.defaults.dry_run = is_on || session.ui.is_dry_run_only();
         }
         (Name::Timeout, word) => {
-            session.defaults.timeout = Some(crate::arguments::parse_duration(word).map_err(bad)?)
+            session.defaults.timeout = Some(crate::words::arguments::parse_duration(word).map_err(bad)?)
         }
     }
     Ok(())
@@ -129,7 +129,8 @@ fn show(session: &Session) {
         clap::ValueEnum::to_possible_value(&format).map(|value| value.get_name().to_owned())
     });
     let output = output.unwrap_or_else(|| "default".into());
-    let timeout = format!("{:?}", session.defaults.timeout.unwrap_or(crate::session::TIMEOUT_DEFAULT));
+    let timeout =
+        format!("{:?}", session.defaults.timeout.unwrap_or(crate::execution::session::TIMEOUT_DEFAULT));
     // Scripts of earlier releases expect two rows.
     let switches = [("strict", session.ui.is_strict()), ("dry-run", session.defaults.dry_run)];
     let switches = switches.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| (name, "on".to_owned()));

@@ -3,9 +3,9 @@
 use dkc_base::ordering::Order;
 use dkc_inventory::model::NodeName;
 
-use crate::error::CommandError;
-use crate::syntax::{Context, Mark, Outline, Owner, is_parameter, slots};
-use crate::target::{Entity, Kind, Mention};
+use crate::errors::CommandError;
+use crate::words::syntax::{Context, Mark, Outline, Owner, is_parameter, slots};
+use crate::words::target::{Entity, Kind, Mention};
 
 /// Splits a command whose targets are both servers and slaves, or servers of several clusters. The servers
 /// come first, because only their plan can be refused.

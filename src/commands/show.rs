@@ -12,14 +12,16 @@ use dkc_inventory::spec;
 use dkc_inventory::status::InstanceReport;
 
 use super::data::namespaces;
-use crate::arguments::{Added, CLUSTER, ClusterNameFilter, ConfigOrCluster, ConfigTarget, OptionalCluster};
-use crate::error::{CommandError, codes};
-use crate::operation;
-use crate::session::Session;
-use crate::spellings::{self, has};
-use crate::syntax::{Context, Mark, Outline, Owner, Syntax, is_parameter};
-use crate::target::{Resolver, SelectorMatches};
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
+use crate::words::arguments::{
+    Added, CLUSTER, ClusterNameFilter, ConfigOrCluster, ConfigTarget, OptionalCluster,
+};
+use crate::words::spellings::{self, has};
+use crate::words::syntax::{Context, Mark, Outline, Owner, Syntax, is_parameter};
+use crate::words::target::{Resolver, SelectorMatches};
 
 /// Show registered hosts, clusters, slaves, pairs and parameters, and the nodes of all clusters
 #[derive(Debug, clap::Subcommand)]
@@ -107,10 +109,10 @@ fn syntax() -> Syntax {
 #[derive(Debug, clap::Args)]
 pub struct HostFilterArgs {
     /// Only these (default: all)
-    #[arg(value_name = "HOST", add = crate::complete::hosts())]
+    #[arg(value_name = "HOST", add = crate::words::complete::hosts())]
     pub hosts: Vec<HostAddress>,
     /// Only hosts in this group; repeatable
-    #[arg(short = 'g', long, value_name = "GROUP", add = crate::complete::groups())]
+    #[arg(short = 'g', long, value_name = "GROUP", add = crate::words::complete::groups())]
     pub group: Vec<String>,
     /// Only hosts with this login user
     #[arg(short = 'u', long, value_name = "USER")]
@@ -124,13 +126,13 @@ pub struct HostFilterArgs {
 #[command(mut_arg(CLUSTER, |arg| arg.hide(true)))]
 pub struct ClusterFilterArgs {
     /// Only this one (default: all)
-    #[arg(value_name = "NAME", conflicts_with = CLUSTER, add = crate::complete::clusters())]
+    #[arg(value_name = "NAME", conflicts_with = CLUSTER, add = crate::words::complete::clusters())]
     pub positional: Option<ClusterName>,
     // Also accept the name as `-n`, as every other command does.
     #[command(flatten)]
     pub of: ClusterNameFilter,
     /// Only clusters with a server on this host
-    #[arg(long, value_name = "HOST", add = crate::complete::hosts())]
+    #[arg(long, value_name = "HOST", add = crate::words::complete::hosts())]
     pub host: Option<HostAddress>,
     /// Print the cluster's description, which apply FILE reads
     #[arg(long, conflicts_with = "host")]
@@ -141,12 +143,12 @@ pub struct ClusterFilterArgs {
 #[command(mut_arg(CLUSTER, |arg| arg.help("Only slaves of this cluster")))]
 pub struct SlaveFilterArgs {
     /// Only this one (default: all)
-    #[arg(long, value_name = "ID", add = crate::complete::slaves())]
+    #[arg(long, value_name = "ID", add = crate::words::complete::slaves())]
     pub id: Option<SlaveId>,
     #[command(flatten)]
     pub of: ClusterNameFilter,
     /// Only slaves on this host
-    #[arg(long, value_name = "HOST", add = crate::complete::hosts())]
+    #[arg(long, value_name = "HOST", add = crate::words::complete::hosts())]
     pub host: Option<HostAddress>,
     /// Only slaves that serve this namespace
     #[arg(long, value_name = "NS")]
@@ -156,7 +158,7 @@ pub struct SlaveFilterArgs {
 #[derive(Debug, clap::Args)]
 pub struct PairFilterArgs {
     /// Only pairs of this slave
-    #[arg(long, value_name = "ID", add = crate::complete::slaves())]
+    #[arg(long, value_name = "ID", add = crate::words::complete::slaves())]
     pub id: Option<SlaveId>,
     /// Only the pair with this listen address
     #[arg(long, value_name = "ADDRESS:PORT")]
@@ -169,7 +171,7 @@ pub struct PairFilterArgs {
 #[derive(Debug, clap::Args)]
 pub struct InstanceFilterArgs {
     /// Only these: hosts, groups, clusters, servers or slaves (default: all)
-    #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
+    #[arg(value_name = "SELECTOR", add = crate::words::complete::selectors())]
     pub selectors: Vec<String>,
     #[command(flatten)]
     pub of: ClusterNameFilter,

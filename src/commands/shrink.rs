@@ -3,12 +3,12 @@
 use dkc_base::ids::MemberNo;
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
-use crate::arguments::NamedCluster;
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::spellings::REMOVE_VERBS;
-use crate::syntax::{Mark, Syntax};
-use crate::target::Kind;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::arguments::NamedCluster;
+use crate::words::spellings::REMOVE_VERBS;
+use crate::words::syntax::{Mark, Syntax};
+use crate::words::target::Kind;
 
 /// Remove servers from a running cluster
 ///
@@ -24,7 +24,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,
     /// Member to remove; repeatable
-    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members(), required = true)]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::words::complete::members(), required = true)]
     pub no: Vec<MemberNo>,
     #[command(flatten)]
     pub how: MemberChangeArgs,

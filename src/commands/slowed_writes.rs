@@ -13,9 +13,9 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::status::ClusterReport;
 use dkc_inventory::troubles::{HealthProblem, Severity};
 
-use crate::operation::ask_running;
+use crate::execution::operation::ask_running;
+use crate::hosts::world::World;
 use crate::ui::numbers;
-use crate::world::World;
 
 /// The summary of `status` leaves out a smaller debt, which ordinary writes cause.
 const DEBT_SHOWN_MIN_BYTES: u64 = 1 << 30;

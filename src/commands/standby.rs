@@ -19,17 +19,17 @@ use super::launch::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs};
 use super::partner::observe_pair;
 use super::register::parse_config;
 use super::{launch, start};
-use crate::arguments::{ClusterNameFilter, NamedCluster, NewClusterSettings};
-use crate::behaviour::{Behaviour, DryRun, Read, Remote};
-use crate::error::{CommandError, codes};
-use crate::new_hosts::{Destination, NewHosts};
-use crate::observe::Scope;
-use crate::operation::{self, InventoryChanges};
-use crate::preflight::fit_new_cluster;
-use crate::session::Session;
-use crate::store::holder;
-use crate::syntax::{Mark, Shape, Syntax};
+use crate::errors::{CommandError, codes};
+use crate::execution::new_hosts::{Destination, NewHosts};
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::preflight::fit_new_cluster;
+use crate::execution::session::Session;
+use crate::hosts::observe::Scope;
+use crate::local::store::holder;
 use crate::ui::{Format, Listing};
+use crate::words::arguments::{ClusterNameFilter, NamedCluster, NewClusterSettings};
+use crate::words::behaviour::{Behaviour, DryRun, Read, Remote};
+use crate::words::syntax::{Mark, Shape, Syntax};
 
 /// The limit on attempts to cancel a promotion. The next attempt goes to another server if one is silent.
 const CANCEL_ATTEMPTS_MAX: u32 = 5;
@@ -110,7 +110,7 @@ pub struct CreateArgs {
     #[arg(long = "as", value_name = "CLUSTER")]
     standby: ClusterName,
     /// Create the standby on these servers (default port: 8020); omit them for an existing cluster
-    #[arg(value_name = "HOST:PORT", add = crate::complete::hosts())]
+    #[arg(value_name = "HOST:PORT", add = crate::words::complete::hosts())]
     servers: Vec<Destination>,
     #[command(flatten)]
     shape: NewClusterSettings,

@@ -8,12 +8,12 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, Evidence, Plan, StartRequest, Target};
 
 use super::shared_forms;
-use crate::arguments::{ClusterTarget, SlaveTarget};
-use crate::authority::saved_revocations;
-use crate::error::CommandError;
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
-use crate::syntax::Syntax;
+use crate::errors::CommandError;
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
+use crate::local::authority::saved_revocations;
+use crate::words::arguments::{ClusterTarget, SlaveTarget};
+use crate::words::syntax::Syntax;
 
 /// Start a cluster or slaves, and wait until they serve
 ///

@@ -3,11 +3,11 @@
 use dkc_inventory::plan::{self, Evidence, StopRequest, Target};
 
 use super::shared_forms;
-use crate::arguments::{ClusterTarget, SlaveTarget};
-use crate::error::CommandError;
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
+use crate::errors::CommandError;
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
+use crate::words::arguments::{ClusterTarget, SlaveTarget};
+use crate::words::syntax::{Mark, Syntax};
 
 /// Stop a cluster or slaves gracefully
 ///

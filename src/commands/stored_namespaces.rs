@@ -7,9 +7,10 @@ use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::layout::{LayoutRecord, LayoutRequest, reply_of_control};
 use dkc_inventory::model::Inventory;
 
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::{observe, operation};
+use crate::errors::CommandError;
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe;
 
 #[derive(Default)]
 pub struct StoredNamespaces {

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use addr2line::Loader;
 use dkc_platform::crash::{LOADED_AT, PROGRAM_LINE};
 
-use crate::error::{CommandError, codes};
-use crate::session::Session;
-use crate::world::program::Program;
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
+use crate::hosts::world::program::Program;
 
 /// Maximum number of bytes read from a log. A crash report is only a few kilobytes long.
 const LOG_BYTES_MAX: u64 = 64 << 20;
@@ -40,7 +40,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     })?;
     let loader = Loader::new("/proc/self/exe")
         .map_err(|error| CommandError::bug(format!("cannot load this program's symbols: {error}")))?;
-    let own = Program::own().map_err(crate::operation::world_error)?.short_digest();
+    let own = Program::own().map_err(crate::execution::operation::world_error)?.short_digest();
     let is_known = |program: &str| args.allow_other_program || program.contains(own);
     let text = symbolize(&text, is_known, |address| frames(&loader, address)).map_err(|program| {
         CommandError::new(

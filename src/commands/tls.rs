@@ -10,15 +10,15 @@ use dkc_inventory::plan::{self, NamedSlave, Plan, RevokeRequest, RotateRequest};
 use super::deploy;
 use super::partner::observe_pair;
 use super::token::{anchors_pem, observe_cluster};
-use crate::arguments::OptionalCluster;
-use crate::authority;
-use crate::behaviour::{Behaviour, DryRun, Read, Remote};
-use crate::error::{CommandError, Exit, codes};
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
-use crate::store::holder;
-use crate::syntax::{Mark, Syntax};
+use crate::errors::{CommandError, Exit, codes};
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
+use crate::local::authority;
+use crate::local::store::holder;
 use crate::ui::{Format, Listing};
+use crate::words::arguments::OptionalCluster;
+use crate::words::behaviour::{Behaviour, DryRun, Read, Remote};
+use crate::words::syntax::{Mark, Syntax};
 
 /// Show, rotate or revoke certificates
 ///
@@ -55,7 +55,7 @@ pub enum Args {
         #[command(flatten)]
         of: OptionalCluster,
         /// The slave's id or, if it is not in the inventory, its identity as status shows it
-        #[arg(long, value_name = "ID", add = crate::complete::slaves())]
+        #[arg(long, value_name = "ID", add = crate::words::complete::slaves())]
         slave: NamedSlave,
         /// Also revoke the token that it joined with, if others can still join with it
         #[arg(long)]

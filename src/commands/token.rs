@@ -24,15 +24,15 @@ use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 
 use super::backup::time_of;
-use crate::arguments::{OptionalCluster, parse_duration};
-use crate::authority::{self, Authority};
-use crate::behaviour::{Behaviour, DryRun, Read, Remote};
-use crate::error::{CommandError, codes};
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
-use crate::store::holder;
-use crate::syntax::{Mark, Syntax};
+use crate::errors::{CommandError, codes};
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
+use crate::local::authority::{self, Authority};
+use crate::local::store::holder;
 use crate::ui::{Format, Listing};
+use crate::words::arguments::{OptionalCluster, parse_duration};
+use crate::words::behaviour::{Behaviour, DryRun, Read, Remote};
+use crate::words::syntax::{Mark, Syntax};
 
 /// Let machines become slaves without SSH
 ///

@@ -9,15 +9,15 @@ use dkc_inventory::live::{ClusterMonitor, ClusterSample, Dashboard};
 use dkc_inventory::status::{JoinedSlave, SlaveReport, State, joined_slaves};
 use serde::Serialize;
 
-use crate::arguments::OptionalCluster;
-use crate::error::{CommandError, Exit, codes};
-use crate::observe::{DOWN_TIMEOUT, Scope};
-use crate::operation;
-use crate::session::Session;
-use crate::syntax::{Context, Owner, Syntax};
+use crate::errors::{CommandError, Exit, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe::{DOWN_TIMEOUT, Scope};
 use crate::ui::numbers::{latency, rate};
 use crate::ui::top::{Key, Screen, View};
 use crate::ui::{Format, Listing, past};
+use crate::words::arguments::OptionalCluster;
+use crate::words::syntax::{Context, Owner, Syntax};
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -40,7 +40,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
     /// Time between refreshes
-    #[arg(long, value_name = "TIME", value_parser = crate::arguments::parse_duration, default_value = "2s")]
+    #[arg(long, value_name = "TIME", value_parser = crate::words::arguments::parse_duration, default_value = "2s")]
     pub interval: Duration,
     /// Exit after COUNT refreshes
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]

@@ -6,13 +6,13 @@ use dkc_inventory::edit;
 use dkc_inventory::model::{DEFAULT_SSH_PORT, Host, Inventory};
 use serde::Serialize;
 
-use crate::behaviour::{Behaviour, DryRun, Local, NoDryRun, Read};
-use crate::error::{CommandError, codes};
-use crate::operation;
-use crate::session::Session;
-use crate::syntax::Syntax;
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::world::login::KeyVerdict;
 use crate::ui::{Format, Listing};
-use crate::world::login::KeyVerdict;
+use crate::words::behaviour::{Behaviour, DryRun, Local, NoDryRun, Read};
+use crate::words::syntax::Syntax;
 
 /// Show or update pinned host keys
 #[derive(Debug, clap::Subcommand)]
@@ -23,13 +23,13 @@ use crate::world::login::KeyVerdict;
 pub enum Args {
     /// Show pinned host keys
     Show {
-        #[arg(value_name = "HOST", add = crate::complete::hosts())]
+        #[arg(value_name = "HOST", add = crate::words::complete::hosts())]
         hosts: Vec<String>,
     },
     /// Show both fingerprints, then pin the key that the host presents now
     #[command(add = Syntax::new().synonyms("accept add refresh"))]
     Update {
-        #[arg(value_name = "HOST", add = crate::complete::hosts())]
+        #[arg(value_name = "HOST", add = crate::words::complete::hosts())]
         host: String,
         /// Expected fingerprint, for unattended use
         #[arg(long, value_name = "SHA256:…")]

@@ -6,10 +6,10 @@ use dkc_inventory::edit;
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::Inventory;
 
-use crate::error::{CommandError, codes};
-use crate::session::Session;
-use crate::store::check_readable;
-use crate::syntax::{Shape, Syntax};
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
+use crate::local::store::check_readable;
+use crate::words::syntax::{Shape, Syntax};
 
 /// Restore the previous inventory generation, or a given one
 ///
@@ -77,7 +77,7 @@ fn no_history() -> CommandError {
 
 fn replace_broken(
     session: &Session,
-    locked: &crate::store::InventoryGuard,
+    locked: &crate::local::store::InventoryGuard,
     to: Option<Generation>,
 ) -> Result<(), CommandError> {
     if session.inventory().is_ok() {

@@ -9,12 +9,12 @@ use dkc_inventory::edit::{self, UnregisterCluster, UnregisterPair, UnregisterSla
 
 use super::register::{config_target, edit_pair, edit_parameters};
 use super::tls;
-use crate::arguments::{ConfigTarget, NamedCluster, NamedConfig};
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::spellings::{self, REMOVE_VERBS};
-use crate::syntax::{Context, Owner, Shape, Syntax};
-use crate::target::Kind;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::arguments::{ConfigTarget, NamedCluster, NamedConfig};
+use crate::words::spellings::{self, REMOVE_VERBS};
+use crate::words::syntax::{Context, Owner, Shape, Syntax};
+use crate::words::target::Kind;
 
 /// Remove hosts, clusters, slaves, pairs and configuration groups from the inventory
 #[derive(Debug, clap::Subcommand)]
@@ -27,7 +27,7 @@ pub enum Args {
     #[command(add = Syntax::new().phrase(REMOVE_VERBS, "host"))]
     Host {
         /// Hosts to unregister
-        #[arg(required = true, value_name = "HOST", add = crate::complete::hosts())]
+        #[arg(required = true, value_name = "HOST", add = crate::words::complete::hosts())]
         hosts: Vec<HostAddress>,
     },
     /// Unregister a cluster
@@ -47,7 +47,7 @@ pub enum Args {
     #[command(alias = "memcache")]
     Slave {
         /// Slave id
-        #[arg(long, value_name = "ID", add = crate::complete::slaves())]
+        #[arg(long, value_name = "ID", add = crate::words::complete::slaves())]
         id: SlaveId,
         /// Unregister it although it is installed on its host; you clean up there
         #[arg(long)]
@@ -60,7 +60,7 @@ pub enum Args {
     #[command(add = Syntax::new().phrase(REMOVE_VERBS, "pair").main("listen", Shape::Any))]
     Pair {
         /// Slave id
-        #[arg(long, value_name = "ID", add = crate::complete::slaves())]
+        #[arg(long, value_name = "ID", add = crate::words::complete::slaves())]
         id: SlaveId,
         /// The pair to change, by its listen address (default: the only one)
         #[arg(long, value_name = "ADDRESS:PORT")]
@@ -72,7 +72,7 @@ pub enum Args {
         #[command(flatten)]
         named: NamedConfig,
         /// Only these parameters of it
-        #[arg(value_name = "KEY", add = crate::complete::parameters())]
+        #[arg(value_name = "KEY", add = crate::words::complete::parameters())]
         parameters: Vec<String>,
     },
 }

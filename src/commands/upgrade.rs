@@ -8,14 +8,14 @@ use dkc_inventory::plan::{self, Evidence, UpgradeRequest, UpgradeTarget};
 
 use super::apply;
 use super::deploy::own_program;
-use crate::arguments::NamedCluster;
-use crate::error::{CommandError, codes};
-use crate::observe::Scope;
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
-use crate::syntax::{Mark, Shape, Syntax};
-use crate::world::builds;
-use crate::world::program::{Program, SHORT_DIGEST};
+use crate::errors::{CommandError, codes};
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
+use crate::hosts::observe::Scope;
+use crate::hosts::world::builds;
+use crate::hosts::world::program::{Program, SHORT_DIGEST};
+use crate::words::arguments::NamedCluster;
+use crate::words::syntax::{Mark, Shape, Syntax};
 
 /// Upgrade the program of a cluster, node by node
 ///

@@ -2,10 +2,10 @@
 
 use dkc_base::ids::{ClusterName, Namespace};
 
-use crate::error::{CommandError, codes, remedy};
-use crate::session::Session;
-use crate::syntax::{Clues, Context, Implied, Owner, Syntax};
-use crate::target::Kind;
+use crate::errors::{CommandError, codes, remedy};
+use crate::execution::session::Session;
+use crate::words::syntax::{Clues, Context, Implied, Owner, Syntax};
+use crate::words::target::Kind;
 
 /// Choose the default cluster or namespace for this session
 #[derive(Debug, clap::Subcommand)]
@@ -16,7 +16,7 @@ pub enum Args {
     #[command(alias = "css")]
     #[command(add = Syntax::new().phrase("set", "cluster"))]
     Cluster {
-        #[arg(value_name = "NAME", add = crate::complete::clusters())]
+        #[arg(value_name = "NAME", add = crate::words::complete::clusters())]
         name: ClusterName,
     },
     /// Use this namespace for keys

@@ -25,11 +25,11 @@ use dkcd::join::{JoinError, read_token};
 
 use super::join::PairArguments;
 use super::token::{anchors_pem, invalid_reason, observe_cluster, tokens_of};
-use crate::arguments::OptionalCluster;
-use crate::error::{CommandError, codes};
-use crate::observe;
-use crate::session::Session;
-use crate::syntax::{Shape, Syntax};
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
+use crate::hosts::observe;
+use crate::words::arguments::OptionalCluster;
+use crate::words::syntax::{Shape, Syntax};
 
 const SCRIPT: &str = include_str!("scripts/userdata.sh");
 /// The path to which cloud-init writes the script. It is on an in-memory file system.

@@ -4,12 +4,12 @@ use std::net::Ipv4Addr;
 
 use tokio::net::TcpListener;
 
-use crate::error::{CommandError, codes};
-use crate::observe::{DOWN_TIMEOUT, Scope};
-use crate::operation;
-use crate::session::Session;
-use crate::syntax::{Shape, Syntax};
-use crate::web::{Launcher, Site};
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe::{DOWN_TIMEOUT, Scope};
+use crate::services::web::{Launcher, Site};
+use crate::words::syntax::{Shape, Syntax};
 
 /// Show and change clusters in a browser
 ///

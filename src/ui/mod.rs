@@ -38,7 +38,7 @@ pub use progress::Progress;
 pub(crate) use quote::{is_printable, word};
 pub use transfers::Transfers;
 
-use crate::error::CommandError;
+use crate::errors::CommandError;
 use crate::interrupt::Interrupt;
 
 /// A handle for printing and for asking questions. It is cheap to clone and usable from any thread.

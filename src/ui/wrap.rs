@@ -1,6 +1,6 @@
 //! Wraps an error between words for a terminal, so that its advice can still be pasted.
 
-use crate::error::CommandError;
+use crate::errors::CommandError;
 
 /// Aligns a wrapped line with the text after `try:`.
 const INDENT: &str = "         ";
@@ -56,7 +56,7 @@ fn wrap_line(mut rest: &str, columns: usize, mark: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::codes;
+    use crate::errors::codes;
 
     #[test]
     fn prose_breaks_between_words_and_a_command_after_a_backslash() {

@@ -1,5 +1,5 @@
 //! Checks that the shell accepts files and variables as people save them. A text file must pass through
-//! `dkc_base::saved_text`, and a variable must be among the names that `src/environment.rs` trims.
+//! `dkc_base::saved_text`, and a variable must be among the names that `src/line/environment.rs` trims.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,29 +30,29 @@ const EXEMPT: &[&str] = &[
     "src/commands/prometheus.rs",
     "src/commands/repair/skip.rs",
     "src/commands/report/mod.rs",
-    "src/grammar/bounds.rs",
-    "src/operation/journal.rs",
-    "src/operation/steps/certificates.rs",
-    "src/store/audit.rs",
-    "src/store/claims.rs",
-    "src/world/builds.rs",
-    "src/world/connection_test.rs",
-    "src/world/master.rs",
+    "src/line/grammar/bounds.rs",
+    "src/execution/operation/journal.rs",
+    "src/execution/operation/steps/certificates.rs",
+    "src/local/store/audit.rs",
+    "src/local/store/claims.rs",
+    "src/hosts/world/builds.rs",
+    "src/hosts/world/connection_test.rs",
+    "src/hosts/world/master.rs",
     // Binary data.
     "runtime/archive/src/import/input.rs",
     "src/commands/authority.rs",
     "src/commands/data/values.rs",
-    "src/world/copy.rs",
-    "src/world/program.rs",
-    "src/world/ssh.rs",
+    "src/hosts/world/copy.rs",
+    "src/hosts/world/program.rs",
+    "src/hosts/world/ssh.rs",
     // Files that must mean the same to Redis, to OpenSSH or to earlier releases.
     "runtime/src/container/redis_conf/mod.rs",
-    "src/passphrase.rs",
-    "src/world/alias_case.rs",
-    "src/world/jump.rs",
+    "src/execution/passphrase.rs",
+    "src/hosts/world/alias_case.rs",
+    "src/hosts/world/jump.rs",
     // Another function of the file converts the text.
-    "src/batch/pipe.rs",
-    "src/store/files.rs",
+    "src/line/batch/pipe.rs",
+    "src/local/store/files.rs",
 ];
 /// The variables that a login or another program sets.
 const SYSTEM_VARIABLES: [&str; 5] = ["HOME", "LESS", "SSH_ASKPASS_PROMPT", "SSH_CLIENT", "USER"];
@@ -81,7 +81,7 @@ fn has_unconverted_read(text: &str) -> bool {
 fn text_files_and_variables_are_read_as_people_save_them() {
     assert!(has_unconverted_read("std::fs::File::open(path)"));
     assert!(!has_unconverted_read("fs::read(path).map(saved_text::plain)"));
-    let (_, trimmed) = sources(Path::new("src/environment.rs")).remove(0);
+    let (_, trimmed) = sources(Path::new("src/line/environment.rs")).remove(0);
     let mut faults = Vec::new();
     for (path, text) in FOLDERS.iter().flat_map(|folder| sources(Path::new(folder))) {
         if has_unconverted_read(&text) && !EXEMPT.iter().any(|exempt| path.starts_with(exempt)) {
@@ -94,7 +94,7 @@ fn text_files_and_variables_are_read_as_people_save_them() {
             let prefix = name.split_inclusive('_').next().unwrap();
             let is_trimmed = [name, prefix].iter().any(|word| trimmed.contains(&format!("\"{word}\"")));
             if !is_trimmed && !SYSTEM_VARIABLES.contains(&name) {
-                faults.push(format!("{}: add {name} to src/environment.rs", path.display()));
+                faults.push(format!("{}: add {name} to src/line/environment.rs", path.display()));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Defines the actions that a step can perform, either on one host or on the cluster as a whole.
 //!
 //! To add an action, define it here together with its description, then implement it in the shell: in
-//! `src/operation/steps/host.rs` or `src/operation/steps/cluster.rs`.
+//! `src/execution/operation/steps/host.rs` or `src/execution/operation/steps/cluster.rs`.
 //!
 //! *Invariant:* every action is idempotent, so that an interrupted step can be repeated.
 

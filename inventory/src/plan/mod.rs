@@ -4,7 +4,7 @@
 //! Each planner is a pure function, such as [`start()`] or [`deploy()`]. It takes the inventory (the wanted
 //! state), the observed facts of the hosts, and the command's arguments. It returns a plan, or
 //! [`PlanRefusals`] with the reasons why the command cannot run. The shell carries out plans in
-//! `src/operation/`.
+//! `src/execution/operation/`.
 //!
 //! # Invariants
 //!

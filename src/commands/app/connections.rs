@@ -14,12 +14,12 @@ use dkc_platform::concurrent::join_limited;
 
 use crate::commands::register::NewPassword;
 use crate::commands::status::client_address;
-use crate::error::{CommandError, codes};
-use crate::observe::{self, WIDTH};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
+use crate::hosts::observe::{self, WIDTH};
+use crate::hosts::world::connection_test::{ConnectionTest, TestResult, public_anchors_path};
+use crate::hosts::world::{STEP_LIMIT, Script, WorldError};
 use crate::ui::Listing;
-use crate::world::connection_test::{ConnectionTest, TestResult, public_anchors_path};
-use crate::world::{STEP_LIMIT, Script, WorldError};
 
 /// One pair as its clients see it. This is also the document of `-o json`.
 #[derive(serde::Serialize)]

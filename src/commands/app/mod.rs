@@ -23,13 +23,13 @@ use super::launch::destinations;
 use super::launch::hosts::NewHostArgs;
 use super::register::pair::check_spread;
 use super::register::{Candidates, NewPassword, one_slot};
-use crate::arguments::OptionalCluster;
-use crate::error::{CommandError, codes};
-use crate::new_hosts::NewHosts;
-use crate::observe::Scope;
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
-use crate::syntax::{Context, Mark, Outline, Syntax};
+use crate::errors::{CommandError, codes};
+use crate::execution::new_hosts::NewHosts;
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
+use crate::hosts::observe::Scope;
+use crate::words::arguments::OptionalCluster;
+use crate::words::syntax::{Context, Mark, Outline, Syntax};
 
 const REGISTER: &str = "register app";
 const MODIFY: &str = "modify app";
@@ -65,7 +65,7 @@ pub(crate) struct RegisterArgs {
     named: NamedApp,
     /// The application's hosts: HOST, USER@HOST, an alias of ~/.ssh/config, a range such as web[1-3], or
     /// @GROUP
-    #[arg(long = "on", required = true, num_args = 1.., value_name = "HOST", add = crate::complete::hosts())]
+    #[arg(long = "on", required = true, num_args = 1.., value_name = "HOST", add = crate::words::complete::hosts())]
     hosts: Vec<String>,
     /// Require TLS and a password, which dkc generates
     #[arg(long)]

@@ -24,10 +24,10 @@ use crate::commands::discovery::{Discovery, Search, default_login, discover};
 use crate::commands::partner::observe_for_slaves;
 use crate::commands::register::NewPassword;
 use crate::commands::{change_members, deploy, launch, status};
-use crate::error::{CommandError, codes};
-use crate::new_hosts::NewHosts;
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::new_hosts::NewHosts;
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
 
 /// The safety rules that the operator has waived.
@@ -54,7 +54,7 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
         CommandError::from(error).causes(place)
     };
     if let BackupSpec::On { settings, .. } = &spec.backup {
-        crate::backup_node::place::meet_host(session, &settings.to).await?;
+        crate::services::backup_node::place::meet_host(session, &settings.to).await?;
     }
     let inventory = session.inventory()?;
     spec::spec_hosts(&inventory, &spec).map_err(|error| located(&spec, &inventory, error))?;

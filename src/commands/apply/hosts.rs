@@ -7,10 +7,10 @@ use dkc_base::ordering::Gather;
 use dkc_inventory::observed::{HostView, Silence};
 use dkc_inventory::spec::{self, ClusterSpec};
 
-use crate::error::{CommandError, codes};
-use crate::host_range;
-use crate::new_hosts::{Destination, HostSettings, Network, NewHosts, key_path};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::new_hosts::{Destination, HostSettings, Network, NewHosts, key_path};
+use crate::execution::session::Session;
+use crate::words::host_range;
 
 /// Further ranges are invalid, so that a small file cannot expand to gigabytes.
 const NAMES_MAX: usize = 100_000;

@@ -11,11 +11,11 @@ use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_platform::clock::now_ms;
 
 use super::{is_left_by_restore, location};
-use crate::error::CommandError;
-use crate::observe::{DOWN_TIMEOUT, Scope};
-use crate::operation::host_record::backups::{RecordHosts, backup_time_s};
-use crate::operation::{self, ask_running};
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::operation::host_record::backups::{RecordHosts, backup_time_s};
+use crate::execution::operation::{self, ask_running};
+use crate::execution::session::Session;
+use crate::hosts::observe::{DOWN_TIMEOUT, Scope};
 use dkc_archive::{self as archive, BackupEntry, BackupLocation};
 
 /// The time of each cluster's newest backup in a place.

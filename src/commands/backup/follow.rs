@@ -19,10 +19,10 @@ use super::schedule::trial::Trial;
 use super::schedule::units;
 use super::systemd::{Units, UnitsArg};
 use super::{DEFAULT_DIRECTORY, absolute_text, backup_command_line, cluster_id, location};
-use crate::arguments::OptionalCluster;
 use crate::commands::feed_client::FeedClient;
-use crate::error::{CommandError, codes};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
+use crate::words::arguments::OptionalCluster;
 
 /// How long a new service may take to check its stored files and to reach a server.
 const START_LIMIT: Duration = Duration::from_secs(120);

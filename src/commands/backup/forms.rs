@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use crate::error::CommandError;
-use crate::spellings::{FILLERS, has};
-use crate::syntax::{Context, Outline, slots};
+use crate::errors::CommandError;
+use crate::words::spellings::{FILLERS, has};
+use crate::words::syntax::{Context, Outline, slots};
 use dkc_archive::{BackupLocation, Manifest};
 
 /// Reads the path for a command whose argument is the backup.

@@ -14,8 +14,8 @@ use dkc_inventory::model::Inventory;
 
 use super::places::{NOTHING_FOUND, RememberedPlace, only_place_with};
 use super::{format_from_option, location, time_of};
-use crate::error::{CommandError, codes};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
 use dkc_archive::owners::short_id;
 use dkc_archive::{self as archive, BackupEntry, BackupLocation, Manifest};
 

@@ -8,8 +8,8 @@ use dkc_base::text::join;
 use super::latest::{self, LATEST, Whose, real_name};
 use super::location;
 use super::places::{RememberedPlace, only_place_with, remembered};
-use crate::error::CommandError;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
 use dkc_archive::{self as archive, ArchiveError, BackupLocation, Manifest, continuous};
 
 /// Returns the real name of a backup, and its place as a value for `--from`. Without `from`, it searches the

@@ -3,8 +3,8 @@
 use dkc_base::ids::ClusterName;
 
 use super::{Whose, location, real_name};
-use crate::error::{CommandError, codes};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
 use dkc_archive::owners::Owners;
 use dkc_archive::{self as archive, Backup, BackupLocation, Manifest};
 

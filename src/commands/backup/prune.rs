@@ -17,13 +17,13 @@ use self::scope::Scope;
 use super::deleted::{NewestTimes, outdated_times};
 use super::windows::{self, PruneEffect};
 use super::{Location, format_from_option, location, time_of, warn_of_last_backups};
-use crate::arguments::ClusterNameFilter;
-use crate::backup_node::{BASE_DESCRIPTION, NODE_DESCRIPTION};
-use crate::error::changes::{self, Change};
-use crate::error::{CommandError, remedy};
-use crate::operation::loss::ShownBackups;
-use crate::session::Session;
+use crate::errors::changes::{self, Change};
+use crate::errors::{CommandError, remedy};
+use crate::execution::operation::loss::ShownBackups;
+use crate::execution::session::Session;
+use crate::services::backup_node::{BASE_DESCRIPTION, NODE_DESCRIPTION};
 use crate::ui::{Format, Listing, numbers};
+use crate::words::arguments::ClusterNameFilter;
 use dkc_archive::continuous::{self, Run, SegmentName};
 use dkc_archive::owners::{Owners, short_id};
 use dkc_archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
@@ -77,7 +77,7 @@ pub struct KeepArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 0, hide_default_value = true)]
     pub keep_monthly: usize,
     /// Keep only this much of a continuous backup, such as 7d (default: all of it)
-    #[arg(long, value_name = "TIME", value_parser = crate::arguments::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::words::arguments::parse_duration)]
     pub keep_window: Option<Duration>,
 }
 

@@ -18,12 +18,12 @@ use super::create::{SharedBackupArgs, recipients_of_cluster, warn_if_exposed};
 use super::prune::{self, KeepArgs};
 use super::systemd::{Units, UnitsArg, file_error};
 use super::{absolute_text, backup_command_line, cluster_id, location, location_text};
-use crate::arguments::{NamedCluster, OptionalCluster};
-use crate::behaviour::{Behaviour, DryRun, Read, Remote};
-use crate::error::{CommandError, codes, remedy};
-use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
+use crate::errors::{CommandError, codes, remedy};
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
+use crate::words::arguments::{NamedCluster, OptionalCluster};
+use crate::words::behaviour::{Behaviour, DryRun, Read, Remote};
+use crate::words::syntax::{Mark, Syntax};
 use dkc_archive::retention::Rules;
 
 /// With the default pause, the retries of an hourly backup end long before the next one is due.

@@ -12,9 +12,9 @@ use super::{
     IdentityArgs, absolute_text, location, location_text, open, parameters, read_all_files, time_of, unlock,
     warn_of_name_clash,
 };
-use crate::error::{CommandError, codes, remedy};
-use crate::session::Session;
-use crate::store::RECIPIENTS_FILE;
+use crate::errors::{CommandError, codes, remedy};
+use crate::execution::session::Session;
+use crate::local::store::RECIPIENTS_FILE;
 use crate::ui::numbers;
 use dkc_archive::owners::Owners;
 use dkc_archive::survey::Survey;

@@ -7,10 +7,10 @@ use std::{fs, io};
 use dkc_base::ordering::Order;
 use dkc_platform::durable_file;
 
-use crate::error::{CommandError, codes};
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
+use crate::hosts::observe::playground;
 use crate::interrupt::Interrupt;
-use crate::observe::playground;
-use crate::session::Session;
 
 const UNIT_MODE: u32 = 0o644;
 /// Directory of system units.

@@ -13,14 +13,14 @@ use super::{
     ExistingBackupArgs, IdentityArgs, Location, VerifyArgs, Whose, find, format_from_option, forms, location,
     location_text, open, read_all_files, unlock, verify, windows,
 };
-use crate::arguments::OptionalCluster;
 use crate::commands::playground::ScratchStore;
-use crate::error::{CommandError, codes, remedy};
-use crate::operation::trial_restore;
-use crate::session::Session;
-use crate::store::BackupTest;
-use crate::syntax::{Mark, Shape, Syntax};
+use crate::errors::{CommandError, codes, remedy};
+use crate::execution::operation::trial_restore;
+use crate::execution::session::Session;
+use crate::local::store::BackupTest;
 use crate::ui::{Format, Listing, numbers};
+use crate::words::arguments::OptionalCluster;
+use crate::words::syntax::{Mark, Shape, Syntax};
 use dkc_archive::contents::{Comparison, Contents};
 use dkc_archive::live::quota_bytes;
 use dkc_archive::twins::BackupTwins;

@@ -9,10 +9,10 @@ use dkc_cluster::feed::{Hole, HoleCause, RestoreWindow};
 use serde::Serialize;
 
 use super::IdentityArgs;
-use crate::error::{CommandError, codes};
-use crate::moment;
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
 use crate::ui::numbers::count;
+use crate::words::moment;
 use dkc_archive::continuous::{
     self, Run, SegmentName, directory_name, list_segments, map_concurrently, restore_window,
 };

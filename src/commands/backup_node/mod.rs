@@ -16,15 +16,15 @@ use uuid::Uuid;
 pub(crate) use self::change::NodeChange;
 use self::change::SecretOptions;
 use super::backup::create::EncryptTo;
-use crate::arguments::{OptionalCluster, SecretText};
 use crate::commands::launch::destinations;
 use crate::commands::launch::hosts::NewHostArgs;
 use crate::commands::{change_members, deploy, partner};
-use crate::error::{CommandError, codes};
-use crate::new_hosts::NewHosts;
-use crate::operation;
-use crate::session::Session;
-use crate::syntax::{Mark, Shape, Syntax};
+use crate::errors::{CommandError, codes};
+use crate::execution::new_hosts::NewHosts;
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::words::arguments::{OptionalCluster, SecretText};
+use crate::words::syntax::{Mark, Shape, Syntax};
 use dkc_archive::{BackupLocation, seal};
 
 const ENABLE: &str = "backup enable";
@@ -52,7 +52,7 @@ pub(crate) struct EnableArgs {
     #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse)]
     to: Option<BackupLocation>,
     /// The node's host, which may be new (default: a registered host, if possible without a server)
-    #[arg(long = "on", value_name = "HOST", add = crate::complete::hosts())]
+    #[arg(long = "on", value_name = "HOST", add = crate::words::complete::hosts())]
     node_host: Option<String>,
     /// Time between backups: hourly, daily, weekly, or a time such as 6h (default: daily)
     #[arg(long, value_name = "TIME", value_parser = parse_interval)]
@@ -153,7 +153,7 @@ fn usual_recipients(
     let listed = session.store.backup_recipients()?;
     let Some(present) = inventory.recorded_backup_node(cluster) else { return Ok(listed) };
     if !listed.is_empty() && listed != present.settings.encrypt_to {
-        let file = session.store.dir().join(crate::store::RECIPIENTS_FILE).display().to_string();
+        let file = session.store.dir().join(crate::local::store::RECIPIENTS_FILE).display().to_string();
         session.ui.warn(&format!(
             "the backup node does not use the keys in your recipients file; to change that: backup enable -n {cluster} \
              --encrypt-to {}",
@@ -268,7 +268,7 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
         renews_access: args.to.is_some(),
     };
     let settings = args.settings(session, &inventory, &cluster)?;
-    crate::backup_node::place::meet_host(session, &settings.to).await?;
+    crate::services::backup_node::place::meet_host(session, &settings.to).await?;
     let (host, hosts) = args.host(session, &cluster).await?;
     let node = edit::set_backup_node(&hosts.inventory, &cluster, &host, settings, &mut Uuid::new_v4)?;
     let recorded = |edited: &EditOutcome| {

@@ -13,9 +13,9 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::bench_error;
 use super::own_slave::{make_directory, subject};
-use crate::authority::Authority;
-use crate::error::{CommandError, remedy};
-use crate::session::Session;
+use crate::errors::{CommandError, remedy};
+use crate::execution::session::Session;
+use crate::local::authority::Authority;
 
 /// Maximum number of slaves that connect at once. It is below a server's limit on concurrent handshakes from
 /// one address.

@@ -14,12 +14,12 @@ use own_slave::OwnSlave;
 use place::{LoadLocation, run_on_host};
 use serde::Serialize;
 
-use crate::arguments::OptionalCluster;
-use crate::error::changes::{self, Change};
-use crate::error::{CommandError, codes};
-use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
+use crate::errors::changes::{self, Change};
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
+use crate::words::arguments::OptionalCluster;
+use crate::words::syntax::{Mark, Syntax};
 
 /// Measure a cluster's throughput and latency through a slave
 ///
@@ -99,7 +99,7 @@ fn syntax() -> Syntax {
 }
 
 fn parse_value_size(word: &str) -> Result<u32, String> {
-    match crate::arguments::parse_size(word)? {
+    match crate::words::arguments::parse_size(word)? {
         bytes @ 1..=1_048_576 => Ok(bytes as u32),
         _ => Err("expected a size from 1B to 1MiB".into()),
     }

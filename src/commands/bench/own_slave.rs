@@ -21,11 +21,11 @@ use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 
 use super::bench_error;
-use crate::authority::{Authority, Subject};
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::world::Host;
-use crate::world::local::LocalHost;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::hosts::world::Host;
+use crate::hosts::world::local::LocalHost;
+use crate::local::authority::{Authority, Subject};
 
 /// Time allowed for the slave to connect to the servers. It listens immediately, and each connection takes
 /// less than a second.

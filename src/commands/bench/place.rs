@@ -9,10 +9,11 @@ use dkc_inventory::model::{self, Inventory, NodeName};
 use dkc_load::{LoadResult, Protocol, subprocess};
 
 use super::{Args, bench_error};
-use crate::error::{CommandError, Exit};
-use crate::session::Session;
-use crate::world::{Script, WorldError};
-use crate::{observe, operation};
+use crate::errors::{CommandError, Exit};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe;
+use crate::hosts::world::{Script, WorldError};
 
 /// Time allowed beyond the load's duration, for connecting and for the last replies.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(60);
@@ -110,7 +111,7 @@ pub(super) async fn run_on_host(
 }
 
 async fn run_next_to_slave(
-    host: &crate::world::Host,
+    host: &crate::hosts::world::Host,
     root: &str,
     args: &Args,
     slave: &SlaveOnHost,

@@ -15,12 +15,12 @@ use dkc_inventory::names::nearest;
 use dkc_inventory::observed::{HostView, ObservedState, Silence};
 
 use crate::commands::launch::hosts::NewHostArgs;
-use crate::error::{CommandError, codes};
-use crate::new_hosts::{Destination, HostRef, NewHosts, split_user};
-use crate::observe::{self, Scope};
-use crate::session::Session;
-use crate::target::{Kind, Resolver, SelectorMatches};
-use crate::world::World;
+use crate::errors::{CommandError, codes};
+use crate::execution::new_hosts::{Destination, HostRef, NewHosts, split_user};
+use crate::execution::session::Session;
+use crate::hosts::observe::{self, Scope};
+use crate::hosts::world::World;
+use crate::words::target::{Kind, Resolver, SelectorMatches};
 
 pub struct UnregisteredHosts {
     /// The hosts that did not let dkc in.

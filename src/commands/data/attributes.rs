@@ -15,8 +15,8 @@ use super::sealed::{DecryptArgs, cipher_of};
 use super::server::{Server, check_answers, fault, refused};
 use super::values::{Style, document, shown};
 use super::{companion, quoted, reply_integer, reply_strings, resp_args};
-use crate::error::{CommandError, Exit};
-use crate::session::Session;
+use crate::errors::{CommandError, Exit};
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing, in_one_line};
 
 /// Maximum number of earlier values per key. Each is stored in full.

@@ -10,10 +10,10 @@ use bytes::Bytes;
 
 use super::server::{Server, check_answers, fault, refused};
 use super::{print_number, quoted, resp_args};
-use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
-use crate::error::{CommandError, Exit, codes};
-use crate::session::Session;
+use crate::errors::{CommandError, Exit, codes};
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
+use crate::words::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 
 /// Maximum number of attempts when concurrent writes keep changing the key.
 const ATTEMPTS_MAX: u32 = 100;
@@ -37,22 +37,22 @@ pub struct Args {
 pub enum CasCommand {
     /// Store a number, whatever was there
     Init {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         key: String,
         #[arg(default_value_t = 0)]
         number: u64,
         /// Time to live, such as 60s
-        #[arg(long, value_name = "TIME", value_parser = crate::arguments::parse_time_to_live)]
+        #[arg(long, value_name = "TIME", value_parser = crate::words::arguments::parse_time_to_live)]
         expires: Option<Duration>,
     },
     /// Print a number
     Get {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         key: String,
     },
     /// Store a number if the present one is OLD
     Set {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         key: String,
         old: u64,
         new: u64,
@@ -60,7 +60,7 @@ pub enum CasCommand {
     /// Add to a number; refused beyond its width
     #[command(visible_alias = "increment")]
     Incr {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         key: String,
         #[arg(default_value_t = 1)]
         by: u64,
@@ -68,7 +68,7 @@ pub enum CasCommand {
     /// Subtract from a number; refused below 0
     #[command(visible_alias = "decrement")]
     Decr {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         key: String,
         #[arg(default_value_t = 1)]
         by: u64,

@@ -8,8 +8,8 @@ use serde_json::json;
 use super::server::{Server, fault};
 use super::values::{Style, document, shown};
 use super::{quoted, reply_integer, reply_strings, resp_args};
-use crate::error::{CommandError, codes, remedy};
-use crate::session::Session;
+use crate::errors::{CommandError, codes, remedy};
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing, in_one_line, numbers};
 
 /// The most elements that `data print` shows. One reply must hold them.

@@ -9,7 +9,7 @@ use dkc_kv::{Command, Reply, Write};
 
 use super::server::Server;
 use super::{reply_integer, resp_args};
-use crate::error::{CommandError, codes};
+use crate::errors::{CommandError, codes};
 
 /// Returns the name of the set that holds the names of the key's sub-keys.
 pub fn sub_keys(key: &str) -> Result<Bytes, CommandError> {

@@ -13,11 +13,11 @@ use dkc_inventory::model::{Inventory, NodeName};
 use super::export_sink::{Sink, warn_of_flags};
 use super::namespaces::warn_of_empty_export;
 use super::server::{self, Server};
-use crate::error::{CommandError, codes, remedy};
-use crate::operation::{SNAPSHOT_TIMEOUT, new_snapshot_id, world_error};
-use crate::session::Session;
+use crate::errors::{CommandError, codes, remedy};
+use crate::execution::operation::{SNAPSHOT_TIMEOUT, new_snapshot_id, world_error};
+use crate::execution::session::Session;
+use crate::hosts::world::ControlClient;
 use crate::ui::numbers;
-use crate::world::ControlClient;
 use dkc_archive::rdb_export::RdbExport;
 
 /// Time allowed for one page, long enough for a slow link.

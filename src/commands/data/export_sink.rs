@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use dkc_platform::durable_file;
 
-use crate::error::{CommandError, codes};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
 use crate::ui::numbers;
 
 /// Only the owner may read the file, because it contains the cluster's values.

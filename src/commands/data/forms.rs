@@ -2,9 +2,9 @@
 
 use dkc_cluster::config::Protocol;
 
-use crate::error::CommandError;
-use crate::spellings::has;
-use crate::syntax::{Context, Outline, Owner};
+use crate::errors::CommandError;
+use crate::words::spellings::has;
+use crate::words::syntax::{Context, Outline, Owner};
 
 /// The options of Redis's `SET`. `GET` counts only in capitals, because it may be the second word of a value.
 const SET_OPTIONS: &str = "ex px exat pxat nx xx keepttl ifeq";

@@ -23,9 +23,9 @@ use dkc_platform::retry::Retry;
 use self::room::RoomCheck;
 use super::Server;
 use super::server::{evicted_count, word};
-use crate::error::{CommandError, codes};
-use crate::operation::load::LoadTarget;
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::operation::load::LoadTarget;
+use crate::execution::session::Session;
 use crate::ui::numbers;
 
 /// Time allowed for one batch, long enough for slow disks and a slow link.

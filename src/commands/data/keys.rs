@@ -10,8 +10,8 @@ use dkc_kv::{Fault, Reply, Value};
 use super::outcome::{print_done, print_keys};
 use super::server::{Server, fault, refused};
 use super::{KEYS_PAGE, companion, quoted, reply_integer, resp_args, sub};
-use crate::error::{CommandError, codes};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
 
 pub async fn remove(session: &Session, server: &mut Server, keys: Vec<String>) -> Result<(), CommandError> {
     let mut missing = Vec::new();

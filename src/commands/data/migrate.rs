@@ -17,12 +17,12 @@ use dkc_platform::secrets;
 use tokio::sync::mpsc;
 
 use super::server::{self, Server, word};
-use crate::arguments::{Secret, SecretText, parse_duration};
-use crate::error::{CommandError, NOTHING_CHANGED, codes, remedy};
+use crate::errors::{CommandError, NOTHING_CHANGED, codes, remedy};
+use crate::execution::operation::load::LoadTarget;
+use crate::execution::session::Session;
 use crate::interrupt::Interrupt;
-use crate::operation::load::LoadTarget;
-use crate::session::Session;
 use crate::ui::numbers;
+use crate::words::arguments::{Secret, SecretText, parse_duration};
 
 /// Time allowed for one request, long enough for slow disks and a slow link.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);

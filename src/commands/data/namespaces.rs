@@ -14,8 +14,8 @@ use serde::Serialize;
 
 use super::server::{Server, word};
 use crate::commands::stored_namespaces::StoredNamespaces;
-use crate::error::CommandError;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
 use crate::ui::{Listing, numbers};
 
 /// The most namespaces that a note names.

@@ -8,8 +8,8 @@ use super::quoted;
 use super::sealed::Opener;
 use super::server::{fault, refused};
 use super::values::{Style, document, shown as shown_value};
-use crate::error::{CommandError, Exit};
-use crate::session::Session;
+use crate::errors::{CommandError, Exit};
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing, in_one_line};
 
 /// Reports the outcome of a change.

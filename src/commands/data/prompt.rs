@@ -10,8 +10,8 @@ use dkc_kv::Reply;
 
 use super::KEYS_PAGE;
 use super::server::Server;
-use crate::error::{CommandError, Exit};
-use crate::session::{DataPrompt, Session};
+use crate::errors::{CommandError, Exit};
+use crate::execution::session::{DataPrompt, Session};
 
 /// Opens a prompt that accepts the subcommands of `data`, and returns when the operator leaves it.
 pub async fn open(

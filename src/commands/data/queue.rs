@@ -10,11 +10,11 @@ use super::sealed::{DecryptArgs, EncryptArgs};
 use super::server::{Server, check_answers, refused};
 use super::values::{Style, from_argument, print_elements};
 use super::{quoted, reply_integer, reply_strings, resp_args};
-use crate::arguments::SecretText;
-use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
-use crate::error::{CommandError, Exit};
-use crate::session::Session;
+use crate::errors::{CommandError, Exit};
+use crate::execution::session::Session;
 use crate::ui::numbers;
+use crate::words::arguments::SecretText;
+use crate::words::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 
 /// Number of elements that `dump` fetches per request.
 const DUMP_PAGE_ELEMENTS: u64 = 500;
@@ -31,7 +31,7 @@ const POP_MAX: u64 = 10_000;
 pub enum QueueCommand {
     /// Add values at the end
     Push {
-        #[arg(value_name = "NAME", add = crate::complete::keys())]
+        #[arg(value_name = "NAME", add = crate::words::complete::keys())]
         queue: String,
         /// The values; - reads one from standard input, -- precedes values that begin with a dash
         #[arg(required = true, value_name = "VALUE")]
@@ -61,7 +61,7 @@ pub enum QueueCommand {
 pub enum KeyQueueCommand {
     /// Add a key and its value at the end
     Push {
-        #[arg(value_name = "NAME", add = crate::complete::keys())]
+        #[arg(value_name = "NAME", add = crate::words::complete::keys())]
         queue: String,
         #[arg(value_name = "KEY")]
         element: String,
@@ -84,13 +84,13 @@ pub enum KeyQueueCommand {
 // The arguments of a command that takes only a queue's name.
 #[derive(Debug, clap::Args)]
 pub struct QueueNameArgs {
-    #[arg(value_name = "NAME", add = crate::complete::keys())]
+    #[arg(value_name = "NAME", add = crate::words::complete::keys())]
     queue: String,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Pop {
-    #[arg(value_name = "NAME", add = crate::complete::keys())]
+    #[arg(value_name = "NAME", add = crate::words::complete::keys())]
     queue: String,
     /// Take the newest, not the oldest
     #[arg(long)]
@@ -106,7 +106,7 @@ pub struct Pop {
 
 #[derive(Debug, clap::Args)]
 pub struct Remove {
-    #[arg(value_name = "NAME", add = crate::complete::keys())]
+    #[arg(value_name = "NAME", add = crate::words::complete::keys())]
     queue: String,
     /// Number of elements
     #[arg(value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
@@ -118,7 +118,7 @@ pub struct Remove {
 
 #[derive(Debug, clap::Args)]
 pub struct Dump {
-    #[arg(value_name = "NAME", add = crate::complete::keys())]
+    #[arg(value_name = "NAME", add = crate::words::complete::keys())]
     queue: String,
     /// Maximum number of elements, from the oldest
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]

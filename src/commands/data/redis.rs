@@ -18,12 +18,12 @@ use self::console::{Connection, Replies};
 use self::reply::Reply;
 pub use self::syntax::{remaining_syntax, syntax, syntax_error};
 use super::server::Server;
-use crate::arguments::{ConfigTarget, Secret};
 use crate::commands::foreign_settings::Subject;
-use crate::error::changes::{self, Change};
-use crate::error::{CommandError, codes};
-use crate::session::Session;
+use crate::errors::changes::{self, Change};
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
+use crate::words::arguments::{ConfigTarget, Secret};
 
 /// The commands that delete or exchange all keys of a database. They need the confirmation word.
 const WHOLE_DATABASE_COMMANDS: [&str; 3] = ["flushall", "flushdb", "swapdb"];
@@ -101,7 +101,7 @@ pub fn namespace_with_pair(
     args: &Args,
 ) -> Result<Option<Namespace>, CommandError> {
     let name = args.name().split('|').next().unwrap_or_default();
-    let has_no_keys = crate::spellings::has(ABOUT_PAIR, name)
+    let has_no_keys = crate::words::spellings::has(ABOUT_PAIR, name)
         && dkc_resp::request(&args.bytes(), 0).is_ok_and(|request| request.operation().is_none());
     if !has_no_keys {
         return Ok(None);

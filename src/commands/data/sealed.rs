@@ -22,10 +22,10 @@ use ring::pbkdf2;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use zeroize::Zeroizing;
 
-use crate::error::{CommandError, codes};
-use crate::passphrase;
-use crate::session::Session;
-use crate::world::Secret;
+use crate::errors::{CommandError, codes};
+use crate::execution::passphrase;
+use crate::execution::session::Session;
+use crate::hosts::world::Secret;
 
 const MAGIC: &[u8; 8] = b"dkc-enc1";
 /// PBKDF2 iterations. One guess of the passphrase costs about a third of a second on one core.
@@ -127,7 +127,7 @@ fn random_bytes<const N: usize>() -> Result<[u8; N], CommandError> {
     Ok(bytes)
 }
 
-/// Decrypts values. It tries each reading of the operator's passphrase that [`crate::passphrase::known`]
+/// Decrypts values. It tries each reading of the operator's passphrase that `passphrase::known`
 /// returns.
 pub struct Opener {
     passphrases: Vec<Secret>,

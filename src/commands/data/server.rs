@@ -14,11 +14,12 @@ use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
 use dkc_platform::concurrent::join_all;
 
 use super::quoted;
-use crate::error::{CommandError, codes};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe;
+use crate::hosts::world::{ControlClient, WorldError};
 pub(super) use crate::ui::word;
-use crate::world::{ControlClient, WorldError};
-use crate::{observe, operation};
 use dkc_archive::twins::Moves;
 
 /// Time to wait for a reply. It exceeds the server's request deadline, so that the server's own timeout error

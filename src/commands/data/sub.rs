@@ -17,10 +17,10 @@ use super::sealed::{EncryptArgs, Opener};
 use super::server::{Server, check_answers, refused};
 use super::values::{Style, ValueArgs, document, shown};
 use super::{quoted, reply_integer, reply_strings, resp_args};
-use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
-use crate::error::{CommandError, Exit, codes};
-use crate::session::Session;
+use crate::errors::{CommandError, Exit, codes};
+use crate::execution::session::Session;
 use crate::ui::{Listing, numbers};
+use crate::words::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 
 /// Maximum number of keys that one recursive print or removal handles.
 pub const TREE_KEYS_MAX: usize = 10_000;
@@ -36,9 +36,9 @@ pub const TREE_KEYS_MAX: usize = 10_000;
 pub enum SubCommand {
     /// Store a value and make its key a sub-key
     Set {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         parent: String,
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         key: String,
         #[command(flatten)]
         given: ValueArgs,
@@ -47,16 +47,16 @@ pub enum SubCommand {
     },
     /// Make keys sub-keys, whether or not they exist
     Add {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         parent: String,
-        #[arg(required = true, value_name = "KEY", add = crate::complete::keys())]
+        #[arg(required = true, value_name = "KEY", add = crate::words::complete::keys())]
         keys: Vec<String>,
     },
     /// Take sub-keys off the list and remove them
     Rm {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         parent: String,
-        #[arg(required = true, value_name = "KEY", add = crate::complete::keys())]
+        #[arg(required = true, value_name = "KEY", add = crate::words::complete::keys())]
         keys: Vec<String>,
         /// Keep the keys and their values
         #[arg(long, conflicts_with = "all")]
@@ -67,7 +67,7 @@ pub enum SubCommand {
     },
     /// List the sub-keys of a key
     List {
-        #[arg(add = crate::complete::keys())]
+        #[arg(add = crate::words::complete::keys())]
         parent: String,
     },
 }

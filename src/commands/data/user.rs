@@ -9,12 +9,12 @@ use serde::Serialize;
 
 use super::server::{Server, refused};
 use super::{reply_integer, reply_strings, resp_args};
-use crate::arguments::{Secret, SecretText};
 use crate::commands::register::{NewPassword, print_password};
-use crate::error::{CommandError, remedy};
-use crate::session::Session;
-use crate::syntax::Syntax;
+use crate::errors::{CommandError, remedy};
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
+use crate::words::arguments::{Secret, SecretText};
+use crate::words::syntax::Syntax;
 
 /// Users of Redis pairs, and their rights
 #[derive(Debug, clap::Subcommand)]

@@ -8,10 +8,10 @@ use dkc_cluster::control::Blob;
 
 use super::quoted;
 use super::sealed::{Opener, is_sealed};
-use crate::arguments::SecretText;
-use crate::error::{CommandError, codes};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
 use crate::ui::Listing;
+use crate::words::arguments::SecretText;
 
 /// Largest value read from standard input or a file: the upper bound of `value_max_bytes`.
 const VALUE_MAX_BYTES: u64 = 64 * 1024 * 1024;

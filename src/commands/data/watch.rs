@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use super::server::Server;
 use crate::commands::feed_client::{Checkpoint, FeedClient, NewMarker, Page, Pages};
-use crate::error::{CommandError, codes};
-use crate::moment;
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
+use crate::words::moment;
 use dkc_archive::Selection;
 use dkc_archive::continuous::events::event;
 

@@ -9,10 +9,10 @@ use dkc_base::ordering::Gather;
 use dkc_inventory::model::{Host, Inventory, THIS_MACHINE};
 use dkc_inventory::observed::HostFacts;
 
-use crate::observe;
-use crate::operation::host_record::{HostRecord, RecordedHost};
-use crate::session::Session;
-use crate::world::HostDetails;
+use crate::execution::operation::host_record::{HostRecord, RecordedHost};
+use crate::execution::session::Session;
+use crate::hosts::observe;
+use crate::hosts::world::HostDetails;
 
 /// Returns the records of the clusters that have nodes on a host. Earlier releases left none.
 pub async fn read_records(

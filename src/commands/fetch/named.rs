@@ -8,13 +8,13 @@ use dkc_inventory::model::{DEFAULT_SSH_PORT, Inventory};
 use dkc_inventory::observed::HostFacts;
 
 use crate::commands::discovery::{is_free_name, read_records};
-use crate::error::{CommandError, codes};
-use crate::observe::{self, Scope};
-use crate::operation;
-use crate::operation::host_record::{FoundRoot, RecordedHost, find_roots};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::operation::host_record::{FoundRoot, RecordedHost, find_roots};
+use crate::execution::session::Session;
+use crate::hosts::observe::{self, Scope};
+use crate::hosts::world::HostDetails;
 use crate::ui::word;
-use crate::world::HostDetails;
 
 pub struct NamedHosts {
     /// The saved inventory with the new hosts.

@@ -68,7 +68,7 @@ fn every_setting_gets_a_valid_line_that_repeats_no_password() {
         for name in names.split(' ') {
             let words = format!("{name}=hunter2");
             assert!(!answer(&words).unwrap().to_string().contains("hunter2"), "{name}");
-            assert!(crate::cli::parse_line(&shlex::split(&line(&words)).unwrap()).is_ok(), "{name}");
+            assert!(crate::line::cli::parse_line(&shlex::split(&line(&words)).unwrap()).is_ok(), "{name}");
             assert!(explanation(name).unwrap().starts_with(name));
         }
     }

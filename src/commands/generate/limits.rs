@@ -120,10 +120,10 @@ pub static LIMITS: &[Limit] = &[
         dkc_tablet::LARGE_REPLIES_MAX_BYTES,
     ),
     count_limit("Slots of the key space", ring::SLOTS as u64, "slots"),
-    byte_limit("Line of commands at the prompt or in a file", crate::arguments::LINE_MAX_BYTES),
+    byte_limit("Line of commands at the prompt or in a file", crate::words::arguments::LINE_MAX_BYTES),
     count_limit(
         "Generations of the inventory that `undo` can go back to",
-        crate::store::GENERATIONS_MAX as u64,
+        crate::local::store::GENERATIONS_MAX as u64,
         "generations",
     ),
     count_limit("Difference of a host's clock from the operator's", plan::CLOCK_OFFSET_MAX_MS as u64, "ms"),

@@ -14,9 +14,9 @@ use dkc_inventory::status::State;
 use dkc_platform::fatal;
 
 use super::limits::LIMITS;
-use crate::arguments::GLOBAL_OPTIONS_HEADING;
 use crate::commands::{data, help};
-use crate::error::{Exit, Language, codes};
+use crate::errors::{Exit, Language, codes};
+use crate::words::arguments::GLOBAL_OPTIONS_HEADING;
 
 /// The first line of every page. It warns editors that the file is generated.
 const GENERATED_NOTICE: &str = "<!-- Generated: UPDATE=1 cargo test -p dkc generate -->\n\n";

@@ -4,8 +4,8 @@ use clap::Command;
 use dkc_base::ordering::Order;
 use dkc_cluster::config::Parameter;
 
-use crate::spellings::{self, FILLERS, has};
-use crate::syntax::{self, Syntax};
+use crate::words::spellings::{self, FILLERS, has};
+use crate::words::syntax::{self, Syntax};
 
 /// The most results, which then still fit on a screen.
 const RESULTS_MAX: usize = 20;
@@ -196,9 +196,9 @@ mod tests {
         ];
         for (words, want) in table {
             let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
-            let text = results(&crate::cli::line(), &words).unwrap();
+            let text = results(&crate::line::cli::line(), &words).unwrap();
             assert!(text.contains(&format!("\n  {want} ")), "{text}");
         }
-        assert!(!is_mentioned(&crate::cli::line(), "frobnicate"));
+        assert!(!is_mentioned(&crate::line::cli::line(), "frobnicate"));
     }
 }

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use dkc_base::ids::NodeAddress;
 
-use crate::arguments::Added;
-use crate::error::CommandError;
-use crate::new_hosts::{Destination, Network, key_path, read_hosts_file};
+use crate::errors::CommandError;
+use crate::execution::new_hosts::{Destination, Network, key_path, read_hosts_file};
+use crate::words::arguments::Added;
 
 const HEADING: &str = "Options for new hosts";
 /// The name of the argument `--hosts-file`.

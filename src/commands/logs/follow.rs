@@ -12,12 +12,13 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::since::Since;
-use crate::error::{CommandError, codes};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe;
+use crate::hosts::world::follow::FOLLOW_LIMIT;
+use crate::hosts::world::{Script, WorldError};
 use crate::ui::Format;
-use crate::world::follow::FOLLOW_LIMIT;
-use crate::world::{Script, WorldError};
-use crate::{observe, operation};
 
 /// Maximum number of nodes that can be followed at once.
 pub const FOLLOWED_MAX: usize = 64;

@@ -11,14 +11,15 @@ use dkc_inventory::plan::Target;
 use serde::Serialize;
 
 use self::since::{Since, parse_since};
-use crate::arguments::NodeTarget;
-use crate::error::{CommandError, codes};
-use crate::session::Session;
-use crate::syntax::{Context, Outline, Syntax};
-use crate::target::{Entity, Kind, Resolver};
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe;
+use crate::hosts::world::{World, WorldError};
 use crate::ui::{Format, Listing, numbers};
-use crate::world::{World, WorldError};
-use crate::{observe, operation};
+use crate::words::arguments::NodeTarget;
+use crate::words::syntax::{Context, Outline, Syntax};
+use crate::words::target::{Entity, Kind, Resolver};
 
 /// Show the last log lines of servers or slaves
 ///
@@ -31,7 +32,7 @@ use crate::{observe, operation};
 #[command(add = syntax())]
 pub struct Args {
     /// Clusters, servers, slaves, hosts or groups (default: the servers of the cluster)
-    #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
+    #[arg(value_name = "SELECTOR", add = crate::words::complete::selectors())]
     pub selectors: Vec<String>,
     #[command(flatten)]
     pub nodes: NodeTarget,

@@ -4,8 +4,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dkc_inventory::calendar;
 
-use crate::arguments::parse_duration;
-use crate::moment::{self, Moment};
+use crate::words::arguments::parse_duration;
+use crate::words::moment::{self, Moment};
 
 /// The text before the time of a line in `log_format=json`.
 const JSON_TIME: &str = "{\"timestamp\":\"";

@@ -2,11 +2,11 @@
 
 use dkc_inventory::edit::{self, ModifyCluster};
 
-use crate::arguments::{CONFIG, ConfigTarget, OptionalCluster};
 use crate::commands::foreign_settings::Subject;
 use crate::commands::register::parse_config;
-use crate::error::CommandError;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::arguments::{CONFIG, ConfigTarget, OptionalCluster};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -20,7 +20,7 @@ pub struct Args {
     pub tablets: Option<u16>,
     /// Attach a configuration group, or set a parameter for this cluster only, such as memory_bytes=2GiB;
     /// repeatable
-    #[arg(long, value_name = "NAME|KEY=VALUE", add = crate::complete::configs_and_parameters())]
+    #[arg(long, value_name = "NAME|KEY=VALUE", add = crate::words::complete::configs_and_parameters())]
     pub config: Vec<String>,
     /// Remove this cluster's own value of a parameter, or with the word config detach its configuration
     /// group; repeatable

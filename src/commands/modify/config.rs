@@ -1,10 +1,10 @@
 //! `modify config` changes the parameters of a configuration group, or of a single cluster.
 
-use crate::arguments::ConfigOrCluster;
 use crate::commands::foreign_settings::Subject;
 use crate::commands::register::{edit_parameters, parse_parameters};
-use crate::error::CommandError;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::arguments::ConfigOrCluster;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -14,7 +14,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: ConfigOrCluster,
     /// Parameters to set; sizes and times take units, as in memory_bytes=2GiB request_deadline_ms=5s
-    #[arg(value_name = "KEY=VALUE", required_unless_present = "reset", add = crate::complete::parameters())]
+    #[arg(value_name = "KEY=VALUE", required_unless_present = "reset", add = crate::words::complete::parameters())]
     pub parameters: Vec<String>,
     /// Reset a parameter to its default, or for a cluster to the value of its group; repeatable
     #[arg(long, alias = "unset", value_name = "KEY")]

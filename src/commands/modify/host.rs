@@ -6,16 +6,16 @@ use dkc_base::ids::HostAddress;
 use dkc_inventory::edit::{self, EditOutcome, ModifyHost};
 
 use super::field_change;
-use crate::arguments::Added;
-use crate::error::CommandError;
-use crate::new_hosts::key_path;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::new_hosts::key_path;
+use crate::execution::session::Session;
+use crate::words::arguments::Added;
 
 #[derive(Debug, clap::Args)]
 #[command(args = Added::arguments::<SshArgs>())]
 pub struct Args {
     /// Hosts to change
-    #[arg(required = true, value_name = "HOST", add = crate::complete::hosts())]
+    #[arg(required = true, value_name = "HOST", add = crate::words::complete::hosts())]
     pub hosts: Vec<HostAddress>,
     /// The new address, one for each HOST in their order; nodes keep their data
     #[arg(long, value_name = "NEW", value_delimiter = ',')]
@@ -27,7 +27,7 @@ pub struct Args {
     #[arg(short = 'p', long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub port: Option<u16>,
     /// Replace its groups; repeatable
-    #[arg(short = 'g', long, value_name = "GROUP", add = crate::complete::groups())]
+    #[arg(short = 'g', long, value_name = "GROUP", add = crate::words::complete::groups())]
     pub group: Vec<String>,
     /// Replace the pinned host key fingerprints
     #[arg(long, value_name = "SHA256:…")]

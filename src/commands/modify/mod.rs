@@ -10,11 +10,11 @@ mod slave;
 use dkc_inventory::edit::Change;
 
 use super::shared_forms;
-use crate::arguments::Added;
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::syntax::{Mark, Shape, Syntax};
-use crate::target::Kind;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::arguments::Added;
+use crate::words::syntax::{Mark, Shape, Syntax};
+use crate::words::target::Kind;
 
 /// Change registered hosts, clusters, slaves, pairs or configuration groups
 ///

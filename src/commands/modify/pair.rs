@@ -8,8 +8,8 @@ use super::field_change;
 use crate::commands::register::{
     NewPassword, ReadPolicyArgs, UpstreamAccessArgs, edit_pair, protocol, upstream, upstream_writes,
 };
-use crate::error::CommandError;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -17,7 +17,7 @@ use crate::session::Session;
 )]
 pub struct Args {
     /// Slave id
-    #[arg(long, value_name = "ID", add = crate::complete::slaves())]
+    #[arg(long, value_name = "ID", add = crate::words::complete::slaves())]
     pub id: SlaveId,
     /// The pair to change, by its listen address (default: the only one)
     #[arg(long, value_name = "ADDRESS:PORT")]

@@ -4,20 +4,20 @@ use dkc_base::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{self, ModifySlave};
 
 use super::field_change;
-use crate::arguments::{CLUSTER, OptionalCluster};
-use crate::error::CommandError;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::arguments::{CLUSTER, OptionalCluster};
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg(CLUSTER, |arg| arg.help("The cluster it connects to (default: unchanged)")))]
 pub struct Args {
     /// Slave id
-    #[arg(long, value_name = "ID", add = crate::complete::slaves())]
+    #[arg(long, value_name = "ID", add = crate::words::complete::slaves())]
     pub id: SlaveId,
     #[command(flatten)]
     pub of: OptionalCluster,
     /// The host it runs on
-    #[arg(long, value_name = "HOST", conflicts_with = "here", add = crate::complete::hosts())]
+    #[arg(long, value_name = "HOST", conflicts_with = "here", add = crate::words::complete::hosts())]
     pub host: Option<HostAddress>,
     /// Run it on this machine
     #[arg(long)]

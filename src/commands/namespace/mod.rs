@@ -17,11 +17,11 @@ pub(crate) use self::rename::finish;
 use self::view::{ClusterView, VERB};
 use super::app;
 use super::register::one_slot;
-use crate::arguments::OptionalCluster;
-use crate::error::{CommandError, codes, remedy};
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
-use crate::store::Claim;
+use crate::errors::{CommandError, codes, remedy};
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
+use crate::local::store::Claim;
+use crate::words::arguments::OptionalCluster;
 
 /// Spread a namespace over all servers, or bring it back into one slot, while it serves
 ///

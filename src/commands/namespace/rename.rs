@@ -13,9 +13,9 @@ use dkc_platform::retry::Retry;
 use serde_json::json;
 
 use super::view::{ClusterView, VERB};
-use crate::error::{CommandError, Exit};
-use crate::operation::{self, InventoryChanges};
-use crate::session::Session;
+use crate::errors::{CommandError, Exit};
+use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::session::Session;
 use crate::ui::Listing;
 
 /// How long the command waits for a standby to receive the switch.

@@ -15,9 +15,9 @@ use dkc_kv::Reply;
 use crate::commands::data::Server;
 use crate::commands::deploy::authorities_of;
 use crate::commands::stored_namespaces::StoredNamespaces;
-use crate::error::{CommandError, codes};
-use crate::operation;
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
 
 pub(super) const VERB: &str = "modify namespace";
 

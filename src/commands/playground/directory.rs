@@ -17,8 +17,8 @@ use dkc_cluster::config::layout;
 use nix::fcntl::{Flock, FlockArg};
 
 use super::outside::OutsideNodes;
-use crate::observe::playground::MARKER;
-use crate::store::Store;
+use crate::hosts::observe::playground::MARKER;
+use crate::local::store::Store;
 
 const INVENTORY_DIR: &str = "inventory";
 const DATA_DIR: &str = "data";
@@ -60,7 +60,7 @@ impl PlaygroundDir {
         let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).ok();
         let place = PlaygroundDir { dir, lock, removes_on_drop: true };
         make(&place.inventory_dir()).map_err(file_error("make", &place.inventory_dir()))?;
-        let supervised = place.inventory_dir().join(crate::store::SUPERVISED_MARKER);
+        let supervised = place.inventory_dir().join(crate::local::store::SUPERVISED_MARKER);
         File::create(&supervised).map_err(file_error("make", &supervised))?;
         Ok(place)
     }

@@ -22,12 +22,12 @@ use dkcd::threads::{THREADS_VARIABLE, cores};
 pub use redis_pair::RedisPair;
 pub(crate) use scratch::ScratchStore;
 
-use crate::behaviour::{Behaviour, DryRun, Nested, NoDryRun};
-use crate::error::{CommandError, Exit, codes};
-use crate::session::Session;
-use crate::store::Store;
-use crate::syntax::Syntax;
+use crate::errors::{CommandError, Exit, codes};
+use crate::execution::session::Session;
+use crate::local::store::Store;
 use crate::ui::{Format, Listing};
+use crate::words::behaviour::{Behaviour, DryRun, Nested, NoDryRun};
+use crate::words::syntax::Syntax;
 
 /// First port to try, well away from the default ports of a real cluster.
 const FIRST_PORT: u16 = 18_020;

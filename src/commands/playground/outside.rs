@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use dkc_cluster::config::layout;
 use dkc_inventory::model::{Inventory, NodeName, node_dir};
 
-use crate::observe::playground::data_dir;
+use crate::hosts::observe::playground::data_dir;
 
 #[derive(Debug, Default, PartialEq)]
 pub struct OutsideNodes {
@@ -55,7 +55,7 @@ mod tests {
 
     use super::super::{build_inventory, cluster_name};
     use super::*;
-    use crate::observe::playground::MARKER;
+    use crate::hosts::observe::playground::MARKER;
 
     #[test]
     fn a_local_node_lives_in_the_playground_unless_its_host_names_another_directory() {

@@ -15,13 +15,13 @@ use nix::sys::statvfs::statvfs;
 use super::directory::PlaygroundDir;
 use super::watcher::Watcher;
 use super::{START_ATTEMPTS_MAX, build_inventory, cluster_name, is_port_conflict, start_servers};
-use crate::arguments::Settings;
-use crate::error::{CommandError, codes, remedy};
-use crate::observe;
-use crate::session::Session;
-use crate::store::Store;
+use crate::errors::{CommandError, codes, remedy};
+use crate::execution::session::Session;
+use crate::hosts::observe;
+use crate::local::store::Store;
 use crate::ui::remote::Remote;
 use crate::ui::{Ui, numbers};
+use crate::words::arguments::Settings;
 
 /// The server's memory budget. It would otherwise be fitted to the whole machine.
 const MEMORY_BYTES: u64 = 256 << 20;

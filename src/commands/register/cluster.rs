@@ -5,17 +5,17 @@ use dkc_inventory::edit::{self, RegisterCluster};
 use uuid::Uuid;
 
 use super::parse_config;
-use crate::arguments::{NewCluster, NewClusterSettings};
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::world::names::with_alias_users;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::hosts::world::names::with_alias_users;
+use crate::words::arguments::{NewCluster, NewClusterSettings};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
     pub of: NewCluster,
     /// Servers (default port: 8020)
-    #[arg(required = true, value_name = "HOST:PORT", add = crate::complete::hosts())]
+    #[arg(required = true, value_name = "HOST:PORT", add = crate::words::complete::hosts())]
     pub servers: Vec<NodeAddress>,
     #[command(flatten)]
     pub shape: NewClusterSettings,

@@ -9,10 +9,10 @@ use dkc_cluster::config::{Parameter, Parameters, Setting};
 use dkc_inventory::edit::{self, ModifyCluster, ModifyConfig, RegisterConfig};
 use dkc_inventory::model::Inventory;
 
-use crate::arguments::{ConfigTarget, NamedConfig};
 use crate::commands::foreign_settings::Subject;
-use crate::error::CommandError;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::arguments::{ConfigTarget, NamedConfig};
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -22,7 +22,7 @@ pub struct Args {
     #[command(flatten)]
     pub named: NamedConfig,
     /// Parameters to set; all others have their defaults
-    #[arg(value_name = "KEY=VALUE", add = crate::complete::parameters())]
+    #[arg(value_name = "KEY=VALUE", add = crate::words::complete::parameters())]
     pub parameters: Vec<String>,
 }
 
@@ -110,9 +110,10 @@ fn parse_parameter(word: &str) -> Result<(String, Setting), CommandError> {
     })?;
     let small = key.to_lowercase();
     let key = Parameter::named(&small).map_or(key, |parameter| parameter.name);
-    if let (None, Some(alternative)) =
-        (Parameter::named(key), crate::legacy_commands::advice_for(&[small], crate::complete::inventory()))
-    {
+    if let (None, Some(alternative)) = (
+        Parameter::named(key),
+        crate::words::legacy_commands::advice_for(&[small], crate::words::complete::inventory()),
+    ) {
         return Err(CommandError::usage(format!("'{key}' is not a parameter")).next(alternative));
     }
     let Ok(value) = value.parse();

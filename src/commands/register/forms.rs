@@ -1,10 +1,10 @@
 //! Reads the short forms of `register`.
 
 use crate::commands::shared_forms;
-use crate::error::CommandError;
-use crate::spellings::{self, has};
-use crate::syntax::{Clues, Context, Implied, Outline, slots};
-use crate::target::Kind;
+use crate::errors::CommandError;
+use crate::words::spellings::{self, has};
+use crate::words::syntax::{Clues, Context, Implied, Outline, slots};
+use crate::words::target::Kind;
 
 /// The default port of a pair's upstream. The legacy `--server-address` flag did not require a port.
 const MEMCACHED_PORT: u16 = 11211;

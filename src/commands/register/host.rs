@@ -3,9 +3,9 @@
 use dkc_base::ids::HostAddress;
 use dkc_inventory::edit::{self, RegisterHosts};
 
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::world::names::with_alias_users;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::hosts::world::names::with_alias_users;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -19,7 +19,7 @@ pub struct Args {
     #[arg(short = 'p', long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub port: Option<u16>,
     /// Add the host to a group; repeatable
-    #[arg(short = 'g', long, value_name = "GROUP", add = crate::complete::groups())]
+    #[arg(short = 'g', long, value_name = "GROUP", add = crate::words::complete::groups())]
     pub group: Vec<String>,
     /// Fingerprint of the host key, as printed by ssh-keygen -l
     #[arg(long, value_name = "SHA256:…", conflicts_with = "accept_new")]

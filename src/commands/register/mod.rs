@@ -18,10 +18,10 @@ pub use pair::{
 };
 
 use super::shared_forms;
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::spellings::ADD_VERBS;
-use crate::syntax::{Mark, Shape, Syntax};
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::spellings::ADD_VERBS;
+use crate::words::syntax::{Mark, Shape, Syntax};
 
 /// Add hosts, clusters, slaves, pairs and configuration groups to the inventory
 ///

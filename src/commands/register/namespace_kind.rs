@@ -8,8 +8,8 @@ use dkc_base::ids::{ClusterName, Namespace};
 use dkc_inventory::model::Inventory;
 
 use crate::commands::stored_namespaces::{StoredNamespaces, layout_record};
-use crate::error::{CommandError, remedy};
-use crate::session::Session;
+use crate::errors::{CommandError, remedy};
+use crate::execution::session::Session;
 
 /// The two namespaces that a plain name can mean.
 pub struct Candidates {

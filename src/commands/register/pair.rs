@@ -14,11 +14,11 @@ use serde::Serialize;
 
 use super::login;
 use super::namespace_kind::Candidates;
-use crate::arguments::parse_duration;
 use crate::commands::playground::RedisPair;
-use crate::error::{CommandError, remedy};
-use crate::session::Session;
+use crate::errors::{CommandError, remedy};
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
+use crate::words::arguments::parse_duration;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -26,7 +26,7 @@ use crate::ui::{Format, Listing};
 )]
 pub struct Args {
     /// Slave id
-    #[arg(long, value_name = "ID", add = crate::complete::slaves())]
+    #[arg(long, value_name = "ID", add = crate::words::complete::slaves())]
     pub id: SlaveId,
     /// Address to listen on, or a Unix socket path (default: 127.0.0.1:11211, for redis 127.0.0.1:6379)
     #[arg(long, value_name = "ADDRESS:PORT")]
@@ -128,7 +128,7 @@ pub struct ReadPolicyArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "read")]
     pub staleness_max: Option<Duration>,
     /// Size of the slave's cache of recently read values; 0 disables it (default: 0)
-    #[arg(long, value_name = "BYTES", value_parser = crate::arguments::parse_size)]
+    #[arg(long, value_name = "BYTES", value_parser = crate::words::arguments::parse_size)]
     pub cache_bytes: Option<u64>,
     /// With --cache-bytes: how long a cached value may be out of date. Writes normally invalidate it at once
     /// (default: 1s)

@@ -4,10 +4,10 @@ use dkc_base::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{self, RegisterSlave};
 use uuid::Uuid;
 
-use crate::arguments::{CLUSTER, OptionalCluster};
-use crate::error::CommandError;
-use crate::observe::playground;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::hosts::observe::playground;
+use crate::words::arguments::{CLUSTER, OptionalCluster};
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg(CLUSTER, |arg| arg.help("Cluster that the slave connects to (default: the one chosen with use, or the only one)")))]
@@ -18,7 +18,7 @@ pub struct Args {
     #[arg(long, value_name = "ID")]
     pub id: Option<SlaveId>,
     /// Host that runs the slave (default: this machine)
-    #[arg(long, value_name = "HOST", add = crate::complete::hosts())]
+    #[arg(long, value_name = "HOST", add = crate::words::complete::hosts())]
     pub host: Option<HostAddress>,
 }
 

@@ -11,8 +11,8 @@ use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 
 use super::servers::Servers;
-use crate::error::CommandError;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
 
 /// Maximum number of attempts per tablet. An attempt can fail because the leader changes.
 const ROUNDS: u32 = 4;

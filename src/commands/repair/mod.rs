@@ -5,10 +5,10 @@ mod rebuild;
 mod servers;
 mod skip;
 
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::syntax::{Mark, Syntax};
-use crate::target::Kind;
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::syntax::{Mark, Syntax};
+use crate::words::target::Kind;
 
 /// Repair a stopped tablet or a bad replica
 ///

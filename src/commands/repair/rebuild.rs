@@ -6,10 +6,10 @@ use dkc_inventory::ring_facts::amount;
 
 use super::compare;
 use super::servers::Servers;
-use crate::arguments::OptionalCluster;
-use crate::error::{CommandError, Exit};
-use crate::operation::loss;
-use crate::session::Session;
+use crate::errors::{CommandError, Exit};
+use crate::execution::operation::loss;
+use crate::execution::session::Session;
+use crate::words::arguments::OptionalCluster;
 
 /// Rebuild one replica of a tablet from another
 ///
@@ -27,10 +27,10 @@ pub struct Args {
     #[arg(long, value_name = "ID")]
     pub tablet: TabletId,
     /// The server whose replica is replaced
-    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::words::complete::members())]
     pub no: MemberNo,
     /// The server to copy from (default: one that agrees with the majority)
-    #[arg(long, value_name = "NO", add = crate::complete::members())]
+    #[arg(long, value_name = "NO", add = crate::words::complete::members())]
     pub from: Option<MemberNo>,
 }
 

@@ -9,9 +9,10 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::replicas::TabletReplicas;
 use dkc_inventory::ring_facts::RingFacts;
 
-use crate::error::{CommandError, codes};
-use crate::session::Session;
-use crate::{observe, operation};
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe;
 
 /// Timeout of a request that reads or copies a whole tablet, which takes days for terabytes. The server
 /// bounds each of its steps.

@@ -7,10 +7,10 @@ use dkc_cluster::control::{ControlReply, FailedEntry, ReplicaRequest};
 use dkc_inventory::replicas::listed;
 
 use super::servers::Servers;
-use crate::arguments::OptionalCluster;
-use crate::error::{CommandError, codes};
-use crate::operation::loss;
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::operation::loss;
+use crate::execution::session::Session;
+use crate::words::arguments::OptionalCluster;
 
 /// Only the owner may read the file, because the entry holds applications' keys and values.
 const FILE_MODE: u32 = 0o600;

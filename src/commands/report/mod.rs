@@ -20,13 +20,13 @@ use dkc_inventory::{check, yaml};
 use serde::Serialize;
 
 use super::{logs, metrics};
-use crate::arguments::ClusterNameFilter;
-use crate::error::{CommandError, codes};
-use crate::observe::Scope;
-use crate::operation;
-use crate::session::Session;
-use crate::syntax::{Shape, Syntax};
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe::Scope;
 use crate::ui::{Format, Listing, numbers};
+use crate::words::arguments::ClusterNameFilter;
+use crate::words::syntax::{Shape, Syntax};
 
 /// Size limit of one file in the archive. A longer file is cut down to its end.
 pub const FILE_MAX_BYTES: usize = 2 * 1024 * 1024;
@@ -95,7 +95,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 fn default_path() -> PathBuf {
-    let time = crate::store::now_text().replace([':', '-'], "");
+    let time = crate::local::store::now_text().replace([':', '-'], "");
     PathBuf::from(format!("dkc-report-{time}.tar.gz"))
 }
 
@@ -104,7 +104,7 @@ fn add_local_info(session: &Session, archive: &mut Archive) {
     let text = format!(
         "dkc {}\ntime {}\ncommand {}\nsystem {} {}\n",
         env!("DKC_VERSION"),
-        crate::store::now_text(),
+        crate::local::store::now_text(),
         session.line,
         std::env::consts::OS,
         std::env::consts::ARCH,

@@ -17,10 +17,10 @@ use super::Args;
 use crate::commands::backup::{
     DEFAULT_DIRECTORY, location, places, warn_of_other_databases, windows, with_moves_of,
 };
-use crate::error::{CommandError, codes};
-use crate::moment::{self, Moment};
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::session::Session;
 use crate::ui::numbers;
+use crate::words::moment::{self, Moment};
 use dkc_archive::continuous::{self, Fold, Folded, Run};
 use dkc_archive::owners::{SHORT_ID_DIGITS, short_id};
 use dkc_archive::seal::Identities;
@@ -46,7 +46,7 @@ impl TemporaryBackup {
 
     /// Deletes the backup, unless a restore that has started may need it to resume.
     pub fn discard(self, session: &Session, is_restored: bool) {
-        let past = crate::operation::past(&session.store.journal_dir());
+        let past = crate::execution::operation::past(&session.store.journal_dir());
         let unfinished = past.iter().filter(|past| past.done.len() < past.plan.steps.len());
         let is_started = unfinished.flat_map(|past| &past.plan.steps).any(|step| {
             let read = match step.action.on_cluster() {
@@ -377,7 +377,7 @@ fn was_recovered_from(
             _ => false,
         }
     }
-    let past = crate::operation::past(&session.store.journal_dir());
+    let past = crate::execution::operation::past(&session.store.journal_dir());
     let mut actions =
         past.iter().flat_map(|past| &past.plan.steps).filter_map(|step| step.action.on_cluster());
     let mut manifests = backups.iter().filter_map(|(_, read)| read.as_ref().ok());

@@ -7,9 +7,9 @@ use dkc_cluster::ring::{TabletPlace, slot_of};
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 
-use crate::error::{CommandError, codes};
-use crate::operation;
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::operation;
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
 #[derive(Serialize)]

@@ -12,11 +12,11 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::status::{ClusterReport, SlaveReport, State};
 use dkc_inventory::troubles::troubles_of_backup_node;
 
-use crate::observe::home_of;
-use crate::operation::ask_running;
-use crate::operation::host_record::backups::backup_time_s;
+use crate::execution::operation::ask_running;
+use crate::execution::operation::host_record::backups::backup_time_s;
+use crate::hosts::observe::home_of;
+use crate::hosts::world::World;
 use crate::ui::numbers;
-use crate::world::World;
 
 /// A backup is reported to the first few servers that run, so the others need not be asked.
 const ASKED_SERVERS_MAX: usize = 5;
@@ -59,7 +59,7 @@ pub(crate) async fn node_report(
 ) -> Option<Report> {
     observed.node(node)?.status.as_ref()?;
     let (host, dir) = home_of(world, inventory, node).await.ok()?;
-    crate::backup_node::report(&mut host.control(&dir).await.ok()?).await.ok()?
+    crate::services::backup_node::report(&mut host.control(&dir).await.ok()?).await.ok()?
 }
 
 /// Adds the problems of each backup node's jobs to the report of its slave, which is then degraded.

@@ -13,7 +13,7 @@ use dkc_inventory::status::{ClusterReport, JoinedSlave, ServerReport, SlaveRepor
 use dkc_inventory::troubles::{RESTARTED_LATELY_S, Severity, screen};
 use serde::Serialize;
 
-use crate::error::Exit;
+use crate::errors::Exit;
 use crate::ui::Listing;
 use crate::ui::numbers::{self, duration};
 

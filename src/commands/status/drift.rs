@@ -9,9 +9,9 @@ use dkc_inventory::plan::{DriftCause, DriftRequest, FileDrift, drift, drift_text
 
 use super::super::deploy::{authorities_of, own_program};
 use super::{Args, hosts_of, requested_scope};
-use crate::error::{CommandError, Exit};
-use crate::operation;
-use crate::session::Session;
+use crate::errors::{CommandError, Exit};
+use crate::execution::operation;
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
 
 pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError> {

@@ -9,8 +9,8 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::status::ClusterReport;
 use dkc_inventory::troubles::{layout_notices, unlinked_notices};
 
-use crate::operation::ask_running;
-use crate::world::World;
+use crate::execution::operation::ask_running;
+use crate::hosts::world::World;
 
 /// Adds the notices to the reports. The states stay unchanged.
 pub async fn add_notices(

@@ -33,14 +33,14 @@ use self::workers::NodeWorkers;
 use super::shared_forms;
 use super::slowed_writes;
 use super::top;
-use crate::arguments::{Added, ClusterNameFilter, Noun, OptionalCluster};
-use crate::error::{CommandError, Exit};
-use crate::observe::{DOWN_TIMEOUT, OnView, Scope};
-use crate::operation;
-use crate::session::Session;
-use crate::syntax::{Context, Mark, Owner, Syntax};
-use crate::target::{Resolver, SelectorMatches};
+use crate::errors::{CommandError, Exit};
+use crate::execution::operation;
+use crate::execution::session::Session;
+use crate::hosts::observe::{DOWN_TIMEOUT, OnView, Scope};
 use crate::ui::{Format, Listing, numbers};
+use crate::words::arguments::{Added, ClusterNameFilter, Noun, OptionalCluster};
+use crate::words::syntax::{Context, Mark, Owner, Syntax};
+use crate::words::target::{Resolver, SelectorMatches};
 
 /// How long [`summary_line`] waits for every tablet to have a leader. It allows for several elections.
 const LEADERS_SPREAD_MAX: Duration = Duration::from_secs(20);
@@ -72,15 +72,15 @@ pub struct Args {
     #[arg(value_name = "NOUN")]
     pub noun: Option<Noun>,
     /// Only these: hosts, groups, clusters, servers or slaves
-    #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
+    #[arg(value_name = "SELECTOR", add = crate::words::complete::selectors())]
     pub selectors: Vec<String>,
     #[command(flatten)]
     pub of: ClusterNameFilter,
     /// Only this member of the cluster
-    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::words::complete::members())]
     pub no: Vec<MemberNo>,
     /// Only this slave
-    #[arg(long, value_name = "ID", add = crate::complete::slaves())]
+    #[arg(long, value_name = "ID", add = crate::words::complete::slaves())]
     pub id: Vec<SlaveId>,
     /// One line per cluster or slave: `c0: running`
     #[arg(long, conflicts_with_all = ["quiet", "long"])]
@@ -95,11 +95,11 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["short", "long", "watch"])]
     pub drift: bool,
     /// Show the history of the last TIME, minute by minute; nodes keep at least a day
-    #[arg(long, value_name = "TIME", value_parser = crate::arguments::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::words::arguments::parse_duration)]
     #[arg(conflicts_with_all = ["short", "quiet", "drift", "watch"])]
     pub since: Option<Duration>,
     /// Refresh every TIME (default: 2s) until Ctrl-C; on a terminal, one cluster fills the screen as in top
-    #[arg(long, value_name = "TIME", value_parser = crate::arguments::parse_duration, num_args = 0..=1,
+    #[arg(long, value_name = "TIME", value_parser = crate::words::arguments::parse_duration, num_args = 0..=1,
         default_missing_value = "2s", require_equals = true)]
     pub watch: Option<Duration>,
 }

@@ -10,9 +10,9 @@ use dkc_inventory::status::SlaveReport;
 use dkc_inventory::troubles::{HealthProblem, Severity};
 use dkc_resp::refusal::Reason;
 
-use crate::operation;
+use crate::execution::operation;
+use crate::hosts::world::World;
 use crate::ui::numbers;
-use crate::world::World;
 
 /// A refusal is reported for this long.
 const REPORTED_S: u64 = 24 * 3_600;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{Args, requested_scope};
-use crate::error::CommandError;
-use crate::operation;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::operation;
+use crate::execution::session::Session;
 use crate::ui::{Format, Listing, past};
 
 /// Number of time steps in JSON and YAML output, enough for every minute of a day.

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use super::report_once;
-use crate::arguments::{Added, Settings, parse_duration};
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::spellings::has;
-use crate::syntax::{Context, Outline};
+use crate::errors::CommandError;
+use crate::execution::session::Session;
+use crate::words::arguments::{Added, Settings, parse_duration};
+use crate::words::spellings::has;
+use crate::words::syntax::{Context, Outline};
 
 const LIMIT_DEFAULT: Duration = Duration::from_secs(5 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use crate::arguments::parse_duration;
-use crate::error::{CommandError, Exit, codes};
-use crate::session::Session;
+use crate::errors::{CommandError, Exit, codes};
+use crate::execution::session::Session;
+use crate::words::arguments::parse_duration;
 
 const RETRIES_MAX: i64 = 100;
 

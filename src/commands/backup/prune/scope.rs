@@ -6,7 +6,7 @@ use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
 
-use crate::error::{CommandError, codes, remedy};
+use crate::errors::{CommandError, codes, remedy};
 use dkc_archive::Manifest;
 use dkc_archive::owners::{Owner, Owners, SHORT_ID_DIGITS};
 

@@ -18,8 +18,8 @@ use super::units;
 use crate::commands::backup::absolute_text;
 use crate::commands::backup::systemd::{Units, file_error};
 use crate::commands::feed_client::FeedClient;
-use crate::error::{CommandError, codes, remedy};
-use crate::session::Session;
+use crate::errors::{CommandError, codes, remedy};
+use crate::execution::session::Session;
 use dkc_archive::BackupLocation;
 
 const SCRIPT: &str = include_str!("trial.sh");

@@ -3,11 +3,11 @@
 use dkc_base::ids::{ClusterId, ClusterName};
 
 use super::item::Item;
-use crate::error::CommandError;
-use crate::store::Store;
+use crate::errors::CommandError;
+use crate::local::store::Store;
 
 pub fn judge(store: &Store, name: &ClusterName, id: ClusterId) -> Result<Item, CommandError> {
-    let Some(view) = crate::authority::view_if_present(&store.authority_dir(), name, id)? else {
+    let Some(view) = crate::local::authority::view_if_present(&store.authority_dir(), name, id)? else {
         return Ok(Item::fail("its key is not on this machine", "authority import --from FILE"));
     };
     Ok(match store.last_authority_export(&view.key_id)? {
@@ -28,7 +28,7 @@ mod tests {
     use dkc_inventory::check::Grade;
 
     use super::*;
-    use crate::authority::Authority;
+    use crate::local::authority::Authority;
 
     #[test]
     fn only_an_export_of_the_present_key_counts() {

@@ -11,10 +11,10 @@ use dkc_inventory::ring_facts::RingFacts;
 use super::item::Item;
 use super::node::Node;
 use crate::commands::backup::{self, TimerState};
-use crate::error::CommandError;
-use crate::preflight;
-use crate::session::Session;
-use crate::store::BackupTest;
+use crate::errors::CommandError;
+use crate::execution::preflight;
+use crate::execution::session::Session;
+use crate::local::store::BackupTest;
 use crate::ui::{numbers, word};
 use dkc_archive::{self as archive, BackupLocation};
 

@@ -7,11 +7,11 @@ use dkc_inventory::observed::{HostFacts, Obstacle, ServiceManager};
 use dkc_inventory::render::unit_name;
 
 use super::item::Item;
-use crate::session::Session;
-use crate::world::Script;
+use crate::execution::session::Session;
+use crate::hosts::world::Script;
 
 const ENABLED_UNITS: &str = concat!(
-    include_str!("../../../operation/steps/scripts/systemd.sh"),
+    include_str!("../../../execution/operation/steps/scripts/systemd.sh"),
     include_str!("../../scripts/enabled_units.sh")
 );
 

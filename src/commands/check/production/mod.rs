@@ -26,11 +26,11 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::status::joined_slaves;
 
 use self::item::Item;
-use crate::backup_node::place;
 use crate::commands::status::node_report;
-use crate::error::CommandError;
-use crate::preflight;
-use crate::session::Session;
+use crate::errors::CommandError;
+use crate::execution::preflight;
+use crate::execution::session::Session;
+use crate::services::backup_node::place;
 use crate::ui::numbers;
 
 /// The topics in the order of the output.

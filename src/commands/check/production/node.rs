@@ -5,7 +5,7 @@ use dkc_inventory::backup_node::BackupNode;
 use dkc_inventory::troubles::troubles_of_backup_node;
 
 use super::item::Item;
-use crate::store::BackupTest;
+use crate::local::store::BackupTest;
 
 pub struct Node {
     pub record: BackupNode,

@@ -6,9 +6,9 @@ use dkc_cluster::control::{ControlReply, ExportedRecord, IMPORT_RECORDS};
 
 use super::BATCH_TIMEOUT;
 use crate::commands::data::Server;
-use crate::error::{CommandError, codes};
-use crate::operation::load::LoadTarget;
-use crate::session::Session;
+use crate::errors::{CommandError, codes};
+use crate::execution::operation::load::LoadTarget;
+use crate::execution::session::Session;
 
 /// The cluster before the import, and the growth by the records that were counted so far.
 pub(super) struct RoomCheck {

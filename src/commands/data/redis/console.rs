@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use super::reply::{Parser, Reply};
 use crate::commands::data::server;
-use crate::error::{CommandError, Exit, codes, remedy};
-use crate::operation;
-use crate::session::{KeptConnection, RedisConsole, Session};
-use crate::world::ControlClient;
+use crate::errors::{CommandError, Exit, codes, remedy};
+use crate::execution::operation;
+use crate::execution::session::{KeptConnection, RedisConsole, Session};
+use crate::hosts::world::ControlClient;
 
 /// How long the slave keeps a connection between two requests for one reply.
 const POLL_KEEP_ALIVE: Duration = Duration::from_secs(5);

@@ -1,6 +1,6 @@
 //! Describes the arguments of Redis commands, for hints, help and errors.
 
-use crate::error::CommandError;
+use crate::errors::CommandError;
 
 const SYNTAX: &str = include_str!("syntax.txt");
 

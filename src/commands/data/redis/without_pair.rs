@@ -7,7 +7,7 @@ use dkc_resp::{Request, Scan};
 use super::reply::{Parser, Reply};
 use crate::commands::data::keys;
 use crate::commands::data::server::Server;
-use crate::error::CommandError;
+use crate::errors::CommandError;
 
 /// The most keys in a reply, which the shell keeps in memory.
 const KEYS_MAX: u32 = 1_000_000;

@@ -9,8 +9,8 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::feed::HoleCause;
 
 use crate::commands::backup::windows;
-use crate::error::{CommandError, codes, remedy};
-use crate::moment::{self, Moment};
+use crate::errors::{CommandError, codes, remedy};
+use crate::words::moment::{self, Moment};
 use dkc_archive::continuous::{MARKER_REACH_MS, Run, has_moment, restore_window};
 
 /// The cluster that the operator means by a name.

@@ -1,0 +1,49 @@
+//! Asks running nodes for details that their status lacks, such as the slow commands of slaves.
+
+use dkc_base::ids::ClusterName;
+use dkc_cluster::control::{Activity, ControlReply, ControlRequest};
+use dkc_inventory::model::{Inventory, NodeName, node_dir};
+use dkc_inventory::observed::ObservedState;
+use futures::StreamExt;
+
+use crate::hosts::observe::{DOWN_TIMEOUT, WIDTH, home_of, open};
+use crate::hosts::world::World;
+
+/// Sends `request` to those of `nodes` that have just reported their status. A node that does not reply is
+/// left out, because the same screen already shows its state.
+pub(crate) async fn ask_running(
+    world: &World,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    mut nodes: Vec<NodeName>,
+    request: &ControlRequest,
+) -> Vec<(NodeName, ControlReply)> {
+    nodes.retain(|node| observed.node(node).is_some_and(|item| item.status.is_some()));
+    let query = async |node: NodeName| {
+        let address = inventory.host_of(&node)?;
+        // The observed root saves a script. A host that has only answered a roll call reports none.
+        let (host, dir) = match observed.facts(&address).filter(|facts| !facts.root.is_empty()) {
+            Some(facts) => (open(world, inventory, &address).await.ok()?, node_dir(&facts.root, &node)),
+            None => home_of(world, inventory, &node).await.ok()?,
+        };
+        Some((node, host.ask(&dir, request, DOWN_TIMEOUT).await.ok()?))
+    };
+    let replies: Vec<_> = futures::stream::iter(nodes).map(query).buffered(WIDTH).collect().await;
+    replies.into_iter().flatten().collect()
+}
+
+/// Collects the slow commands, hot keys, big keys and busy clients of a cluster from its slaves. A slave that
+/// runs an earlier release is left out.
+pub async fn activity(
+    world: &World,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    name: &ClusterName,
+) -> Activity {
+    let slaves = inventory.nodes_of(name).into_iter().filter(|node| !node.is_server()).collect();
+    let replies = ask_running(world, inventory, observed, slaves, &ControlRequest::Activity).await;
+    Activity::merged(replies.into_iter().filter_map(|(_, reply)| match reply {
+        ControlReply::Activity(activity) => Some(activity),
+        _ => None,
+    }))
+}

@@ -1,0 +1,327 @@
+//! Executes the steps of a recovery: backing up the data of stopped servers, and restoring that backup.
+//!
+//! *Invariant:* the step reads the same data from which the plan was made. It fails if a replica's log now
+//! ends at another position.
+//!
+//! *Invariant (N5):* a prepared part is applied if a chosen replica has its commit record. Other replicas do
+//! not count, because their logs may end with a decision that a later leader has discarded.
+//!
+//! A recovery must read its own backup, and the operator's private keys may be far away. So an encrypted
+//! backup gets one more recipient, whose key exists only until the operation is complete.
+
+use std::path::{Path, PathBuf};
+
+use dkc_base::ids::RingVersion;
+use dkc_base::text::join;
+use dkc_cluster::control::{ControlReply, ControlRequest, SnapshotPart};
+use dkc_cluster::salvage::{COMMITS_COMMAND, RESOLVE_COMMAND, SalvagePart};
+use dkc_inventory::model::Inventory;
+use dkc_inventory::plan::{Action, ClusterAction, Endpoint, SalvageSource};
+
+use super::backup::{PAGE_TIMEOUT, parse_location, unexpected_reply};
+use super::servers::Servers;
+use super::{Execution, StepError};
+use crate::hosts::world::salvage::Salvager;
+use dkc_archive::seal::{self, Identities};
+use dkc_archive::{
+    Backup, BackupProgress, ChunkOptions, Manifest, Selection, TabletWriter, UnfinishedBackup,
+};
+
+/// The start of the line that a manifest gets for a tablet whose prepared parts could not be applied.
+const UNRESOLVED: &str = "committed transactions may lack their writes to tablet";
+
+/// A server, and the parts that remain to be copied from it.
+type Remaining<'a> = (&'a Endpoint, Vec<&'a SalvagePart>);
+
+/// Returns the file of an operation's temporary key. It is beside the authorities, which are kept private and
+/// out of Git.
+fn temporary_key(authority_dir: &Path, operation: &str) -> PathBuf {
+    authority_dir.join(format!("recovery-{operation}.key"))
+}
+
+impl Execution<'_> {
+    /// Returns the losses of a complete recovery that its plan could not foresee.
+    pub fn salvage_warnings(&self) -> Vec<String> {
+        let manifest = self.plan.steps.iter().find_map(|step| match &step.action {
+            Action::Cluster { action, .. } => salvaged_manifest(action),
+            _ => None,
+        });
+        let lines = manifest.into_iter().flat_map(|manifest| manifest.recovered);
+        lines.filter(|line| line.starts_with(UNRESOLVED)).collect()
+    }
+
+    /// Removes the temporary key of a complete operation, if it has one. Returns a warning if that fails.
+    pub fn remove_temporary_key(&self) -> Option<String> {
+        let file = temporary_key(self.authority_dir, &self.plan.operation);
+        let error = std::fs::remove_file(&file).err().filter(|_| file.exists())?;
+        Some(format!("cannot remove {}: {error}; delete it, because it can read the backup", file.display()))
+    }
+}
+
+impl Servers<'_> {
+    /// Writes the data of the stopped servers into a backup. After an interruption, it continues with the
+    /// remaining tablets.
+    ///
+    /// `action` is a [`ClusterAction::Salvage`]. `encrypt_to` lists the public keys of the recipients, and is
+    /// empty for a backup that is not encrypted.
+    pub async fn salvage(
+        &self,
+        action: &ClusterAction,
+        encrypt_to: &[String],
+        needs_temporary_key: bool,
+    ) -> Result<(), StepError> {
+        let ClusterAction::Salvage { directory, operation, sources, .. } = action else {
+            unreachable!("the caller has matched a salvage action");
+        };
+        let Some(unfinished) = UnfinishedBackup::open(&parse_location(directory)?, operation)? else {
+            return Ok(());
+        };
+        let mut progress = match unfinished.progress()? {
+            Some(started) => started,
+            None => {
+                let mut recipients = encrypt_to.to_vec();
+                if needs_temporary_key {
+                    let file = temporary_key(self.authority_dir, operation);
+                    if !file.exists() {
+                        seal::make_identity(&file)?;
+                    }
+                    recipients.extend(Identities::read(&file)?.recipients());
+                }
+                let progress = initial_progress(action, recipients, self.endpoints.len(), self.inventory);
+                unfinished.save(&progress)?;
+                progress
+            }
+        };
+        let remaining = remaining_parts(self.endpoints, sources, &progress);
+        // The saved commit records let a resumed salvage do without the servers that it has already copied.
+        let (commits, mut running) = match unfinished.commits()? {
+            Some(commits) => (commits, None),
+            None => self.collect_commits(&remaining, &unfinished).await?,
+        };
+        for (endpoint, parts) in &remaining {
+            let mut salvager = match running.take() {
+                Some(first) => first,
+                None => self.salvager_at(endpoint).await?,
+            };
+            let copied = self.salvage_from(&mut salvager, parts, &commits, &unfinished, &mut progress).await;
+            salvager.end().await;
+            copied?;
+        }
+        unfinished.remove_commits()?;
+        Ok(unfinished.finish(&progress.manifest)?)
+    }
+
+    async fn salvager_at(&self, endpoint: &Endpoint) -> Result<Salvager, StepError> {
+        if self.interrupt.is_requested() {
+            return Err(StepError::Interrupted);
+        }
+        let entry = self.inventory.host(&endpoint.host).ok_or(StepError::UnknownHost)?;
+        Ok(self.world.host(&endpoint.host, &entry).await?.salvager(&endpoint.dir).await?)
+    }
+
+    /// Reads and saves the commit records of the chosen replicas. Also returns the process of the first
+    /// server, which is copied next. The others are ended, because an idle process keeps its directory locked
+    /// and may time out just when it is needed.
+    async fn collect_commits(
+        &self,
+        remaining: &[Remaining<'_>],
+        unfinished: &UnfinishedBackup,
+    ) -> Result<(String, Option<Salvager>), StepError> {
+        let mut commits = String::new();
+        for (place, (endpoint, parts)) in remaining.iter().enumerate().rev() {
+            (self.on_progress)(&format!("reading the transactions on {}", endpoint.host));
+            let mut salvager = self.salvager_at(endpoint).await?;
+            let mut outcome = append_commits(&mut salvager, parts, &mut commits).await;
+            if place == 0 && outcome.is_ok() {
+                match unfinished.save_commits(&commits) {
+                    Ok(()) => return Ok((commits, Some(salvager))),
+                    Err(error) => outcome = Err(error.into()),
+                }
+            }
+            salvager.end().await;
+            outcome?;
+        }
+        Ok((commits, None))
+    }
+
+    async fn salvage_from(
+        &self,
+        salvager: &mut Salvager,
+        parts: &[&SalvagePart],
+        commits: &str,
+        unfinished: &UnfinishedBackup,
+        progress: &mut BackupProgress,
+    ) -> Result<(), StepError> {
+        let failed = match commits.trim() {
+            "" => String::new(),
+            names => ask_text(salvager, RESOLVE_COMMAND, names).await?,
+        };
+        for part in parts {
+            let tablet = part.tablet.to_string();
+            if failed.split(' ').any(|word| word == tablet) {
+                progress
+                    .manifest
+                    .recovered
+                    .push(format!("{UNRESOLVED} {tablet}, which could not apply them"));
+            }
+            self.salvage_part(salvager, part, unfinished, progress).await?;
+        }
+        Ok(())
+    }
+
+    async fn salvage_part(
+        &self,
+        salvager: &mut Salvager,
+        part: &SalvagePart,
+        unfinished: &UnfinishedBackup,
+        progress: &mut BackupProgress,
+    ) -> Result<(), StepError> {
+        check_unchanged(salvager, part)?;
+        let (cluster, recipients) =
+            (progress.manifest.cluster.clone(), progress.manifest.encrypted_to.clone());
+        // The old cluster is gone, so no incremental backup will use this one as its parent.
+        let form = ChunkOptions { cluster: &cluster, recipients: &recipients, key: None, parent: None };
+        let mut copy = TabletWriter::begin(unfinished.store(), part.tablet, form)?;
+        let (mut cursor, mut records) = (None, progress.manifest.records());
+        loop {
+            if self.interrupt.is_requested() {
+                return Err(StepError::Interrupted);
+            }
+            let request = ControlRequest::SalvagePage {
+                tablet: part.tablet,
+                slots: part.slots.clone(),
+                cursor: cursor.take(),
+            };
+            let page = match salvager.client.ask(&request, PAGE_TIMEOUT).await? {
+                ControlReply::CutPage(Some(page)) => page,
+                other => return Err(unexpected_reply("a page of a stopped server", &other)),
+            };
+            copy.take(&page)?;
+            records += page.records.len() as u64;
+            let (done, all) = (progress.done.len(), progress.parts.len());
+            (self.on_progress)(&format!("{records} records, {done} of {all} tablets"));
+            cursor = page.next;
+            if cursor.is_none() {
+                break;
+            }
+        }
+        progress.manifest.chunks.extend(copy.finish()?);
+        progress.done.push(part.tablet);
+        Ok(unfinished.save(progress)?)
+    }
+
+    /// Restores the salvaged backup. Refuses a backup that another operation wrote.
+    pub async fn restore_salvaged(&self, directory: &str, operation: &str) -> Result<(), StepError> {
+        let mut backup = Backup::open(&parse_location(directory)?)?;
+        if backup.manifest.operation != operation {
+            return Err(StepError::Illegal("another backup has replaced the backup of this recovery".into()));
+        }
+        if backup.is_encrypted() {
+            backup.unlock(&temporary_key(self.authority_dir, operation))?;
+        }
+        let (all, total) = (Selection::default(), backup.manifest.records());
+        // This backup did not exist when the plan was made, so its records have not been checked yet.
+        self.restore_selected(&backup, all, total, |chunk| Ok(backup.read(chunk, all)?.1)).await
+    }
+}
+
+/// Returns the manifest that the action has written, if it is a salvage.
+fn salvaged_manifest(action: &ClusterAction) -> Option<Manifest> {
+    match action {
+        ClusterAction::SalvageEncrypted { salvage, .. } => salvaged_manifest(salvage),
+        ClusterAction::Salvage { directory, .. } => {
+            Some(Backup::open(&parse_location(directory).ok()?).ok()?.manifest)
+        }
+        _ => None,
+    }
+}
+
+fn remaining_parts<'a>(
+    endpoints: &'a [Endpoint],
+    sources: &'a [SalvageSource],
+    progress: &BackupProgress,
+) -> Vec<Remaining<'a>> {
+    let mut remaining = Vec::new();
+    for endpoint in endpoints {
+        let is_left = |source: &&SalvageSource| {
+            source.endpoint == *endpoint && !progress.done.contains(&source.part.tablet)
+        };
+        let parts: Vec<&SalvagePart> = sources.iter().filter(is_left).map(|source| &source.part).collect();
+        if !parts.is_empty() {
+            remaining.push((endpoint, parts));
+        }
+    }
+    remaining
+}
+
+/// Appends the names of the attempts for which these replicas have commit records.
+async fn append_commits(
+    salvager: &mut Salvager,
+    parts: &[&SalvagePart],
+    commits: &mut String,
+) -> Result<(), StepError> {
+    parts.iter().try_for_each(|part| check_unchanged(salvager, part))?;
+    let tablets = join(parts.iter().map(|part| part.tablet), " ");
+    commits.push_str(&ask_text(salvager, COMMITS_COMMAND, &tablets).await?);
+    commits.push(' ');
+    Ok(())
+}
+
+/// Sends a text command. A release without transactions across slots refuses it, which counts as no text.
+async fn ask_text(salvager: &mut Salvager, command: &str, arguments: &str) -> Result<String, StepError> {
+    let line = format!("{command} {arguments}");
+    match salvager.client.ask(&ControlRequest::Word { line }, PAGE_TIMEOUT).await? {
+        ControlReply::Text(text) => Ok(text),
+        _ => Ok(String::new()),
+    }
+}
+
+fn check_unchanged(salvager: &Salvager, part: &SalvagePart) -> Result<(), StepError> {
+    let found = salvager.found.tablets.iter().find(|found| found.tablet == part.tablet);
+    if salvager.found.node_id != part.node || found.is_none_or(|found| found.replica.end != part.end) {
+        return Err(StepError::Illegal(format!(
+            "tablet {} has changed since the plan was made; run the command again",
+            part.tablet
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the initial progress of a salvage. The tablets were last written at different times, and the
+/// manifest records the latest.
+fn initial_progress(
+    action: &ClusterAction,
+    recipients: Vec<String>,
+    servers: usize,
+    inventory: &Inventory,
+) -> BackupProgress {
+    let ClusterAction::Salvage {
+        cluster, cluster_id, name, description, operation, sources, missing, ..
+    } = action
+    else {
+        unreachable!("the caller has matched a salvage action");
+    };
+    let parts = sources.iter().map(|source| &source.part);
+    let manifest = Manifest {
+        format: Manifest::format_of(&recipients, None),
+        name: name.clone(),
+        description: description.clone(),
+        cluster: cluster.clone(),
+        cluster_id: *cluster_id,
+        release: env!("CARGO_PKG_VERSION").into(),
+        operation: operation.clone(),
+        servers: servers as u32,
+        ring_version: RingVersion(0),
+        taken_at_ms: parts.clone().map(|part| part.clock_ms).max().unwrap_or(0),
+        recovered: missing.to_vec(),
+        encrypted_to: recipients,
+        parent: None,
+        parameters: Manifest::parameters_of(inventory, cluster),
+        position: None,
+        is_undo: false,
+        bootstrap: None,
+        chunks: Vec::new(),
+    };
+    let parts = parts.map(|part| SnapshotPart { tablet: part.tablet, node: part.node }).collect();
+    BackupProgress { cut: 0, parts, done: Vec::new(), manifest }
+}

@@ -1,0 +1,54 @@
+//! Connects a cluster step to the control sockets of the servers that the plan lists as its endpoints.
+
+use std::path::Path;
+use std::time::Duration;
+
+use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus};
+use dkc_inventory::model::Inventory;
+use dkc_inventory::plan::Endpoint;
+
+use crate::hosts::world::{ControlClient, World, WorldError, no_daemon};
+use crate::interrupt::Interrupt;
+
+/// The timeout for a request that a node answers at once.
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for the reply to one change. A server waits up to 10 s for the meta group to have a leader.
+pub(super) const CHANGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The servers of a cluster action, with the context that its execution needs.
+pub struct Servers<'a> {
+    /// The plan's operation id.
+    pub operation: &'a str,
+    pub endpoints: &'a [Endpoint],
+    pub inventory: &'a Inventory,
+    pub world: &'a World,
+    pub interrupt: &'a Interrupt,
+    /// The directory of the certificate authorities.
+    pub authority_dir: &'a Path,
+    /// Reports progress text to the operator.
+    pub on_progress: &'a (dyn Fn(&str) + Send + Sync),
+    /// Collects a warning, which the operator sees when the plan has ended.
+    pub on_warning: &'a (dyn Fn(String) + Send + Sync),
+}
+
+impl Servers<'_> {
+    pub async fn request(
+        &self,
+        endpoint: &Endpoint,
+        request: &ControlRequest,
+        limit: Duration,
+    ) -> Result<ControlReply, WorldError> {
+        self.client(endpoint).await?.ask(request, limit).await
+    }
+
+    /// Returns `None` if the server does not answer.
+    pub async fn status_of(&self, endpoint: &Endpoint, is_brief: bool) -> Option<Box<NodeStatus>> {
+        self.client(endpoint).await.ok()?.status(is_brief, ANSWER_TIMEOUT).await
+    }
+
+    pub async fn client(&self, endpoint: &Endpoint) -> Result<ControlClient, WorldError> {
+        let gone = || no_daemon(&endpoint.host, &endpoint.dir, "the host is no longer in the inventory");
+        let entry = self.inventory.host(&endpoint.host).ok_or_else(gone)?;
+        self.world.host(&endpoint.host, &entry).await?.control(&endpoint.dir).await
+    }
+}

@@ -1,0 +1,191 @@
+//! Checks the cluster with `status`, posts the changes of its problems, and sends the heartbeat. These are
+//! separate loops, so that a slow receiver delays no check.
+
+use std::time::Duration;
+
+use dkc_cluster::backup_node::{Job, Report, consumer_name};
+use dkc_cluster::feed::ConsumerStatus;
+use dkc_inventory::troubles::troubles_of_backup_node;
+use dkc_platform::clock::now_ms;
+use dkc_platform::retry::backoff;
+use serde::Deserialize;
+use tokio::time::{Instant, sleep};
+
+use super::command::{self, Failure};
+use super::node::Node;
+use crate::services::backup_node::watch::{Level, Problem, Receiver, request};
+use dkc_archive::BackupLocation;
+
+const CHECK_PAUSE: Duration = Duration::from_secs(5);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
+/// Slack accepts one message a second.
+const POST_PAUSE: Duration = Duration::from_secs(1);
+/// The time between heartbeats and between repetitions for Alertmanager. It also limits a retry's pause.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const LOSS_REPORTED_MS: u64 = 24 * 3_600_000;
+
+/// The needed fields of `status cluster -o json`.
+#[derive(Deserialize)]
+struct Status {
+    troubles: Vec<Problem>,
+    #[serde(default)]
+    ring: Ring,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Ring {
+    consumers: Vec<ConsumerStatus>,
+}
+
+pub async fn run(node: &Node) {
+    tokio::join!(check(node), post(node), beat(node));
+}
+
+async fn status(node: &Node) -> Result<Status, Failure> {
+    let command = command::shell(&["status", "cluster", "-n", node.cluster.as_str()])?;
+    let output = command::run(node, command, None, CHECK_TIMEOUT).await?;
+    let [status]: [Status; 1] = serde_json::from_slice(&output).map_err(Failure::new)?;
+    Ok(status)
+}
+
+async fn check(node: &Node) {
+    loop {
+        let (began_ms, status) = (now_ms(), status(node).await);
+        let is_complete = status.is_ok();
+        let events = node.update(|state| {
+            let mut problems: Vec<Problem> = match status {
+                Ok(status) => {
+                    note_follower(&mut state.report.continuous, &node.settings.to, &status.ring, began_ms);
+                    let losses = status.ring.consumers.iter().filter_map(|it| recent_loss(it, began_ms));
+                    status.troubles.into_iter().chain(losses).collect()
+                }
+                Err(failure) => vec![Problem {
+                    severity: Level::Notice,
+                    subject: format!("slave {}", node.id),
+                    what: format!("cannot check the cluster: {}", failure.line()),
+                    advice: Some(format!("status -n {}", node.cluster)),
+                }],
+            };
+            // The webhook could hear of its own failure only when that is over.
+            let report = Report { webhook: None, ..state.report.clone() };
+            let own = troubles_of_backup_node(&node.cluster, node.id, &report, now_ms());
+            problems.extend(own.into_iter().map(Problem::from));
+            let events = state.alerts.observe(problems, is_complete, now_ms());
+            if node.secrets.webhook.is_none() {
+                state.alerts.unsent.clear();
+            }
+            events
+        });
+        for event in events {
+            node.ui.say(&event.line(node.cluster.as_str()));
+        }
+        sleep(CHECK_PAUSE).await;
+    }
+}
+
+/// Reports lost files even after a new base has ended the problem in `status`, which can take only seconds.
+fn recent_loss(consumer: &ConsumerStatus, now_ms: u64) -> Option<Problem> {
+    let age_ms = now_ms.saturating_sub(consumer.check.as_ref()?.lost_ms?);
+    (age_ms < LOSS_REPORTED_MS).then(|| Problem {
+        severity: Level::Notice,
+        subject: String::new(),
+        what: format!("{} has had missing or damaged files within the last day", consumer.name),
+        advice: Some("see which backups and moments are left: backup list".into()),
+    })
+}
+
+/// Records a success if the running follower has told the servers that its changes can be restored.
+fn note_follower(job: &mut Job, to: &str, ring: &Ring, now_ms: u64) {
+    let (Some(since_ms), Ok(place)) = (job.running_since_ms, BackupLocation::parse(to)) else { return };
+    let name = consumer_name(place);
+    let Some(own) = ring.consumers.iter().find(|consumer| consumer.name == name) else { return };
+    let stored_ms = now_ms.saturating_sub(own.lag_ms);
+    if !own.is_copying
+        && stored_ms > since_ms
+        && own.check.as_ref().is_none_or(|check| check.problem.is_none())
+    {
+        (job.succeeded_at_ms, job.error) = (Some(stored_ms), None);
+    }
+}
+
+async fn post(node: &Node) {
+    let Some(url) = &node.secrets.webhook else { return };
+    let (receiver, cluster) = (Receiver::of(url), node.cluster.as_str());
+    let mut sender = Sender { node, url, name: "webhook", job: |report| &mut report.webhook, failures: 0 };
+    let mut repeat_at = Instant::now();
+    loop {
+        let state = node.state();
+        let message = if state.report.webhook.is_none_or(|job| job.succeeded_at_ms.is_none()) {
+            Some((receiver.greeting(cluster, now_ms()), Vec::new()))
+        } else {
+            receiver.message(cluster, &state.alerts, repeat_at <= Instant::now())
+        };
+        if let Some((body, sent)) = message
+            && sender.send(Some(body.to_string())).await
+        {
+            node.update(|state| state.alerts.unsent.retain(|alert| !sent.contains(alert)));
+            repeat_at = Instant::now() + REPEAT_INTERVAL;
+        }
+        sleep(POST_PAUSE).await;
+    }
+}
+
+async fn beat(node: &Node) {
+    let Some(url) = &node.secrets.heartbeat else { return };
+    let mut sender =
+        Sender { node, url, name: "heartbeat", job: |report| &mut report.heartbeat, failures: 0 };
+    loop {
+        if sender.send(None).await {
+            sleep(REPEAT_INTERVAL).await;
+        }
+    }
+}
+
+struct Sender<'a> {
+    node: &'a Node,
+    url: &'a str,
+    name: &'static str,
+    job: fn(&mut Report) -> &mut Option<Job>,
+    failures: u32,
+}
+
+impl Sender<'_> {
+    /// Makes one request, and records its result. After a failure, it pauses and returns false.
+    async fn send(&mut self, body: Option<String>) -> bool {
+        let error = request(self.url, body).await.err();
+        self.node.update(|state| {
+            let job = (self.job)(&mut state.report).get_or_insert_default();
+            match &error {
+                None => job.succeeded_at_ms = Some(now_ms()),
+                Some(_) if job.error == error => {}
+                Some(reason) => self.node.ui.warn(&format!("the {} has failed: {reason}", self.name)),
+            }
+            job.error.clone_from(&error);
+        });
+        if error.is_none() {
+            self.failures = 0;
+            return true;
+        }
+        sleep(backoff(RETRY_PAUSE, self.failures, REPEAT_INTERVAL)).await;
+        self.failures = self.failures.saturating_add(1);
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_cluster::feed::{BackupCheck, ConsumerKind};
+
+    use super::*;
+
+    #[test]
+    fn lost_files_are_reported_for_a_day_although_a_new_base_exists() {
+        let check = Some(BackupCheck { lost_ms: Some(0), ..BackupCheck::default() });
+        let (name, kind) = ("backup to /b".into(), ConsumerKind::Backup);
+        let consumer = ConsumerStatus { name, kind, lag_ms: 0, is_copying: false, silent_ms: 0, check };
+        assert!(recent_loss(&consumer, LOSS_REPORTED_MS - 1).unwrap().what.contains("missing"));
+        assert!(recent_loss(&consumer, LOSS_REPORTED_MS).is_none());
+    }
+}

@@ -1,0 +1,43 @@
+//! Defines the context in which a line is read.
+
+use dkc_base::ids::ClusterName;
+use dkc_inventory::model::Inventory;
+
+use crate::words::target::{Kind, Resolver};
+
+/// Everything besides its words on which the meaning of a line depends.
+#[derive(Debug, Clone, Default)]
+pub struct Context {
+    pub inventory: Inventory,
+    /// The cluster that was chosen with `use`.
+    pub cluster: Option<ClusterName>,
+    /// Whether a person reads the output on a terminal.
+    pub is_terminal: bool,
+    /// Whether a Redis transaction is open, so that `set` and `exec` belong to it.
+    pub is_in_transaction: bool,
+    /// Whether nobody reads a plan before it runs.
+    pub is_script: bool,
+    /// Whether a change needs its target and its full form.
+    pub is_strict: bool,
+}
+
+impl Context {
+    pub fn resolver(&self) -> Resolver<'_> {
+        Resolver::new(&self.inventory, self.cluster.as_ref())
+    }
+
+    /// Returns the cluster that was chosen with `use`, or else the first registered one.
+    pub fn likely_cluster(&self) -> Option<&ClusterName> {
+        self.cluster.as_ref().or(self.inventory.clusters.keys().next())
+    }
+
+    /// Returns whether the word is the name of a registered configuration.
+    pub fn is_config(&self, word: &str) -> bool {
+        self.inventory.configs.keys().any(|name| name.as_str() == word)
+    }
+
+    /// Returns whether the word is a noun or a target, either of which may precede the verb.
+    pub fn is_subject(&self, word: &str) -> bool {
+        Kind::from_noun(word).is_some() || !self.resolver().meanings(word).is_empty()
+    }
+}
