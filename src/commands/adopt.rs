@@ -9,9 +9,9 @@ use dkc_inventory::edit::{self, AdoptSlave};
 use dkc_inventory::model::{Inventory, NodeName, Slave, this_machine};
 use dkc_inventory::observed::{HostView, NodeView, ObservedState};
 
-use super::joined_slave;
 use super::token::tokens_of;
 use crate::errors::{CommandError, codes};
+use crate::execution::joined_slave;
 use crate::execution::operation;
 use crate::execution::session::Session;
 use crate::hosts::observe::{self, Scope};

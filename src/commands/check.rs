@@ -15,18 +15,19 @@ use dkc_inventory::plan::{self, RepairRequest};
 
 use self::new_hosts::UnregisteredHosts;
 use super::launch::hosts::{HostsFileArgs, NewHostArgs};
-use super::shared_forms;
-use super::{deploy, repair, slowed_writes};
+use super::{deploy, repair};
 use crate::errors::{CommandError, Exit, codes};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::preflight;
 use crate::execution::session::Session;
+use crate::execution::slowed_writes;
 use crate::hosts::observe::{self, Scope};
 use crate::hosts::world::names;
 use crate::local::authority;
 use crate::ui::{Format, Listing, numbers};
 use crate::words::arguments::{Added, ClusterNameFilter, Noun};
 use crate::words::behaviour::{Behaviour, DryRun, Read, Remote};
+use crate::words::shared_forms;
 use crate::words::syntax::{Mark, Syntax};
 use crate::words::target::{Resolver, SelectorMatches};
 

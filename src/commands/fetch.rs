@@ -12,8 +12,8 @@ use dkc_inventory::model::{Host, Inventory};
 use dkc_inventory::observed::{HostView, ObservedState};
 use named::NamedHosts;
 
-use super::discovery::{Discovery, Search, default_login, discover};
 use crate::errors::{CommandError, codes};
+use crate::execution::discovery::{Discovery, Search, default_login, discover};
 use crate::execution::new_hosts::{Destination, Network, NewHosts, key_path};
 use crate::execution::operation::{self, host_record};
 use crate::execution::session::Session;

@@ -187,7 +187,7 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
                 shown = parameter.or_else(|| value_help(&args.topic[..at], &page, word));
                 shown = shown.or_else(|| topic_help(word).filter(|_| at == 0));
                 let foreign =
-                    super::foreign_settings::explanation(word).filter(|_| at == 0 && shown.is_none());
+                    crate::words::foreign_settings::explanation(word).filter(|_| at == 0 && shown.is_none());
                 let is_below_data = at == 1 && page.get_name() == "data";
                 let redis = redis_help(&args.topic[at..]).filter(|_| at == 0 || is_below_data);
                 let found = search::results(&root, &args.topic).filter(|_| {

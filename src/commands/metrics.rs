@@ -4,7 +4,6 @@ use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::{Inventory, NodeName};
 use serde::Serialize;
 
-use super::shared_forms;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation;
 use crate::execution::session::Session;
@@ -12,6 +11,7 @@ use crate::hosts::observe;
 use crate::hosts::world::{WorldError, no_daemon};
 use crate::ui::{Format, Listing};
 use crate::words::arguments::NodeTarget;
+use crate::words::shared_forms;
 use crate::words::syntax::Syntax;
 
 /// Show the metrics of servers or slaves in Prometheus' text format

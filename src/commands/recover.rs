@@ -14,9 +14,10 @@ use dkc_platform::concurrent::join_all;
 use uuid::Uuid;
 
 use super::backup::create::{EncryptTo, SharedBackupArgs};
-use super::{backup, deploy, partner, status};
+use super::{backup, deploy, status};
 use crate::errors::{CommandError, Exit};
 use crate::execution::operation::{self, InventoryChanges, loss};
+use crate::execution::partner;
 use crate::execution::session::Session;
 use crate::hosts::observe::{self, Scope};
 use crate::ui::Answer;

@@ -6,11 +6,11 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, Plan, RestartRequest, Target};
 use dkc_inventory::status::ClusterReport;
 
-use super::shared_forms;
 use crate::errors::CommandError;
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
 use crate::words::arguments::{ClusterTarget, SlaveTarget};
+use crate::words::shared_forms;
 use crate::words::syntax::{Mark, Syntax};
 
 /// Restart a cluster or slaves

@@ -193,7 +193,7 @@ struct ParameterFilter {
 
 fn known_parameter(word: &str) -> Result<&'static str, String> {
     let unknown = || {
-        super::foreign_settings::explanation(word)
+        crate::words::foreign_settings::explanation(word)
             .unwrap_or_else(|| "not a parameter or a registered name".into())
     };
     Parameter::named(word).map(|parameter| parameter.name).ok_or_else(unknown)
@@ -411,7 +411,9 @@ fn owner(name: &str, arguments: &[String], context: &Context) -> Owner {
     Owner::redis_if(match (name, arguments) {
         ("get", [key]) => !is_name(key) && !is_own_noun(key),
         ("config", [action]) => has("resetstat rewrite", &action.to_lowercase()),
-        ("config", [action, first, _]) if action == "set" => super::foreign_settings::is_forwarded(first),
+        ("config", [action, first, _]) if action == "set" => {
+            crate::words::foreign_settings::is_forwarded(first)
+        }
         ("config", [action, first, ..]) if action.eq_ignore_ascii_case("get") => {
             !(is_parameter(first)
                 || is_name(first)

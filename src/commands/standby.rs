@@ -14,14 +14,14 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::backup::{DEFAULT_DIRECTORY, create, time_of};
-use super::feed_client::FeedClient;
 use super::launch::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs};
-use super::partner::observe_pair;
 use super::register::parse_config;
 use super::{launch, start};
 use crate::errors::{CommandError, codes};
+use crate::execution::feed_client::FeedClient;
 use crate::execution::new_hosts::{Destination, NewHosts};
 use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::partner::observe_pair;
 use crate::execution::preflight::fit_new_cluster;
 use crate::execution::session::Session;
 use crate::hosts::observe::Scope;

@@ -7,12 +7,12 @@ use dkc_cluster::meta::RevokedSlave;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, Evidence, Plan, StartRequest, Target};
 
-use super::shared_forms;
 use crate::errors::CommandError;
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
 use crate::local::authority::saved_revocations;
 use crate::words::arguments::{ClusterTarget, SlaveTarget};
+use crate::words::shared_forms;
 use crate::words::syntax::Syntax;
 
 /// Start a cluster or slaves, and wait until they serve

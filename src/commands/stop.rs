@@ -2,11 +2,11 @@
 
 use dkc_inventory::plan::{self, Evidence, StopRequest, Target};
 
-use super::shared_forms;
 use crate::errors::CommandError;
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
 use crate::words::arguments::{ClusterTarget, SlaveTarget};
+use crate::words::shared_forms;
 use crate::words::syntax::{Mark, Syntax};
 
 /// Stop a cluster or slaves gracefully
@@ -62,9 +62,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         }
         Args::Slave(target) => {
             if let [id] = target.id[..]
-                && let Some((node, slave)) = super::joined_slave::find(session, id).await?
+                && let Some((node, slave)) = crate::execution::joined_slave::find(session, id).await?
             {
-                return super::joined_slave::stop(session, &node, &slave).await;
+                return crate::execution::joined_slave::stop(session, &node, &slave).await;
             }
             (Target::Slaves { ids: target.id }, false, false)
         }

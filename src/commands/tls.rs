@@ -8,10 +8,10 @@ use dkc_inventory::model::Cluster;
 use dkc_inventory::plan::{self, NamedSlave, Plan, RevokeRequest, RotateRequest};
 
 use super::deploy;
-use super::partner::observe_pair;
 use super::token::{anchors_pem, observe_cluster};
 use crate::errors::{CommandError, Exit, codes};
 use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::partner::observe_pair;
 use crate::execution::session::Session;
 use crate::local::authority;
 use crate::local::store::holder;

@@ -1,8 +1,14 @@
 //! Everything with which a command does its work: the session, the stages of an operation, and the queries
 //! that several commands share.
 
+pub(crate) mod discovery;
+pub(crate) mod feed_client;
+pub(crate) mod joined_slave;
 pub(crate) mod new_hosts;
 pub mod operation;
+pub(crate) mod partner;
 pub(crate) mod passphrase;
 pub(crate) mod preflight;
 pub mod session;
+pub(crate) mod slowed_writes;
+pub(crate) mod stored_namespaces;

@@ -52,7 +52,7 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
     // To this machine, h5 is a container. Its unit must not pass for a slave with the same name here.
     let find = [
         include_str!("../../src/hosts/world/scripts/in_container.sh"),
-        include_str!("../../src/commands/scripts/joined.sh"),
+        include_str!("../../src/execution/scripts/joined.sh"),
     ];
     let words = ["-c", &find.concat(), "sh", "another-uuid", "c0-slave1000000"];
     let found = std::process::Command::new("sh").args(words).output().unwrap();

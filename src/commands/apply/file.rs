@@ -20,13 +20,13 @@ use uuid::Uuid;
 
 use super::hosts::{NamedLogins, resolve};
 use crate::commands::backup_node::{NodeChange, complete_spec};
-use crate::commands::discovery::{Discovery, Search, default_login, discover};
-use crate::commands::partner::observe_for_slaves;
 use crate::commands::register::NewPassword;
 use crate::commands::{change_members, deploy, launch, status};
 use crate::errors::{CommandError, codes};
+use crate::execution::discovery::{Discovery, Search, default_login, discover};
 use crate::execution::new_hosts::NewHosts;
 use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::partner::observe_for_slaves;
 use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
 

@@ -19,8 +19,8 @@ use super::schedule::trial::Trial;
 use super::schedule::units;
 use super::systemd::{Units, UnitsArg};
 use super::{DEFAULT_DIRECTORY, absolute_text, backup_command_line, cluster_id, location};
-use crate::commands::feed_client::FeedClient;
 use crate::errors::{CommandError, codes};
+use crate::execution::feed_client::FeedClient;
 use crate::execution::session::Session;
 use crate::words::arguments::OptionalCluster;
 

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::server::{Server, word};
-use crate::commands::stored_namespaces::StoredNamespaces;
 use crate::errors::CommandError;
 use crate::execution::session::Session;
+use crate::execution::stored_namespaces::StoredNamespaces;
 use crate::ui::{Listing, numbers};
 
 /// The most namespaces that a note names.

@@ -18,12 +18,12 @@ use self::console::{Connection, Replies};
 use self::reply::Reply;
 pub use self::syntax::{remaining_syntax, syntax, syntax_error};
 use super::server::Server;
-use crate::commands::foreign_settings::Subject;
 use crate::errors::changes::{self, Change};
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
 use crate::words::arguments::{ConfigTarget, Secret};
+use crate::words::foreign_settings::Subject;
 
 /// The commands that delete or exchange all keys of a database. They need the confirmation word.
 const WHOLE_DATABASE_COMMANDS: [&str; 3] = ["flushall", "flushdb", "swapdb"];

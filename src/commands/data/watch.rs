@@ -9,8 +9,8 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::server::Server;
-use crate::commands::feed_client::{Checkpoint, FeedClient, NewMarker, Page, Pages};
 use crate::errors::{CommandError, codes};
+use crate::execution::feed_client::{Checkpoint, FeedClient, NewMarker, Page, Pages};
 use crate::execution::session::Session;
 use crate::words::moment;
 use dkc_archive::Selection;

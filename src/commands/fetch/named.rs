@@ -7,8 +7,8 @@ use dkc_base::ids::HostAddress;
 use dkc_inventory::model::{DEFAULT_SSH_PORT, Inventory};
 use dkc_inventory::observed::HostFacts;
 
-use crate::commands::discovery::{is_free_name, read_records};
 use crate::errors::{CommandError, codes};
+use crate::execution::discovery::{is_free_name, read_records};
 use crate::execution::operation;
 use crate::execution::operation::host_record::{FoundRoot, RecordedHost, find_roots};
 use crate::execution::session::Session;

@@ -2,11 +2,11 @@
 
 use dkc_inventory::edit::{self, ModifyCluster};
 
-use crate::commands::foreign_settings::Subject;
 use crate::commands::register::parse_config;
 use crate::errors::CommandError;
 use crate::execution::session::Session;
 use crate::words::arguments::{CONFIG, ConfigTarget, OptionalCluster};
+use crate::words::foreign_settings::Subject;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {

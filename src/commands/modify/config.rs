@@ -1,10 +1,10 @@
 //! `modify config` changes the parameters of a configuration group, or of a single cluster.
 
-use crate::commands::foreign_settings::Subject;
 use crate::commands::register::{edit_parameters, parse_parameters};
 use crate::errors::CommandError;
 use crate::execution::session::Session;
 use crate::words::arguments::ConfigOrCluster;
+use crate::words::foreign_settings::Subject;
 
 #[derive(Debug, clap::Args)]
 #[command(

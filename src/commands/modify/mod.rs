@@ -9,10 +9,10 @@ mod slave;
 
 use dkc_inventory::edit::Change;
 
-use super::shared_forms;
 use crate::errors::CommandError;
 use crate::execution::session::Session;
 use crate::words::arguments::Added;
+use crate::words::shared_forms;
 use crate::words::syntax::{Mark, Shape, Syntax};
 use crate::words::target::Kind;
 

@@ -14,10 +14,10 @@ use dkc_kv::Reply;
 
 use crate::commands::data::Server;
 use crate::commands::deploy::authorities_of;
-use crate::commands::stored_namespaces::StoredNamespaces;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation;
 use crate::execution::session::Session;
+use crate::execution::stored_namespaces::StoredNamespaces;
 
 pub(super) const VERB: &str = "modify namespace";
 

@@ -9,10 +9,10 @@ use dkc_cluster::config::{Parameter, Parameters, Setting};
 use dkc_inventory::edit::{self, ModifyCluster, ModifyConfig, RegisterConfig};
 use dkc_inventory::model::Inventory;
 
-use crate::commands::foreign_settings::Subject;
 use crate::errors::CommandError;
 use crate::execution::session::Session;
 use crate::words::arguments::{ConfigTarget, NamedConfig};
+use crate::words::foreign_settings::Subject;
 
 #[derive(Debug, clap::Args)]
 #[command(

@@ -1,7 +1,7 @@
 //! Reads the short forms of `register`.
 
-use crate::commands::shared_forms;
 use crate::errors::CommandError;
+use crate::words::shared_forms;
 use crate::words::spellings::{self, has};
 use crate::words::syntax::{Clues, Context, Implied, Outline, slots};
 use crate::words::target::Kind;

@@ -17,9 +17,9 @@ pub use pair::{
     upstream_writes,
 };
 
-use super::shared_forms;
 use crate::errors::CommandError;
 use crate::execution::session::Session;
+use crate::words::shared_forms;
 use crate::words::spellings::ADD_VERBS;
 use crate::words::syntax::{Mark, Shape, Syntax};
 

@@ -7,9 +7,9 @@
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_inventory::model::Inventory;
 
-use crate::commands::stored_namespaces::{StoredNamespaces, layout_record};
 use crate::errors::{CommandError, remedy};
 use crate::execution::session::Session;
+use crate::execution::stored_namespaces::{StoredNamespaces, layout_record};
 
 /// The two namespaces that a plain name can mean.
 pub struct Candidates {

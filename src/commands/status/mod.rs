@@ -30,15 +30,15 @@ pub(crate) use self::backups::node_report;
 pub use self::clients::connections;
 pub(crate) use self::clients::{client_address, is_host_only};
 use self::workers::NodeWorkers;
-use super::shared_forms;
-use super::slowed_writes;
 use super::top;
 use crate::errors::{CommandError, Exit};
 use crate::execution::operation;
 use crate::execution::session::Session;
+use crate::execution::slowed_writes;
 use crate::hosts::observe::{DOWN_TIMEOUT, OnView, Scope};
 use crate::ui::{Format, Listing, numbers};
 use crate::words::arguments::{Added, ClusterNameFilter, Noun, OptionalCluster};
+use crate::words::shared_forms;
 use crate::words::syntax::{Context, Mark, Owner, Syntax};
 use crate::words::target::{Resolver, SelectorMatches};
 

@@ -13,7 +13,7 @@ use dkc_kv::Key;
 use dkc_kv::change::{Change, Edit, Slots, packed_bytes};
 use tokio::time::Instant;
 
-use crate::commands::feed_client::FeedClient;
+use crate::execution::feed_client::FeedClient;
 use crate::interrupt::Interrupt;
 use dkc_archive::continuous::large_keys::{insert_copy, unknown_keys};
 

@@ -17,8 +17,8 @@ use serde::Deserialize;
 use super::units;
 use crate::commands::backup::absolute_text;
 use crate::commands::backup::systemd::{Units, file_error};
-use crate::commands::feed_client::FeedClient;
 use crate::errors::{CommandError, codes, remedy};
+use crate::execution::feed_client::FeedClient;
 use crate::execution::session::Session;
 use dkc_archive::BackupLocation;
 

@@ -22,7 +22,7 @@ const DEBT_SHOWN_MIN_BYTES: u64 = 1 << 30;
 
 /// Adds a problem for each server that slows writes, and returns each server's compaction debt in bytes.
 /// The states stay unchanged.
-pub(super) async fn add_problems(
+pub async fn add_problems(
     world: &World,
     inventory: &Inventory,
     observed: &ObservedState,
@@ -50,7 +50,7 @@ pub(super) async fn add_problems(
 }
 
 /// Returns the summary's line about the cluster's largest debt, if that is significant.
-pub(super) fn debt_line(debts: &BTreeMap<NodeName, u64>, cluster: &str) -> Option<String> {
+pub fn debt_line(debts: &BTreeMap<NodeName, u64>, cluster: &str) -> Option<String> {
     let of_cluster = debts.iter().filter(|(node, _)| node.cluster().as_str() == cluster);
     let (node, &bytes) = of_cluster.max_by_key(|(_, bytes)| **bytes)?;
     (bytes >= DEBT_SHOWN_MIN_BYTES)
@@ -58,7 +58,7 @@ pub(super) fn debt_line(debts: &BTreeMap<NodeName, u64>, cluster: &str) -> Optio
 }
 
 /// Returns a warning of `check` for each of the `servers` that slows writes.
-pub(super) async fn findings(
+pub async fn findings(
     world: &World,
     inventory: &Inventory,
     observed: &ObservedState,

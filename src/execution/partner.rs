@@ -47,7 +47,7 @@ pub async fn observe_pair(
 
 /// Returns the hosts of a cluster's nodes that have not been asked yet. The facts of a host cover the nodes
 /// of all clusters, and a silent host would only cost another timeout.
-pub(super) fn unobserved_hosts(
+pub fn unobserved_hosts(
     inventory: &Inventory,
     observed: &ObservedState,
     cluster: &ClusterName,
@@ -58,7 +58,7 @@ pub(super) fn unobserved_hosts(
 
 /// Observes `hosts` for an edit that adds or removes slaves. If any are `retired`, it also observes the
 /// cluster's partner, which must revoke them too.
-pub(super) async fn observe_for_slaves(
+pub async fn observe_for_slaves(
     session: &mut Session,
     verb: &str,
     name: &ClusterName,
