@@ -105,7 +105,7 @@ fn export(session: &Session, args: &ExportArgs) -> Result<(), CommandError> {
     if file.symlink_metadata().is_ok() {
         return Err(file_error(file, "write", "it exists").next("name another file, or remove this one"));
     }
-    let recipients = EncryptTo::all(&args.encrypt_to)?;
+    let recipients = EncryptTo::recipients(&args.encrypt_to)?;
     let protection = match recipients.len() {
         0 => "with a passphrase".to_owned(),
         1 => "to 1 recipient".to_owned(),

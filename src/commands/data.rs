@@ -11,18 +11,17 @@ mod export_sink;
 mod forms;
 mod import;
 mod keys;
-mod migrate;
+pub(crate) mod migrate;
 pub mod namespaces;
 mod outcome;
 mod prompt;
-mod queue;
-mod redis;
-mod released;
-mod sealed;
+pub(crate) mod queue;
+pub(crate) mod redis;
+pub(crate) mod sealed;
 mod server;
-mod sub;
-mod user;
-mod values;
+pub(crate) mod sub;
+pub(crate) mod user;
+pub(crate) mod values;
 mod watch;
 
 use std::time::Duration;
@@ -432,11 +431,11 @@ async fn run_command(
             keys::rename(session, server, (&old, &new), keep_existing, parent.as_deref()).await
         }
         DataCommand::Print { key, all: true, style, decrypt, .. } => {
-            let mut opener = decrypt.opener(session)?;
+            let mut opener = decrypt.new_opener(session)?;
             sub::print_tree(session, server, &key, style, &mut opener).await
         }
         DataCommand::Print { key, long, limit, style, decrypt, .. } => {
-            let opener = decrypt.opener(session)?;
+            let opener = decrypt.new_opener(session)?;
             let Some(record) = server.string_record(&key).await? else {
                 return collections::print(session, server, &key, limit, style).await;
             };
@@ -444,7 +443,7 @@ async fn run_command(
             print(session, &key, record, long, style, opener)
         }
         DataCommand::Set { key, given, expires, flags, add, replace, cas, history, encrypt } => {
-            let value = encrypt.sealed(session, vec![given.bytes(session)?])?.remove(0);
+            let value = encrypt.seal_all(session, vec![given.read(session)?])?.remove(0);
             if let Some(kept) = history {
                 attributes::set_with_history(server, &key, value, expires, kept).await?;
                 return print_done(session, &key, "stored", None);

@@ -38,7 +38,6 @@ pub struct DataPrompt {
 }
 
 /// The state that Redis commands leave for the next one.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct RedisConsole {
     pub(crate) kept: Option<KeptConnection>,
@@ -81,12 +80,9 @@ pub struct Session {
     /// The running line with its secrets redacted, for the lock file, the audit log and the plan.
     pub line: String,
     /// The namespace that was chosen with `use namespace NS`.
-    #[doc(hidden)]
     pub current_namespace: Option<Namespace>,
     /// Whether an operator types the lines at the prompt. `data` commands then default to a pair's namespace.
-    #[doc(hidden)]
     pub is_at_prompt: bool,
-    #[doc(hidden)]
     pub console: RedisConsole,
 }
 
@@ -223,7 +219,7 @@ impl Session {
             Some((first, rest)) if is_plain_no && self.brief_screen().is_some() => {
                 self.ui.say(&format!("{}{rest}.", first.to_uppercase()));
             }
-            _ => self.ui.error(&error, self.settings.output),
+            _ => self.ui.print_error(&error, self.settings.output),
         }
     }
 

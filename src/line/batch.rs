@@ -104,7 +104,7 @@ async fn run_part(session: &mut Session, source: &Source, bytes: &[u8], lines: u
     let place = |statement: &Statement| format!("{}:{}: stopped here", source.name(), lines + statement.line);
     if let Some((statement, error)) = first_syntax_error(&found, &context) {
         let output = statement.words.as_ref().ok().and_then(|words| crate::line::cli::asked_output(words));
-        session.ui.error(&error, output.or(session.settings.output));
+        session.ui.print_error(&error, output.or(session.settings.output));
         let after = if lines == 0 { String::new() } else { format!(" after line {lines}") };
         session.ui.say(&format!(
             "{} (exit {}); no command was run{after}",

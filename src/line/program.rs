@@ -68,7 +68,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     let access = match NodeAccess::from_environment() {
         Ok(access) => access.inspect(|access| complete::use_directory(access.store.dir().to_owned())),
         Err(error) => {
-            ui.error(&error, output);
+            ui.print_error(&error, output);
             return error.exit.number().into();
         }
     };
@@ -88,7 +88,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
             parsed = cli::parse_program_with(&mut cli::program(), program_arguments(&args));
         }
         Err(error) => {
-            ui.error(&error, output);
+            ui.print_error(&error, output);
             return error.exit.number().into();
         }
     }
@@ -108,7 +108,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         _ => {}
     }
     let exit = start(program, (line, later), ui.clone(), interrupt, access).unwrap_or_else(|error| {
-        ui.error(&error, output);
+        ui.print_error(&error, output);
         error.exit
     });
     exit.number().into()

@@ -33,7 +33,9 @@ pub async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit
     let reading = match grammar::interpret(&words, &session.context()) {
         Ok(reading) => reading,
         Err(error) => {
-            session.ui.error(&error, crate::line::cli::asked_output(&words).or(session.defaults.output));
+            session
+                .ui
+                .print_error(&error, crate::line::cli::asked_output(&words).or(session.defaults.output));
             return Some(error.exit);
         }
     };
@@ -202,7 +204,7 @@ pub fn print_parser_result(ui: &Ui, error: clap::Error, output: Option<Format>) 
         return Exit::Done;
     }
     let error = grammar::usage_error(&error);
-    ui.error(&error, output);
+    ui.print_error(&error, output);
     error.exit
 }
 

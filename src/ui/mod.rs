@@ -234,7 +234,7 @@ impl Ui {
     }
 
     /// Prints an error in the common form, or as one line of JSON if JSON was requested.
-    pub fn error(&self, error: &CommandError, format: Option<Format>) {
+    pub(crate) fn print_error(&self, error: &CommandError, format: Option<Format>) {
         if error.is_silent {
             return;
         }

@@ -1,6 +1,6 @@
 //! `backup create` writes a new backup, as a plan with a single step.
 
-mod retry;
+pub(crate) mod retry;
 
 use std::path::PathBuf;
 
@@ -86,7 +86,7 @@ pub struct SharedBackupArgs {
 
 impl SharedBackupArgs {
     /// Returns these options as arguments for a command that runs in another working directory.
-    pub fn words(&self, session: &Session) -> Result<Vec<String>, CommandError> {
+    pub(crate) fn as_options(&self, session: &Session) -> Result<Vec<String>, CommandError> {
         let mut args = Vec::new();
         if self.to.is_some() {
             args.extend(["--to".into(), location_text(&location(session, self.to.as_ref())?)?]);
@@ -121,7 +121,7 @@ impl EncryptTo {
     }
 
     /// Returns all recipients, including the ones listed in files, sorted and without duplicates.
-    pub fn all(named: &[EncryptTo]) -> Result<Vec<String>, CommandError> {
+    pub(crate) fn recipients(named: &[EncryptTo]) -> Result<Vec<String>, CommandError> {
         let mut recipients = Vec::new();
         for one in named {
             match one {
@@ -148,7 +148,7 @@ impl EncryptTo {
 pub async fn run(session: &mut Session, args: CreateArgs) -> Result<(), CommandError> {
     let mut attempt = 1;
     while let Err(error) = create(session, &args).await {
-        args.retry.wait(session, attempt, error).await?;
+        args.retry.pause_after(session, attempt, error).await?;
         attempt += 1;
     }
     Ok(())
@@ -199,9 +199,9 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
 pub fn recipients(session: &Session, options: &SharedBackupArgs) -> Result<Vec<String>, CommandError> {
     let default = session.store.dir().join(RECIPIENTS_FILE);
     if options.encrypt_to.is_empty() && !options.unencrypted && default.symlink_metadata().is_ok() {
-        EncryptTo::all(&[EncryptTo::File(default)])
+        EncryptTo::recipients(&[EncryptTo::File(default)])
     } else {
-        EncryptTo::all(&options.encrypt_to)
+        EncryptTo::recipients(&options.encrypt_to)
     }
 }
 

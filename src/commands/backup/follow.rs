@@ -68,7 +68,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     let recipients = recipients_of_cluster(session, &cluster, &args.how)?;
     let how = SharedBackupArgs { incremental: false, ..args.how.clone() };
     let command = |verb: &str| -> Result<Vec<String>, CommandError> {
-        Ok([backup_command_line(verb, &cluster)?, vec!["--yes".into()], how.words(session)?].concat())
+        Ok([backup_command_line(verb, &cluster)?, vec!["--yes".into()], how.as_options(session)?].concat())
     };
     let consumer = consumer_name(&place);
     if args.install {

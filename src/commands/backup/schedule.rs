@@ -176,7 +176,8 @@ async fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), 
     session.confirm("Apply?")?;
     let (place, text) = (location(session, args.how.to.as_ref())?, schedule.service());
     let create =
-        [backup_command_line("create", &cluster)?, args.how.words(session)?, vec!["--yes".into()]].concat();
+        [backup_command_line("create", &cluster)?, args.how.as_options(session)?, vec!["--yes".into()]]
+            .concat();
     let trial = Trial { cluster: &cluster, place: &place, service: &service, text: &text, create };
     let has_backup = trial.run(session, &units).await?;
     // Write the timer last, so that it never starts a service that does not exist.
@@ -200,7 +201,7 @@ fn timer_commands(
 ) -> Result<Vec<Vec<String>>, CommandError> {
     let mut create = backup_command_line("create", cluster)?;
     let place = args.how.to.as_ref().map(|to| location_text(&location(session, Some(to))?)).transpose()?;
-    create.extend(args.how.words(session)?);
+    create.extend(args.how.as_options(session)?);
     create.extend(["--retries".into(), RETRIES.to_string(), "--yes".into()]);
     let rules = args.keep.rules();
     if rules == Rules::default() && args.keep.keep_window.is_some() {

@@ -179,7 +179,7 @@ pub(crate) fn complete_spec(
     settings.to = place_text(&BackupLocation::parse(&settings.to).map_err(invalid)?)?;
     settings.encrypt_to = if *has_recipients {
         let keys = settings.encrypt_to.iter().map(|key| seal::parse_recipient(key).map(EncryptTo::Recipient));
-        EncryptTo::all(&keys.collect::<Result<Vec<_>, _>>().map_err(invalid)?)?
+        EncryptTo::recipients(&keys.collect::<Result<Vec<_>, _>>().map_err(invalid)?)?
     } else {
         usual_recipients(session, inventory, &spec.cluster)?
     };
@@ -204,7 +204,7 @@ impl EnableArgs {
         Ok(Settings {
             to: to.unwrap_or(base.to),
             encrypt_to: if has_recipients {
-                EncryptTo::all(&self.encrypt_to)?
+                EncryptTo::recipients(&self.encrypt_to)?
             } else {
                 usual_recipients(session, inventory, cluster)?
             },

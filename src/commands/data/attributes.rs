@@ -141,7 +141,7 @@ pub async fn print_history(
     style: Style,
     decrypt: DecryptArgs,
 ) -> Result<(), CommandError> {
-    let mut opener = decrypt.opener(session)?;
+    let mut opener = decrypt.new_opener(session)?;
     let name = companion::history(key)?;
     let all =
         reply_strings(server.run(vec![Bytes::from_static(b"LRANGE"), name, "0".into(), "-1".into()]).await?);
@@ -149,7 +149,7 @@ pub async fn print_history(
     for pair in all.chunks_exact(2) {
         let written_at_ms = std::str::from_utf8(&pair[0]).ok().and_then(|ms| ms.parse().ok()).unwrap_or(0);
         let value = pair[1].clone();
-        let value = if let Some(opener) = &mut opener { opener.open(value)? } else { value };
+        let value = if let Some(opener) = &mut opener { opener.decrypt(value)? } else { value };
         let time = time_of(written_at_ms);
         if session.settings.output.is_none() {
             session.ui.data_line(&format!("{time}  {} => {}", quoted(key.as_bytes()), shown(&value, style)));

@@ -101,7 +101,7 @@ pub fn print(
         return Err(CommandError::silent(Exit::Failed));
     };
     let bytes = match opener {
-        Some(mut opener) => opener.open(value.into())?,
+        Some(mut opener) => opener.decrypt(value.into())?,
         None => value.into(),
     };
     if style.raw {

@@ -161,7 +161,7 @@ pub async fn run(session: &Session, server: &mut Server, command: QueueCommand) 
         QueueCommand::Push { queue: name, values, encrypt } => {
             let values =
                 values.iter().map(|value| from_argument(session, value)).collect::<Result<_, _>>()?;
-            let values = encrypt.sealed(session, values)?;
+            let values = encrypt.seal_all(session, values)?;
             push(session, server, &name, values, Width::Value).await
         }
         QueueCommand::Pop(args) => pop(session, server, args, Width::Value).await,
@@ -178,7 +178,7 @@ pub async fn run_key_queue(
 ) -> Result<(), CommandError> {
     match command {
         KeyQueueCommand::Push { queue: name, element, given, encrypt } => {
-            let value = encrypt.sealed(session, vec![given.bytes(session)?])?.remove(0);
+            let value = encrypt.seal_all(session, vec![given.read(session)?])?.remove(0);
             elements_of(server, &name, Width::KeyAndValue).await?;
             push(session, server, &name, vec![element.into_bytes(), value], Width::KeyAndValue).await
         }
@@ -207,7 +207,7 @@ async fn push(
 }
 
 async fn pop(session: &Session, server: &mut Server, args: Pop, width: Width) -> Result<(), CommandError> {
-    let mut opener = args.decrypt.opener(session)?;
+    let mut opener = args.decrypt.new_opener(session)?;
     elements_of(server, &args.queue, width).await?;
     let verb = if args.lifo { "RPOP" } else { "LPOP" };
     let count = (args.count * width as u64).to_string();
@@ -292,7 +292,7 @@ async fn length(
 }
 
 async fn dump(session: &Session, server: &mut Server, args: Dump, width: Width) -> Result<(), CommandError> {
-    let mut opener = args.decrypt.opener(session)?;
+    let mut opener = args.decrypt.new_opener(session)?;
     let length = elements_of(server, &args.queue, width).await?;
     let width_elements = width as u64;
     let mut all = Vec::new();

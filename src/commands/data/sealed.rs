@@ -60,7 +60,11 @@ pub struct DecryptArgs {
 
 impl EncryptArgs {
     /// Encrypts the values if the options ask for it. Otherwise returns them unchanged.
-    pub fn sealed(&self, session: &Session, values: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, CommandError> {
+    pub(crate) fn seal_all(
+        &self,
+        session: &Session,
+        values: Vec<Vec<u8>>,
+    ) -> Result<Vec<Vec<u8>>, CommandError> {
         if self.passphrase_file.is_none() && !self.encrypt {
             return Ok(values);
         }
@@ -71,7 +75,7 @@ impl EncryptArgs {
 }
 
 impl DecryptArgs {
-    pub fn opener(&self, session: &Session) -> Result<Option<Opener>, CommandError> {
+    pub(crate) fn new_opener(&self, session: &Session) -> Result<Option<Opener>, CommandError> {
         if self.passphrase_file.is_none() && !self.decrypt {
             return Ok(None);
         }
@@ -138,7 +142,7 @@ pub struct Opener {
 
 impl Opener {
     /// Decrypts a sealed value. Any other value is returned unchanged.
-    pub fn open(&mut self, value: Vec<u8>) -> Result<Vec<u8>, CommandError> {
+    pub(crate) fn decrypt(&mut self, value: Vec<u8>) -> Result<Vec<u8>, CommandError> {
         if !is_sealed(&value) {
             return Ok(value);
         }
@@ -185,11 +189,14 @@ mod tests {
         for value in [&b""[..], b"v", &[0xff; 100_000]] {
             let stored = seal_value("right", value);
             assert!(is_sealed(&stored));
-            assert_eq!(opener("right").open(stored.clone()).unwrap(), value);
-            assert_eq!(opener("wrong").open(stored).unwrap_err().code.number, codes::WRONG_PASSPHRASE.number);
+            assert_eq!(opener("right").decrypt(stored.clone()).unwrap(), value);
+            assert_eq!(
+                opener("wrong").decrypt(stored).unwrap_err().code.number,
+                codes::WRONG_PASSPHRASE.number
+            );
         }
         assert_ne!(seal_value("right", b"v"), seal_value("right", b"v"));
-        assert_eq!(opener("any").open(b"plain".to_vec()).unwrap(), b"plain");
+        assert_eq!(opener("any").decrypt(b"plain".to_vec()).unwrap(), b"plain");
     }
 
     #[test]
@@ -198,11 +205,11 @@ mod tests {
         for at in MAGIC.len()..stored.len() {
             let mut changed = stored.clone();
             changed[at] ^= 1;
-            assert!(opener("right").open(changed).is_err(), "{at}");
+            assert!(opener("right").decrypt(changed).is_err(), "{at}");
         }
         // Shorter values are not recognised as sealed, so start at the minimum length.
         for length in HEAD_BYTES + NONCE_LEN + AES_256_GCM.tag_len()..stored.len() {
-            assert!(opener("right").open(stored[..length].to_vec()).is_err(), "{length}");
+            assert!(opener("right").decrypt(stored[..length].to_vec()).is_err(), "{length}");
         }
     }
 
@@ -211,7 +218,7 @@ mod tests {
         let mut stored = seal_value("right", b"value");
         for number in [0, ITERATIONS_MAX + 1, u32::MAX] {
             stored[MAGIC.len()..MAGIC.len() + 4].copy_from_slice(&number.to_be_bytes());
-            assert!(opener("right").open(stored.clone()).is_err());
+            assert!(opener("right").decrypt(stored.clone()).is_err());
         }
     }
 
@@ -220,7 +227,7 @@ mod tests {
         // Generated independently, with PBKDF2 from Python's `hashlib` and AES from its `cryptography`
         // package.
         let stored = hex::decode(GOLDEN).unwrap();
-        assert_eq!(opener("correct horse").open(stored).unwrap(), b"battery staple");
+        assert_eq!(opener("correct horse").decrypt(stored).unwrap(), b"battery staple");
     }
 
     const GOLDEN: &str = "646b632d656e6331000003e8000102030405060708090a0b0c0d0e0f000102030405060708090a0b3768e05599753e90418e6f672fe241c0122d8eb69fc0c9be67d4a372a519";

@@ -84,7 +84,7 @@ impl SubCommand {
 pub async fn run(session: &Session, server: &mut Server, command: SubCommand) -> Result<(), CommandError> {
     match command {
         SubCommand::Set { parent, key, given, encrypt } => {
-            let value = encrypt.sealed(session, vec![given.bytes(session)?])?.remove(0);
+            let value = encrypt.seal_all(session, vec![given.read(session)?])?.remove(0);
             set(server, &parent, &key, value).await?;
             session.ui.say(&format!(
                 "{}: stored below {}",
@@ -231,7 +231,7 @@ pub async fn print_tree(
     for branch in tree.branches {
         let is_collection = branch.value == Value::Fault(Fault::WrongType);
         let value = match (branch.value, opener.as_mut()) {
-            (Value::Text(bytes), Some(opener)) => Some(opener.open(bytes.into())?),
+            (Value::Text(bytes), Some(opener)) => Some(opener.decrypt(bytes.into())?),
             (Value::Text(bytes), None) => Some(bytes.to_vec()),
             _ => None,
         };

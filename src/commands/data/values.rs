@@ -28,7 +28,7 @@ pub struct ValueArgs {
 }
 
 impl ValueArgs {
-    pub fn bytes(&self, session: &Session) -> Result<Vec<u8>, CommandError> {
+    pub(crate) fn read(&self, session: &Session) -> Result<Vec<u8>, CommandError> {
         match (&self.value, &self.file) {
             (Some(value), _) => from_argument(session, value),
             (None, Some(file)) => {
@@ -126,7 +126,7 @@ pub fn print_elements(
     let mut listing = Listing::new(if has_keys { &["key", "value"] } else { &["value"] });
     for (key, value) in elements {
         let value = match opener {
-            Some(opener) => opener.open(value)?,
+            Some(opener) => opener.decrypt(value)?,
             None => value,
         };
         match (session.settings.output, style.raw) {

@@ -164,7 +164,3 @@ pub(crate) fn unreachable_error(kind: dkc_inventory::observed::Silence, message:
 pub fn refused(verb: &str) -> impl Fn(PlanRefusals) -> CommandError + '_ {
     move |refused| CommandError::refused(verb, &refused)
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use self::{HostResults as Answers, JournalContent as Recorded, connect as meet};

@@ -31,8 +31,9 @@ pub(crate) use backup_tests::BackupTest;
 pub(crate) use claims::{Claim, HeldClaims};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::yaml;
-pub use generations::GENERATIONS_MAX;
+pub use generations::{GENERATIONS_MAX, GenerationFile};
 pub use lock::{InventoryGuard, check_readable};
+pub use owner::Owner;
 use parking_lot::Mutex;
 pub(crate) use sightings::Sighting;
 pub use staged::StagedChange;
@@ -153,10 +154,6 @@ impl Store {
 fn parse(text: &str, file: &Path) -> Result<Inventory, CommandError> {
     Ok(yaml::parse(text, &file.display().to_string())?)
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use self::{InventoryGuard as Locked, StagedChange as Staged};
 
 /// Returns the directory of the journals of the inventory that has this directory of authorities.
 pub fn journal_dir_for(authority_dir: &Path) -> PathBuf {

@@ -24,7 +24,7 @@ pub struct RetryArgs {
 impl RetryArgs {
     /// Reports the failure of attempt number `attempt` and waits for the next attempt. Returns the error if
     /// there will be none.
-    pub async fn wait(
+    pub(crate) async fn pause_after(
         &self,
         session: &mut Session,
         attempt: u32,
