@@ -283,7 +283,7 @@ fn unknown_topic(word: &str, within: &clap::Command) -> CommandError {
         match similar_words.is_empty() {
             false => remedy::replace(word, &similar_words),
             true if topics.is_empty() || topics.len() > TOPICS_LISTED_MAX => "help".into(),
-            true => format!("one of {}", topics.join(", ")),
+            true => format!("one of {}", topics.join(", ")).into(),
         },
     )
 }

@@ -123,8 +123,7 @@ fn after_stop(mut error: CommandError, name: &ClusterName, survivors: &Survivors
         _ => {}
     }
     let numbers: Vec<String> = survivors.running.iter().map(|number| format!("--no {number}")).collect();
-    let earlier = error.next.take().map(|advice| advice + "\n").unwrap_or_default();
-    error.next(format!("{earlier}start cluster -n {name} {}     (undoes the stop)", numbers.join(" ")))
+    error.also(format!("start cluster -n {name} {}     (undoes the stop)", numbers.join(" ")))
 }
 
 /// Returns the servers that are declared lost, with `--lost` or in answer to a question at the terminal.

@@ -15,9 +15,9 @@ impl From<ArchiveError> for CommandError {
             ArchiveError::Locked { .. } | ArchiveError::WrongKey { .. } => &codes::BACKUP_LOCKED,
             ArchiveError::BadKeys { .. } => &codes::FILE_UNREADABLE,
         };
-        let list = remedy::in_backup_location("backup list");
+        let shown = CommandError::unchanged(code, error.to_string());
         let next = match &error {
-            ArchiveError::NoBackup { .. } => list.as_str(),
+            ArchiveError::NoBackup { .. } => return shown.next(remedy::in_backup_location("backup list")),
             ArchiveError::Exists { .. } => "choose another name: --backup NAME",
             ArchiveError::Needed { .. } => "delete those first, or let backup prune choose",
             ArchiveError::NoAccess { .. } => "help backup create     (lists the settings for buckets)",
@@ -28,7 +28,6 @@ impl From<ArchiveError> for CommandError {
             ArchiveError::Newer { .. } => "use the release that wrote it, or a later one",
             _ => "",
         };
-        let shown = CommandError::unchanged(code, error.to_string());
-        if next.is_empty() { shown } else { shown.next(next) }
+        shown.next(next)
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! *Invariant:* every error has a stable id from [`codes`], which `explain` describes in two languages.
 
+mod advice;
 mod archive;
 pub(crate) mod changes;
 pub mod codes;
@@ -16,6 +17,7 @@ use dkc_inventory::plan::PlanRefusals;
 use dkc_inventory::problem::{Problem, ProblemKind};
 use dkc_inventory::yaml::YamlError;
 
+pub use advice::Advice;
 pub use codes::Code;
 pub use language::Language;
 
@@ -130,7 +132,7 @@ pub struct CommandError {
     pub what: String,
     pub cause: Vec<String>,
     pub now: Option<String>,
-    pub next: Option<String>,
+    pub next: Advice,
     pub exit: Exit,
     /// Whether to print nothing, because the exit status suffices (`status --quiet`) or the output was
     /// already printed.
@@ -144,7 +146,7 @@ impl CommandError {
             what: message.into(),
             cause: Vec::new(),
             now: None,
-            next: None,
+            next: Advice::default(),
             exit: code.exit,
             is_silent: false,
         }
@@ -171,8 +173,7 @@ impl CommandError {
 
     /// Creates an error for a planner's refusal. `command` is the verb and its target.
     pub(crate) fn refused(command: &str, refusals: &PlanRefusals) -> CommandError {
-        remedy::declare(refusals.reasons.iter().flat_map(|reason| reason.advice_with_remedies()).cloned());
-        refusals.problem(command).into()
+        CommandError::from(refusals.problem(command)).next(Advice::from_iter(refusals.advice_with_remedies()))
     }
 
     /// Creates an error for a bug in dkc, such as a broken invariant.
@@ -206,8 +207,14 @@ impl CommandError {
 
     /// Sets the advice for the operator, which is printed after `try:`. A line that tells how to change or
     /// repeat the command should come from the module `remedy`.
-    pub fn next(mut self, next: impl Into<String>) -> CommandError {
-        self.next = Some(next.into());
+    pub fn next(mut self, next: impl Into<Advice>) -> CommandError {
+        self.next = next.into();
+        self
+    }
+
+    /// Adds advice below the present advice.
+    pub fn also(mut self, next: impl Into<Advice>) -> CommandError {
+        self.next = self.next.and(next);
         self
     }
 
@@ -228,7 +235,7 @@ impl CommandError {
             "what": self.what,
             "cause": self.cause,
             "now": self.now,
-            "try": self.next,
+            "try": self.next.text(),
             "exit": self.exit.number(),
         });
         document.to_string()
@@ -249,8 +256,8 @@ impl fmt::Display for CommandError {
         if let Some(now) = &self.now {
             write!(f, "\n  now:   {}", indent(now))?;
         }
-        if let Some(next) = &self.next {
-            write!(f, "\n  try:   {}", indent(next))?;
+        if let Some(next) = self.next.text() {
+            write!(f, "\n  try:   {}", indent(&next))?;
         }
         Ok(())
     }
@@ -272,15 +279,13 @@ impl From<Problem> for CommandError {
             ProblemKind::Unreachable => Exit::Unreachable,
         };
         let error = CommandError { cause: problem.cause, exit, ..CommandError::new(code, problem.what) };
-        let error = error.now_unchanged();
-        if problem.advice.is_empty() { error } else { error.next(problem.advice.join("\n")) }
+        error.now_unchanged().next(Advice::from_iter(problem.advice))
     }
 }
 
 impl From<EditError> for CommandError {
     fn from(error: EditError) -> CommandError {
-        remedy::declare(error.advice());
-        error.problem().into()
+        CommandError::from(error.problem()).next(Advice::from_iter(error.advice()))
     }
 }
 

@@ -13,7 +13,7 @@ use dkc_inventory::generation::Generation;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{Detail, Plan, Screen, Target};
 
-use crate::errors::{CommandError, Exit, changes, codes, remedy};
+use crate::errors::{Advice, CommandError, Exit, changes, codes, remedy};
 use crate::hosts::world::{HostDetails, World};
 use crate::interrupt::Interrupt;
 use crate::local::store::{InventoryGuard, Store};
@@ -214,7 +214,7 @@ impl Session {
     pub fn report(&self, error: &CommandError) {
         let error = changes::with_changes(error);
         // An operator who has answered no needs only the state, and no error id.
-        let is_plain_no = error.code == &codes::DECLINED && !error.is_silent && error.next.is_none();
+        let is_plain_no = error.code == &codes::DECLINED && !error.is_silent && error.next.is_empty();
         match error.now.as_deref().and_then(|now| now.split_at_checked(1)) {
             Some((first, rest)) if is_plain_no && self.brief_screen().is_some() => {
                 self.ui.say(&format!("{}{rest}.", first.to_uppercase()));
@@ -378,7 +378,7 @@ impl Session {
             return Ok(());
         }
         let answer = if self.is_interactive { self.ui.ask_yes(question) } else { Answer::NoTerminal };
-        check_confirmed(answer, &remedy::add(&["--yes"], "add --yes to apply without asking"))
+        check_confirmed(answer, remedy::add(&["--yes"], "add --yes to apply without asking"))
     }
 
     /// Asks the operator to type `word` before an operation that loses data. `--confirm WORD` confirms
@@ -398,13 +398,13 @@ impl Session {
             None => {
                 let answer =
                     if self.is_interactive { self.ui.ask_word(question, word) } else { Answer::NoTerminal };
-                check_confirmed(answer, &remedy::set("--confirm", word, format!("add --confirm {word}")))
+                check_confirmed(answer, remedy::set("--confirm", word, format!("add --confirm {word}")))
             }
         }
     }
 }
 
-fn check_confirmed(answer: Answer, hint: &str) -> Result<(), CommandError> {
+fn check_confirmed(answer: Answer, hint: Advice) -> Result<(), CommandError> {
     match answer {
         Answer::Yes => Ok(()),
         Answer::No => Err(CommandError::unchanged(&codes::DECLINED, "not confirmed")),

@@ -28,12 +28,12 @@ pub struct CommandError {
 impl CommandError {
     pub(super) fn of(error: LiveError) -> CommandError {
         let LiveError { code, what, cause, now, next, exit, is_silent } = error;
-        CommandError { code, what, cause, now, next, exit, is_silent }
+        CommandError { code, what, cause, now, next: next.text(), exit, is_silent }
     }
 
     pub(super) fn live(&self) -> LiveError {
         let CommandError { code, what, cause, now, next, exit, is_silent } = self.clone();
-        LiveError { code, what, cause, now, next, exit, is_silent }
+        LiveError { code, what, cause, now, next: next.into_iter().collect(), exit, is_silent }
     }
 
     pub fn new(code: &'static Code, message: impl Into<String>) -> CommandError {

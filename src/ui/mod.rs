@@ -239,10 +239,10 @@ impl Ui {
             return;
         }
         // An error without advice of its own still ends with a line that can be typed.
-        let explained = (error.next.is_none() && !error.is_operator_abort())
+        let explained = (error.next.is_empty() && !error.is_operator_abort())
             .then(|| error.clone().next(format!("explain {}", error.code)));
         let error = explained.as_ref().unwrap_or(error);
-        if let (Some(remote), Some(advice)) = (&self.inner.remote, &error.next) {
+        if let (Some(remote), Some(advice)) = (&self.inner.remote, error.next.text()) {
             remote.transcript().advice.extend(advice.lines().next().map(dkc_platform::secrets::mask));
         }
         if matches!(format, Some(Format::Json | Format::Jsonl)) {

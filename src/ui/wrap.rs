@@ -10,7 +10,7 @@ const COLUMNS_MIN: usize = 40;
 /// Returns the error's text in lines of at most `columns`, except for longer words and advice with quotes.
 pub fn error(error: &CommandError, columns: usize) -> String {
     let text = error.to_string();
-    let advice = error.next.as_ref().map_or(0, |advice| advice.trim_end().lines().count());
+    let advice = error.next.to_string().trim_end().lines().count();
     let first_advice = text.lines().count() - advice;
     let wrap = |(at, line): (usize, &str)| {
         if line.chars().count() <= columns || columns < COLUMNS_MIN {

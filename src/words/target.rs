@@ -408,9 +408,10 @@ impl<'a> Resolver<'a> {
                 CommandError::new(&codes::UNKNOWN_NAME, format!("'{word}' is not a noun or registered name"));
             return error.now_unchanged().next(remedy::replace(word, [noun]));
         }
-        let (message, more) = if is_open { ("host or cluster", "\nlist cluster") } else { (message, "") };
+        let (message, more) = if is_open { ("host or cluster", "list cluster") } else { (message, "") };
         CommandError::unchanged(&codes::UNKNOWN_NAME, format!("{message} {name} is not registered"))
-            .next(remedy::similar_names(word, known, noun) + more)
+            .next(remedy::similar_names(word, known, noun))
+            .also(more)
     }
 }
 

@@ -162,19 +162,27 @@ impl PlanRefusals {
                 (what, several.iter().map(Refusal::to_string).collect())
             }
         };
-        let mut advice: Vec<String> = Vec::new();
-        for reason in &self.reasons {
-            cause.extend(reason.reason.map(String::from));
-            advice.extend(reason.advice());
-        }
-        advice.extend(self.instead.iter().cloned());
+        cause.extend(self.reasons.iter().filter_map(|reason| reason.reason.map(String::from)));
         Problem {
             code: self.main_reason().code(),
             kind: self.kind(),
             what,
             cause: without_duplicates(cause),
-            advice: without_duplicates(advice),
+            advice: self.advice_with_remedies().into_iter().map(|line| line.text).collect(),
         }
+    }
+
+    /// Returns the advice of all reasons and then the alternatives, each line once.
+    pub fn advice_with_remedies(&self) -> Vec<Advice> {
+        let mut kept: Vec<Advice> = Vec::new();
+        let of_reasons = self.reasons.iter().flat_map(|reason| reason.advice.clone());
+        for line in of_reasons.chain(self.instead.iter().map(Advice::from)) {
+            match kept.iter_mut().find(|earlier| earlier.text == line.text) {
+                Some(earlier) => earlier.remedy = line.remedy.or(earlier.remedy.take()),
+                None => kept.push(line),
+            }
+        }
+        kept
     }
 }
 

@@ -109,7 +109,8 @@ pub(crate) fn only_place_with(
         let advice = remedy::set("--from", &found[0], "name the place that you mean");
         return Err(CommandError::unchanged(&codes::NO_BACKUP, format!("{subject} is in several places"))
             .causes(found.iter().map(|place| format!("it is in {place}")))
-            .next(format!("{advice}\nbackup list{}", format_from_option(session, found.first())?)));
+            .next(advice)
+            .also(format!("backup list{}", format_from_option(session, found.first())?)));
     }
     Ok(found.pop().inspect(|place| session.ui.say(&format!("{subject} is in {place}"))))
 }

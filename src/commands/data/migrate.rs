@@ -17,7 +17,7 @@ use dkc_platform::secrets;
 use tokio::sync::mpsc;
 
 use super::server::{self, Server, word};
-use crate::errors::{CommandError, NOTHING_CHANGED, codes, remedy};
+use crate::errors::{Advice, CommandError, NOTHING_CHANGED, codes, remedy};
 use crate::execution::operation::load::LoadTarget;
 use crate::execution::session::Session;
 use crate::interrupt::Interrupt;
@@ -392,11 +392,11 @@ impl Pass {
 }
 
 /// Returns the advice for a source whose first connection has failed.
-fn connection_advice(url: &SourceUrl) -> String {
+fn connection_advice(url: &SourceUrl) -> Advice {
     let address = "check that the source runs, and that the URL starts with rediss:// for a TLS port and with redis:// for any other";
     let certificate =
         "if the source requires it, give a client certificate that it trusts with --cert-file and --key-file";
-    if url.has_tls { format!("{certificate}\n{}", remedy::repeat(address)) } else { remedy::repeat(address) }
+    Advice::from_iter(url.has_tls.then_some(certificate)).and(remedy::repeat(address))
 }
 
 /// `unproven` is the source's URL if no work has shown yet that it is right.

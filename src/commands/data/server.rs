@@ -14,7 +14,7 @@ use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
 use dkc_platform::concurrent::join_all;
 
 use super::quoted;
-use crate::errors::{CommandError, codes};
+use crate::errors::{Advice, CommandError, codes};
 use crate::execution::operation;
 use crate::execution::session::Session;
 use crate::hosts::observe;
@@ -83,10 +83,13 @@ impl Server {
         if self.namespace != Namespace::default() {
             scope += &format!("--namespace {} ", word(self.namespace.as_str()));
         }
-        if let Some(command) = error.next.as_ref().and_then(|advice| advice.strip_prefix("data ")) {
-            error.next = Some(format!("{scope}{command}"));
+        let mut lines = std::mem::take(&mut error.next).into_lines();
+        if let Some(first) = lines.first_mut()
+            && let Some(command) = first.text.strip_prefix("data ")
+        {
+            *first = format!("{scope}{command}").into();
         }
-        error
+        error.next(Advice::from_iter(lines))
     }
 
     pub fn key(&self, key: &str) -> Key {

@@ -313,10 +313,11 @@ impl NewHosts {
         let name = &new.wanted.name;
         let advice = match (kind, verb) {
             (Silence::HostKeyUnknown, "apply") => {
-                format!("in the file, give {name} a host_key or accept_new: true")
+                format!("in the file, give {name} a host_key or accept_new: true").into()
             }
             (Silence::Login, "apply") => {
                 format!("in the file, give {name} its user or ssh_key, or install your key: ssh-copy-id")
+                    .into()
             }
             (Silence::HostKeyUnknown | Silence::Login, "attach" | "plan show" | "plan apply") => {
                 remedy::repeat(format!(
@@ -326,8 +327,10 @@ impl NewHosts {
             (Silence::HostKeyUnknown, _) => {
                 remedy::add(&["--accept-new"], "add --accept-new, to trust the keys that the hosts present")
             }
-            (Silence::Login, _) => format!("name the login as for ssh, with USER@{name} or --ssh-key FILE"),
-            (Silence::HostKeyChanged, _) => format!("find out why {name} presents another key"),
+            (Silence::Login, _) => {
+                format!("name the login as for ssh, with USER@{name} or --ssh-key FILE").into()
+            }
+            (Silence::HostKeyChanged, _) => format!("find out why {name} presents another key").into(),
             _ => remedy::repeat(format!(
                 "correct the name {name}, or make the host reachable with ssh, and run the command again"
             )),

@@ -88,11 +88,10 @@ fn refuse_unknown_logins(
     for (host, view) in observed.hosts.iter().filter(|(host, _)| saved.host(host).is_none()) {
         let HostView::Silent { kind, message } = view else { continue };
         let advice = match kind {
-            Silence::HostKeyUnknown => {
-                format!(
-                    "register host --accept-new {host}     (or --host-key SHA256:…), then run the command again"
-                )
-            }
+            Silence::HostKeyUnknown => format!(
+                "register host --accept-new {host}     (or --host-key SHA256:…), then run the command again"
+            )
+            .into(),
             Silence::Login => {
                 remedy::repeat(format!("register host --user USER {host}, then run the command again"))
             }

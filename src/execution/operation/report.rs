@@ -24,14 +24,11 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
         moving.is_some() && report.failures.iter().any(|it| matches!(it.error, StepError::Illegal(_)));
     let again =
         if is_resumable && !has_ended { format!("resume {}", plan.operation) } else { plan.command.clone() };
+    let after_a_fix = || remedy::run(&again, format!("fix the cause, then: {again}"));
     let error = match report.failures.as_slice() {
         [Failure { error: StepError::Unsafe(refusals), .. }] => {
-            let mut refusals = refusals.clone();
-            refusals
-                .instead
-                .extend((done > 0).then(|| remedy::run(&again, format!("fix the cause, then: {again}"))));
-            let error = no_longer_safe(&plan.command)(refusals).now(progress_summary(plan, report));
-            return Err(if done > 0 { error.exit(Exit::PartlyApplied) } else { error });
+            let error = no_longer_safe(&plan.command)(refusals.clone()).now(progress_summary(plan, report));
+            return Err(if done > 0 { error.also(after_a_fix()).exit(Exit::PartlyApplied) } else { error });
         }
         [] => CommandError::new(&codes::INTERRUPTED, format!("{}: interrupted", plan.command)),
         [one] => {
@@ -52,24 +49,24 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
     };
     let error = if done > 0 { error.exit(Exit::PartlyApplied) } else { error.exit(exit_of(report)) };
     let resume = if is_promotion(plan) {
-        format!("standby status; to try again: {}", plan.command)
+        format!("standby status; to try again: {}", plan.command).into()
     } else if report.failures.is_empty() {
-        again
+        again.into()
     } else {
-        remedy::run(&again, format!("fix the cause, then: {again}"))
+        after_a_fix()
     };
     let rollback = plan.steps.iter().find_map(|step| {
         match (step.action.on_cluster(), report.done.contains(&step.number)) {
             (Some(ClusterAction::BeginOperation { cluster, .. }), true) => {
-                Some(format!("\nor roll back: ring abortmerge -n {cluster}"))
+                Some(format!("or roll back: ring abortmerge -n {cluster}"))
             }
             _ => None,
         }
     });
     let abort = moving.filter(|_| !has_ended).map(|(cluster, moved)| {
-        format!("\nor, because the servers continue a move: {}", moved.command_with(&cluster, "--abort"))
+        format!("or, because the servers continue a move: {}", moved.command_with(&cluster, "--abort"))
     });
-    Err(error.now(progress_summary(plan, report)).next(resume + &rollback.or(abort).unwrap_or_default()))
+    Err(error.now(progress_summary(plan, report)).next(resume).also(rollback.or(abort).unwrap_or_default()))
 }
 
 /// Returns a function that converts the refusal of a confirmed plan into an error, prefixed with `verb`.

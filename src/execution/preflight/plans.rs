@@ -18,7 +18,7 @@ use super::faults::{self, Fault, Kind};
 use super::links::{self, Link};
 use super::sizes::measure;
 use super::survey::{Survey, is_own_machine, server_addresses, survey};
-use crate::errors::{CommandError, codes, remedy};
+use crate::errors::{Advice, CommandError, codes, remedy};
 use crate::execution::session::Session;
 use crate::hosts::observe::{self, Scope};
 use crate::words::arguments::{Added, AddedSettings};
@@ -210,8 +210,9 @@ fn refusal(plan: &Plan, faults: &[Fault]) -> CommandError {
         .causes((!more.is_empty()).then(|| format!("and {} more", more.len())))
 }
 
-fn host_error(plan: &Plan, message: &str, mut advice: Vec<String>) -> CommandError {
+fn host_error(plan: &Plan, message: &str, advice: Vec<String>) -> CommandError {
     let verb = plan.command.split(' ').next().filter(|word| !word.starts_with('-')).unwrap_or(&plan.command);
-    advice.push(remedy::add(&["--skip-checks"], "or, if the check is wrong, add --skip-checks"));
-    CommandError::unchanged(&codes::HOST_CHECK, format!("{verb}: {message}")).next(advice.join("\n"))
+    CommandError::unchanged(&codes::HOST_CHECK, format!("{verb}: {message}"))
+        .next(Advice::from_iter(advice))
+        .also(remedy::add(&["--skip-checks"], "or, if the check is wrong, add --skip-checks"))
 }

@@ -100,8 +100,9 @@ mod tests {
 
     #[test]
     fn input_that_would_silently_change_a_value_is_refused_with_quoting_advice() {
-        let advice =
-            |line: &str| read(line.as_bytes(), false).remove(0).words.err().and_then(|error| error.next);
+        let advice = |line: &str| {
+            read(line.as_bytes(), false).remove(0).words.err().and_then(|error| error.next.text())
+        };
         let refused = [
             ("rpush q a #b c", "rpush q a '#b' c"),
             (r#"set j {"a":1}"#, r#"set j '{"a":1}'"#),

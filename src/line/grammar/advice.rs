@@ -9,7 +9,7 @@
 mod tests;
 
 use dkc_inventory::names::nearest;
-use dkc_inventory::remedy::Remedy;
+use dkc_inventory::remedy::{Advice, Remedy};
 
 use super::guess::{as_dry_run, is_dangerous, spare_host};
 use super::{Context, Words, join_words, read_suggested_line, tree};
@@ -29,11 +29,8 @@ pub fn complete_advice(mut error: CommandError, line: &[String], context: &Conte
     }
     // A line whose secrets are left out cannot be typed again, but it still names its command.
     let typable = if line.iter().any(|word| word == "…") { &[] } else { line };
-    let advice = error.next.take().unwrap_or_default();
-    // The remedies are looked up first, because the errors of the lines that are tried below declare others.
-    let declared: Vec<_> = advice.lines().map(|text| (text.to_owned(), remedy::of(text))).collect();
     let mut lines = Vec::new();
-    for (text, remedy) in declared {
+    for Advice { text, remedy } in std::mem::take(&mut error.next).into_lines() {
         let commands = match &remedy {
             Some(Remedy::Replace(word, candidates)) => {
                 corrections(&error, word, candidates, typable, context)

@@ -181,12 +181,10 @@ impl Call {
     }
 
     /// Adds the Redis command to the advice for a line that dkc refuses.
-    pub fn with_advice(&self, mut error: CommandError) -> CommandError {
+    pub fn with_advice(&self, error: CommandError) -> CommandError {
         let Some(line) = self.in_capitals() else { return error };
         let meaning = if self.place == Place::Start { "the key" } else { "Redis's command" };
-        let redis = format!("{line}     (if you mean {meaning})");
-        let advice: Words = error.next.take().into_iter().chain([redis]).collect();
-        error.next(advice.join("\n"))
+        error.also(format!("{line}     (if you mean {meaning})"))
     }
 
     /// Returns the error for a line that could as well mean `own`, dkc's reading of it.

@@ -53,7 +53,7 @@ fn parse_result(line: &str, context: &Context) -> String {
             let lines = reading.lines.iter().map(|line| join_words(line)).collect::<Words>().join("; ");
             reading.notes.iter().fold(lines, |text, note| format!("{text}     ({note})"))
         }
-        Err(error) => format!("! {} → {}", error.what, error.next.unwrap_or_default().replace('\n', " → ")),
+        Err(error) => format!("! {} → {}", error.what, error.next.to_string().replace('\n', " → ")),
     }
 }
 
@@ -149,7 +149,7 @@ fn every_command_takes_every_form_of_its_targets() {
 
 #[track_caller]
 fn assert_has_command(line: &[String], error: &CommandError, context: &Context) {
-    let advice = error.next.clone().unwrap_or_default();
+    let advice = error.next.to_string();
     assert!(advice.lines().any(|text| advice::is_command(text, context)), "{line:?}: {error}");
 }
 

@@ -36,7 +36,7 @@ pub(crate) use token::new_token;
 
 use crate::hosts::observe::certificates::{days_left, view};
 
-use crate::errors::{CommandError, codes, remedy};
+use crate::errors::{Advice, CommandError, codes, remedy};
 
 /// File names of the certificate and the key in an authority's directory.
 const CERTIFICATE: &str = "ca.pem";
@@ -83,24 +83,25 @@ impl From<AuthorityError> for CommandError {
                 &codes::AUTHORITY,
                 "authority import --from FILE, with the file that authority export wrote".into(),
             ),
-            AuthorityError::Present { dir, .. } => {
-                (&codes::AUTHORITY_FOREIGN, format!("move {} away if its key is useless", dir.display()))
-            }
+            AuthorityError::Present { dir, .. } => (
+                &codes::AUTHORITY_FOREIGN,
+                format!("move {} away if its key is useless", dir.display()).into(),
+            ),
             AuthorityError::Exposed { path } => (
                 &codes::AUTHORITY,
                 format!(
                     "chmod 600 {}; if it may have been copied: tls rotate --ca",
                     crate::ui::word(&path.to_string_lossy())
-                ),
+                )
+                .into(),
             ),
             AuthorityError::Rotating { cluster } => (
                 &codes::REFUSED,
                 remedy::repeat(format!("tls rotate -n {cluster} --ca ends that; then run the command again")),
             ),
-            _ => (&codes::AUTHORITY, String::new()),
+            _ => (&codes::AUTHORITY, Advice::default()),
         };
-        let shown = CommandError::unchanged(code, error.to_string());
-        if next.is_empty() { shown } else { shown.next(next) }
+        CommandError::unchanged(code, error.to_string()).next(next)
     }
 }
 

@@ -81,11 +81,15 @@ impl RunningOperation {
 
     fn refusal(&self, claim: &Claim) -> CommandError {
         let message = format!("another operation is working on {}", claim.subject());
-        CommandError::unchanged(&codes::LOCK_HELD, message).cause(self.owner.to_string()).next(format!(
-            "{}\nif you cannot wait, interrupt it with Ctrl-C or kill {}, and resume it later",
-            remedy::repeat("wait until it finishes, then run the command again     (details: lock show)"),
-            self.owner.process
-        ))
+        CommandError::unchanged(&codes::LOCK_HELD, message)
+            .cause(self.owner.to_string())
+            .next(remedy::repeat(
+                "wait until it finishes, then run the command again     (details: lock show)",
+            ))
+            .also(format!(
+                "if you cannot wait, interrupt it with Ctrl-C or kill {}, and resume it later",
+                self.owner.process
+            ))
     }
 }
 

@@ -32,7 +32,7 @@ fn answer(words: &str) -> Option<CommandError> {
 }
 
 fn line(words: &str) -> String {
-    answer(words).unwrap().next.unwrap().split("   ").next().unwrap().to_owned()
+    answer(words).unwrap().next.to_string().split("   ").next().unwrap().to_owned()
 }
 
 #[test]

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::errors::{CommandError, Exit, codes};
+use crate::errors::{Advice, CommandError, Exit, codes};
 use crate::execution::session::Session;
 use crate::words::arguments::parse_duration;
 
@@ -35,7 +35,7 @@ impl RetryArgs {
             return Err(error);
         }
         // The advice to resume is left out, because the retry replaces this attempt.
-        session.report(&CommandError { next: None, ..error });
+        session.report(&error.next(Advice::default()));
         let pause = humantime::format_duration(self.retry_pause);
         session.ui.warn(&format!("the backup failed; retry {attempt} of {} in {pause}", self.retries));
         session.close().await;

@@ -134,7 +134,7 @@ impl Trial<'_> {
         };
         let again = remedy::repeat("fix the cause, then run the command again");
         let error = CommandError::new(&codes::SCHEDULE, message).causes(causes).now(state);
-        Err(error.next(format!("{advice}\n{again}")))
+        Err(error.next(advice).also(again))
     }
 
     /// The messages go to a file, because not every user may read systemd's journal.

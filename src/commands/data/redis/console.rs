@@ -228,19 +228,22 @@ pub fn no_pair(
     let redis = || inventory.pairs_of(cluster).filter(|pair| pair.protocol == Protocol::Redis);
     let advice = match (redis().next(), inventory.proxies_of(cluster).first()) {
         _ if has_pair(&inventory, cluster, namespace) => {
-            format!("status slave\nupgrade -n {cluster} --dry-run")
+            format!("status slave\nupgrade -n {cluster} --dry-run").into()
         }
         // In another namespace, a command that writes would change other data.
         (Some(pair), _) if !is_changing && !session.is_at_prompt => {
             let text = format!("add --namespace {}", server::word(pair.namespace.as_str()));
             remedy::set("--namespace", &pair.namespace, text)
         }
-        (Some(pair), _) if !is_changing => format!("use namespace {}", server::word(pair.namespace.as_str())),
+        (Some(pair), _) if !is_changing => {
+            format!("use namespace {}", server::word(pair.namespace.as_str())).into()
+        }
         (_, Some(id)) => format!(
             "register pair --id {id} --protocol redis --namespace {}{}     (then deploy)",
             server::word(namespace.as_str()),
             if namespace.tag().is_none() { " --spread" } else { "" }
-        ),
+        )
+        .into(),
         (_, None) => "help register slave".into(),
     };
     let message = format!(

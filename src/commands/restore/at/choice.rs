@@ -85,7 +85,7 @@ pub fn run<'r>(
         error.cause(format!("it has every moment from {from} to {to}{}", windows::describe_holes(window)))
     });
     Err(error.next(match all.iter().map(|(_, window)| window.to_ms).rfind(|to_ms| *to_ms < at_ms) {
-        Some(before_ms) => format!("the last moment before it: --at {}", moment::text(before_ms)),
+        Some(before_ms) => format!("the last moment before it: --at {}", moment::text(before_ms)).into(),
         None => remedy::in_backup_location("choose a later moment, or an earlier backup: backup list"),
     }))
 }
@@ -179,6 +179,6 @@ mod tests {
         assert!(check_age(&run, 4_000, 0, &name).is_ok());
         let error = check_age(&run, 81_000, 0, &name).unwrap_err();
         assert!(error.cause[0].ends_with("81 s older"), "{error:?}");
-        assert!(error.next.unwrap().ends_with("a moment after it: --at 1970-01-01T00:01:25.000Z"));
+        assert!(error.next.to_string().ends_with("a moment after it: --at 1970-01-01T00:01:25.000Z"));
     }
 }

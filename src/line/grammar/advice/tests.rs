@@ -15,11 +15,11 @@ fn context() -> Context {
 }
 
 fn completed(error: CommandError, line: &str) -> String {
-    complete_advice_for_line(error, line, &context()).next.unwrap()
+    complete_advice_for_line(error, line, &context()).next.to_string()
 }
 
 #[track_caller]
-fn check(line: &str, advice: String, want: &str) {
+fn check(line: &str, advice: crate::errors::Advice, want: &str) {
     assert_eq!(completed(CommandError::new(&codes::LOCK_HELD, "").next(advice), line), want);
 }
 
@@ -51,6 +51,15 @@ fn advice_without_a_remedy_is_not_interpreted() {
     for text in ["did you mean c0?", "or add --yes", "omit --long", "repeat the command", "then: resume"] {
         check("deploy -n c9 --long", text.into(), &format!("{text}\nexplain DKC-E0810"));
     }
+}
+
+#[test]
+fn a_remedy_belongs_to_its_error_and_not_to_its_text() {
+    let (repeat, add) = (remedy::repeat("x"), remedy::add(&["--yes"], "x"));
+    check("deploy", "x".into(), "x\nexplain DKC-E0810");
+    check("deploy", repeat, "x\ndeploy");
+    std::thread::spawn(|| check("deploy", add, "x\ndeploy --yes")).join().unwrap();
+    check("deploy", remedy::repeat("x\ny").and("z"), "x\ny\ndeploy\nz");
 }
 
 #[test]

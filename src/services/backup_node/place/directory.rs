@@ -9,7 +9,7 @@ use std::path::{Component, Path};
 use dkc_inventory::model::{Inventory, NodeName, this_machine};
 use dkc_inventory::system_user::runs_as;
 
-use crate::errors::{CommandError, codes, remedy};
+use crate::errors::{Advice, CommandError, codes, remedy};
 use crate::execution::operation::world_error;
 use crate::hosts::observe::{self, Scope};
 use crate::hosts::world::{STEP_LIMIT, Script, World};
@@ -81,7 +81,7 @@ async fn run(
     Ok(place)
 }
 
-fn other_directory(node: &NodeName) -> String {
+fn other_directory(node: &NodeName) -> Advice {
     remedy::set("--to", format!("/var/backups/dkc/{}", node.cluster()), "name another directory")
 }
 
