@@ -7,7 +7,25 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use super::{CommandError, NOTHING_CHANGED};
+use super::CommandError;
+
+/// The state after a failure, which is printed after `now:`.
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+pub enum State {
+    /// The code that failed has changed nothing. [`with_changes`] corrects that for the whole command.
+    #[display("nothing changed")]
+    Unchanged,
+    /// The same, with a further fact.
+    #[display("{}; {_0}", State::Unchanged)]
+    UnchangedAnd(String),
+    Described(String),
+}
+
+impl<T: Into<String>> From<T> for State {
+    fn from(text: T) -> State {
+        State::Described(text.into())
+    }
+}
 
 /// A kind of change that a command has made or begun.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,17 +85,19 @@ pub fn recorded() -> Vec<Change> {
 
 /// Replaces an error's "nothing changed" with the changes that the running command has made.
 pub fn with_changes(error: &CommandError) -> CommandError {
-    let Some(rest) = error.now.as_deref().and_then(|now| now.strip_prefix(NOTHING_CHANGED)) else {
-        return error.clone();
+    let rest = match &error.now {
+        Some(State::Unchanged) => String::new(),
+        Some(State::UnchangedAnd(fact)) => format!("; {fact}"),
+        Some(State::Described(_)) | None => return error.clone(),
     };
     let state = match recorded().as_slice() {
-        [] => NOTHING_CHANGED.into(),
-        [Change::HostKeys] => format!("{NOTHING_CHANGED}, except that {}", Change::HostKeys.describe()),
+        [] => return error.clone(),
+        [Change::HostKeys] => format!("{}, except that {}", State::Unchanged, Change::HostKeys.describe()),
         recorded_changes => {
             recorded_changes.iter().map(|change| change.describe()).collect::<Vec<_>>().join("; ")
         }
     };
-    error.clone().now(state + rest)
+    error.clone().now(state + &rest)
 }
 
 #[cfg(test)]
@@ -85,8 +105,11 @@ mod tests {
     use super::*;
     use crate::errors::codes;
 
-    fn state(claimed: &str) -> String {
-        with_changes(&CommandError::new(&codes::INTERRUPTED, "interrupted").now(claimed)).now.unwrap()
+    fn state(claimed: impl Into<State>) -> String {
+        with_changes(&CommandError::new(&codes::INTERRUPTED, "interrupted").now(claimed))
+            .now
+            .unwrap()
+            .to_string()
     }
 
     #[tokio::test]
@@ -94,20 +117,20 @@ mod tests {
         track_changes(async {
             note(Change::Write);
             retract(Change::Write);
-            assert_eq!(state("nothing changed"), "nothing changed");
+            assert_eq!(state(State::Unchanged), "nothing changed");
             note(Change::HostKeys);
-            assert_eq!(state("nothing changed"), "nothing changed, except that host keys were pinned");
+            assert_eq!(state(State::Unchanged), "nothing changed, except that host keys were pinned");
             (0..2).for_each(|_| note(Change::Write));
             retract(Change::Write);
             assert_eq!(
-                state("nothing changed; generation 3 is intact"),
+                state(State::UnchangedAnd("generation 3 is intact".into())),
                 "writes were sent, and may have been applied; host keys were pinned; generation 3 is intact"
             );
             assert_eq!(state("no steps completed"), "no steps completed");
         })
         .await;
         assert_eq!(
-            track_changes(async { state("nothing changed") }).await,
+            track_changes(async { state(State::Unchanged) }).await,
             "nothing changed",
             "the next command"
         );

@@ -18,6 +18,7 @@ use dkc_inventory::problem::{Problem, ProblemKind};
 use dkc_inventory::yaml::YamlError;
 
 pub use advice::Advice;
+pub use changes::State;
 pub use codes::Code;
 pub use language::Language;
 
@@ -120,10 +121,6 @@ impl Exit {
     }
 }
 
-/// The state of an error whose code has changed nothing. [`CommandError`] is released and has no field for
-/// that fact, so this constant marks it. No other code may spell it out.
-pub(crate) const NOTHING_CHANGED: &str = "nothing changed";
-
 /// A command's failure. It says what failed (`what`), why (`cause`), which state things are in (`now`), and
 /// what to do (`next`).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,7 +128,7 @@ pub struct CommandError {
     pub code: &'static Code,
     pub what: String,
     pub cause: Vec<String>,
-    pub now: Option<String>,
+    pub now: Option<State>,
     pub next: Advice,
     pub exit: Exit,
     /// Whether to print nothing, because the exit status suffices (`status --quiet`) or the output was
@@ -196,11 +193,11 @@ impl CommandError {
     /// Declares that the caller has changed nothing. The session corrects that if the command has changed
     /// something before.
     pub(crate) fn now_unchanged(self) -> CommandError {
-        self.now(NOTHING_CHANGED)
+        self.now(State::Unchanged)
     }
 
     /// Sets the description of the state after the failure.
-    pub fn now(mut self, now: impl Into<String>) -> CommandError {
+    pub fn now(mut self, now: impl Into<State>) -> CommandError {
         self.now = Some(now.into());
         self
     }
@@ -234,7 +231,7 @@ impl CommandError {
             "id": self.code.to_string(),
             "what": self.what,
             "cause": self.cause,
-            "now": self.now,
+            "now": self.now.as_ref().map(State::to_string),
             "try": self.next.text(),
             "exit": self.exit.number(),
         });
@@ -254,7 +251,7 @@ impl fmt::Display for CommandError {
             write!(f, "\n  cause: {}", indent(cause))?;
         }
         if let Some(now) = &self.now {
-            write!(f, "\n  now:   {}", indent(now))?;
+            write!(f, "\n  now:   {}", indent(&now.to_string()))?;
         }
         if let Some(next) = self.next.text() {
             write!(f, "\n  try:   {}", indent(&next))?;
@@ -308,7 +305,7 @@ mod tests {
     fn an_error_shows_the_problem_cause_current_state_and_next_step() {
         let error = CommandError::new(&codes::LOCK_HELD, "the inventory is being changed")
             .cause("deploy by dkc@admin")
-            .now("nothing changed")
+            .now_unchanged()
             .next("wait, then type the command again");
         assert_eq!(
             error.to_string(),

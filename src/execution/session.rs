@@ -215,7 +215,8 @@ impl Session {
         let error = changes::with_changes(error);
         // An operator who has answered no needs only the state, and no error id.
         let is_plain_no = error.code == &codes::DECLINED && !error.is_silent && error.next.is_empty();
-        match error.now.as_deref().and_then(|now| now.split_at_checked(1)) {
+        let now = error.now.as_ref().map(ToString::to_string);
+        match now.as_deref().and_then(|now| now.split_at_checked(1)) {
             Some((first, rest)) if is_plain_no && self.brief_screen().is_some() => {
                 self.ui.say(&format!("{}{rest}.", first.to_uppercase()));
             }

@@ -7,8 +7,8 @@ use dkc_inventory::edit::EditError;
 use dkc_inventory::problem::Problem;
 use dkc_inventory::yaml::YamlError;
 
-use crate::errors::CommandError as LiveError;
 pub use crate::errors::{Code, Exit, Language, codes};
+use crate::errors::{CommandError as LiveError, State};
 use crate::ui::{Format, Ui};
 
 /// A command's failure. It says what failed (`what`), why (`cause`), which state things are in (`now`), and
@@ -28,11 +28,13 @@ pub struct CommandError {
 impl CommandError {
     pub(super) fn of(error: LiveError) -> CommandError {
         let LiveError { code, what, cause, now, next, exit, is_silent } = error;
+        let now = now.as_ref().map(State::to_string);
         CommandError { code, what, cause, now, next: next.text(), exit, is_silent }
     }
 
     pub(super) fn live(&self) -> LiveError {
         let CommandError { code, what, cause, now, next, exit, is_silent } = self.clone();
+        let now = now.map(State::Described);
         LiveError { code, what, cause, now, next: next.into_iter().collect(), exit, is_silent }
     }
 

@@ -17,7 +17,7 @@ use dkc_platform::secrets;
 use tokio::sync::mpsc;
 
 use super::server::{self, Server, word};
-use crate::errors::{Advice, CommandError, NOTHING_CHANGED, codes, remedy};
+use crate::errors::{Advice, CommandError, State, codes, remedy};
 use crate::execution::operation::load::LoadTarget;
 use crate::execution::session::Session;
 use crate::interrupt::Interrupt;
@@ -382,10 +382,10 @@ enum Pass {
 }
 
 impl Pass {
-    fn state_after_failure(self) -> String {
+    fn state_after_failure(self) -> State {
         match self {
-            Pass::DryRun => NOTHING_CHANGED.into(),
-            Pass::Check => format!("{NOTHING_CHANGED}; do not switch the applications"),
+            Pass::DryRun => State::Unchanged,
+            Pass::Check => State::UnchangedAnd("do not switch the applications".into()),
             Pass::Copy => UNFINISHED.into(),
         }
     }

@@ -336,7 +336,7 @@ impl NewHosts {
             )),
         };
         let error = operation::unreachable_error(kind, format!("{verb}: {name}: {message}"));
-        error.now("nothing changed").next(advice)
+        error.now_unchanged().next(advice)
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) use sightings::Sighting;
 pub use staged::StagedChange;
 pub use state::{history_file, holder, now_text};
 
-use crate::errors::{CommandError, NOTHING_CHANGED, codes};
+use crate::errors::{CommandError, State, codes};
 
 /// The default directory for backups, beside the inventory.
 pub(crate) const BACKUPS_DIRECTORY: &str = "backups";
@@ -138,13 +138,13 @@ impl Store {
         let file = self.inventory_file();
         match newest {
             Some(generation) => {
-                error.now(format!("{NOTHING_CHANGED}; generation {generation} is intact")).next(format!(
+                error.now(State::UnchangedAnd(format!("generation {generation} is intact"))).next(format!(
                     "correct {}, or restore generation {generation}: undo --broken",
                     file.display()
                 ))
             }
             None => error
-                .now(format!("{NOTHING_CHANGED}; no earlier generation is kept"))
+                .now(State::UnchangedAnd("no earlier generation is kept".into()))
                 .next("correct the file"),
         }
     }
