@@ -11,7 +11,6 @@ use super::grammar::{self, Words};
 use super::{batch, environment, repl, runner, shell_completion};
 use crate::commands;
 use crate::errors::{CommandError, Exit};
-use crate::execution::preflight;
 use crate::execution::session::Session;
 use crate::hosts::world;
 use crate::interrupt::Interrupt;
@@ -178,7 +177,7 @@ fn start(
     let is_interactive = matches!(mode, Mode::Prompt | Mode::Single) && ui.is_terminal();
     ui.set_dry_run_only(program.settings.dry_run);
     let mut session = Session::new(store, ui, program.settings, interrupt, is_interactive, command_loop);
-    let exit = runtime.block_on(preflight::with_options(&added.clone(), async {
+    let exit = runtime.block_on(Box::pin(async {
         if let Some(access) = access {
             access.attach(&session).await;
         }

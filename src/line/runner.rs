@@ -15,7 +15,6 @@ use std::time::Duration;
 use dkc_inventory::generation::Generation;
 
 use crate::errors::{CommandError, Exit, changes, codes};
-use crate::execution::preflight;
 use crate::execution::session::Session;
 use crate::interrupt::Interrupt;
 use crate::line::cli::{AnyCommand, Command};
@@ -99,7 +98,8 @@ async fn run_and_report(session: &mut Session, (command, added): (AnyCommand, Ad
     let result = if session.settings.dry_run && !command.has_dry_run() {
         Err(no_dry_run(session))
     } else {
-        preflight::with_options(&added, run_interruptible(session, kind, command, &added)).await
+        // A command's future is large, and the box keeps its copies off the stack.
+        Box::pin(run_interruptible(session, kind, command, &added)).await
     };
     session.ui.set_paging(false);
     crate::execution::operation::complete_inventory(session, result.is_ok());

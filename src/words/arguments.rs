@@ -74,7 +74,6 @@ impl Added {
 
 /// Flags that any command accepts, from the OS shell and at the prompt.
 #[derive(Debug, Clone, Default, Args)]
-#[command(args = Added::arguments::<AddedSettings>())]
 pub struct Settings {
     /// Output format: table, yaml, json or jsonl (default: depends on the command)
     #[arg(short = 'o', long = "output", global = true, value_name = "FORMAT", hide_possible_values = true,
@@ -98,12 +97,8 @@ pub struct Settings {
     /// Timeout per host reply, such as 5s or 500ms
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = GLOBAL_OPTIONS_HEADING)]
     pub timeout: Option<Duration>,
-}
-
-// The global flags that the released `Settings` lacks.
-#[derive(Debug, Args)]
-pub(crate) struct AddedSettings {
     /// Refuse a change that lacks its target or is not in full form, like DKC_STRICT=1
+    // It applies before the line is parsed, so ask `Ui::is_strict` instead of this field.
     #[arg(long, global = true, help_heading = GLOBAL_OPTIONS_HEADING)]
     pub strict: bool,
     /// Install nodes although the checks of their hosts and network fail
@@ -133,6 +128,8 @@ impl Settings {
             exit_code: line.exit_code || self.exit_code,
             long: line.long || self.long,
             timeout: line.timeout.or(self.timeout),
+            strict: line.strict || self.strict,
+            skip_checks: line.skip_checks || self.skip_checks,
         }
     }
 }

@@ -150,7 +150,7 @@ async fn start(session: &Session, args: &Args) -> Result<(Session, PlaygroundDir
 fn inner_session(outer: &Session, place: &PlaygroundDir) -> Session {
     let store = Store::at(place.inventory_dir());
     let mut settings = outer.defaults.clone();
-    settings.yes = true;
+    (settings.yes, settings.skip_checks) = (true, outer.settings.skip_checks);
     let (ui, interrupt) = (outer.ui.clone(), outer.interrupt.clone());
     let mut inner = Session::new(store, ui, settings, interrupt, outer.is_interactive, outer.command_loop);
     inner.is_playground = true;
@@ -302,7 +302,8 @@ fn free_ports(count: u16, offset: u16) -> Option<Vec<u16>> {
 async fn run_command_loop(outer: &Session, inner: &mut Session, place: &PlaygroundDir, args: &Args) -> Exit {
     print_introduction(inner, place, args);
     inner.defaults = outer.defaults.clone();
-    inner.settings = outer.defaults.clone();
+    inner.defaults.skip_checks = outer.settings.skip_checks;
+    inner.settings = inner.defaults.clone();
     inner.shows_plans = true;
     // On a terminal, `up --keep` only starts the playground.
     if inner.is_interactive && args.keep && args.action == Some(PlaygroundAction::Up) {

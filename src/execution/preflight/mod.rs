@@ -20,6 +20,6 @@ mod survey;
 
 pub(crate) use faults::listed;
 pub(crate) use findings::complete_findings;
-pub(crate) use plans::{check_plan, with_options};
+pub(crate) use plans::check_plan;
 pub(crate) use sizes::{fit_new_cluster, measure, size_findings};
 pub(crate) use survey::concurrently;

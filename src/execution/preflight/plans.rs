@@ -21,26 +21,9 @@ use super::survey::{Survey, is_own_machine, server_addresses, survey};
 use crate::errors::{Advice, CommandError, codes, remedy};
 use crate::execution::session::Session;
 use crate::hosts::observe::{self, Scope};
-use crate::words::arguments::{Added, AddedSettings};
 
 /// The number of faults that an error describes. A closed network has a fault for each host.
 const FAULTS_SHOWN_MAX: usize = 8;
-
-tokio::task_local! {
-    /// Whether `--skip-checks` applies. The released `Settings` cannot hold it.
-    static IS_SKIPPED: bool;
-}
-
-fn is_skipped() -> bool {
-    IS_SKIPPED.try_with(|is_skipped| *is_skipped).unwrap_or(false)
-}
-
-/// Applies the `--skip-checks` of a line, or of the program, to all commands that `work` runs.
-pub fn with_options<F: Future>(added: &Added, work: F) -> impl Future<Output = F::Output> + use<F> {
-    let is_given = added.get::<AddedSettings>().is_ok_and(|settings| settings.skip_checks);
-    // A command's future is large, and the box keeps its copies off the stack.
-    IS_SKIPPED.scope(is_given || is_skipped(), Box::pin(work))
-}
 
 /// Checks the hosts on which the plan installs nodes. Faults that do not refuse the plan join its impact.
 /// `edited` is the inventory that the plan saves before its first step, if any.
@@ -99,7 +82,7 @@ async fn check_memory(
     let sizes = measure(session, inventory, None, cluster).await?.unwrap_or_default();
     for found in hosts.iter().filter_map(|host| small_host(inventory, cluster, host, *sizes.get(host)?)) {
         // `recover` has no running cluster that could take a lower budget first.
-        if found.grade == Grade::Fail && inventory.is_bootstrapped(cluster) && !is_skipped() {
+        if found.grade == Grade::Fail && inventory.is_bootstrapped(cluster) && !session.settings.skip_checks {
             return Err(host_error(plan, &found.what, Vec::from_iter(found.advice)));
         }
         plan.impact.push(found.what);
@@ -131,9 +114,9 @@ struct Addition<'a> {
 impl Addition<'_> {
     /// Returns the faults that refuse the plan, and the other faults.
     async fn check(&self, session: &Session, saved: &Inventory) -> (Vec<Fault>, Vec<Fault>) {
-        let inventory = self.inventory;
+        let (inventory, is_skipped) = (self.inventory, session.settings.skip_checks);
         let new_servers = server_addresses(inventory, &self.new);
-        let links = if is_skipped() { BTreeSet::new() } else { self.links() };
+        let links = if is_skipped { BTreeSet::new() } else { self.links() };
         let members = self.nodes.iter().filter(|node| node.cluster() == self.cluster);
         let members = server_addresses(inventory, members);
         let mut hosts = members.iter().map(|server| server.host.clone()).gather::<BTreeSet<_>>();
@@ -146,7 +129,7 @@ impl Addition<'_> {
                 && !fault.hosts.iter().all(|host| is_own_machine(inventory, host))
         }));
         let (mut refusing, mut others): (Vec<_>, Vec<_>) =
-            all.into_iter().partition(|fault| fault.kind == Kind::SameMachine && !is_skipped());
+            all.into_iter().partition(|fault| fault.kind == Kind::SameMachine && !is_skipped);
         if !found.broken.is_empty() {
             let observed = self.observe(session, &found).await;
             let needed = self.new_or_working(&observed);
