@@ -7,7 +7,7 @@ use crate::certificate_expiry::describe_certificate;
 use crate::hidden::HiddenNode;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, NodeView, ObservedState, RunState};
-use crate::plan::CERTIFICATE_RENEW_DAYS;
+use crate::planning::CERTIFICATE_RENEW_DAYS;
 
 /// The state of a node or cluster. Variants are ordered by severity, so the maximum of several states is the
 /// worst one.

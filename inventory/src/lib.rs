@@ -18,7 +18,7 @@
 //!       └────────────────────┬────────────────────┘
 //!               ┌────────────┴────────────┐
 //!               ↓                         ↓
-//!             plan             status, check, troubles,
+//!           planning           status, check, troubles,
 //!    (steps or a refusal)           live, autoscale
 //!               │                         │
 //!               ↓                         ↓
@@ -34,10 +34,10 @@
 //!   only if something changed.
 //! - **Output is deterministic.** The same inventory always gives the same inventory file and the same node
 //!   configurations. Deploys rely on this when they compare digests.
-//! - **A plan is bound to its inputs.** [`plan::Plan::check_fresh`] refuses a plan if the inventory's
+//! - **A plan is bound to its inputs.** [`planning::Plan::check_fresh`] refuses a plan if the inventory's
 //!   generation or the ring version has changed since the plan was made.
 //! - **Every plan passes one check.** It predicts the state after each phase, and judges it by the assessment
-//!   that `status` applies to the observed state. See `plan/forecast` and `situation`.
+//!   that `status` applies to the observed state. See `planning/forecast` and `situation`.
 //! - **States are never guessed.** A node whose host does not answer is `unknown`, never `stopped`.
 //! - **There is one diagnosis.** `status`, `check` and `top` all get their problems from [`troubles`], so
 //!   they agree on whether a node is healthy.
@@ -48,7 +48,7 @@
 //! 2. [`edit`] implements `register`, `modify` and `unregister`. [`edit::register_cluster`] is a typical
 //!    edit.
 //! 3. [`render`] turns the inventory into each node's `node.yaml` and systemd unit.
-//! 4. [`plan`] has one file per command. Read [`plan::Plan`], and then [`plan::deploy()`].
+//! 4. [`planning`] has one file per command. Read [`planning::Plan`], and then [`planning::deploy()`].
 //! 5. [`ring_facts`] combines the servers' answers into one view of a cluster, which plans and reports share.
 //! 6. [`troubles`] holds the rules that detect problems, each with advice for the operator.
 //!
@@ -85,9 +85,10 @@ pub mod names;
 pub mod observed;
 mod pair_changes;
 pub mod parameters;
-pub mod plan;
+pub mod planning;
 mod plural;
 pub mod problem;
+mod released;
 pub mod remedy;
 pub mod render;
 pub mod replicas;
@@ -115,6 +116,5 @@ mod zones;
 /// unusual entries and counts the rest.
 pub const LISTED_MAX: usize = 40;
 
-// Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::{cross_check as sides, liveness as hearing};
+pub use released::{hearing, plan, sides};

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{self, ApplyRequest, Evidence};
+use dkc_inventory::planning::{self, ApplyRequest, Evidence};
 use dkc_inventory::show;
 
 use super::change_members::new_lock;
@@ -108,7 +108,7 @@ async fn run_config(session: &mut Session, args: ConfigArgs) -> Result<(), Comma
     let operation = operation::begin(session);
     let authorities = authorities_of(session, &inventory, clusters.iter())?;
     let request = ApplyRequest { operation, clusters, authorities, allow_silent, allow_no_quorum };
-    let mut plan = plan::apply_with_replicas(&inventory, &observed, &request, &new_lock())
+    let mut plan = planning::apply_with_replicas(&inventory, &observed, &request, &new_lock())
         .map_err(operation::refused("apply config"))?;
     let nodes: Vec<_> = request.clusters.iter().flat_map(|name| inventory.nodes_of(name)).collect();
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)

@@ -1,7 +1,7 @@
 //! `attach` brings detached or new servers into the ring.
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
-use dkc_inventory::plan::Target;
+use dkc_inventory::planning::Target;
 use dkc_inventory::ring_facts::RingFacts;
 
 use super::apply;

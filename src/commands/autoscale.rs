@@ -15,7 +15,7 @@ use dkc_inventory::autoscale::{self, Decision, Rules, Scaler, UsageSample};
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan};
+use dkc_inventory::planning::{Action, ClusterAction, Endpoint, Plan};
 use serde::Serialize;
 
 use super::change_members::{self, MemberChanges};

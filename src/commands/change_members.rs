@@ -8,7 +8,7 @@ use dkc_cluster::meta::OperationId;
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, Evidence, Lock, MembersRequest, Plan, Target};
+use dkc_inventory::planning::{self, Evidence, Lock, MembersRequest, Plan, Target};
 use dkc_inventory::ring_facts::RebalanceEstimate;
 use uuid::Uuid;
 
@@ -110,7 +110,7 @@ pub async fn prepare(
         allow_no_tolerance: wanted.allow_no_tolerance,
     };
     let (mut plan, reshape) =
-        plan::change_members(&inventory, &observed, &request).map_err(operation::refused(verb))?;
+        planning::change_members(&inventory, &observed, &request).map_err(operation::refused(verb))?;
     let joining: Vec<_> = request.come.iter().map(|number| NodeName::Server(name.clone(), *number)).collect();
     plan.verify_if_empty((&inventory, &observed), &joining, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused(verb))?;
@@ -148,7 +148,7 @@ fn with_servers(
     addresses: &[NodeAddress],
 ) -> Result<EditOutcome, CommandError> {
     if let ([number], [address]) = (&wanted.leave[..], addresses) {
-        plan::check_replacement(inventory, &wanted.cluster, *number, address)
+        planning::check_replacement(inventory, &wanted.cluster, *number, address)
             .map_err(operation::refused(verb))?;
     }
     Ok(edit::add_members(inventory, &wanted.cluster, addresses, &mut Uuid::new_v4)?)
@@ -174,7 +174,7 @@ pub async fn observe_with_new_members(
     };
     let (edited, observed) = operation::observe_planned(session, verb, edited, scope()).await?;
     let resumed =
-        plan::as_begun(&edited.before, &edited.inventory, &observed, cluster, joining, &mut Uuid::new_v4);
+        planning::as_begun(&edited.before, &edited.inventory, &observed, cluster, joining, &mut Uuid::new_v4);
     let Some(inventory) = resumed else { return Ok((edited, observed)) };
     let resumed = EditOutcome { inventory, is_changed: true, ..edited };
     operation::observe_planned(session, verb, resumed, scope()).await

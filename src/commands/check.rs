@@ -11,7 +11,7 @@ use dkc_inventory::check::{self, Finding, Grade};
 use dkc_inventory::cross_check::{self, ServerCrossCheck};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, RepairRequest};
+use dkc_inventory::planning::{self, RepairRequest};
 
 use self::new_hosts::UnregisteredHosts;
 use super::launch::hosts::{HostsFileArgs, NewHostArgs};
@@ -257,10 +257,11 @@ async fn fix(session: &mut Session, hosts: &BTreeSet<HostAddress>) -> Result<(),
         nodes,
         hosts: hosts.clone(),
     };
-    let plan = plan::mend(&inventory, &observed, &request).map_err(operation::refused("check"))?;
+    let plan = planning::mend(&inventory, &observed, &request).map_err(operation::refused("check"))?;
     let changes = InventoryChanges::of_plan(&plan);
     operation::carry_out(session, plan, changes).await?;
-    let plan = plan::remove_leftovers(&session.inventory()?, &observed, &operation::begin(session), hosts);
+    let plan =
+        planning::remove_leftovers(&session.inventory()?, &observed, &operation::begin(session), hosts);
     let Some(word) = plan.confirm.as_ref().filter(|_| !plan.is_empty()) else { return Ok(()) };
     // A script that runs `--fix --yes` must continue without deleting data.
     if session.settings.confirm.is_none() && (session.settings.yes || !session.is_interactive) {

@@ -7,7 +7,7 @@ use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Gather;
 use dkc_inventory::edit::EditOutcome;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{self, AuthorityView, DeployRequest, Evidence, Program, Selection};
+use dkc_inventory::planning::{self, AuthorityView, DeployRequest, Evidence, Program, Selection};
 
 use crate::errors::CommandError;
 use crate::execution::operation::{self, InventoryChanges};
@@ -70,7 +70,7 @@ pub async fn run_selection(
     let scope = || Scope { wants_manager: true, ..Scope::of(hosts.clone(), timeout) };
     let (inventory, mut observed) = operation::observe_scope(session, scope()).await?;
     let nodes = selection.nodes(&inventory).map_err(operation::refused("deploy"))?;
-    if plan::has_moving_servers(&inventory, &observed, &nodes) {
+    if planning::has_moving_servers(&inventory, &observed, &nodes) {
         tokio::time::sleep(FAILURE_DETECTION_DELAY).await;
         observed = operation::observe_scope(session, scope()).await?.1;
     }
@@ -101,10 +101,10 @@ pub async fn run_selection(
         config_only,
         past: operation::past(&session.store.journal_dir()),
     };
-    let mut plan = plan::deploy(&inventory, &observed, &request).map_err(operation::refused("deploy"))?;
+    let mut plan = planning::deploy(&inventory, &observed, &request).map_err(operation::refused("deploy"))?;
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused("deploy"))?;
-    let left = plan::still_stopped(&inventory, &observed, &request, &plan);
+    let left = planning::still_stopped(&inventory, &observed, &request, &plan);
     plan.base = fitted.before.generation;
     plan.impact.extend(fitted.lines.iter().cloned());
     let first = fitted.is_changed.then_some(fitted);

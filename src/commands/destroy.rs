@@ -2,7 +2,7 @@
 //! A destroyed cluster can be unregistered, or deployed and started again without data.
 
 use dkc_base::ids::SlaveId;
-use dkc_inventory::plan::{self, DestroyRequest, DestroyTarget};
+use dkc_inventory::planning::{self, DestroyRequest, DestroyTarget};
 use dkc_inventory::ring_facts::RingFacts;
 
 use crate::errors::CommandError;
@@ -79,7 +79,7 @@ pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Res
     let hosts = target.hosts(&session.inventory()?).map_err(operation::refused("destroy"))?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let request = DestroyRequest { operation: operation::begin(session), target, with_roots };
-    let plan = plan::destroy_with(&inventory, &observed, &request, allow_silent)
+    let plan = planning::destroy_with(&inventory, &observed, &request, allow_silent)
         .map_err(operation::refused("destroy"))?;
     let mut forgotten = request.target.nodes(&inventory).map_err(operation::refused("destroy"))?;
     forgotten.retain(|node| inventory.host_of(node).is_none_or(|host| observed.facts(&host).is_some()));

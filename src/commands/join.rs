@@ -19,7 +19,7 @@ use dkc_cluster::config::{
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use dkc_cluster::token::JoinToken;
 use dkc_inventory::model::this_machine;
-use dkc_inventory::plan::{self, JoinRequest, Plan, inventory_of};
+use dkc_inventory::planning::{self, JoinRequest, Plan, inventory_of};
 use dkc_platform::durable_file::{self, PRIVATE_MODE};
 use dkcd::join::{JoinError, NewSlave, StagedKey, WantedPair, enrol_somewhere, read_token};
 use uuid::Uuid;
@@ -145,7 +145,7 @@ async fn plan(session: &Session, file: &NodeFile, staged: &Path) -> Result<Plan,
         config: file.config.clone(),
         staged: super::backup::path_text(staged)?,
     };
-    plan::join_with(&observed, &request, &file.added).map_err(operation::refused("join"))
+    planning::join_with(&observed, &request, &file.added).map_err(operation::refused("join"))
 }
 
 /// Returns a placeholder configuration, so that the local checks can run before enrolment.

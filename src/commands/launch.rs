@@ -10,7 +10,7 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::{self, EditOutcome, LaunchCluster, RegisterPair};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{self, LaunchRequest, Operation};
+use dkc_inventory::planning::{self, LaunchRequest, Operation};
 use uuid::Uuid;
 
 use self::hosts::{HOSTS_FILE, HostsFileArgs, LoginArgs, NewHostArgs, SiteArgs};
@@ -251,7 +251,7 @@ pub async fn carry_out(
     let launch =
         LaunchRequest { restore, past, ..request(session, operation::begin(session), name, &edited)? };
     let saved = start::revocations_to_restore(session, inventory, name)?;
-    let mut plan = plan::launch_with_size_check(inventory, &observed, &launch, growth, &saved)
+    let mut plan = planning::launch_with_size_check(inventory, &observed, &launch, growth, &saved)
         .map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());
     plan.impact.extend(notes);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{self, MaintenanceAction, MaintenanceRequest, PlanRefusals};
+use dkc_inventory::planning::{self, MaintenanceAction, MaintenanceRequest, PlanRefusals};
 use dkc_platform::concurrent::join_limited;
 
 use crate::errors::CommandError;
@@ -141,12 +141,12 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let request = MaintenanceRequest { operation: operation::begin(session), hosts, action };
     let (inventory, observed) = operation::observe(session, request.observed_hosts(&inventory)).await?;
     let mut plan =
-        plan::maintenance(&inventory, &observed, &request).map_err(operation::refused("maintenance"))?;
+        planning::maintenance(&inventory, &observed, &request).map_err(operation::refused("maintenance"))?;
     if let MaintenanceAction::Rolling { reboots, .. } = request.action
         && let Some(own) = own_machine(session, &inventory, &request.hosts).await
     {
         if reboots {
-            let mut refusals = PlanRefusals::from(plan::refuse_own_machine(own));
+            let mut refusals = PlanRefusals::from(planning::refuse_own_machine(own));
             refusals.instead.extend((request.hosts.len() > 1).then(|| "or name only the other hosts".into()));
             return Err(operation::refused("maintenance")(refusals));
         }

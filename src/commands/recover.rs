@@ -9,7 +9,7 @@ use dkc_cluster::salvage::SalvagedServer;
 use dkc_inventory::edit::{self, RecoverCluster};
 use dkc_inventory::model::{Cluster, Inventory};
 use dkc_inventory::observed::{HostView, ObservedState};
-use dkc_inventory::plan::{self, Endpoint, RecoverRequest, SalvageFindings, Survivors};
+use dkc_inventory::planning::{self, Endpoint, RecoverRequest, SalvageFindings, Survivors};
 use dkc_platform::concurrent::join_all;
 use uuid::Uuid;
 
@@ -94,7 +94,7 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
     let (inventory, mut observed) = operation::observe(session, hosts.clone()).await?;
     let lost = declared_lost(session, &args, &inventory, &observed);
     let left = |observed: &ObservedState| {
-        plan::survivors(&inventory, observed, &name, &lost, args.allow_serving)
+        planning::survivors(&inventory, observed, &name, &lost, args.allow_serving)
             .map_err(operation::refused("recover"))
     };
     let survivors = left(&observed)?;
@@ -134,7 +134,7 @@ fn declared_lost(
     observed: &ObservedState,
 ) -> BTreeSet<MemberNo> {
     let mut lost: BTreeSet<MemberNo> = args.lost.iter().copied().gather();
-    let silent = plan::silent_servers(inventory, observed, &args.of.name, &lost);
+    let silent = planning::silent_servers(inventory, observed, &args.of.name, &lost);
     if !silent.is_empty() && session.is_interactive {
         let names: Vec<String> =
             silent.iter().map(|(number, address)| format!("No.{number} ({address})")).collect();
@@ -159,7 +159,7 @@ async fn stop_running_survivors(
     survivors: &Survivors,
 ) -> Result<(), CommandError> {
     let name = &args.of.name;
-    let plan = plan::stop_survivors(inventory, observed, &operation::begin(session), name, survivors);
+    let plan = planning::stop_survivors(inventory, observed, &operation::begin(session), name, survivors);
     let is_confirmed_once = !session.is_interactive && !args.only_backup && !session.settings.dry_run;
     let yes = session.settings.yes;
     if is_confirmed_once {
@@ -184,10 +184,10 @@ async fn begin(
     let old =
         inventory.clusters.get(name).cloned().ok_or_else(|| CommandError::bug("the cluster has gone"))?;
     let found = inspect_survivors(session, inventory, &old, survivors.stopped).await;
-    plan::check_found(name, &found).map_err(&refused)?;
+    planning::check_found(name, &found).map_err(&refused)?;
     let request = build_request(session, args, inventory, old, found)?;
     if args.only_backup {
-        let mut plan = plan::salvage(inventory, &request).map_err(&refused)?;
+        let mut plan = planning::salvage(inventory, &request).map_err(&refused)?;
         plan.encrypt_salvage(recipients);
         plan.undo += &backup::format_from_option(session, args.to.as_ref())?;
         operation::carry_out(session, plan, InventoryChanges::default()).await
@@ -218,13 +218,13 @@ async fn recover(
     observed.hosts.extend(silent);
     request.base = edited.before.generation;
     let mut plan =
-        plan::recover(&edited.inventory, &observed, &request).map_err(operation::refused("recover"))?;
+        planning::recover(&edited.inventory, &observed, &request).map_err(operation::refused("recover"))?;
     plan.encrypt_salvage(recipients);
     if !recipients.is_empty() && !session.settings.dry_run {
         // The temporary key goes there, and the directory may have been lost with the old authority.
         session.store.keep_out_of_git("authority")?;
     }
-    let left = plan::left_to_do(&edited.inventory, &observed, &name, &request.old);
+    let left = planning::left_to_do(&edited.inventory, &observed, &name, &request.old);
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     // A server that has returned may have the writes that the recovery gives up.
     let check = |_: &Inventory, now: &ObservedState| {

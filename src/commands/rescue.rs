@@ -2,7 +2,7 @@
 //! from the other replicas.
 
 use dkc_base::ids::MemberNo;
-use dkc_inventory::plan::{self, RescueRequest};
+use dkc_inventory::planning::{self, RescueRequest};
 
 use super::change_members::{self, MemberChanges};
 use crate::errors::CommandError;
@@ -58,7 +58,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         allow_undamaged: args.allow_undamaged,
         holder: holder(),
     };
-    let rescue = plan::rescue(&inventory, &observed, &request).map_err(operation::refused("rescue"))?;
+    let rescue = planning::rescue(&inventory, &observed, &request).map_err(operation::refused("rescue"))?;
     let joining = rescue.address.iter().cloned().collect();
     let wanted = MemberChanges::new(cluster.clone(), joining, vec![args.no], args.allow_no_tolerance);
     let mut prepared = change_members::prepare(session, "rescue", &wanted).await?;

@@ -3,7 +3,7 @@
 
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, Plan, RestartRequest, Target};
+use dkc_inventory::planning::{self, Plan, RestartRequest, Target};
 use dkc_inventory::status::ClusterReport;
 
 use crate::errors::CommandError;
@@ -90,7 +90,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Some(plan) if is_bare => plan,
         alternative => {
             let mut plan =
-                plan::restart(&inventory, &observed, &request).map_err(operation::refused("restart"))?;
+                planning::restart(&inventory, &observed, &request).map_err(operation::refused("restart"))?;
             if alternative.is_some() {
                 plan.impact.push("all servers stop at once; to keep serving, add --rolling".into());
             }
@@ -109,5 +109,5 @@ fn server_by_server(
     let Target::Servers { cluster, .. } = &request.target else { return None };
     ClusterReport::of(inventory, observed, cluster)
         .filter(|report| report.tolerates.is_some_and(|failures| failures > 0))?;
-    plan::restart(inventory, observed, &RestartRequest { rolling: true, ..request.clone() }).ok()
+    planning::restart(inventory, observed, &RestartRequest { rolling: true, ..request.clone() }).ok()
 }

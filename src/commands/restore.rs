@@ -8,7 +8,7 @@ use dkc_base::ids::{ClusterName, Namespace, NodeAddress};
 use dkc_inventory::edit::{self, RegisterCluster};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, RestoreRequest};
+use dkc_inventory::planning::{self, RestoreRequest};
 use dkc_inventory::twins::MovedNamespace;
 use uuid::Uuid;
 
@@ -198,7 +198,7 @@ async fn restore(session: &mut Session, args: Args, added: &Added, moves: Moves)
     let past = operation::past(&session.store.journal_dir());
     let request = RestoreRequest { operation: operation::begin(session), cluster, records, past };
     let make_plan = |inventory: &Inventory, observed: &ObservedState| {
-        plan::restore_with_size_check(inventory, observed, &request, growth.clone())
+        planning::restore_with_size_check(inventory, observed, &request, growth.clone())
             .map_err(operation::refused("restore"))
     };
     let mut plan = make_plan(&inventory, &observed)?;

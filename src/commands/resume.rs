@@ -1,6 +1,6 @@
 //! `resume` continues an interrupted operation from its journal.
 
-use dkc_inventory::plan::{AddedAction, ClusterAction, PastPlan, Plan, layout};
+use dkc_inventory::planning::{AddedAction, ClusterAction, PastPlan, Plan, layout};
 
 use super::namespace;
 use crate::errors::{CommandError, codes};

@@ -10,7 +10,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::{Inventory, NodeName, node_dir};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, MembershipChange, RingRequest, RingSubcommand, Target};
+use dkc_inventory::planning::{self, MembershipChange, RingRequest, RingSubcommand, Target};
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 use uuid::Uuid;
@@ -202,7 +202,7 @@ async fn change(session: &mut Session, word: RingSubcommand, args: Args) -> Resu
         lock: new_lock(),
         take_over: args.take_over,
     };
-    let plan = plan::ring(&inventory, &observed, &request).map_err(operation::refused("ring"))?;
+    let plan = planning::ring(&inventory, &observed, &request).map_err(operation::refused("ring"))?;
     let record = InventoryChanges { first: started, ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await
 }

@@ -8,7 +8,7 @@ use dkc_cluster::promotion::OrderStage;
 use dkc_inventory::edit::{self, RegisterCluster};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, ClusterAction, StandbyRequest};
+use dkc_inventory::planning::{self, ClusterAction, StandbyRequest};
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 use uuid::Uuid;
@@ -141,11 +141,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             } else {
                 observe_pair(session, "standby", &of.name).await?
             };
-            plan::promote_standby(&inventory, &observed, &operation::begin(session), &of.name, force)
+            planning::promote_standby(&inventory, &observed, &operation::begin(session), &of.name, force)
         }
         Args::Remove { of } => {
             let (inventory, observed) = observe_pair(session, "standby", &of.name).await?;
-            plan::remove_standby(&inventory, &observed, &operation::begin(session), &of.name)
+            planning::remove_standby(&inventory, &observed, &operation::begin(session), &of.name)
         }
     };
     operation::carry_out(session, plan.map_err(operation::refused("standby"))?, InventoryChanges::default())
@@ -256,7 +256,7 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         (edited.inventory.clone(), observed, Some(edited))
     };
     let saved = start::revocations_to_restore(session, &inventory, &standby)?;
-    let mut plan = plan::create_standby_with_revocations(&inventory, &observed, &request, &saved)
+    let mut plan = planning::create_standby_with_revocations(&inventory, &observed, &request, &saved)
         .map_err(operation::refused("standby"))?;
     plan.impact.extend(edited.iter().flat_map(|edited| edited.lines.clone()));
     let founded = Vec::from_iter(edited.is_some().then(|| standby.clone()));

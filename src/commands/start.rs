@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dkc_base::ids::{ClusterName, NodeUuid};
 use dkc_cluster::meta::RevokedSlave;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{self, Evidence, Plan, StartRequest, Target};
+use dkc_inventory::planning::{self, Evidence, Plan, StartRequest, Target};
 
 use crate::errors::CommandError;
 use crate::execution::operation::{self, InventoryChanges};
@@ -66,7 +66,7 @@ pub async fn run_target(session: &mut Session, target: Target) -> Result<(), Com
         Target::Servers { cluster, .. } => revocations_to_restore(session, &inventory, cluster)?,
         _ => BTreeMap::new(),
     };
-    let mut plan = plan::start_with_revocations(&inventory, &observed, &request, &saved)
+    let mut plan = planning::start_with_revocations(&inventory, &observed, &request, &saved)
         .map_err(operation::refused("start"))?;
     let nodes = request.target.nodes(&inventory).map_err(operation::refused("start"))?;
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)

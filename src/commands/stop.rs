@@ -1,6 +1,6 @@
 //! `stop` stops running nodes gracefully. It refuses to stop a cluster that a running slave uses.
 
-use dkc_inventory::plan::{self, Evidence, StopRequest, Target};
+use dkc_inventory::planning::{self, Evidence, StopRequest, Target};
 
 use crate::errors::CommandError;
 use crate::execution::operation::{self, InventoryChanges};
@@ -73,7 +73,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let operation = operation::begin(session);
     let request = StopRequest { operation, target, allow_silent, allow_no_quorum };
-    let mut plan = plan::stop(&inventory, &observed, &request).map_err(operation::refused("stop"))?;
+    let mut plan = planning::stop(&inventory, &observed, &request).map_err(operation::refused("stop"))?;
     let nodes = request.target.nodes(&inventory).map_err(operation::refused("stop"))?;
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Seen, session.settings.exit_code)
         .map_err(operation::refused("stop"))?;

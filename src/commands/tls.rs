@@ -5,7 +5,7 @@ use dkc_base::ids::{ClusterName, SlaveId};
 use dkc_inventory::certificates::{self, CertificateRow};
 use dkc_inventory::enrolled;
 use dkc_inventory::model::Cluster;
-use dkc_inventory::plan::{self, NamedSlave, Plan, RevokeRequest, RotateRequest};
+use dkc_inventory::planning::{self, NamedSlave, Plan, RevokeRequest, RotateRequest};
 
 use super::deploy;
 use super::token::{anchors_pem, observe_cluster};
@@ -139,7 +139,7 @@ async fn rotate(session: &mut Session, cluster_args: &OptionalCluster, ca: bool)
         cluster,
         ca,
     };
-    let plan = plan::rotate(&inventory, &observed, &request).map_err(operation::refused("tls rotate"))?;
+    let plan = planning::rotate(&inventory, &observed, &request).map_err(operation::refused("tls rotate"))?;
     operation::carry_out(session, plan, InventoryChanges::default()).await
 }
 
@@ -166,7 +166,7 @@ async fn plan_revocation(
         }
     });
     let request = RevokeRequest { operation, cluster, slave, with_token, holder: holder() };
-    let plan = plan::revoke(&inventory, &observed, &request).map_err(operation::refused("tls revoke"))?;
+    let plan = planning::revoke(&inventory, &observed, &request).map_err(operation::refused("tls revoke"))?;
     Ok((plan, is_serving))
 }
 

@@ -19,7 +19,7 @@ use dkc_cluster::token::{JoinToken, SecretHash, TokenId};
 use dkc_inventory::enrolled;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, IssueTokenRequest, RevokeTokenRequest};
+use dkc_inventory::planning::{self, IssueTokenRequest, RevokeTokenRequest};
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 
@@ -194,7 +194,7 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
         token: new.clone(),
     };
     let plan =
-        plan::issue_token(&inventory, &observed, &request).map_err(operation::refused("token issue"))?;
+        planning::issue_token(&inventory, &observed, &request).map_err(operation::refused("token issue"))?;
     operation::carry_out(session, plan, InventoryChanges::default()).await?;
     if !session.settings.dry_run {
         print(session, &token, &new);
@@ -329,8 +329,8 @@ async fn revoke(
 ) -> Result<(), CommandError> {
     let (cluster, inventory, observed) = observe_cluster(session, cluster_args, "token revoke").await?;
     let request = RevokeTokenRequest { operation: operation::begin(session), cluster, id, holder: holder() };
-    let plan =
-        plan::revoke_token(&inventory, &observed, &request).map_err(operation::refused("token revoke"))?;
+    let plan = planning::revoke_token(&inventory, &observed, &request)
+        .map_err(operation::refused("token revoke"))?;
     operation::carry_out(session, plan, InventoryChanges::default()).await
 }
 

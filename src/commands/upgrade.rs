@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use dkc_cluster::versions::ProgramVersions;
-use dkc_inventory::plan::{self, Evidence, UpgradeRequest, UpgradeTarget};
+use dkc_inventory::planning::{self, Evidence, UpgradeRequest, UpgradeTarget};
 
 use super::apply;
 use super::deploy::own_program;
@@ -88,7 +88,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         allow_silent: args.allow_silent,
     };
     let (mut plan, edited) =
-        plan::upgrade_with_parameters(&inventory, &observed, &request, args.hold_formats)
+        planning::upgrade_with_parameters(&inventory, &observed, &request, args.hold_formats)
             .map_err(operation::refused("upgrade"))?;
     let mut nodes = inventory.nodes_of(&request.cluster);
     nodes.retain(|node| node.is_server() || !request.without_slaves);
@@ -127,8 +127,10 @@ fn target_from_file(path: &Path) -> Result<UpgradeTarget, CommandError> {
     let read = Program::read(&absolute).map_err(|error| no_program(error.to_string()))?;
     read.architecture().ok_or_else(|| no_program(format!("{shown} is not a program for Linux hosts")))?;
     let versions = read_versions(&read.bytes, &shown.to_string())?;
-    let program =
-        plan::Program { others: builds::beside(&absolute, &read), ..builds::planned(&read, Some(&absolute)) };
+    let program = planning::Program {
+        others: builds::beside(&absolute, &read),
+        ..builds::planned(&read, Some(&absolute))
+    };
     Ok(UpgradeTarget::Program { program, versions })
 }
 

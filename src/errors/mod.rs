@@ -13,7 +13,7 @@ pub(crate) mod remedy;
 use std::fmt;
 
 use dkc_inventory::edit::EditError;
-use dkc_inventory::plan::PlanRefusals;
+use dkc_inventory::planning::PlanRefusals;
 use dkc_inventory::problem::{Problem, ProblemKind};
 use dkc_inventory::yaml::YamlError;
 

@@ -11,7 +11,7 @@ use dkc_cluster::config::{Pair, Protocol};
 use dkc_inventory::edit::{EditError, EditOutcome};
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::{Detail, Plan, Screen, Target};
+use dkc_inventory::planning::{Detail, Plan, Screen, Target};
 
 use crate::errors::{Advice, CommandError, Exit, changes, codes, remedy};
 use crate::hosts::world::{HostDetails, World};

@@ -10,7 +10,7 @@ use dkc_inventory::generation::Generation;
 use dkc_inventory::live::ClusterHistory;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{Operation, Plan, PlanRefusals};
+use dkc_inventory::planning::{Operation, Plan, PlanRefusals};
 
 pub use self::{HostResults as Answers, JournalContent as Recorded, connect as meet};
 use super::error::{Code, CommandError, live_result};

@@ -8,7 +8,7 @@ use dkc_base::ids::{ClusterName, ConfigName, Namespace};
 use dkc_inventory::edit::{EditError, EditOutcome};
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{Plan, Screen, Target};
+use dkc_inventory::planning::{Plan, Screen, Target};
 
 use super::error::{CommandError, Exit, live_result};
 use super::store::{InventoryGuard, Store};

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use dkc_base::ids::{HostAddress, NodeAddress};
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::Plan;
+use dkc_inventory::planning::Plan;
 
 use super::listing::Listing;
 use super::progress::Progress;

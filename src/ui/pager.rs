@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use dkc_base::text::for_terminal;
-use dkc_inventory::plan::Screen;
+use dkc_inventory::planning::Screen;
 
 use super::Ui;
 

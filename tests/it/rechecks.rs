@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use dkc_inventory::plan::InventoryDigest;
+use dkc_inventory::planning::InventoryDigest;
 use serde_json::{Value, json};
 
 use crate::loopback::Loopback;

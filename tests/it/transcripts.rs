@@ -206,7 +206,7 @@ fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
         "value_limit",
         "waves",
     ];
-    let mut verbs: Vec<String> = std::fs::read_dir("inventory/src/plan")
+    let mut verbs: Vec<String> = std::fs::read_dir("inventory/src/planning")
         .expect("the folder of plans")
         .filter_map(|entry| entry.expect("an entry").path().file_stem()?.to_str().map(str::to_owned))
         .filter(|stem| !SHARED.contains(&stem.as_str()))

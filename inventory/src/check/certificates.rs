@@ -8,7 +8,7 @@ use crate::certificate_expiry::{days_left, describe_certificate};
 use crate::edit::counted;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, NodeView, ObservedState};
-use crate::plan::CERTIFICATE_RENEW_DAYS;
+use crate::planning::CERTIFICATE_RENEW_DAYS;
 use crate::status::{JoinedSlave, joined_slaves};
 use crate::troubles::renew_command;
 

@@ -8,7 +8,9 @@ use dkc_base::ordering::Gather;
 use super::{Finding, Grade, finding};
 use crate::model::{Host, Inventory, NodeName, node_dir};
 use crate::observed::{CronProblem, HostFacts, ObservedState, Obstacle, ServiceManager};
-use crate::plan::{CLOCK_OFFSET_MAX_MS, Program, Refusal, exposure_refusals, missing_tools, restart_command};
+use crate::planning::{
+    CLOCK_OFFSET_MAX_MS, Program, Refusal, exposure_refusals, missing_tools, restart_command,
+};
 use crate::render;
 use crate::system_user::runs_as;
 
@@ -83,7 +85,7 @@ pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &Ho
             findings.push(failure(Refusal::socket_path(address, &path)));
         }
         let uuid = inventory.uuid_of(&node).expect("a node of this inventory");
-        findings.extend(crate::plan::ownership_refusal(address, &dir, &view, uuid).map(failure));
+        findings.extend(crate::planning::ownership_refusal(address, &dir, &view, uuid).map(failure));
         let damaged = Refusal::refuse_damaged(address, &node, &view);
         findings.extend(Refusal::rolled_back(address, &node, &view).or(damaged).map(failure));
     }

@@ -20,7 +20,7 @@ pub use values::value_limit;
 
 use crate::model::Inventory;
 use crate::observed::{HostView, ObservedState, Silence};
-use crate::plan::{Program, Refusal};
+use crate::planning::{Program, Refusal};
 use crate::troubles::silent_advice;
 
 /// The seriousness of a finding. The worst grade determines the exit status of `check host`.

@@ -9,7 +9,7 @@ use super::{Finding, Grade, finding};
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::{Firewall, HostFacts, ObservedState, Obstacle, ServiceManager};
-use crate::plan::Refusal;
+use crate::planning::Refusal;
 
 /// The maximum number of a cluster's servers that one host probes, in addition to the servers on the next
 /// host. Probing all pairs among a thousand servers would take a million connections.

@@ -88,7 +88,7 @@ fn set_parameter(inventory: &mut Inventory, name: &ClusterName, row: &Parameter,
 /// Returns the addresses of the servers that a running membership operation adds.
 pub(super) fn joining_addresses(ring: Option<&MetaView>) -> Vec<NodeAddress> {
     let running = ring.and_then(|ring| ring.operation.as_ref());
-    // The lock's text ends with these addresses (`MembershipChange::words` in `plan/membership_lock.rs`).
+    // The lock's text ends with these addresses (`MembershipChange::words` in `planning/membership_lock.rs`).
     let words =
         running.into_iter().flat_map(|running| running.what.split(' ').skip_while(|item| *item != "by"));
     words.filter(|word| word.contains(':')).filter_map(|word| word.parse().ok()).collect()

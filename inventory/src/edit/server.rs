@@ -1,5 +1,5 @@
 //! Adds and removes members after bootstrap. Adding a member here changes only the inventory.
-//! [`crate::plan::change_members()`] then adds it to the ring.
+//! [`crate::planning::change_members()`] then adds it to the ring.
 //!
 //! Removed members stay in [`Cluster::removed`], so their numbers, identities and directories are never
 //! reused.

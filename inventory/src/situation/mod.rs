@@ -1,6 +1,6 @@
 //! Reduces a cluster to the facts on which the safety of its data depends, and assesses them.
 //!
-//! `status` assesses the observed [`Situation`]. The check of a plan (`plan/forecast`) changes the situation
+//! `status` assesses the observed [`Situation`]. The check in `planning/forecast` changes the situation
 //! as each phase would, and assesses it again.
 //!
 //! *Invariant:* both use [`Situation::assess`], so a plan and `status` never judge one state differently.

@@ -2,7 +2,7 @@
 //!
 //! A description lists the desired hosts, servers, parameters, quotas, slaves and pairs. It contains no
 //! ids, secrets or deployment state, so it can be kept in version control. [`match_spec`]
-//! brings it into the inventory, and [`crate::plan::converge()`] brings the cluster in line with it.
+//! brings it into the inventory, and [`crate::planning::converge()`] brings the cluster in line with it.
 //!
 //! *Invariant:* applying the description that [`describe()`] prints changes nothing.
 

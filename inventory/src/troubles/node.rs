@@ -10,7 +10,7 @@ use crate::edit::DEPLOYED_UNSEEN;
 use crate::hidden::{BlankDirectory, HiddenNode};
 use crate::model::NodeName;
 use crate::observed::{DAEMON_ERROR_PREFIX, HostFacts, KEEPS_CRASHING, NodeView, ObservedState, RunState};
-use crate::plan::{CERTIFICATE_RENEW_DAYS, startable_majority};
+use crate::planning::{CERTIFICATE_RENEW_DAYS, startable_majority};
 use crate::render;
 
 /// For this many seconds after an unexpected restart, a node is considered likely to crash again.

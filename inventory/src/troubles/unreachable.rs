@@ -6,7 +6,7 @@ use dkc_base::ids::HostAddress;
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::model::{NodeName, Server};
 use crate::observed::Silence;
-use crate::plan::Refusal;
+use crate::planning::Refusal;
 
 /// Returns advice for a host that does not answer.
 pub(crate) fn silent_advice(host: &HostAddress, kind: Silence, message: &str) -> String {

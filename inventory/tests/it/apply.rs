@@ -7,7 +7,7 @@ use dkc_inventory::config_drift;
 use dkc_inventory::edit::{self, RegisterPair, UnregisterPair};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{ObservedState, RunState, ServiceManager};
-use dkc_inventory::plan::{self, ApplyRequest, Plan, PlanRefusals, RestartRequest};
+use dkc_inventory::planning::{self, ApplyRequest, Plan, PlanRefusals, RestartRequest};
 
 use crate::change_members::Stage;
 use crate::lab::{self, operation, refused, servers, with_parameters};
@@ -33,7 +33,7 @@ fn planned(inventory: &Inventory, observed: &ObservedState) -> Result<Plan, Plan
         allow_silent: false,
         allow_no_quorum: false,
     };
-    plan::apply(inventory, observed, &request)
+    planning::apply(inventory, observed, &request)
 }
 
 fn descriptions(plan: &Plan) -> Vec<String> {
@@ -84,7 +84,7 @@ fn reloadable_changes_are_applied_node_by_node_with_a_health_check() {
     .concat();
     assert_eq!(descriptions(&plan), want);
     assert_eq!(plan.impact, ["reload, no restart: merge_incoming_max on c0-0, c0-1, c0-2, c0-slave0"]);
-    assert_eq!(plan.danger, plan::Danger::Reversible);
+    assert_eq!(plan.danger, planning::Danger::Reversible);
 
     // After any number of steps, the remaining plan leads to the same final state.
     for count in 0..plan.steps.len() {
@@ -126,7 +126,7 @@ fn other_changes_restart_one_node_at_a_time_and_stopped_nodes_only_get_their_fil
             "c0 keeps serving; it tolerates 0 failures while a server restarts",
         ]
     );
-    assert_eq!(plan.danger, plan::Danger::Disruptive);
+    assert_eq!(plan.danger, planning::Danger::Disruptive);
     // An earlier deploy wrote the file, but the node was never restarted.
     let text = dkc_inventory::render::config_text(
         &dkc_inventory::render::node_config(&changed, &inventory.node_names()[1]).unwrap(),
@@ -161,7 +161,7 @@ fn changed_pairs_need_a_new_certificate_and_then_a_reload() {
     );
     let closed = closed.as_str();
     for (changed, impact) in [(&more, &[taken][..]), (&moved, &[taken, closed])] {
-        let deploy = plan::deploy(changed, &observed, &lab::deploy_request()).unwrap();
+        let deploy = planning::deploy(changed, &observed, &lab::deploy_request()).unwrap();
         let apply_config = planned(changed, &observed).unwrap();
         assert_eq!(deploy.impact, impact);
         assert_eq!(apply_config.impact, impact);
@@ -174,7 +174,7 @@ fn changed_pairs_need_a_new_certificate_and_then_a_reload() {
     let status = view_mut(&inventory, &mut observed, 3).status.as_mut().unwrap();
     let RoleStatus::Slave(slave) = &mut status.role else { panic!("{status:?}") };
     slave.reloads_pairs = false;
-    let deploy = plan::deploy(&more, &observed, &lab::deploy_request()).unwrap();
+    let deploy = planning::deploy(&more, &observed, &lab::deploy_request()).unwrap();
     assert_eq!(steps(&deploy), written);
     let restart = "restart needed (restart slave --id 0); until then the old version is used by c0-slave0";
     assert_eq!(deploy.impact, [restart]);
@@ -190,7 +190,7 @@ fn running_under_systemd() -> (Inventory, ObservedState) {
         let host = inventory.host_of(&node).unwrap();
         lab::facts_mut(&mut observed, host.as_str()).service = ServiceManager::SystemdSystem;
     }
-    let units = plan::deploy(&inventory, &observed, &lab::deploy_request()).unwrap();
+    let units = planning::deploy(&inventory, &observed, &lab::deploy_request()).unwrap();
     let mut observed = apply(&observed, &units);
     let slave = view_mut(&inventory, &mut observed, 3);
     (slave.run, slave.status) = (RunState::Stopped, None);
@@ -233,7 +233,7 @@ fn unit_parameters_reinstall_the_unit_even_after_an_interruption() {
     for count in 0..=plan.steps.len() {
         let partial = crate::symbolic_executor::apply_some(&observed, &plan, count);
         let end = apply(&partial, &planned(&changed, &partial).unwrap());
-        let left = plan::deploy(&changed, &end, &lab::deploy_request()).unwrap();
+        let left = planning::deploy(&changed, &end, &lab::deploy_request()).unwrap();
         assert!(left.is_empty(), "after {count} steps: {}", left.text());
     }
 }
@@ -319,7 +319,7 @@ fn a_rolling_restart_checks_each_server_with_a_canary_and_refuses_incompatible_t
         at_once: 1,
         allow_no_quorum: false,
     };
-    let plan = plan::restart(&inventory, &observed, &request).unwrap();
+    let plan = planning::restart(&inventory, &observed, &request).unwrap();
     let canaries = plan.steps.iter().filter(|step| step.action.words().starts_with("write and read back"));
     assert_eq!(canaries.map(|step| step.phase).collect::<Vec<_>>(), [1, 2, 3]);
     let slow = [("election_timeout_min_ms", 1000), ("election_timeout_max_ms", 2000)];
@@ -331,17 +331,18 @@ fn a_rolling_restart_checks_each_server_with_a_canary_and_refuses_incompatible_t
         view_mut(&inventory, &mut written, number).config_text =
             Some(dkc_inventory::render::config_text(&config));
     }
-    assert!(refused(plan::restart(&changed, &written, &request)).contains("these timeouts"));
+    assert!(refused(planning::restart(&changed, &written, &request)).contains("these timeouts"));
     // A deploy therefore refuses to write these timeouts while servers run.
-    let text = refused(plan::deploy(&changed, &observed, &lab::deploy_request()));
+    let text = refused(planning::deploy(&changed, &observed, &lab::deploy_request()));
     assert!(text.contains("c0 cannot restart one server at a time with these timeouts"), "{text}");
     let mut stopped = observed.clone();
     (0..3).for_each(|number| {
         let view = view_mut(&inventory, &mut stopped, number);
         (view.run, view.status, view.meta) = (RunState::Stopped, None, None);
     });
-    plan::deploy(&changed, &stopped, &lab::deploy_request()).expect("they start all at once");
-    plan::restart(&changed, &written, &RestartRequest { rolling: false, ..request }).expect("all at once");
+    planning::deploy(&changed, &stopped, &lab::deploy_request()).expect("they start all at once");
+    planning::restart(&changed, &written, &RestartRequest { rolling: false, ..request })
+        .expect("all at once");
 }
 
 #[test]

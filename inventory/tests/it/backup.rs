@@ -2,7 +2,7 @@
 
 use dkc_cluster::control::RoleStatus;
 use dkc_inventory::observed::HostView;
-use dkc_inventory::plan::{
+use dkc_inventory::planning::{
     self, Action, BackupRequest, HostAction, PastPlan, Plan, PlanRefusals, Restoration, RestoreRequest,
 };
 
@@ -20,7 +20,7 @@ fn backup(stage: &Stage) -> Result<Plan, PlanRefusals> {
         parent: None,
         blocks_key: None,
     };
-    plan::backup(&stage.inventory, &stage.observed, &request)
+    planning::backup(&stage.inventory, &stage.observed, &request)
 }
 
 pub fn records(digest: &str) -> Restoration {
@@ -41,7 +41,7 @@ fn restore_after(stage: &Stage, cluster: &str, past: Vec<PastPlan>) -> Result<Pl
         records: records("d"),
         past,
     };
-    plan::restore(&stage.inventory, &stage.observed, &request)
+    planning::restore(&stage.inventory, &stage.observed, &request)
 }
 
 fn restore(stage: &Stage, cluster: &str) -> Result<Plan, PlanRefusals> {
@@ -115,7 +115,7 @@ fn an_interrupted_restore_restarts_only_if_the_existing_records_are_its_own() {
     let refuses = |past: Vec<PastPlan>| refused(restore_after(&full, "c0", past)).contains("is not empty");
     assert!(refuses(vec![past(true)]), "applications may have used it since");
     let mut other = past(false);
-    let Action::Cluster { action: plan::ClusterAction::Restore(theirs), endpoints } =
+    let Action::Cluster { action: planning::ClusterAction::Restore(theirs), endpoints } =
         &mut other.plan.steps[0].action
     else {
         panic!("a restore is one step");
@@ -144,7 +144,7 @@ fn backup_of_unknown() -> Result<Plan, PlanRefusals> {
         parent: None,
         blocks_key: None,
     };
-    plan::backup(&stage.inventory, &stage.observed, &request)
+    planning::backup(&stage.inventory, &stage.observed, &request)
 }
 
 #[test]

@@ -8,7 +8,7 @@ use dkc_cluster::meta::{InitialMember, MemberChange, MetaCommand, MetaReply, Met
 use dkc_inventory::autoscale::{self, Decision, Rules, Scaler};
 use dkc_inventory::model::{Inventory, NodeName, Server};
 use dkc_inventory::observed::{ObservedState, RunState};
-use dkc_inventory::plan::{
+use dkc_inventory::planning::{
     self, Danger, HostAction, Lock, MembersRequest, Plan, PlanRefusals, Program, RescueRequest, RingRequest,
     RingSubcommand,
 };
@@ -118,12 +118,12 @@ impl Stage {
 
     fn plan_with(&mut self, joining: &str, leave: &[u32], allow: bool) -> Result<Plan, PlanRefusals> {
         let request = self.request(joining, leave, allow);
-        plan::change_members(&self.inventory, &self.observed, &request).map(|(plan, _)| plan)
+        planning::change_members(&self.inventory, &self.observed, &request).map(|(plan, _)| plan)
     }
 
     fn detach(&mut self, leave: &[u32]) -> Result<Plan, PlanRefusals> {
         let request = MembersRequest { is_detached: true, ..self.request("", leave, false) };
-        plan::change_members(&self.inventory, &self.observed, &request).map(|(plan, _)| plan)
+        planning::change_members(&self.inventory, &self.observed, &request).map(|(plan, _)| plan)
     }
 
     fn request(&mut self, joining: &str, leave: &[u32], allow: bool) -> MembersRequest {
@@ -173,7 +173,7 @@ impl Stage {
             lock: Lock { id: OperationId(Uuid::from_u128(43)), holder: "bob@admin2".into() },
             take_over,
         };
-        plan::ring(&self.inventory, &self.observed, &request)
+        planning::ring(&self.inventory, &self.observed, &request)
     }
 
     pub fn begin(&mut self, holder: &str, what: &str) {
@@ -332,7 +332,7 @@ to confirm: c0@g6
 #[test]
 fn a_terminal_gets_a_line_for_each_host_and_the_whole_impact() {
     let tasks = |plan: &Plan| {
-        let text = plan.text_on(plan::Screen { columns: 100, rows: 200 });
+        let text = plan.text_on(planning::Screen { columns: 100, rows: 200 });
         let (head, foot) = text.split_once("\n\n").unwrap();
         assert!(plan.text().ends_with(&format!("\n\n{foot}")), "{text}");
         head.lines().skip(2).map(|line| line.trim().to_owned()).collect::<Vec<_>>()
@@ -350,7 +350,7 @@ fn a_terminal_gets_a_line_for_each_host_and_the_whole_impact() {
 
     // Many hosts with the same tasks share a line.
     let stop = plan.steps.iter().find(|step| step.action.words().starts_with("stop")).unwrap().clone();
-    let on_host = |number: u32| plan::Step {
+    let on_host = |number: u32| planning::Step {
         host: lab::host(&format!("h{number}")),
         node: format!("c0-{number}").parse().ok(),
         ..stop.clone()
@@ -522,13 +522,13 @@ fn a_rescue_resumes_after_the_old_server_has_left_the_ring() {
         allow_undamaged: false,
         holder: "ann@admin1".into(),
     };
-    let rescue = plan::rescue(&stage.inventory, &stage.observed, &request).unwrap();
+    let rescue = planning::rescue(&stage.inventory, &stage.observed, &request).unwrap();
     assert_eq!(rescue.address, Some(new.address));
     let plan = stage.plan("10.77.0.14:8021", &[3]).unwrap();
     assert!(plan.text().contains("continues the running operation"), "{}", plan.text());
 
     request.holder = "bob@admin2".into();
-    assert_eq!(plan::rescue(&stage.inventory, &stage.observed, &request).unwrap().address, None);
+    assert_eq!(planning::rescue(&stage.inventory, &stage.observed, &request).unwrap().address, None);
 }
 
 #[test]
@@ -738,12 +738,12 @@ fn destroy_also_removes_what_members_that_left_have_left_behind() {
     let inventory = edit::remove_members(&stage.inventory, &name, &[MemberNo(1), MemberNo(2)]).inventory;
     let mut observed = stage.observed;
     lab::silence(&mut observed, "10.77.0.13");
-    let request = plan::DestroyRequest {
+    let request = planning::DestroyRequest {
         operation: operation("destroy"),
-        target: plan::DestroyTarget::Cluster { name, with_slaves: true },
+        target: planning::DestroyTarget::Cluster { name, with_slaves: true },
         with_roots: true,
     };
-    let removed: Vec<String> = descriptions(plan::destroy(&inventory, &observed, &request))
+    let removed: Vec<String> = descriptions(planning::destroy(&inventory, &observed, &request))
         .into_iter()
         .filter(|steps| steps.contains("with all its data"))
         .collect();
@@ -888,7 +888,7 @@ fn merge_progress_is_polled_from_every_server_even_with_brief_statuses() {
     }
     let plan = stage.plan("10.77.0.30:8020", &[]).unwrap();
     let queried = plan.steps.iter().filter_map(|step| match &step.action {
-        plan::Action::Cluster { endpoints, .. } => Some(endpoints.len()),
+        planning::Action::Cluster { endpoints, .. } => Some(endpoints.len()),
         _ => None,
     });
     assert_eq!(queried.max(), Some(9));

@@ -3,7 +3,7 @@
 use dkc_cluster::config::layout;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{NodeView, ObservedState, RunState, ServiceManager};
-use dkc_inventory::plan::{Danger, Plan, RepairRequest, deploy, mend};
+use dkc_inventory::planning::{Danger, Plan, RepairRequest, deploy, mend};
 use dkc_inventory::render;
 
 use crate::lab::{authorities, bare_hosts, deploy_request, facts_mut, operation, silence, three_servers};

@@ -9,7 +9,7 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::Author;
 use dkc_inventory::observed::NodeView;
 use dkc_inventory::status::{ClusterReport, State};
-use dkc_inventory::{plan, render, troubles};
+use dkc_inventory::{planning, render, troubles};
 
 use crate::change_members::Stage;
 use crate::lab::{self, deploy_request, facts_mut, refused, with_parameters};
@@ -45,7 +45,7 @@ fn fetched(stage: &Stage) -> Inventory {
 }
 
 fn deploy_refusal(stage: &Stage) -> String {
-    refused(plan::deploy(&stage.inventory, &stage.observed, &deploy_request()))
+    refused(planning::deploy(&stage.inventory, &stage.observed, &deploy_request()))
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn a_colleagues_parameter_is_reported_not_overwritten_and_adopted_by_fetch() {
     assert_eq!(fetched(&stage), stage.inventory, "a second fetch changes nothing");
     // From now on, a change of this inventory is the newer one.
     stage.inventory = with_parameters(&stage.inventory, &[("connections_max", 200)]);
-    plan::deploy(&stage.inventory, &stage.observed, &deploy_request()).unwrap();
+    planning::deploy(&stage.inventory, &stage.observed, &deploy_request()).unwrap();
     assert_eq!(fetched(&stage), stage.inventory, "fetch keeps a change that is not deployed yet");
 }
 
@@ -98,7 +98,7 @@ fn a_stale_copy_is_refused_only_if_its_deploy_would_undo_a_change() {
     let queue = ("tablet_queue_max", 500);
     for set in [&[("connections_max", 200)][..], &[("connections_max", 100), queue][..]] {
         assert!(
-            !plan::deploy(&with_parameters(&base, set), &stage.observed, &deploy_request())
+            !planning::deploy(&with_parameters(&base, set), &stage.observed, &deploy_request())
                 .unwrap()
                 .is_empty()
         );
@@ -189,7 +189,7 @@ fn a_server_that_missed_a_rollout_does_not_bring_back_older_settings() {
     stage.inventory = fetched(&stage);
     write_from(&mut stage, &older, &servers[2]);
     assert_eq!(fetched(&stage).clusters[&c0()].parameters["connections_max"], Setting::Number(200));
-    plan::deploy(&stage.inventory, &stage.observed, &deploy_request()).unwrap();
+    planning::deploy(&stage.inventory, &stage.observed, &deploy_request()).unwrap();
 }
 
 #[test]
@@ -214,7 +214,7 @@ fn an_authority_that_a_colleague_has_replaced_issues_nothing() {
     let servers = stage.inventory.servers_of(&c0());
     for node in &servers {
         // One damaged node is repaired as before.
-        plan::deploy(&stage.inventory, &stage.observed, &deploy_request()).unwrap();
+        planning::deploy(&stage.inventory, &stage.observed, &deploy_request()).unwrap();
         let view = view(&mut stage, node);
         view.files.insert("tls/ca.pem".into(), "newer anchors".into());
         view.certificate.as_mut().unwrap().authority = "newer".into();

@@ -3,7 +3,7 @@
 use dkc_cluster::config::layout;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{NodeView, ObservedState, ServiceManager};
-use dkc_inventory::plan::{DriftCause, DriftRequest, FileDrift, deploy, drift, drift_text};
+use dkc_inventory::planning::{DriftCause, DriftRequest, FileDrift, deploy, drift, drift_text};
 use dkc_inventory::render;
 
 use crate::lab::{

@@ -4,7 +4,7 @@
 use dkc_cluster::config::{NodeConfig, Vocabulary, layout};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState};
-use dkc_inventory::plan::{
+use dkc_inventory::planning::{
     DeployRequest, DriftCause, DriftRequest, HostAction, Plan, UpgradeRequest, UpgradeTarget, deploy, drift,
     upgrade,
 };

@@ -8,7 +8,7 @@ use dkc_cluster::meta::{InitialMember, MetaCommand, MetaState, RemovedNode};
 use dkc_inventory::edit::{self, DEPLOYED_UNSEEN, EditError, Fetch};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, ObservedState};
-use dkc_inventory::plan::deploy;
+use dkc_inventory::planning::deploy;
 use dkc_inventory::render;
 
 use crate::lab::{bare_hosts, deploy_request, facts_mut, host, run, three_servers, with_parameters};

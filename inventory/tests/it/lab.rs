@@ -11,7 +11,7 @@ use dkc_inventory::edit::{
 };
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, HostView, ObservedState, RunState, ServiceManager, Silence};
-use dkc_inventory::plan::{
+use dkc_inventory::planning::{
     AuthorityView, DeployRequest, Operation, PlanRefusals, Program, Selection, Target,
 };
 use dkc_inventory::render::UnitHost;

@@ -11,7 +11,7 @@ use dkc_inventory::cross_check::{self, sides};
 use dkc_inventory::live::{ClusterMonitor, ClusterSample};
 use dkc_inventory::model::{Inventory, NodeName, Slave};
 use dkc_inventory::observed::{NodeView, ObservedState, RunState};
-use dkc_inventory::plan::{self, HostAction, Plan, RestartRequest};
+use dkc_inventory::planning::{self, HostAction, Plan, RestartRequest};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::status::{ClusterReport, InstanceReport, SlaveReport, State};
 use dkc_inventory::{edit, render};
@@ -91,7 +91,7 @@ fn answering_briefly(servers: u16, down: &[u64]) -> (Inventory, ObservedState) {
 fn restart(inventory: &Inventory, observed: &ObservedState, at_once: usize) -> Plan {
     let (operation, target) = (lab::operation("restart cluster -n c0 --rolling"), lab::servers(&[]));
     let request = RestartRequest { operation, target, rolling: true, at_once, allow_no_quorum: false };
-    plan::restart(inventory, observed, &request).unwrap()
+    planning::restart(inventory, observed, &request).unwrap()
 }
 
 /// Returns the nodes that each phase stops, omitting the phases that stop none.

@@ -8,7 +8,9 @@ use dkc_cluster::meta::{InitialMember, MetaCommand, MetaState, MetaView, Revoked
 use dkc_inventory::edit::{self, Change, EditError, EditOutcome, LaunchCluster, ModifyHost};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, ClusterAction, LaunchRequest, PastPlan, Plan, PlanRefusals, Restoration};
+use dkc_inventory::planning::{
+    self, ClusterAction, LaunchRequest, PastPlan, Plan, PlanRefusals, Restoration,
+};
 
 use crate::backup::records;
 use crate::change_members::Stage;
@@ -56,7 +58,7 @@ fn planned_with(
     restore: Option<Restoration>,
     past: Vec<PastPlan>,
 ) -> Result<Plan, PlanRefusals> {
-    plan::launch(inventory, observed, &LaunchRequest { restore, past, ..launch_request(inventory) })
+    planning::launch(inventory, observed, &LaunchRequest { restore, past, ..launch_request(inventory) })
 }
 
 fn launch_request(inventory: &Inventory) -> LaunchRequest {
@@ -170,7 +172,8 @@ fn a_launch_after_an_interrupted_bootstrap_restores_the_missing_revocations() {
         restore: None,
         past: Vec::new(),
     };
-    let plan = plan::launch_with_size_check(inventory, observed, &request, Default::default(), &saved.into());
+    let plan =
+        planning::launch_with_size_check(inventory, observed, &request, Default::default(), &saved.into());
     let steps = plan.unwrap().steps;
     let actions = steps.iter().filter_map(|step| step.action.on_cluster());
     let revoked: Vec<_> = actions.filter(|one| matches!(one, ClusterAction::RevokeSlave { .. })).collect();
@@ -205,7 +208,7 @@ fn a_repeated_launch_plans_to_record_the_earlier_bootstrap() {
 #[test]
 fn a_repeated_standby_create_restores_the_missing_revocations_before_it_pairs() {
     let (inventory, observed) = after_an_unrecorded_launch();
-    let request = plan::StandbyRequest {
+    let request = planning::StandbyRequest {
         operation: operation("standby create"),
         primary: "c0".parse().unwrap(),
         standby: "c1".parse().unwrap(),
@@ -215,7 +218,7 @@ fn a_repeated_standby_create_restores_the_missing_revocations_before_it_pairs() 
     };
     let (uuid, id, by) = (NodeUuid(uuid::Uuid::from_u128(901)), SlaveId(7), "ann@admin1".to_owned());
     let saved = [(uuid, RevokedSlave { id, by: by.clone() })].into();
-    let plan = plan::create_standby_with_revocations(&inventory, &observed, &request, &saved).unwrap();
+    let plan = planning::create_standby_with_revocations(&inventory, &observed, &request, &saved).unwrap();
     let first = plan.steps.iter().find_map(|step| step.action.on_cluster());
     assert_eq!(first, Some(&ClusterAction::RevokeSlave { uuid, id, by }));
 }

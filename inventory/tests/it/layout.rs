@@ -5,8 +5,8 @@ use dkc_cluster::config::{Pair, Protocol};
 use dkc_cluster::control::crossings::{Crossing, CrossingEffect, PairCrossings};
 use dkc_cluster::layout::{LayoutChange, LayoutRecord, Link, Phase};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::layout::{MoveSurvey, NamespaceMove, move_of};
-use dkc_inventory::plan::{Plan, PlanRefusals};
+use dkc_inventory::planning::layout::{MoveSurvey, NamespaceMove, move_of};
+use dkc_inventory::planning::{Plan, PlanRefusals};
 use dkc_inventory::troubles::{layout_notices, unlinked_notices};
 use dkc_inventory::twins::MovedNamespace;
 

@@ -11,7 +11,7 @@ use dkc_cluster::promotion::{OpenOrder, OrderStage};
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{ObservedState, RunState};
-use dkc_inventory::plan::{self, ClusterAction, Plan, PlanRefusals, StandbyRequest};
+use dkc_inventory::planning::{self, ClusterAction, Plan, PlanRefusals, StandbyRequest};
 use dkc_inventory::status::{SlaveReport, State};
 use dkc_inventory::troubles::troubles_of;
 use uuid::Uuid;
@@ -166,16 +166,22 @@ impl Pair {
         match command.split(' ').collect::<Vec<_>>()[..] {
             ["standby", "promote", "-n", cluster, ref flags @ ..] => {
                 let is_forced = flags == ["--force"];
-                plan::promote_standby(inventory, &observed, &operation, &cluster.parse().unwrap(), is_forced)
+                planning::promote_standby(
+                    inventory,
+                    &observed,
+                    &operation,
+                    &cluster.parse().unwrap(),
+                    is_forced,
+                )
             }
             ["standby", "remove", "-n", cluster] => {
-                plan::remove_standby(inventory, &observed, &operation, &cluster.parse().unwrap())
+                planning::remove_standby(inventory, &observed, &operation, &cluster.parse().unwrap())
             }
             ["standby", "create", "-n", primary, "--as", standby] => {
                 let (primary, standby) = (primary.parse().unwrap(), standby.parse().unwrap());
                 let (holder, backup) = (String::new(), ClusterAction::Canary);
                 let request = StandbyRequest { operation, primary, standby, holder, launch: None, backup };
-                plan::create_standby(inventory, &observed, &request)
+                planning::create_standby(inventory, &observed, &request)
             }
             _ => panic!("the advice is no command: {command}"),
         }
@@ -360,7 +366,7 @@ fn revoked_links(notes: [Note; 2], in_use: u8) -> Vec<u8> {
         }));
     }
     let plan =
-        plan::remove_standby(&inventory, &observed, &lab::operation("standby remove"), &name(1)).unwrap();
+        planning::remove_standby(&inventory, &observed, &lab::operation("standby remove"), &name(1)).unwrap();
     let revoked = plan.steps.iter().filter_map(|step| match step.action.on_cluster() {
         Some(ClusterAction::RevokeToken { id, .. }) => Some(id.0.as_bytes()[15]),
         _ => None,

@@ -5,7 +5,7 @@ use dkc_cluster::meta::{MetaCommand, RevokedSlave};
 use dkc_inventory::edit;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{ObservedState, ServiceManager};
-use dkc_inventory::plan::{
+use dkc_inventory::planning::{
     self, DeployRequest, DestroyRequest, DestroyTarget, Detail, Plan, RestartRequest, Selection,
     StartRequest, StopRequest, Target,
 };
@@ -29,7 +29,7 @@ pub fn stop_request(target: Target, command: &str) -> StopRequest {
 pub fn deployed() -> (Inventory, ObservedState) {
     let inventory = three_servers();
     let bare = lab::bare_hosts(&inventory);
-    let plan = plan::deploy(&inventory, &bare, &deploy_request()).unwrap();
+    let plan = planning::deploy(&inventory, &bare, &deploy_request()).unwrap();
     (record(&inventory, &plan), apply(&bare, &plan))
 }
 
@@ -54,7 +54,7 @@ fn a_node_gets_its_clusters_system_user_only_at_its_first_deploy() {
         lab::facts_mut(&mut observed, host).service = ServiceManager::SystemdSystem;
     }
     lab::facts_mut(&mut observed, "10.77.0.12").login_user_only = Some("there is no useradd".into());
-    let plan = plan::deploy(&inventory, &observed, &deploy_request()).unwrap();
+    let plan = planning::deploy(&inventory, &observed, &deploy_request()).unwrap();
     let user = dkc_inventory::system_user::system_user(
         &"c0".parse().unwrap(),
         inventory.clusters[&"c0".parse().unwrap()].id,
@@ -64,8 +64,8 @@ fn a_node_gets_its_clusters_system_user_only_at_its_first_deploy() {
     assert!(long.contains("create /var/lib/dkc/c0-1\n"), "{long}");
     assert_eq!(long.matches(&format!("create the system user {short}")).count(), 3, "{long}");
     let units = |plan: &Plan| -> Vec<String> {
-        let text = |step: &plan::Step| match step.action.on_host() {
-            Some(plan::HostAction::InstallService { text, .. }) => {
+        let text = |step: &planning::Step| match step.action.on_host() {
+            Some(planning::HostAction::InstallService { text, .. }) => {
                 text.lines().find_map(|line| line.strip_prefix("User=")).map(str::to_owned)
             }
             _ => None,
@@ -75,20 +75,21 @@ fn a_node_gets_its_clusters_system_user_only_at_its_first_deploy() {
     assert_eq!(units(&plan), [short, "dkc", short, short]);
 
     let after = apply(&observed, &plan);
-    let again = plan::deploy(&record(&inventory, &plan), &after, &deploy_request()).unwrap();
+    let again = planning::deploy(&record(&inventory, &plan), &after, &deploy_request()).unwrap();
     assert!(again.is_empty(), "{}", again.text());
 
     let first = NodeName::Server("c0".parse().unwrap(), MemberNo(0));
     let mut of_login_user = after.clone();
     lab::facts_mut(&mut of_login_user, "10.77.0.11").nodes.get_mut(&first).unwrap().owner =
         Some("dkc".into());
-    let kept = plan::deploy(&record(&inventory, &plan), &of_login_user, &deploy_request()).unwrap();
+    let kept = planning::deploy(&record(&inventory, &plan), &of_login_user, &deploy_request()).unwrap();
     assert_eq!(units(&kept), ["dkc"]);
     assert!(!kept.text().contains("system user"), "{}", kept.text());
 
     let view = lab::facts_mut(&mut of_login_user, "10.77.0.11").nodes.get_mut(&first).unwrap();
     (view.is_closed, view.marker, view.owner) = (true, None, Some(user.clone()));
-    let refused = plan::deploy(&record(&inventory, &plan), &of_login_user, &deploy_request()).unwrap_err();
+    let refused =
+        planning::deploy(&record(&inventory, &plan), &of_login_user, &deploy_request()).unwrap_err();
     let text = refused.reasons[0].to_string();
     assert!(text.contains("the login user cannot read /var/lib/dkc/c0-0"), "{text}");
 }
@@ -103,7 +104,7 @@ fn a_first_deploy_installs_every_node_on_every_host() {
         ..deploy_request()
     };
     check(
-        &plan::deploy(&inventory, &observed, &request).unwrap(),
+        &planning::deploy(&inventory, &observed, &request).unwrap(),
         "\
 plan op-0000002a: deploy
   inventory: generation 4 → 5
@@ -151,7 +152,7 @@ fn identical_steps_on_many_hosts_are_shown_once() {
     let inventory = edit::register_cluster(&empty, &request, &mut fresh).unwrap().inventory;
     let mut observed = lab::bare_hosts(&inventory);
     lab::facts_mut(&mut observed, "10.77.0.12").root_has_marker = true;
-    let plan = plan::deploy(&inventory, &observed, &deploy_request()).unwrap();
+    let plan = planning::deploy(&inventory, &observed, &deploy_request()).unwrap();
     let text = plan.text_in(Detail::Grouped);
     let want = "\
   phase 1 of 2
@@ -172,14 +173,14 @@ fn identical_steps_on_many_hosts_are_shown_once() {
     assert!(text.lines().count() < 30 && plan.text().lines().count() > 400, "{text}");
     // With few hosts, each host gets its own lines.
     let (inventory, observed) = (three_servers(), lab::bare_hosts(&three_servers()));
-    let few = plan::deploy(&inventory, &observed, &deploy_request()).unwrap();
+    let few = planning::deploy(&inventory, &observed, &deploy_request()).unwrap();
     assert_eq!(few.text_in(Detail::Grouped), few.text());
 }
 
 #[test]
 fn a_repeated_deploy_does_nothing() {
     let (inventory, observed) = deployed();
-    check(&plan::deploy(&inventory, &observed, &deploy_request()).unwrap(), "deploy: nothing to do\n");
+    check(&planning::deploy(&inventory, &observed, &deploy_request()).unwrap(), "deploy: nothing to do\n");
 }
 
 #[test]
@@ -192,7 +193,7 @@ fn a_changed_parameter_is_shown_as_a_diff_and_restarts_nothing() {
         ..deploy_request()
     };
     check(
-        &plan::deploy(&inventory, &observed, &request).unwrap(),
+        &planning::deploy(&inventory, &observed, &request).unwrap(),
         "\
 plan op-0000002a: deploy
   inventory: generation 7 → 8
@@ -237,8 +238,8 @@ fn reloadable_parameters_are_reloaded_and_others_need_a_restart() {
             config_only: true,
             ..deploy_request()
         };
-        let plan = plan::deploy(&inventory, &observed, &request).unwrap();
-        let reload = |step: &plan::Step| {
+        let plan = planning::deploy(&inventory, &observed, &request).unwrap();
+        let reload = |step: &planning::Step| {
             let steps = step.action.words();
             steps.starts_with("reload").then(|| format!("phase {}: {steps}", step.phase))
         };
@@ -264,7 +265,7 @@ fn restoring_the_file_that_a_node_runs_with_needs_no_restart() {
     let view = lab::facts_mut(&mut observed, "10.77.0.12").nodes.get_mut(&node).unwrap();
     view.files.insert("node.yaml".into(), "changed by hand".into());
     let impact =
-        |observed: &ObservedState| plan::deploy(&inventory, observed, &deploy_request()).unwrap().impact;
+        |observed: &ObservedState| planning::deploy(&inventory, observed, &deploy_request()).unwrap().impact;
     assert!(impact(&observed)[0].starts_with("restart needed"), "nobody knows what it goes by");
     mark_configs_in_use(&inventory, &mut observed);
     assert_eq!(impact(&observed), ["running nodes are not touched"]);
@@ -282,7 +283,7 @@ fn a_reload_that_an_interrupted_deploy_missed_is_planned_again() {
     let older = in_use(view).replace("merge_incoming_max: 2", "merge_incoming_max: 1");
     view.status.as_mut().unwrap().config_in_use = Some(older.clone());
     let steps = |observed: &ObservedState| -> Vec<String> {
-        let plan = plan::deploy(&inventory, observed, &deploy_request()).unwrap();
+        let plan = planning::deploy(&inventory, observed, &deploy_request()).unwrap();
         plan.steps.iter().map(|step| step.action.words()).collect()
     };
     assert_eq!(steps(&observed), ["reload the configuration of c0-1"]);
@@ -297,7 +298,7 @@ fn a_certificate_that_expires_soon_is_reissued() {
     let (inventory, mut observed) = deployed();
     let node = NodeName::Server("c0".parse().unwrap(), MemberNo(2));
     lab::facts_mut(&mut observed, "10.77.0.13").nodes.get_mut(&node).unwrap().certificate_days = Some(29);
-    let plan = plan::deploy(&inventory, &observed, &deploy_request()).unwrap();
+    let plan = planning::deploy(&inventory, &observed, &deploy_request()).unwrap();
     let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     assert_eq!(
         steps,
@@ -313,7 +314,7 @@ fn a_missing_authority_is_created_before_any_certificate_is_signed() {
     let inventory = three_servers();
     let bare = lab::bare_hosts(&inventory);
     let request = DeployRequest { authorities: Default::default(), ..deploy_request() };
-    let plan = plan::deploy(&inventory, &bare, &request).unwrap();
+    let plan = planning::deploy(&inventory, &bare, &request).unwrap();
     let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     let creation = "create the certificate authority of c0, on this machine next to the inventory";
     assert_eq!(steps.iter().filter(|word| *word == creation).count(), 1, "{steps:?}");
@@ -322,7 +323,7 @@ fn a_missing_authority_is_created_before_any_certificate_is_signed() {
     // The cluster was deployed but never bootstrapped. Every certificate that the lost authority signed is
     // issued again.
     let (inventory, observed) = deployed();
-    let plan = plan::deploy(&inventory, &observed, &request).unwrap();
+    let plan = planning::deploy(&inventory, &observed, &request).unwrap();
     let issued = plan.steps.iter().filter(|step| step.action.words().starts_with("issue")).count();
     assert_eq!(issued, inventory.node_names().len());
 }
@@ -331,15 +332,15 @@ fn a_missing_authority_is_created_before_any_certificate_is_signed() {
 fn the_authority_of_a_bootstrapped_cluster_is_never_recreated() {
     let (inventory, mut observed) = running();
     let request = DeployRequest { authorities: Default::default(), ..deploy_request() };
-    check(&plan::deploy(&inventory, &observed, &request).unwrap(), "deploy: nothing to do\n");
+    check(&planning::deploy(&inventory, &observed, &request).unwrap(), "deploy: nothing to do\n");
     let node = NodeName::Server("c0".parse().unwrap(), MemberNo(2));
     lab::facts_mut(&mut observed, "10.77.0.13").nodes.get_mut(&node).unwrap().certificate_days = Some(29);
     let refused =
         "Refused: cannot issue certificates: the certificate authority of c0 is not on this machine";
-    assert_eq!(lab::refused(plan::deploy(&inventory, &observed, &request)), refused);
+    assert_eq!(lab::refused(planning::deploy(&inventory, &observed, &request)), refused);
     // The inventory does not yet record that its cluster is bootstrapped, but the servers report it.
     let older = three_servers();
-    assert_eq!(lab::refused(plan::deploy(&older, &observed, &request)), refused);
+    assert_eq!(lab::refused(planning::deploy(&older, &observed, &request)), refused);
 }
 
 #[test]
@@ -350,7 +351,7 @@ fn a_deploy_of_configuration_renews_certificates_and_leaves_the_program() {
     let view = facts.nodes.get_mut(&node).unwrap();
     (view.certificate_days, view.program) = (Some(29), Some("older".into()));
     let request = DeployRequest { config_only: true, ..deploy_request() };
-    let plan = plan::deploy(&inventory, &observed, &request).unwrap();
+    let plan = planning::deploy(&inventory, &observed, &request).unwrap();
     let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     let want = [
         "issue a server certificate into /var/lib/dkc/c0-2/tls",
@@ -363,7 +364,7 @@ fn a_deploy_of_configuration_renews_certificates_and_leaves_the_program() {
 fn a_first_start_bootstraps_the_ring() {
     let (inventory, observed) = deployed();
     check(
-        &plan::start(&inventory, &observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap(),
+        &planning::start(&inventory, &observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap(),
         "\
 plan op-0000002a: start cluster -n c0
   inventory: generation 5 → 6
@@ -400,7 +401,7 @@ plan op-0000002a: start cluster -n c0
 fn starting_running_nodes_does_nothing() {
     let (inventory, observed) = running();
     let plan =
-        plan::start(&inventory, &observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap();
+        planning::start(&inventory, &observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap();
     check(&plan, "start cluster -n c0: nothing to do\n");
 }
 
@@ -414,16 +415,16 @@ fn a_start_after_an_interrupted_bootstrap_restores_the_missing_revocations() {
     let saved = [restored, missing].map(|uuid| (uuid, RevokedSlave { id, by: by.clone() }));
     let request = start_request(servers(&[]), "start cluster -n c0");
     let plan =
-        plan::start_with_revocations(&stage.inventory, &stage.observed, &request, &saved.into()).unwrap();
+        planning::start_with_revocations(&stage.inventory, &stage.observed, &request, &saved.into()).unwrap();
     let actions: Vec<_> = plan.steps.iter().map(|step| step.action.on_cluster()).collect();
-    assert_eq!(actions, [Some(&plan::ClusterAction::RevokeSlave { uuid: missing, id, by })]);
+    assert_eq!(actions, [Some(&planning::ClusterAction::RevokeSlave { uuid: missing, id, by })]);
 }
 
 #[test]
 fn a_start_waits_for_servers_that_do_not_answer_yet_and_then_bootstraps() {
     let (inventory, observed) = deployed();
     let start = |observed: &ObservedState| {
-        plan::start(&inventory, observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap()
+        planning::start(&inventory, observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap()
     };
     let steps = |plan: &Plan| -> Vec<String> { plan.steps.iter().map(|step| step.action.words()).collect() };
     // An earlier `start` was interrupted after its first two steps.
@@ -450,7 +451,7 @@ fn a_start_waits_for_servers_that_do_not_answer_yet_and_then_bootstraps() {
 #[test]
 fn the_plans_of_stop_slave_and_stop_cluster_show_steps_impact_and_undo() {
     let (inventory, mut observed) = running();
-    let stop = plan::stop(&inventory, &observed, &stop_request(slave(0), "stop slave --id 0")).unwrap();
+    let stop = planning::stop(&inventory, &observed, &stop_request(slave(0), "stop slave --id 0")).unwrap();
     check(
         &stop,
         "\
@@ -467,7 +468,7 @@ plan op-0000002a: stop slave --id 0
     );
     observed = apply(&observed, &stop);
     check(
-        &plan::stop(&inventory, &observed, &stop_request(servers(&[]), "stop cluster -n c0")).unwrap(),
+        &planning::stop(&inventory, &observed, &stop_request(servers(&[]), "stop cluster -n c0")).unwrap(),
         "\
 plan op-0000002a: stop cluster -n c0
   inventory: generation 6 (unchanged)
@@ -490,7 +491,7 @@ plan op-0000002a: stop cluster -n c0
 fn a_single_server_transfers_its_leaderships_before_it_stops() {
     let (inventory, observed) = running();
     check(
-        &plan::stop(&inventory, &observed, &stop_request(servers(&[1]), "stop cluster -n c0 --no 1"))
+        &planning::stop(&inventory, &observed, &stop_request(servers(&[1]), "stop cluster -n c0 --no 1"))
             .unwrap(),
         "\
 plan op-0000002a: stop cluster -n c0 --no 1
@@ -516,10 +517,10 @@ plan op-0000002a: stop cluster -n c0 --no 1
 fn the_undo_command_of_a_plan_covers_only_the_nodes_that_it_changed() {
     let (inventory, observed) = running();
     let stop = |observed: &ObservedState, numbers: &[u32]| {
-        plan::stop(&inventory, observed, &stop_request(servers(numbers), "stop")).unwrap()
+        planning::stop(&inventory, observed, &stop_request(servers(numbers), "stop")).unwrap()
     };
     let start = |observed: &ObservedState, numbers: &[u32]| {
-        plan::start(&inventory, observed, &start_request(servers(numbers), "start")).unwrap()
+        planning::start(&inventory, observed, &start_request(servers(numbers), "start")).unwrap()
     };
     let without_one = apply(&observed, &stop(&observed, &[1]));
     for numbers in [&[1][..], &[]] {
@@ -534,12 +535,13 @@ fn the_undo_command_of_a_plan_covers_only_the_nodes_that_it_changed() {
         at_once: 1,
         allow_no_quorum: false,
     };
-    let undo_of_restart =
-        |observed: &ObservedState| plan::restart(&inventory, observed, &request(servers(&[]))).unwrap().undo;
+    let undo_of_restart = |observed: &ObservedState| {
+        planning::restart(&inventory, observed, &request(servers(&[]))).unwrap().undo
+    };
     assert_eq!(undo_of_restart(&without_one), "stop cluster -n c0 --no 1   (stopped before)");
     assert!(undo_of_restart(&observed).starts_with("not needed"));
     let without_slave =
-        apply(&observed, &plan::stop(&inventory, &observed, &stop_request(slave(0), "stop")).unwrap());
+        apply(&observed, &planning::stop(&inventory, &observed, &stop_request(slave(0), "stop")).unwrap());
     let without_any = apply(&without_slave, &stop(&without_slave, &[]));
     assert_eq!(start(&without_any, &[]).undo, "stop cluster -n c0");
     assert_eq!(start(&without_any, &[0, 2]).undo, "stop cluster -n c0 --no 0 --no 2");
@@ -556,7 +558,7 @@ fn a_rolling_restart_goes_node_by_node_with_the_meta_leader_last() {
         allow_no_quorum: false,
     };
     check(
-        &plan::restart(&inventory, &observed, &request).unwrap(),
+        &planning::restart(&inventory, &observed, &request).unwrap(),
         "\
 plan op-0000002a: restart cluster -n c0 --rolling
   inventory: generation 6 (unchanged)
@@ -593,7 +595,7 @@ fn a_slave_restarts_in_place() {
         at_once: 1,
         allow_no_quorum: false,
     };
-    let plan = plan::restart(&inventory, &observed, &request).unwrap();
+    let plan = planning::restart(&inventory, &observed, &request).unwrap();
     let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     assert_eq!(
         steps,
@@ -606,7 +608,7 @@ fn a_slave_restarts_in_place() {
     let text = plan.text();
     assert!(text.contains("1. restart c0-slave0 in place, or stop it if that is not possible\n"), "{text}");
     assert!(text.contains("2. start c0-slave0 (dkcd's own supervisor), if it was stopped\n"), "{text}");
-    let brief = plan.text_on(plan::Screen { columns: 80, rows: 24 });
+    let brief = plan.text_on(planning::Screen { columns: 80, rows: 24 });
     assert!(brief.contains("\n    10.77.0.21  c0-slave0: restart\n\n"), "{brief}");
 }
 
@@ -618,7 +620,7 @@ fn destroy_asks_for_the_name_and_removes_slaves_first() {
         target: DestroyTarget::Cluster { name: "c0".parse().unwrap(), with_slaves: true },
         with_roots: true,
     };
-    let plan = plan::destroy(&inventory, &observed, &request).unwrap();
+    let plan = planning::destroy(&inventory, &observed, &request).unwrap();
     assert_eq!(plan.warning(), "This operation loses data.");
     let text = plan.text();
     let lines: Vec<&str> =
@@ -670,13 +672,13 @@ plan op-0000002a: destroy cluster -n c0
 #[test]
 fn a_plan_is_stale_once_the_inventory_or_the_ring_changes() {
     let (inventory, observed) = running();
-    let plan = plan::stop(&inventory, &observed, &stop_request(servers(&[1]), "stop")).unwrap();
+    let plan = planning::stop(&inventory, &observed, &stop_request(servers(&[1]), "stop")).unwrap();
     let ring = plan.ring_version;
     assert!(plan.check_fresh(inventory.generation, ring).is_ok());
     let stale = plan.check_fresh(inventory.generation.next(), ring);
     assert_eq!(lab::refused(stale), "Stale: the inventory is at generation 7, the plan was made at 6");
     let stale = plan.check_fresh(inventory.generation, Some(dkc_base::ids::RingVersion(9)));
     assert_eq!(lab::refused(stale), "Stale: the ring is at version 9, the plan was made at 7");
-    let other = plan::stop(&inventory, &observed, &stop_request(servers(&[2]), "stop")).unwrap();
+    let other = planning::stop(&inventory, &observed, &stop_request(servers(&[2]), "stop")).unwrap();
     assert_ne!(plan.digest(), other.digest());
 }

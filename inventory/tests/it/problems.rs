@@ -12,7 +12,7 @@ use dkc_cluster::ring::slot_of;
 use dkc_inventory::check::{self, Grade};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, NodeView, ObservedState, RunState, Silence};
-use dkc_inventory::plan;
+use dkc_inventory::planning;
 use dkc_inventory::status::{ClusterReport, SlaveReport, State};
 use dkc_inventory::troubles::{Severity, troubles_of};
 
@@ -496,8 +496,8 @@ fn a_server_that_answers_is_not_called_lost() {
         let (inventory, observed) = hide(is_listening);
         let name = server(2).cluster().clone();
         let refusals = [
-            plan::deploy(&inventory, &observed, &lab::deploy_request()).unwrap_err(),
-            plan::survivors(&inventory, &observed, &name, &[MemberNo(2)].into(), true).unwrap_err(),
+            planning::deploy(&inventory, &observed, &lab::deploy_request()).unwrap_err(),
+            planning::survivors(&inventory, &observed, &name, &[MemberNo(2)].into(), true).unwrap_err(),
         ];
         let texts = refusals.iter().map(|refused| format!("{:?}", refused.problem("verb")));
         for text in texts.chain([problem_lines(&inventory, &observed)]) {
@@ -531,8 +531,8 @@ fn servers_that_exited_below_a_mount_are_not_called_lost() {
             facts.listening.clear();
         }
         let refusals = [
-            plan::deploy(&inventory, &observed, &lab::deploy_request()).unwrap_err(),
-            plan::survivors(&inventory, &observed, server(0).cluster(), &[].into(), true).unwrap_err(),
+            planning::deploy(&inventory, &observed, &lab::deploy_request()).unwrap_err(),
+            planning::survivors(&inventory, &observed, server(0).cluster(), &[].into(), true).unwrap_err(),
         ];
         let texts = refusals.iter().map(|refused| format!("{:?}", refused.problem("verb")));
         for text in texts.chain([problem_lines(&inventory, &observed)]) {

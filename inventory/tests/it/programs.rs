@@ -1,6 +1,6 @@
 //! Tests which build a host gets, and which builds it cannot run.
 
-use dkc_inventory::plan::{self, HostAction, Program};
+use dkc_inventory::planning::{self, HostAction, Program};
 
 use crate::lab::{self, bare_hosts, deploy_request, facts_mut, three_servers};
 
@@ -14,7 +14,7 @@ fn each_host_gets_and_links_the_build_of_its_architecture() {
         architecture: "aarch64".into(),
         ..Program::default()
     });
-    let steps = plan::deploy(&inventory, &observed, &request).unwrap().steps;
+    let steps = planning::deploy(&inventory, &observed, &request).unwrap().steps;
     let digests = steps.iter().filter_map(|step| match step.action.on_host()? {
         HostAction::UploadProgram { digest, .. } | HostAction::LinkProgram { digest, .. } => {
             Some(digest.as_str())
@@ -37,7 +37,7 @@ fn a_dynamic_program_is_refused_for_an_older_or_another_c_library() {
     ] {
         facts_mut(&mut observed, host).libc = libc.into();
     }
-    let message = lab::refused(plan::deploy(&inventory, &observed, &request));
+    let message = lab::refused(planning::deploy(&inventory, &observed, &request));
     assert_eq!(message.matches("it needs glibc 2.34").count(), 2, "{message}");
     assert!(message.contains("10.77.0.11 cannot run") && message.contains("10.77.0.12 cannot run"));
 }

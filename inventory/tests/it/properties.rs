@@ -6,7 +6,7 @@ use dkc_base::ids::{MemberNo, SlaveId};
 use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::{self, Change, EditError, EditOutcome};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{
+use dkc_inventory::planning::{
     self, DeployRequest, DestroyRequest, DestroyTarget, StartRequest, StopRequest, Target,
 };
 use dkc_inventory::yaml;
@@ -220,16 +220,16 @@ proptest! {
         let request = DeployRequest { authorities, ..lab::deploy_request() };
         // The deploy is refused if the inventory records a deployed and bootstrapped cluster whose hosts are
         // empty. Other tests cover that case.
-        let Ok(plan) = plan::deploy(&inventory, &observed, &request) else {
+        let Ok(plan) = planning::deploy(&inventory, &observed, &request) else {
             return Err(TestCaseError::reject("the deploy is refused"));
         };
         // If the command is killed after any step, running it again does the rest.
         let half = apply_some(&observed, &plan, plan.steps.len() * cut / 100);
-        let rest = plan::deploy(&inventory, &half, &request).expect("a resumed deploy is not refused");
+        let rest = planning::deploy(&inventory, &half, &request).expect("a resumed deploy is not refused");
         let done = apply(&half, &rest);
         prop_assert_eq!(&done, &apply(&observed, &plan));
         let inventory = record(&inventory, &plan);
-        let again = plan::deploy(&inventory, &done, &request).unwrap();
+        let again = planning::deploy(&inventory, &done, &request).unwrap();
         prop_assert!(again.is_empty(), "{}", again.text());
         prop_assert_eq!(again.base, again.target);
         prop_assert!(!inventory.is_dirty());
@@ -241,36 +241,36 @@ proptest! {
     fn plans_work_from_deploy_to_destroy(servers in 1_u32..6, slaves in 0_u32..3, cut in 0_usize..100) {
         let inventory = inventory_of_size(servers, slaves);
         let observed = lab::bare_hosts(&inventory);
-        let deploy = plan::deploy(&inventory, &observed, &lab::deploy_request()).unwrap();
+        let deploy = planning::deploy(&inventory, &observed, &lab::deploy_request()).unwrap();
         let (observed, inventory) = (apply(&observed, &deploy), record(&inventory, &deploy));
 
         let request = StartRequest { operation: lab::operation("start"), target: lab::servers(&[]) };
-        let start = plan::start(&inventory, &observed, &request).unwrap();
+        let start = planning::start(&inventory, &observed, &request).unwrap();
         let half = apply_some(&observed, &start, start.steps.len() * cut / 100);
-        let rest = plan::start(&inventory, &half, &request).unwrap();
+        let rest = planning::start(&inventory, &half, &request).unwrap();
         let (observed, inventory) = (apply(&half, &rest), record(&inventory, &start));
-        prop_assert!(plan::start(&inventory, &lab::answering(&inventory, &observed), &request).unwrap().is_empty());
+        prop_assert!(planning::start(&inventory, &lab::answering(&inventory, &observed), &request).unwrap().is_empty());
 
         let request = StartRequest { operation: lab::operation("start"), target: Target::Slaves { ids: Vec::new() } };
-        let observed = apply(&observed, &plan::start(&inventory, &observed, &request).unwrap());
+        let observed = apply(&observed, &planning::start(&inventory, &observed, &request).unwrap());
         let stop = |target| StopRequest {
             operation: lab::operation("stop"), target, allow_silent: false, allow_no_quorum: false,
         };
-        let refused = plan::stop(&inventory, &observed, &stop(lab::servers(&[]))).is_err();
+        let refused = planning::stop(&inventory, &observed, &stop(lab::servers(&[]))).is_err();
         prop_assert_eq!(refused, slaves > 0);
 
-        let stop_slaves = plan::stop(&inventory, &observed, &stop(Target::Slaves { ids: Vec::new() })).unwrap();
+        let stop_slaves = planning::stop(&inventory, &observed, &stop(Target::Slaves { ids: Vec::new() })).unwrap();
         let observed = apply(&observed, &stop_slaves);
-        let observed = apply(&observed, &plan::stop(&inventory, &observed, &stop(lab::servers(&[]))).unwrap());
-        prop_assert!(plan::stop(&inventory, &observed, &stop(lab::servers(&[]))).unwrap().is_empty());
+        let observed = apply(&observed, &planning::stop(&inventory, &observed, &stop(lab::servers(&[]))).unwrap());
+        prop_assert!(planning::stop(&inventory, &observed, &stop(lab::servers(&[]))).unwrap().is_empty());
 
         let request = DestroyRequest {
             operation: lab::operation("destroy"),
             target: DestroyTarget::Cluster { name: "c0".parse().unwrap(), with_slaves: true },
             with_roots: true,
         };
-        let observed = apply(&observed, &plan::destroy(&inventory, &observed, &request).unwrap());
-        prop_assert!(plan::destroy(&inventory, &observed, &request).unwrap().is_empty());
+        let observed = apply(&observed, &planning::destroy(&inventory, &observed, &request).unwrap());
+        prop_assert!(planning::destroy(&inventory, &observed, &request).unwrap().is_empty());
     }
 
     #[test]

@@ -6,8 +6,8 @@ use dkc_cluster::control::{NodeStatus, QuotaStatus, RoleStatus, RunningProgram, 
 use dkc_cluster::versions::{DiskFormats, ProgramVersions, VersionRange};
 use dkc_inventory::edit::{self, Change, ModifyCluster};
 use dkc_inventory::observed::{HostView, NodeView};
-use dkc_inventory::plan::forecast::Growth;
-use dkc_inventory::plan::{
+use dkc_inventory::planning::forecast::Growth;
+use dkc_inventory::planning::{
     self, ApplyRequest, LaunchRequest, LiveRestoration, LiveRestoreRequest, Plan, PlanRefusals, Program,
     RestartRequest, RestoreRequest, UpgradeRequest, UpgradeTarget,
 };
@@ -102,7 +102,7 @@ fn upgrade(mut stage: Stage, format: u32, protocol: Protocol) -> (String, bool) 
         without_slaves: true,
         allow_silent: false,
     };
-    outcome(plan::upgrade(&stage.inventory, &stage.observed, &request))
+    outcome(planning::upgrade(&stage.inventory, &stage.observed, &request))
 }
 
 /// Returns the growth by `keys` keys of `bytes` each, which replace values of `replaced_bytes`.
@@ -128,7 +128,7 @@ fn restore_live(stage: &Stage, growth: Growth) -> Result<Plan, PlanRefusals> {
         encrypt_to: Vec::new(),
         past: Vec::new(),
     };
-    plan::restore_live_with_size_check(&stage.inventory, &stage.observed, &request, growth)
+    planning::restore_live_with_size_check(&stage.inventory, &stage.observed, &request, growth)
 }
 
 fn restore(mut stage: Stage, growth: Growth) -> Result<Plan, PlanRefusals> {
@@ -141,7 +141,7 @@ fn restore(mut stage: Stage, growth: Growth) -> Result<Plan, PlanRefusals> {
         records: records("d"),
         past: Vec::new(),
     };
-    plan::restore_with_size_check(&stage.inventory, &stage.observed, &request, growth)
+    planning::restore_with_size_check(&stage.inventory, &stage.observed, &request, growth)
 }
 
 fn apply_config(stage: &Stage) -> (String, bool) {
@@ -152,7 +152,7 @@ fn apply_config(stage: &Stage) -> (String, bool) {
         allow_silent: false,
         allow_no_quorum: false,
     };
-    outcome(plan::apply(&stage.inventory, &stage.observed, &request))
+    outcome(planning::apply(&stage.inventory, &stage.observed, &request))
 }
 
 fn restart(stage: &Stage) -> (String, bool) {
@@ -163,7 +163,7 @@ fn restart(stage: &Stage) -> (String, bool) {
         at_once: 1,
         allow_no_quorum: false,
     };
-    outcome(plan::restart(&stage.inventory, &stage.observed, &request))
+    outcome(planning::restart(&stage.inventory, &stage.observed, &request))
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn a_launch_checks_its_backup_against_the_quotas_with_which_the_servers_start() 
     let hosts = lab::bare_hosts(&stage.inventory);
     let launch = |keys| {
         let growth = growth("{app}", keys, MIB, 0);
-        plan::launch_with_size_check(&stage.inventory, &hosts, &request, growth, &Default::default())
+        planning::launch_with_size_check(&stage.inventory, &hosts, &request, growth, &Default::default())
     };
     let message = refused(launch(11));
     assert!(message.starts_with("Refused: c0 has a quota of 10 MiB for {app}"), "{message}");

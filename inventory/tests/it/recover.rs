@@ -8,7 +8,7 @@ use dkc_cluster::salvage::{LogPosition, SalvagedReplica, SalvagedServer, Salvage
 use dkc_inventory::edit::{self, EditError, RecoverCluster, record_founded};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, ObservedState, RunState};
-use dkc_inventory::plan::{self, Endpoint, Plan, PlanRefusals, RecoverRequest, SalvageFindings};
+use dkc_inventory::planning::{self, Endpoint, Plan, PlanRefusals, RecoverRequest, SalvageFindings};
 
 use crate::change_members::Stage;
 use crate::lab::{self, deploy_request, operation, refused};
@@ -36,7 +36,7 @@ fn recoverable(
     lost: &[u32],
 ) -> Result<Vec<u32>, PlanRefusals> {
     let lost: BTreeSet<MemberNo> = lost.iter().copied().map(MemberNo).collect();
-    let left = plan::survivors(inventory, observed, &name(), &lost, false)?;
+    let left = planning::survivors(inventory, observed, &name(), &lost, false)?;
     assert!(left.running.is_empty(), "{left:?}");
     Ok(left.stopped.keys().map(|number| number.0).collect())
 }
@@ -104,7 +104,7 @@ fn planned(
     found: SalvageFindings,
 ) -> Result<Plan, PlanRefusals> {
     let after = recovered(inventory, "10.77.0.11:8020").unwrap();
-    plan::recover(&after, observed, &request(inventory, found))
+    planning::recover(&after, observed, &request(inventory, found))
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn a_reachable_host_without_data_counts_as_lost() {
     lab::silence(&mut observed, "10.77.0.12");
     let message = refused(recoverable(&inventory, &observed, &[]));
     assert!(message.contains("No.1, No.2 do not answer, but may still be serving"), "{message}");
-    let problem = plan::survivors(&inventory, &observed, &name(), &BTreeSet::new(), false)
+    let problem = planning::survivors(&inventory, &observed, &name(), &BTreeSet::new(), false)
         .unwrap_err()
         .problem("recover");
     assert!(
@@ -184,12 +184,13 @@ fn only_one_runs(are_lost: bool) -> Stage {
 #[test]
 fn running_servers_are_stopped_only_if_they_cannot_serve() {
     let survivors = |stage: &Stage, allow: bool| {
-        plan::survivors(&stage.inventory, &stage.observed, &name(), &BTreeSet::new(), allow)
+        planning::survivors(&stage.inventory, &stage.observed, &name(), &BTreeSet::new(), allow)
     };
     let stage = only_one_runs(true);
     let left = survivors(&stage, false).unwrap();
     assert_eq!((left.running.len(), left.stopped.len()), (1, 0));
-    let plan = plan::stop_survivors(&stage.inventory, &stage.observed, &operation("recover"), &name(), &left);
+    let plan =
+        planning::stop_survivors(&stage.inventory, &stage.observed, &operation("recover"), &name(), &left);
     let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     assert_eq!(steps, ["stop c0-0 (dkcd's own supervisor)"]);
     assert_eq!(plan.undo, "start cluster -n c0 --no 0");
@@ -213,7 +214,7 @@ fn the_advice_after_a_recovery_is_to_grow_onto_reachable_former_hosts() {
     let old = &inventory.clusters[&name()];
     let after = |servers| recovered(&inventory, servers).unwrap();
     let check = |observed: &ObservedState, servers, want: Option<&str>| {
-        assert_eq!(plan::left_to_do(&after(servers), observed, &name(), old).as_deref(), want);
+        assert_eq!(planning::left_to_do(&after(servers), observed, &name(), old).as_deref(), want);
     };
     let both = "1 server for 3 replicas → grow -n c0 10.77.0.12:8020 10.77.0.13:8020";
     check(&observed, "10.77.0.11:8020", Some(both));
@@ -239,7 +240,7 @@ fn the_plan_states_possible_data_loss_and_reads_before_any_change() {
     let (inventory, observed) = stopped(&[0]);
     let plan = planned(&inventory, &observed, found(&inventory, &[(0, &[0, 1], 5)])).unwrap();
     let word = format!("c0@g{}", inventory.generation);
-    assert_eq!((plan.danger, plan.confirm.as_ref()), (plan::Danger::LosesData, Some(&word)));
+    assert_eq!((plan.danger, plan.confirm.as_ref()), (planning::Danger::LosesData, Some(&word)));
     assert_eq!((plan.base, plan.running), (inventory.generation, inventory.generation.next()));
     let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     let place = |fragment: &str| {
@@ -290,8 +291,8 @@ fn lost_slots_are_reported_and_unreachable_hosts_are_left_unchanged() {
     ] {
         assert!(message.contains(fragment), "{message}");
     }
-    let only = plan::salvage(&inventory, &request(&inventory, half)).unwrap();
-    assert_eq!((only.steps.len(), only.danger), (1, plan::Danger::Reversible));
+    let only = planning::salvage(&inventory, &request(&inventory, half)).unwrap();
+    assert_eq!((only.steps.len(), only.danger), (1, planning::Danger::Reversible));
     assert_eq!(only.target, inventory.generation, "the cluster stays as it is");
     assert!(observed.hosts.values().any(|view| matches!(view, HostView::Silent { .. })));
 }

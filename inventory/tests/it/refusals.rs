@@ -4,7 +4,7 @@ use dkc_base::ids::{MemberNo, NodeUuid, SlaveId};
 use dkc_cluster::config::layout;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{Exposure, HostFacts, NodeView, ObservedState, RunState};
-use dkc_inventory::plan::{
+use dkc_inventory::planning::{
     self, DeployRequest, DestroyRequest, DestroyTarget, RestartRequest, Selection, StartRequest, Target,
 };
 use uuid::Uuid;
@@ -21,7 +21,7 @@ fn check_deploy(change: impl Fn(&mut HostFacts), want: &str) {
     let inventory = three_servers();
     let mut observed = lab::bare_hosts(&inventory);
     change(lab::facts_mut(&mut observed, "10.77.0.11"));
-    assert_eq!(refused(plan::deploy(&inventory, &observed, &deploy_request())), want);
+    assert_eq!(refused(planning::deploy(&inventory, &observed, &deploy_request())), want);
 }
 
 fn other_uuid() -> NodeUuid {
@@ -101,7 +101,7 @@ fn the_refusals_of_all_hosts_are_reported_together() {
     let mut observed = lab::bare_hosts(&inventory);
     lab::silence(&mut observed, "10.77.0.12");
     lab::facts_mut(&mut observed, "10.77.0.13").root_is_foreign = true;
-    let message = plan::deploy(&inventory, &observed, &deploy_request()).unwrap_err();
+    let message = planning::deploy(&inventory, &observed, &deploy_request()).unwrap_err();
     let problem = message.problem("deploy");
     assert_eq!(problem.what, "deploy: refused for 2 reasons");
     assert_eq!(
@@ -125,7 +125,7 @@ fn unknown_names_are_reported_with_a_suggestion() {
     let check = |selection: Selection, text: &str, advice: &[&str]| {
         let request = DeployRequest { selection, ..deploy_request() };
         let problem =
-            plan::deploy(&inventory, &ObservedState::default(), &request).unwrap_err().problem("deploy");
+            planning::deploy(&inventory, &ObservedState::default(), &request).unwrap_err().problem("deploy");
         assert_eq!(
             (problem.what.as_str(), problem.advice),
             (text, advice.iter().map(|a| a.to_string()).collect())
@@ -158,7 +158,7 @@ fn a_member_that_lost_its_data_is_neither_deployed_nor_started() {
     let (inventory, mut observed) = running();
     *lab::facts_mut(&mut observed, "10.77.0.11").nodes.get_mut(&node(0)).unwrap() = NodeView::default();
     let want = "Refused: 10.77.0.11: server 0 of c0 has lost its data";
-    let message = plan::deploy(&inventory, &observed, &deploy_request());
+    let message = planning::deploy(&inventory, &observed, &deploy_request());
     let advice = message.as_ref().unwrap_err().problem("deploy").advice;
     assert_eq!(refused(message), want);
     assert_eq!(
@@ -198,8 +198,8 @@ fn start(
     inventory: &Inventory,
     observed: &ObservedState,
     target: Target,
-) -> Result<plan::Plan, plan::PlanRefusals> {
-    plan::start(inventory, observed, &StartRequest { operation: operation("start"), target })
+) -> Result<planning::Plan, planning::PlanRefusals> {
+    planning::start(inventory, observed, &StartRequest { operation: operation("start"), target })
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn the_same_port_on_another_address_of_the_host_is_not_a_conflict() {
 fn a_cluster_in_use_is_not_stopped() {
     let (inventory, mut observed) = running();
     let stop = |observed: &ObservedState| {
-        plan::stop(&inventory, observed, &stop_request(servers(&[]), "stop cluster -n c0"))
+        planning::stop(&inventory, observed, &stop_request(servers(&[]), "stop cluster -n c0"))
     };
     assert_eq!(refused(stop(&observed)), "Refused: slave 0 still uses c0");
     assert_eq!(stop(&observed).unwrap_err().problem("stop").advice, ["stop slave --id 0"]);
@@ -261,8 +261,8 @@ fn a_cluster_in_use_is_not_stopped() {
     let advice = stop(&observed).unwrap_err().problem("stop").advice;
     assert_eq!(advice.last().unwrap(), "or without these hosts: stop cluster -n c0 --allow-silent");
     let request =
-        plan::StopRequest { allow_silent: true, ..stop_request(servers(&[]), "stop cluster -n c0") };
-    assert_eq!(plan::stop(&inventory, &observed, &request).unwrap().steps.len(), 3);
+        planning::StopRequest { allow_silent: true, ..stop_request(servers(&[]), "stop cluster -n c0") };
+    assert_eq!(planning::stop(&inventory, &observed, &request).unwrap().steps.len(), 3);
 }
 
 #[test]
@@ -270,14 +270,14 @@ fn a_partial_stop_that_costs_the_quorum_is_refused() {
     let (inventory, observed) = running();
     let request = stop_request(servers(&[0, 1]), "stop cluster -n c0 --no 0 --no 1");
     assert_eq!(
-        refused(plan::stop(&inventory, &observed, &request)),
+        refused(planning::stop(&inventory, &observed, &request)),
         "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1"
     );
-    let anyway = plan::StopRequest { allow_no_quorum: true, ..request };
-    let plan = plan::stop(&inventory, &observed, &anyway).unwrap();
+    let anyway = planning::StopRequest { allow_no_quorum: true, ..request };
+    let plan = planning::stop(&inventory, &observed, &anyway).unwrap();
     assert_eq!(plan.warning(), "This operation makes keys unavailable.");
     assert!(plan.text().contains("class:     loses quorum\n"), "{}", plan.text());
-    assert_eq!((plan.danger, plan.confirm), (plan::Danger::LosesData, Some("c0@g6".into())));
+    assert_eq!((plan.danger, plan.confirm), (planning::Danger::LosesData, Some("c0@g6".into())));
 }
 
 #[test]
@@ -293,7 +293,7 @@ fn a_rolling_restart_with_a_server_down_is_refused() {
         allow_no_quorum: false,
     };
     assert_eq!(
-        refused(plan::restart(&inventory, &observed, &request)),
+        refused(planning::restart(&inventory, &observed, &request)),
         "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1"
     );
 }
@@ -325,8 +325,9 @@ fn a_daemon_without_its_supervisor_is_taken_over_by_start() {
     let facts = lab::facts_mut(&mut observed, "10.77.0.11");
     facts.listening = ["*:8020".into()].into();
     facts.nodes.get_mut(&node(0)).unwrap().run = RunState::Orphaned { pid: 7 };
-    let request = plan::StartRequest { operation: operation("start cluster -n c0"), target: servers(&[]) };
-    let plan = plan::start(&inventory, &observed, &request).unwrap();
+    let request =
+        planning::StartRequest { operation: operation("start cluster -n c0"), target: servers(&[]) };
+    let plan = planning::start(&inventory, &observed, &request).unwrap();
     let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     assert_eq!(steps.len(), 3, "{steps:?}");
     assert!(plan.steps.iter().all(|step| step.node == Some(node(0))));
@@ -341,16 +342,16 @@ fn destroy_spares_used_and_foreign_nodes() {
         with_roots: false,
     };
     assert_eq!(
-        refused(plan::destroy(&inventory, &observed, &request(false))),
+        refused(planning::destroy(&inventory, &observed, &request(false))),
         "Refused: slave 0 of c0 is still installed"
     );
     let slave = NodeName::Slave("c0".parse().unwrap(), SlaveId(0));
     let without = dkc_inventory::edit::forget_deployed(&inventory, &[slave]).inventory;
-    assert!(plan::destroy(&without, &observed, &request(false)).is_ok());
+    assert!(planning::destroy(&without, &observed, &request(false)).is_ok());
     let view = lab::facts_mut(&mut observed, "10.77.0.13").nodes.get_mut(&node(2)).unwrap();
     view.marker = Some(other_uuid());
     assert_eq!(
-        refused(plan::destroy(&inventory, &observed, &request(true))),
+        refused(planning::destroy(&inventory, &observed, &request(true))),
         "Refused: 10.77.0.13: /var/lib/dkc/c0-2 belongs to another node \
          (00000000-0000-0000-0000-000000000007)"
     );
@@ -365,9 +366,9 @@ fn destroy_names_a_way_past_lost_hosts() {
         with_roots: false,
     };
     lab::silence(&mut observed, "10.77.0.13");
-    let refusals = plan::destroy(&inventory, &observed, &request).unwrap_err();
+    let refusals = planning::destroy(&inventory, &observed, &request).unwrap_err();
     assert_eq!(refusals.instead, ["or without these hosts: destroy c0 --allow-silent"]);
-    let plan = plan::destroy_with(&inventory, &observed, &request, true).unwrap();
+    let plan = planning::destroy_with(&inventory, &observed, &request, true).unwrap();
     let forget = |target: &str| format!("if the host is lost for good: unregister {target} --forget");
     assert!(plan.confirm.is_some() && plan.impact.contains(&forget("cluster -n c0")), "{plan:?}");
     assert!(plan.nodes().contains(&node(1)) && !plan.nodes().contains(&node(2)));
@@ -375,7 +376,7 @@ fn destroy_names_a_way_past_lost_hosts() {
     for host in ["10.77.0.11", "10.77.0.12", "10.77.0.21"] {
         lab::silence(&mut observed, host);
     }
-    let refusals = plan::destroy_with(&inventory, &observed, &request, true).unwrap_err();
+    let refusals = planning::destroy_with(&inventory, &observed, &request, true).unwrap_err();
     assert_eq!(refusals.instead, ["slave --id 0", "cluster -n c0"].map(forget));
 }
 

@@ -4,7 +4,7 @@ use dkc_cluster::control::RunningProgram;
 use dkc_cluster::meta::{MemberChange, OperationId};
 use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::observed::HostView;
-use dkc_inventory::plan::{
+use dkc_inventory::planning::{
     self, ApplyRequest, ClusterAction, Danger, Lock, Plan, PlanRefusals, RingSubcommand, Step,
 };
 
@@ -33,7 +33,7 @@ fn planned_as_observed(mut stage: Stage, replicas: u32) -> Result<Plan, PlanRefu
         allow_no_quorum: true,
     };
     let lock = Lock { id: OperationId(uuid::Uuid::from_u128(42)), holder: "ann@admin1".into() };
-    plan::apply_with_replicas(&stage.inventory, &stage.observed, &request, &lock)
+    planning::apply_with_replicas(&stage.inventory, &stage.observed, &request, &lock)
 }
 
 #[test]

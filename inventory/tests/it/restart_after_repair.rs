@@ -4,7 +4,7 @@ use dkc_base::ids::{MemberNo, SlaveId};
 use dkc_cluster::config::layout;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState, RunState};
-use dkc_inventory::plan::{DeployRequest, Plan, deploy, still_stopped};
+use dkc_inventory::planning::{DeployRequest, Plan, deploy, still_stopped};
 
 use crate::lab::{deploy_request, facts_mut};
 use crate::plans::running;

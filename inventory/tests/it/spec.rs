@@ -6,7 +6,9 @@ use dkc_cluster::meta::OperationId;
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::HostView;
-use dkc_inventory::plan::{self, ConvergeRequest, Danger, Evidence, HostAction, Lock, Plan, PlanRefusals};
+use dkc_inventory::planning::{
+    self, ConvergeRequest, Danger, Evidence, HostAction, Lock, Plan, PlanRefusals,
+};
 use dkc_inventory::render;
 use dkc_inventory::spec::{self, ClusterSpec, SpecEdit};
 use dkc_inventory::twins::MovedNamespace;
@@ -259,7 +261,7 @@ fn converge(stage: &mut Stage, text: &str) -> Result<Plan, PlanRefusals> {
         allow_silent: false,
         allow_no_tolerance: false,
     };
-    plan::converge(&edit.outcome.inventory, &stage.observed, &request)
+    planning::converge(&edit.outcome.inventory, &stage.observed, &request)
 }
 
 #[test]
@@ -373,7 +375,10 @@ fn a_backup_node_leaves_a_lost_host_and_needs_new_servers() {
     for _ in 0..2 {
         let plan = converge(&mut stage, &moved).unwrap();
         let revoked = plan.steps.iter().position(|step| {
-            matches!(step.action.on_cluster(), Some(plan::ClusterAction::RevokeSlave { id: SlaveId(1), .. }))
+            matches!(
+                step.action.on_cluster(),
+                Some(planning::ClusterAction::RevokeSlave { id: SlaveId(1), .. })
+            )
         });
         let installed = plan.steps.iter().position(|step| step.host == lab::host("10.77.0.17"));
         assert!(revoked.unwrap() < installed.unwrap(), "{}", plan.text());

@@ -8,7 +8,7 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{
     CertificateView, HostFacts, HostView, NodeView, ObservedState, RunState, UNIT_FILE,
 };
-use dkc_inventory::plan::{ClusterAction, HostAction, Plan, Step};
+use dkc_inventory::planning::{ClusterAction, HostAction, Plan, Step};
 use dkc_inventory::render;
 
 /// Returns the state of the hosts after the first `count` steps.

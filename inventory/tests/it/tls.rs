@@ -8,7 +8,7 @@ use dkc_inventory::certificates::{self, CertificateRow};
 use dkc_inventory::edit::{self, RegisterPair};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{CertificateView, ObservedState};
-use dkc_inventory::plan::{self, NamedSlave, Plan, RevokeRequest, RotateRequest};
+use dkc_inventory::planning::{self, NamedSlave, Plan, RevokeRequest, RotateRequest};
 use uuid::Uuid;
 
 use crate::change_members::Stage;
@@ -55,9 +55,9 @@ fn issue(phase: u32) -> Vec<String> {
 #[test]
 fn leaf_certificates_are_issued_on_all_nodes_before_they_are_used() {
     let (inventory, mut observed) = running();
-    let plan = plan::rotate(&inventory, &observed, &rotate_request(false)).unwrap();
+    let plan = planning::rotate(&inventory, &observed, &rotate_request(false)).unwrap();
     assert_eq!(steps(&plan), [issue(1), reload(2)].concat());
-    assert_eq!(plan.danger, plan::Danger::Reversible);
+    assert_eq!(plan.danger, planning::Danger::Reversible);
     assert_eq!(plan.impact, ["no connection is closed; new ones use the new certificates"]);
 
     // A stopped node reads its files when it starts. A node that is not installed gets its files from a
@@ -65,7 +65,7 @@ fn leaf_certificates_are_issued_on_all_nodes_before_they_are_used() {
     let facts = lab::facts_mut(&mut observed, "10.77.0.13");
     facts.nodes.values_mut().for_each(|view| view.run = Default::default());
     lab::facts_mut(&mut observed, "10.77.0.21").nodes.clear();
-    let plan = plan::rotate(&inventory, &observed, &rotate_request(false)).unwrap();
+    let plan = planning::rotate(&inventory, &observed, &rotate_request(false)).unwrap();
     assert_eq!(steps(&plan), [&issue(1)[..3], &reload(2)[..2]].concat());
     assert_eq!(plan.impact[1], "not installed, gets its certificate from deploy: c0-slave0");
 }
@@ -73,7 +73,7 @@ fn leaf_certificates_are_issued_on_all_nodes_before_they_are_used() {
 #[test]
 fn a_new_authority_is_trusted_first_then_used_and_then_the_old_one_is_dropped() {
     let (inventory, observed) = running();
-    let plan = plan::rotate(&inventory, &observed, &rotate_request(true)).unwrap();
+    let plan = planning::rotate(&inventory, &observed, &rotate_request(true)).unwrap();
     let trust = |phase| {
         let servers = "write the trust anchors into /var/lib/dkc/c0-%/tls";
         on_all(phase, servers, "write the trust anchors into /var/lib/dkc/c0-slave0/tls")
@@ -91,14 +91,14 @@ fn a_new_authority_is_trusted_first_then_used_and_then_the_old_one_is_dropped() 
         reload(9),
     ];
     assert_eq!(steps(&plan), want.concat());
-    assert_eq!(plan.danger, plan::Danger::Disruptive);
+    assert_eq!(plan.danger, planning::Danger::Disruptive);
 }
 
 #[test]
 fn an_unreachable_node_or_a_missing_authority_prevents_the_rotation() {
     let (inventory, mut observed) = running();
     let check = |observed: &ObservedState, request: &RotateRequest, want: &str| {
-        let got = refused(plan::rotate(&inventory, observed, request));
+        let got = refused(planning::rotate(&inventory, observed, request));
         assert_eq!(got, want);
     };
     let nowhere = RotateRequest { authorities: Default::default(), ..rotate_request(true) };
@@ -124,7 +124,7 @@ fn programs_that_would_not_find_their_new_key_get_no_certificate() {
         .values_mut()
         .for_each(|view| view.reads = Some(Vocabulary::FIRST));
     for ca in [false, true] {
-        let refusal = plan::rotate(&inventory, &observed, &rotate_request(ca)).unwrap_err();
+        let refusal = planning::rotate(&inventory, &observed, &rotate_request(ca)).unwrap_err();
         let text = "a key stored in the certificate file";
         assert_eq!(
             refusal.to_string(),
@@ -153,7 +153,7 @@ fn certificate(access: u128, namespaces: &[&str]) -> CertificateView {
 fn access_that_a_deploy_removes_is_also_revoked_for_earlier_certificates() {
     let mut stage = Stage::three();
     let deploy = |stage: &Stage| {
-        let plan = plan::deploy(&stage.inventory, &stage.observed, &lab::deploy_request()).unwrap();
+        let plan = planning::deploy(&stage.inventory, &stage.observed, &lab::deploy_request()).unwrap();
         let taken = steps(&plan).into_iter().filter(|step| step.contains("revoke access to "));
         taken.collect::<Vec<_>>()
     };
@@ -184,12 +184,12 @@ fn a_repeated_deploy_revokes_the_access_that_a_killed_one_had_yet_to_revoke() {
         view.certificate = Some(certificate);
     };
     has(&mut stage, certificate(5, &["default", "web"]));
-    let killed = plan::deploy(&stage.inventory, &stage.observed, &lab::deploy_request()).unwrap();
+    let killed = planning::deploy(&stage.inventory, &stage.observed, &lab::deploy_request()).unwrap();
     let last = killed.steps.last().unwrap().number;
     let deploy = |stage: &Stage, done: u32| {
-        let past = vec![plan::PastPlan { plan: killed.clone(), done: (1..=done).collect() }];
-        let request = plan::DeployRequest { past, ..lab::deploy_request() };
-        let plan = plan::deploy(&stage.inventory, &stage.observed, &request).unwrap();
+        let past = vec![planning::PastPlan { plan: killed.clone(), done: (1..=done).collect() }];
+        let request = planning::DeployRequest { past, ..lab::deploy_request() };
+        let plan = planning::deploy(&stage.inventory, &stage.observed, &request).unwrap();
         steps(&plan).iter().filter(|step| step.contains("revoke access to web for")).count()
     };
     assert_eq!(deploy(&stage, 0), 1, "before the new certificate");
@@ -203,19 +203,19 @@ fn a_repeated_deploy_revokes_the_access_that_a_killed_one_had_yet_to_revoke() {
 #[test]
 fn a_slave_is_revoked_once_through_any_server_that_answers() {
     let mut stage = Stage::three();
-    let plan = plan::revoke(&stage.inventory, &stage.observed, &revoke_request(0)).unwrap();
+    let plan = planning::revoke(&stage.inventory, &stage.observed, &revoke_request(0)).unwrap();
     let uuid = stage.inventory.slaves[&SlaveId(0)].node_uuid;
     assert_eq!(steps(&plan), [format!("1 revoke the identity of slave 0 ({uuid}) at every server")]);
-    assert_eq!(plan.danger, plan::Danger::Disruptive);
+    assert_eq!(plan.danger, planning::Danger::Disruptive);
     assert_eq!(plan.endpoints().len(), 3);
-    let unknown = refused(plan::revoke(&stage.inventory, &stage.observed, &revoke_request(7)));
+    let unknown = refused(planning::revoke(&stage.inventory, &stage.observed, &revoke_request(7)));
     assert_eq!(unknown, "UnknownName: slave 7 is not registered");
     let (inventory, observed) = running();
-    let silent = refused(plan::revoke(&inventory, &observed, &revoke_request(0)));
+    let silent = refused(planning::revoke(&inventory, &observed, &revoke_request(0)));
     assert_eq!(silent, "Refused: the ring of c0 is unreachable: no server that knows the ring answers");
 
     stage.submit(MetaCommand::RevokeSlave { uuid, id: SlaveId(0), by: "ann@admin1".into() });
-    let again = plan::revoke(&stage.inventory, &stage.observed, &revoke_request(0)).unwrap();
+    let again = planning::revoke(&stage.inventory, &stage.observed, &revoke_request(0)).unwrap();
     assert!(again.is_empty());
     let rows = rows(&stage.inventory, &stage.observed);
     assert_eq!(rows[4].notice.as_deref(), Some("revoked"));
@@ -225,7 +225,7 @@ fn a_slave_is_revoked_once_through_any_server_that_answers() {
 fn the_certificate_of_a_slave_with_a_password_names_its_addresses_from_the_next_deploy_on() {
     let (inventory, observed) = deployed();
     let deploy = |inventory: &Inventory, observed: &ObservedState| {
-        plan::deploy(inventory, observed, &lab::deploy_request()).unwrap()
+        planning::deploy(inventory, observed, &lab::deploy_request()).unwrap()
     };
     assert!(deploy(&inventory, &observed).is_empty());
     let issued = |listen: &str| {
@@ -252,9 +252,9 @@ fn a_certificate_keeps_its_names_until_their_pair_or_their_host_changes() {
     }
     let mut names_after = |change: &dyn Fn(&mut Inventory)| {
         change(&mut inventory);
-        let plan = plan::deploy(&inventory, &observed, &lab::deploy_request()).unwrap();
+        let plan = planning::deploy(&inventory, &observed, &lab::deploy_request()).unwrap();
         (observed, inventory) = (apply(&observed, &plan), record(&inventory, &plan));
-        assert!(plan::deploy(&inventory, &observed, &lab::deploy_request()).unwrap().is_empty());
+        assert!(planning::deploy(&inventory, &observed, &lab::deploy_request()).unwrap().is_empty());
         rows(&inventory, &observed)[4].addresses.join(" ")
     };
     let rename = |address: &'static str, name: &'static str| {

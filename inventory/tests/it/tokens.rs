@@ -11,7 +11,7 @@ use dkc_inventory::enrolled::unknown_slaves;
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::{NodeName, this_machine};
 use dkc_inventory::observed::{HostView, ObservedState, RunState};
-use dkc_inventory::plan::{
+use dkc_inventory::planning::{
     self, IssueTokenRequest, JoinRequest, NamedSlave, Plan, RevokeRequest, RevokeTokenRequest, UNREGISTERED,
     inventory_of,
 };
@@ -75,7 +75,7 @@ fn joined() -> Stage {
 #[test]
 fn a_token_is_issued_in_one_step_that_holds_no_secret() {
     let stage = Stage::three();
-    let plan = plan::issue_token(&stage.inventory, &stage.observed, &issue_request()).unwrap();
+    let plan = planning::issue_token(&stage.inventory, &stage.observed, &issue_request()).unwrap();
     assert_eq!(steps(&plan), [format!("1 issue the token {}", token().id)]);
     assert!(plan.text().contains("ring:      version "), "{}", plan.text());
     assert_eq!(
@@ -83,16 +83,16 @@ fn a_token_is_issued_in_one_step_that_holds_no_secret() {
         "anyone who has the token can add 2 slaves with access to namespace sessions, within 1h"
     );
     assert_eq!(plan.undo, format!("token revoke -n c0 {}", token().id));
-    assert_eq!((plan.danger, plan.endpoints().len()), (plan::Danger::Reversible, 3));
+    assert_eq!((plan.danger, plan.endpoints().len()), (planning::Danger::Reversible, 3));
     let (inventory, observed) = running();
-    let silent = refused(plan::issue_token(&inventory, &observed, &issue_request()));
+    let silent = refused(planning::issue_token(&inventory, &observed, &issue_request()));
     assert_eq!(silent, "Refused: the ring of c0 is unreachable: no server that knows the ring answers");
 }
 
 #[test]
 fn revoking_a_token_is_idempotent_and_an_unknown_token_is_refused() {
     let mut stage = Stage::three();
-    let revoke = |stage: &Stage| plan::revoke_token(&stage.inventory, &stage.observed, &revoke_request());
+    let revoke = |stage: &Stage| planning::revoke_token(&stage.inventory, &stage.observed, &revoke_request());
     assert_eq!(refused(revoke(&stage)), format!("UnknownName: token {} is not registered", token().id));
     stage = joined();
     let plan = revoke(&stage).unwrap();
@@ -117,7 +117,7 @@ fn a_slave_that_joined_is_shown_until_it_is_adopted_or_revoked_and_can_be_revoke
         with_token: false,
         holder: "ann@admin1".into(),
     };
-    let plan = plan::revoke(&stage.inventory, &stage.observed, &request).unwrap();
+    let plan = planning::revoke(&stage.inventory, &stage.observed, &request).unwrap();
     let fragment =
         format!("1 revoke the identity of slave {ENROLLED_ID_FIRST} ({}) at every server", slave());
     assert_eq!(steps(&plan), std::slice::from_ref(&fragment));
@@ -128,12 +128,12 @@ fn a_slave_that_joined_is_shown_until_it_is_adopted_or_revoked_and_can_be_revoke
     assert!(plan.impact[2].starts_with(&alive), "{:?}", plan.impact);
     assert!(plan.undo.ends_with("join again with its token"), "{}", plan.undo);
     let both = RevokeRequest { with_token: true, ..request.clone() };
-    let both = plan::revoke(&stage.inventory, &stage.observed, &both).unwrap();
+    let both = planning::revoke(&stage.inventory, &stage.observed, &both).unwrap();
     assert_eq!(steps(&both), [fragment, format!("1 revoke the token {}", token().id)]);
     assert_eq!(both.impact[2], format!("the token {} is permanently revoked", token().id));
     let mut used_up = joined();
     used_up.submit(MetaCommand::RevokeToken { id: token().id, by: "ann@admin1".into() });
-    let plan = plan::revoke(&used_up.inventory, &used_up.observed, &request).unwrap();
+    let plan = planning::revoke(&used_up.inventory, &used_up.observed, &request).unwrap();
     assert!(plan.impact.len() == 2 && plan.undo.ends_with("with another token"), "{:?}", plan.impact);
 
     let adopt = AdoptSlave {
@@ -176,7 +176,7 @@ fn a_slave_that_is_connected_and_in_no_inventory_is_shown_and_revoked_by_its_ide
         with_token: true,
         holder: "ann@admin1".into(),
     };
-    let plan = plan::revoke(&stage.inventory, &stage.observed, &request).unwrap();
+    let plan = planning::revoke(&stage.inventory, &stage.observed, &request).unwrap();
     assert_eq!(steps(&plan), [format!("1 revoke the identity {} at every server", slave())]);
     stage.submit(MetaCommand::RevokeSlave { uuid: slave(), id: UNREGISTERED, by: "ann@admin1".into() });
     assert!(unknown(&stage).is_empty());
@@ -211,7 +211,7 @@ fn local_host() -> ObservedState {
 
 #[test]
 fn a_joining_machine_gets_the_same_layout_as_from_a_deploy() {
-    let plan = plan::join(&local_host(), &join_request()).unwrap();
+    let plan = planning::join(&local_host(), &join_request()).unwrap();
     let dir = format!("/var/lib/dkc/c0-slave{ENROLLED_ID_FIRST}");
     let all = steps(&plan);
     let position = |fragment: &str| {
@@ -244,7 +244,7 @@ fn local_checks_refuse_a_join_before_the_token_is_sent() {
     let check = |change: &dyn Fn(&mut dkc_inventory::observed::HostFacts), want: &str| {
         let mut observed = local_host();
         change(lab::facts_mut(&mut observed, this_machine().as_str()));
-        let got = refused(plan::join(&observed, &join_request()));
+        let got = refused(planning::join(&observed, &join_request()));
         assert!(got.contains(want), "{got}");
     };
     check(&|facts| facts.architecture = "riscv64".into(), "but this program was built for");
@@ -281,7 +281,7 @@ fn a_machine_that_has_joined_has_nothing_left_to_do() {
     let any_slave = NodeName::Slave(node.cluster().clone(), *registered.slaves.keys().next().unwrap());
     view.status = Some(Box::new(lab::slave_status(&registered, &any_slave)));
     facts.nodes.insert(node, view);
-    let plan = plan::join(&observed, &join_request()).unwrap();
+    let plan = planning::join(&observed, &join_request()).unwrap();
     assert!(plan.is_empty(), "{:?}", steps(&plan));
 }
 
@@ -302,8 +302,8 @@ fn the_plan_of_a_new_authority_counts_the_connected_slaves_outside_the_inventory
     connect(&mut stage, None);
     for ca in [false, true] {
         let (operation, authorities) = (operation("tls rotate"), lab::authorities());
-        let request = plan::RotateRequest { operation, cluster: cluster(), authorities, ca };
-        let impact = plan::rotate(&stage.inventory, &stage.observed, &request).unwrap().impact.join("\n");
+        let request = planning::RotateRequest { operation, cluster: cluster(), authorities, ca };
+        let impact = planning::rotate(&stage.inventory, &stage.observed, &request).unwrap().impact.join("\n");
         assert_eq!(impact.contains("cuts off 1 connected slave outside this inventory"), ca, "{impact}");
     }
 }

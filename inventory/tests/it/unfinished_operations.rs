@@ -6,7 +6,7 @@ use dkc_cluster::config::layout;
 use dkc_cluster::meta::{HOLDER_SILENT_MS, MemberChange};
 use dkc_inventory::model::{NodeName, Server};
 use dkc_inventory::observed::{NodeView, RunState};
-use dkc_inventory::plan::{self, RingSubcommand, operation_words};
+use dkc_inventory::planning::{self, RingSubcommand, operation_words};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::{edit, render};
 
@@ -29,7 +29,7 @@ fn stage_with_unfinished_grow(silent_ms: Option<u64>) -> Stage {
     stage
 }
 
-fn descriptions(plan: &plan::Plan) -> Vec<String> {
+fn descriptions(plan: &planning::Plan) -> Vec<String> {
     plan.steps.iter().map(|step| step.action.words()).collect()
 }
 
@@ -104,7 +104,7 @@ fn register_locally(stage: &mut Stage) -> (edit::EditOutcome, Option<Server>) {
     let joining = [ADDRESS.parse().unwrap()];
     let edited = edit::add_members(&stage.inventory, &name(), &joining, &mut fresh).unwrap();
     let begun =
-        plan::as_begun(&edited.before, &edited.inventory, &stage.observed, &name(), &joining, &mut fresh);
+        planning::as_begun(&edited.before, &edited.inventory, &stage.observed, &name(), &joining, &mut fresh);
     let server = begun.map(|after| after.clusters[&name()].servers.last().unwrap().clone());
     (edited, server)
 }

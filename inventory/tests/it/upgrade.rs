@@ -8,7 +8,7 @@ use dkc_cluster::versions::{DiskFormats, ProgramVersions, VersionRange};
 use dkc_cluster::wire::WIRE_VERSION;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState, RunState};
-use dkc_inventory::plan::{
+use dkc_inventory::planning::{
     self, Action, ClusterAction, Plan, PlanRefusals, Program, UpgradeRequest, UpgradeTarget,
 };
 use dkc_inventory::troubles::troubles_of;
@@ -79,7 +79,7 @@ fn request(to: UpgradeTarget) -> UpgradeRequest {
 }
 
 fn planned(inventory: &Inventory, observed: &ObservedState, to: UpgradeTarget) -> Result<Plan, PlanRefusals> {
-    plan::upgrade(inventory, observed, &request(to))
+    planning::upgrade(inventory, observed, &request(to))
 }
 
 fn descriptions(plan: &Plan) -> Vec<String> {
@@ -159,13 +159,13 @@ fn all_nodes_are_checked_first_and_a_health_check_follows_each_upgrade() {
     let got: Vec<String> =
         descriptions(&plan).iter().map(|steps| steps.replace(plan_manager(), "dkcd supervise")).collect();
     assert_eq!(got, want);
-    assert_eq!(plan.danger, plan::Danger::Disruptive);
+    assert_eq!(plan.danger, planning::Danger::Disruptive);
     assert_eq!(plan.impact[0], format!("c0-1: 0.1.0 ({PROGRAM}) -> 0.2.0 ({NEW})"));
     assert!(plan.impact.iter().any(|line| line.starts_with("c0 keeps serving")), "{:?}", plan.impact);
     assert!(plan.undo.starts_with("upgrade -n c0 --rollback"));
 
     let without_slaves = UpgradeRequest { without_slaves: true, ..request(new_program()) };
-    let plan = plan::upgrade(&inventory, &observed, &without_slaves).unwrap();
+    let plan = planning::upgrade(&inventory, &observed, &without_slaves).unwrap();
     assert!(!plan.text().contains("slave0"), "{}", plan.text());
 }
 
@@ -387,7 +387,7 @@ fn the_last_running_server_is_not_upgraded_while_it_serves_keys() {
         lab::silence(&mut observed, host);
     }
     let request = UpgradeRequest { allow_silent: true, ..request(new_program()) };
-    let text = refused(plan::upgrade(&inventory, &observed, &request));
+    let text = refused(planning::upgrade(&inventory, &observed, &request));
     assert!(text.contains("c0 would lose its quorum: 3 of 3 servers down"), "{text}");
 }
 
@@ -436,7 +436,7 @@ fn incompatible_protocol_or_format_versions_are_refused_before_any_change() {
     // The operator chooses to skip the silent host, whose server the other servers can still reach. If they
     // could not, too many servers would be down.
     let left_out = UpgradeRequest { allow_silent: true, ..request(new_program()) };
-    let plan = plan::upgrade(&inventory, &unknown, &left_out).unwrap();
+    let plan = planning::upgrade(&inventory, &unknown, &left_out).unwrap();
     assert!(!plan.text().contains("stop c0-1") && plan.text().contains("stop c0-2"), "{}", plan.text());
     assert!(
         plan.impact[0].starts_with("left out; run the command again when the host answers: 10.77.0.12"),
@@ -449,7 +449,7 @@ fn incompatible_protocol_or_format_versions_are_refused_before_any_change() {
         let status = dkc_cluster::control::NodeStatus { program, ..status };
         view_mut(&inventory, &mut unknown, number).status = Some(Box::new(status));
     }
-    let text = refused(plan::upgrade(&inventory, &unknown, &left_out));
+    let text = refused(planning::upgrade(&inventory, &unknown, &left_out));
     assert!(text.contains("c0 would lose its quorum: 2 of 3 servers down, it tolerates 1"), "{text}");
     // This release does not report its versions.
     let mut silent = observed.clone();
@@ -516,7 +516,7 @@ fn a_hold_reaches_each_server_between_its_link_and_its_start() {
         view.status.as_mut().unwrap().program.as_mut().unwrap().versions = versions_of_0_3_0();
     }
     let (plan, edited) =
-        plan::upgrade_with_parameters(&inventory, &observed, &request(new_program()), true).unwrap();
+        planning::upgrade_with_parameters(&inventory, &observed, &request(new_program()), true).unwrap();
     let node = inventory.node_names().remove(0);
     let hold = dkc_inventory::render::node_file(&edited.inventory, &node).unwrap().added.format_hold();
     assert_eq!(hold.map(|hold| hold.release()), Some("0.3.0"));
@@ -524,9 +524,9 @@ fn a_hold_reaches_each_server_between_its_link_and_its_start() {
     assert_eq!(plan.undo, "upgrade -n c0 --rollback, for as long as the formats are held");
     let own = plan.steps.iter().filter(|step| step.node.as_ref() == Some(&node));
     let order = own.filter_map(|step| match step.action.on_host()? {
-        plan::HostAction::LinkProgram { .. } => Some("link"),
-        plan::HostAction::WriteFile { text, .. } if text.contains("hold_formats") => Some("hold"),
-        plan::HostAction::PrepareStop { .. } => Some("stop"),
+        planning::HostAction::LinkProgram { .. } => Some("link"),
+        planning::HostAction::WriteFile { text, .. } if text.contains("hold_formats") => Some("hold"),
+        planning::HostAction::PrepareStop { .. } => Some("stop"),
         _ => None,
     });
     assert_eq!(order.collect::<Vec<_>>(), ["link", "hold", "stop"]);
@@ -551,10 +551,11 @@ fn a_node_of_0_4_0_gets_only_the_holds_that_it_knows() {
 #[test]
 fn a_hold_that_the_new_program_does_not_know_is_refused() {
     let ((inventory, observed), mut target) = (running(), new_program());
-    plan::upgrade_with_parameters(&inventory, &observed, &request(new_program()), true).unwrap();
+    planning::upgrade_with_parameters(&inventory, &observed, &request(new_program()), true).unwrap();
     let UpgradeTarget::Program { versions, .. } = &mut target else { panic!("not a program") };
     versions.vocabulary = dkc_cluster::config::Vocabulary::NINTH;
-    let refusal = plan::upgrade_with_parameters(&inventory, &observed, &request(target), true).unwrap_err();
+    let refusal =
+        planning::upgrade_with_parameters(&inventory, &observed, &request(target), true).unwrap_err();
     assert!(refusal.to_string().contains("cannot be held"), "{refusal}");
 }
 
@@ -599,7 +600,8 @@ fn a_rollback_ends_the_hold_of_a_group_only_for_its_own_cluster() {
             .configs
             .insert("trial".parse().unwrap(), [("hold_formats".to_owned(), hold.clone())].into());
         let rollback = request(UpgradeTarget::Before);
-        let (plan, edited) = plan::upgrade_with_parameters(&inventory, &observed, &rollback, false).unwrap();
+        let (plan, edited) =
+            planning::upgrade_with_parameters(&inventory, &observed, &rollback, false).unwrap();
         assert!(plan.impact.iter().any(|line| line.starts_with("the group trial loses")));
         assert_eq!(edited.before, inventory);
         let clusters = edited.inventory.clusters.values();
@@ -619,7 +621,7 @@ fn only_a_rollback_to_0_3_0_removes_the_limit_of_memcached() {
     }
     let keeps_limit = |observed: &ObservedState| {
         let rollback = request(UpgradeTarget::Before);
-        let (_, edited) = plan::upgrade_with_parameters(&inventory, observed, &rollback, false).unwrap();
+        let (_, edited) = planning::upgrade_with_parameters(&inventory, observed, &rollback, false).unwrap();
         edited.inventory.clusters.values().any(|cluster| cluster.parameters.contains_key(LIMIT))
     };
     assert!(keeps_limit(&observed));

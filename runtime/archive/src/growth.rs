@@ -5,7 +5,7 @@ use std::hash::BuildHasher as _;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::ExportedRecord;
-use dkc_inventory::plan::forecast::Growth;
+use dkc_inventory::planning::forecast::Growth;
 
 use crate::live::quota_bytes;
 

@@ -4,7 +4,7 @@
 use bytes::BytesMut;
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{Blob, ControlRequest, ExportedContent, ExportedRecord};
-use dkc_inventory::plan::LiveRestoration;
+use dkc_inventory::planning::LiveRestoration;
 use dkc_kv::change::Attributes;
 use dkc_kv::codec::{decode_reply, encode_command};
 use dkc_kv::operation::stream::StreamPart;
@@ -225,7 +225,7 @@ impl<'b> Batches<'b> {
 
 #[cfg(test)]
 mod tests {
-    use dkc_inventory::plan::Restoration;
+    use dkc_inventory::planning::Restoration;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{ExportedContent, ExportedRecord};
 use dkc_cluster::ring::{SlotId, slot_of};
-use dkc_inventory::plan::forecast::Growth;
+use dkc_inventory::planning::forecast::Growth;
 
 use crate::live::quota_bytes;
 use crate::{ArchiveError, Backup, Chunk, RecordCounts, Selection};

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{ExportedContent, ExportedRecord};
 use dkc_cluster::layout::{LayoutRecord, Link};
-use dkc_inventory::plan::NOTHING_LOST;
+use dkc_inventory::planning::NOTHING_LOST;
 use dkc_inventory::twins::{MovedNamespace, recorded_moves};
 use dkc_kv::layout::{Serving, records};
 

@@ -14,7 +14,7 @@ use dkc_base::text::join;
 use dkc_inventory::edit::{self, App, EditOutcome, OldPassword, RegisterApp};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, InactiveSlaves, SlavesRequest};
+use dkc_inventory::planning::{self, InactiveSlaves, SlavesRequest};
 use uuid::Uuid;
 
 use self::connections::Connections;
@@ -293,8 +293,8 @@ impl Rollout {
             authorities: deploy::authorities_of(session, &edited.inventory, [&app.cluster].into_iter())?,
             allow_silent,
         };
-        let (mut plan, deployed) =
-            plan::update_slaves(&edited.inventory, observed, &request).map_err(operation::refused(verb))?;
+        let (mut plan, deployed) = planning::update_slaves(&edited.inventory, observed, &request)
+            .map_err(operation::refused(verb))?;
         plan.impact.extend(edited.lines.iter().cloned());
         plan.undo = undo.unwrap_or(plan.undo);
         let record = InventoryChanges { first: Some(edited), deployed, ..InventoryChanges::default() };

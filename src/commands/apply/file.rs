@@ -13,7 +13,7 @@ use dkc_base::saved_text;
 use dkc_cluster::config::PasswordHash;
 use dkc_inventory::edit::{self, EditError, EditOutcome};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{self, ConvergeRequest, Evidence};
+use dkc_inventory::planning::{self, ConvergeRequest, Evidence};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::spec::{self, BackupSpec, ClusterSpec, SPEC_MAX_BYTES};
 use uuid::Uuid;
@@ -152,7 +152,7 @@ async fn adopt(session: &mut Session, spec: &ClusterSpec, new: &NewHosts) -> Res
     let follow = Some(default_login(&inventory, named.iter()));
     let search = Search { inventory, named, also, cluster: Some(name), follow };
     let Discovery { saved, fetch } = discover(session, search).await?;
-    plan::check_unchanged(&read, &saved).map_err(operation::refused("apply"))?;
+    planning::check_unchanged(&read, &saved).map_err(operation::refused("apply"))?;
 
     let added = new.edit(&saved);
     let mut inventory = spec::spec_hosts(&added.inventory, spec)?.inventory;
@@ -202,7 +202,7 @@ async fn converge(
         allow_no_tolerance,
     };
     let mut plan =
-        plan::converge(&edited.inventory, &observed, &request).map_err(operation::refused("apply"))?;
+        planning::converge(&edited.inventory, &observed, &request).map_err(operation::refused("apply"))?;
     plan.impact.extend(edited.lines.iter().cloned());
     let nodes = edited.inventory.nodes_of(name);
     plan.verify_if_empty(

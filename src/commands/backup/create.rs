@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use chrono::Utc;
 use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Order;
-use dkc_inventory::plan::{self, BackupRequest};
+use dkc_inventory::planning::{self, BackupRequest};
 
 use self::retry::RetryArgs;
 use super::{
@@ -177,7 +177,7 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
         parent,
         blocks_key: Some(path_text(&session.store.dir().join(BLOCKS_KEY_FILE))?),
     };
-    let mut plan = plan::backup(&inventory, &observed, &request).map_err(operation::refused("backup"))?;
+    let mut plan = planning::backup(&inventory, &observed, &request).map_err(operation::refused("backup"))?;
     plan.undo += &format_from_option(session, args.how.to.as_ref())?;
     operation::carry_out(session, plan, InventoryChanges::default()).await?;
     if !session.settings.dry_run {

@@ -4,8 +4,8 @@
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::config::DATABASES;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::Restoration;
-use dkc_inventory::plan::forecast::Growth;
+use dkc_inventory::planning::Restoration;
+use dkc_inventory::planning::forecast::Growth;
 use dkc_inventory::twins::MovedNamespace;
 
 use super::{

@@ -12,7 +12,7 @@ use dkc_inventory::backup_node::BackupNode;
 use dkc_inventory::edit::{Change, EditOutcome};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::Plan;
+use dkc_inventory::planning::Plan;
 use dkc_platform::clock::now_ms;
 use uuid::Uuid;
 

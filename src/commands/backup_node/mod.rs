@@ -9,7 +9,7 @@ use dkc_inventory::backup_node::{OFF, default_settings, parse_interval, parse_op
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, ConvergeRequest};
+use dkc_inventory::planning::{self, ConvergeRequest};
 use dkc_inventory::spec::{BackupSpec, ClusterSpec};
 use uuid::Uuid;
 
@@ -289,7 +289,7 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
             .next(format!("check host {host}\nif it is lost: backup enable -n {cluster} --on HOST")));
     }
     let plan_for = |edited: &EditOutcome| {
-        plan::enable_backup_node(&edited.inventory, &observed, &request, &recorded(edited)?)
+        planning::enable_backup_node(&edited.inventory, &observed, &request, &recorded(edited)?)
             .map_err(operation::refused(ENABLE))
     };
     // The refusals of the cluster and its hosts come before any contact with the place.
@@ -322,7 +322,7 @@ pub(crate) async fn disable(session: &mut Session, args: DisableArgs) -> Result<
         edit::forget_backup_node(&inventory, &cluster)
     };
     let (edited, observed, request) = observe(session, DISABLE, &cluster, edited, retired).await?;
-    let mut plan = plan::disable_backup_node(&edited.inventory, &observed, &request, &record)
+    let mut plan = planning::disable_backup_node(&edited.inventory, &observed, &request, &record)
         .map_err(operation::refused(DISABLE))?;
     let to = &record.settings.to;
     plan.impact.push(format!("ends the backups and alerts of the backup node; the backups in {to} stay"));

@@ -12,7 +12,7 @@ use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::units::format_size;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest};
-use dkc_inventory::plan::forecast::Growth;
+use dkc_inventory::planning::forecast::Growth;
 use dkc_platform::secrets;
 use tokio::sync::mpsc;
 

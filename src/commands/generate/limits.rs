@@ -6,7 +6,7 @@ use std::fmt;
 use dkc_base::ids;
 use dkc_base::units::{format_size, parse_size};
 use dkc_cluster::{certificate, meta, ring, token};
-use dkc_inventory::{edit, plan};
+use dkc_inventory::{edit, planning};
 
 use crate::commands::{data, logs, report};
 
@@ -126,7 +126,11 @@ pub static LIMITS: &[Limit] = &[
         crate::local::store::GENERATIONS_MAX as u64,
         "generations",
     ),
-    count_limit("Difference of a host's clock from the operator's", plan::CLOCK_OFFSET_MAX_MS as u64, "ms"),
+    count_limit(
+        "Difference of a host's clock from the operator's",
+        planning::CLOCK_OFFSET_MAX_MS as u64,
+        "ms",
+    ),
     count_limit("Validity of a node's certificate", certificate::LEAF_DAYS as u64, "days"),
     count_limit("Validity of a server's issuing certificate", certificate::ISSUER_DAYS as u64, "days"),
     count_limit("Valid tokens of a cluster", meta::TOKENS_MAX as u64, "tokens"),

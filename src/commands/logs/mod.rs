@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use dkc_base::ordering::Order;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::Target;
+use dkc_inventory::planning::Target;
 use serde::Serialize;
 
 use self::since::{Since, parse_since};

@@ -8,8 +8,8 @@ mod view;
 
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::layout::{LayoutRecord, Phase};
-use dkc_inventory::plan::layout::move_of;
-use dkc_inventory::plan::{PastPlan, Plan};
+use dkc_inventory::planning::layout::move_of;
+use dkc_inventory::planning::{PastPlan, Plan};
 use dkc_inventory::twins::MovedNamespace;
 use dkc_kv::layout::{Serving, Twins};
 

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
-use dkc_inventory::plan::Danger;
+use dkc_inventory::planning::Danger;
 use dkc_inventory::twins::MovedNamespace;
 use dkc_platform::retry::Retry;
 use serde_json::json;

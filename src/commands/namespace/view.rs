@@ -7,7 +7,7 @@ use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutRequest};
 use dkc_inventory::enrolled;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::layout::{self, MoveSurvey, NamespaceMove};
+use dkc_inventory::planning::layout::{self, MoveSurvey, NamespaceMove};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::twins::MovedNamespace;
 use dkc_kv::Reply;

@@ -17,7 +17,7 @@ use dkc_cluster::config::sizing::server_threads;
 use dkc_cluster::config::{AddedParameters, Protocol, Setting};
 use dkc_inventory::edit::{self, RegisterCluster, RegisterHosts, RegisterPair, RegisterSlave};
 use dkc_inventory::model::{Inventory, Overrides};
-use dkc_inventory::plan::{Selection, Target};
+use dkc_inventory::planning::{Selection, Target};
 use dkcd::threads::{THREADS_VARIABLE, cores};
 pub use redis_pair::RedisPair;
 pub(crate) use scratch::ScratchStore;

@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
 
 use dkc_cluster::config::Setting;
-use dkc_inventory::plan::Endpoint;
+use dkc_inventory::planning::Endpoint;
 use nix::sys::statvfs::statvfs;
 
 use super::directory::PlaygroundDir;

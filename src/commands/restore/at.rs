@@ -10,7 +10,7 @@ use dkc_base::ids::{ClusterId, ClusterName, Namespace};
 use dkc_base::ordering::Gather;
 use dkc_base::text::{join, quoted};
 use dkc_cluster::feed::LAG_WARNING_MS;
-use dkc_inventory::plan::ClusterAction;
+use dkc_inventory::planning::ClusterAction;
 use sha2::{Digest as _, Sha256};
 
 use super::Args;

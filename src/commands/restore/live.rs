@@ -8,8 +8,8 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::control::{ControlReply, ExportedRecord};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::forecast::Growth;
-use dkc_inventory::plan::{self, KeyCounts, LiveRestoration, LiveRestoreRequest};
+use dkc_inventory::planning::forecast::Growth;
+use dkc_inventory::planning::{self, KeyCounts, LiveRestoration, LiveRestoreRequest};
 
 use super::Args;
 use crate::commands::backup::{DEFAULT_DIRECTORY, Source, create};
@@ -91,7 +91,7 @@ pub async fn run(session: &mut Session, args: &Args, moves: Moves) -> Result<(),
     let namespaces: Vec<Namespace> = request.counts.keys().cloned().collect();
     let plan_with_quotas = |inventory: &Inventory, observed: &ObservedState| {
         let quotas = reported_quotas(inventory, observed, cluster, &namespaces).unwrap_or_default();
-        plan::restore_live_with_size_check(inventory, observed, &request, growth.clone())
+        planning::restore_live_with_size_check(inventory, observed, &request, growth.clone())
             .map(|plan| (plan, quotas))
             .map_err(operation::refused("restore"))
     };

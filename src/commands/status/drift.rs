@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::{DriftCause, DriftRequest, FileDrift, drift, drift_text};
+use dkc_inventory::planning::{DriftCause, DriftRequest, FileDrift, drift, drift_text};
 
 use super::super::deploy::{authorities_of, own_program};
 use super::{Args, hosts_of, requested_scope};

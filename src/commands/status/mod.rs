@@ -21,7 +21,7 @@ use dkc_cluster::control::ControlRequest;
 use dkc_inventory::enrolled::{UnknownSlave, unknown_slaves};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, ObservedState};
-use dkc_inventory::plan::Target;
+use dkc_inventory::planning::Target;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::rollback::RollbackReport;
 use dkc_inventory::status::{ClusterReport, JoinedSlave, SlaveReport, State, joined_slaves};

@@ -9,7 +9,7 @@ use dkc_base::ordering::Gather;
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{Danger, Plan};
+use dkc_inventory::planning::{Danger, Plan};
 use dkc_platform::retry::Retry;
 
 use super::claims::{claims_of, steps_before_release};

@@ -9,7 +9,7 @@ use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Gather;
 use dkc_cluster::meta::MemberChange;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::{Action, AddedAction, ClusterAction, Endpoint, HostAction, Plan, Step};
+use dkc_inventory::planning::{Action, AddedAction, ClusterAction, Endpoint, HostAction, Plan, Step};
 
 use crate::local::store::Claim;
 
@@ -171,7 +171,8 @@ mod tests {
         let stop = |node: &str| Action::from(HostAction::StopNode { dir: format!("/r/{node}"), manager });
         let start = Action::from(HostAction::StartNode { dir: "/r/c0-1".into(), manager });
         let promote = |is_forced| on_cluster("c1-0", ClusterAction::Promote { is_forced });
-        let (uuid, id) = (uuid::Uuid::nil().to_string().parse().unwrap(), dkc_inventory::plan::UNREGISTERED);
+        let (uuid, id) =
+            (uuid::Uuid::nil().to_string().parse().unwrap(), dkc_inventory::planning::UNREGISTERED);
         let revoke = on_cluster("c0-0", ClusterAction::RevokeSlave { uuid, id, by: String::new() });
         let backup = ClusterAction::BackUp {
             cluster: "c0".parse().unwrap(),

@@ -1,7 +1,7 @@
 //! Shows a plan and asks the operator to confirm it. This is the second stage of an operation.
 
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{Danger, Plan};
+use dkc_inventory::planning::{Danger, Plan};
 
 use crate::errors::CommandError;
 use crate::execution::session::Session;

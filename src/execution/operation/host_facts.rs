@@ -10,7 +10,7 @@ use dkc_base::ordering::Gather;
 use dkc_inventory::edit;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, ObservedState};
-use dkc_inventory::plan::{HostAction, Plan, Step};
+use dkc_inventory::planning::{HostAction, Plan, Step};
 use dkc_platform::concurrent::join_limited;
 
 use super::host_record::{HostRecord, RecordedHost, SCRIPT_TIMEOUT, is_machine_id};

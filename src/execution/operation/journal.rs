@@ -15,7 +15,7 @@ use dkc_base::ids::ClusterName;
 use dkc_base::ordering::{Gather, Order};
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::NodeName;
-use dkc_inventory::plan::{HostAction, PastPlan, Plan};
+use dkc_inventory::planning::{HostAction, PastPlan, Plan};
 use dkc_platform::durable_file::create_private_directory;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -327,7 +327,7 @@ fn path_of(dir: &Path, operation: &str) -> Result<PathBuf, JournalError> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use dkc_inventory::plan::{Action, Danger, HostAction, Step};
+    use dkc_inventory::planning::{Action, Danger, HostAction, Step};
 
     fn plan(operation: &str) -> Plan {
         plan_of(operation, vec![HostAction::MakeRoot { root: "/r".into() }.into(); 2])

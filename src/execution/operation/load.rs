@@ -8,8 +8,8 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::control::QuotaStatus;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::Plan;
-use dkc_inventory::plan::forecast::Growth;
+use dkc_inventory::planning::Plan;
+use dkc_inventory::planning::forecast::Growth;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_kv::quota::Policy;
 

@@ -1,7 +1,7 @@
 //! Runs the operations of all commands that change hosts.
 //!
 //! An operation has five stages, each in its own file: observe, confirm, carry out, record and report.
-//! Between the first two, a pure function in [`dkc_inventory::plan`] makes the plan. The `steps` module
+//! Between the first two, a pure function in [`dkc_inventory::planning`] makes the plan. The `steps` module
 //! executes the individual steps.
 //!
 //! *Invariant:* a plan is carried out only if the inventory, the ring and the roles that it changes are the
@@ -35,7 +35,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{Operation, PlanRefusals, Target};
+use dkc_inventory::planning::{Operation, PlanRefusals, Target};
 
 pub use activity::activity;
 pub(crate) use activity::ask_running;

@@ -10,7 +10,7 @@ use dkc_cluster::control::NodeStatus;
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{HostView, ObservedState, Silence};
-use dkc_inventory::plan::{self, Action, ClusterAction, Endpoint, Plan};
+use dkc_inventory::planning::{self, Action, ClusterAction, Endpoint, Plan};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
@@ -72,7 +72,7 @@ pub async fn observe_planned(
     scope: Scope,
 ) -> Result<(EditOutcome, ObservedState), CommandError> {
     let (now, mut inventory, observed) = observe_provisional(session, &edited.inventory, scope).await?;
-    plan::check_unchanged(&edited.before, &now).map_err(super::refused(verb))?;
+    planning::check_unchanged(&edited.before, &now).map_err(super::refused(verb))?;
     refuse_unknown_logins(verb, &now, &observed)?;
     inventory.generation = now.generation.next_if(edited.is_changed);
     Ok((EditOutcome { before: now, inventory, ..edited }, observed))

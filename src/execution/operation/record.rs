@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::{self, Plan, RecordedFact};
+use dkc_inventory::planning::{self, Plan, RecordedFact};
 
 use crate::errors::{CommandError, codes};
 use crate::local::store::InventoryGuard;
@@ -27,7 +27,7 @@ impl InventoryChanges {
     /// Derives the changes from the plan's steps, for example for a resumed operation.
     pub fn of_plan(plan: &Plan) -> InventoryChanges {
         // The renaming that follows a move writes the same files again, and records them.
-        if plan::layout::move_of(plan).is_some() {
+        if planning::layout::move_of(plan).is_some() {
             return InventoryChanges::default();
         }
         InventoryChanges {
@@ -52,7 +52,7 @@ impl InventoryChanges {
             plan.check_content(&now).map_err(refused)?;
             return Ok(now);
         };
-        plan::check_unchanged(&first.before, &now).map_err(refused)?;
+        planning::check_unchanged(&first.before, &now).map_err(refused)?;
         locked.save(&first.inventory)?;
         Ok(first.inventory.clone())
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
-use dkc_inventory::plan::{ClusterAction, Plan, PlanRefusals, layout};
+use dkc_inventory::planning::{ClusterAction, Plan, PlanRefusals, layout};
 
 use super::journal::JournalError;
 use super::steps::{Failure, Report, StepError};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan, Step};
+use dkc_inventory::planning::{Action, ClusterAction, Endpoint, Plan, Step};
 use dkc_platform::concurrent::join_all;
 
 use super::observe::status_of;

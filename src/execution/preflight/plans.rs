@@ -10,7 +10,7 @@ use dkc_base::ordering::Gather;
 use dkc_inventory::check::Grade;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState};
-use dkc_inventory::plan::{ClusterAction, HostAction, Plan, Step};
+use dkc_inventory::planning::{ClusterAction, HostAction, Plan, Step};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::sizing::small_host;
 

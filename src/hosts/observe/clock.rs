@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use dkc_inventory::plan::CLOCK_OFFSET_MAX_MS;
+use dkc_inventory::planning::CLOCK_OFFSET_MAX_MS;
 
 use crate::hosts::world::{Host, Script, WorldError};
 

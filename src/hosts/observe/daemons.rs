@@ -8,7 +8,7 @@ use dkc_base::ids::{ClusterId, RingVersion};
 use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus};
 use dkc_inventory::model::node_dir;
 use dkc_inventory::observed::{HostFacts, NodeView};
-use dkc_inventory::plan::forecast::names_leave;
+use dkc_inventory::planning::forecast::names_leave;
 use dkc_platform::concurrent::join_all;
 use tokio::sync::Mutex;
 

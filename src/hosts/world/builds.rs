@@ -4,20 +4,20 @@
 use std::path::{Path, PathBuf};
 
 use dkc_cluster::versions::ProgramVersions;
-use dkc_inventory::plan;
+use dkc_inventory::planning;
 use serde_json::json;
 
 use super::WorldError;
 use super::program::{ARCHITECTURES, OWN_EXE_PATH, Program};
 
 /// Describes the shell's own executable, and the builds for other architectures that accompany it.
-pub fn own() -> Result<plan::Program, WorldError> {
+pub fn own() -> Result<planning::Program, WorldError> {
     let path = std::env::current_exe().ok();
     let has_others =
         |path: &PathBuf| ARCHITECTURES.iter().any(|(_, name)| candidate_files(path, name).count() > 0);
     if let Some(path) = path.filter(has_others) {
         let own = Program::own()?;
-        return Ok(plan::Program { others: beside(&path, own), ..planned(own, None) });
+        return Ok(planning::Program { others: beside(&path, own), ..planned(own, None) });
     }
     let describe = || Ok(planned(Program::own()?, None));
     if cfg!(debug_assertions) { cached_description(Path::new(OWN_EXE_PATH), describe) } else { describe() }
@@ -29,8 +29,8 @@ pub fn own() -> Result<plan::Program, WorldError> {
 /// The gate creates the file, because reading the large debug build in every command slows the tests.
 fn cached_description(
     program: &Path,
-    describe: impl FnOnce() -> Result<plan::Program, WorldError>,
-) -> Result<plan::Program, WorldError> {
+    describe: impl FnOnce() -> Result<planning::Program, WorldError>,
+) -> Result<planning::Program, WorldError> {
     let read = || {
         let path = program.canonicalize().ok()?.with_added_extension("description");
         let text = std::fs::read_to_string(&path).ok()?;
@@ -42,7 +42,7 @@ fn cached_description(
     if let Ok((described, digest, bytes, architecture, glibc)) = serde_json::from_str(&text)
         && build == described
     {
-        return Ok(plan::Program { digest, bytes, architecture, glibc, ..plan::Program::default() });
+        return Ok(planning::Program { digest, bytes, architecture, glibc, ..planning::Program::default() });
     }
     let described = describe()?;
     // If the file is read-only, the next process reads the program again.
@@ -55,8 +55,8 @@ fn cached_description(
 }
 
 /// Returns the description of a program that plans use.
-pub fn planned(program: &Program, file: Option<&Path>) -> plan::Program {
-    plan::Program {
+pub fn planned(program: &Program, file: Option<&Path>) -> planning::Program {
+    planning::Program {
         digest: program.short_digest().to_owned(),
         bytes: program.bytes.len() as u64,
         architecture: program.architecture().unwrap_or(std::env::consts::ARCH).to_owned(),
@@ -68,7 +68,7 @@ pub fn planned(program: &Program, file: Option<&Path>) -> plan::Program {
 
 /// Returns the builds for other architectures that accompany the program at `path`. Builds of another release
 /// are ignored.
-pub fn beside(path: &Path, program: &Program) -> Vec<plan::Program> {
+pub fn beside(path: &Path, program: &Program) -> Vec<planning::Program> {
     let architectures =
         ARCHITECTURES.iter().map(|(_, name)| *name).filter(|name| program.architecture() != Some(name));
     let build = |architecture: &str| {
@@ -97,12 +97,12 @@ mod tests {
     fn a_program_description_is_cached_only_on_request_and_until_the_program_changes() {
         let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join("dkc");
-        let description = |digest: &str| plan::Program {
+        let description = |digest: &str| planning::Program {
             digest: digest.into(),
             bytes: 3,
             architecture: "x86_64".into(),
             glibc: Some((2, 34)),
-            ..plan::Program::default()
+            ..planning::Program::default()
         };
         let lookup = |digest| cached_description(&program, || Ok(description(digest))).unwrap();
         std::fs::write(&program, "one").unwrap();

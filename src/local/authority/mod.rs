@@ -24,7 +24,7 @@ pub use copy::{AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWit
 use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_base::ordering::Order;
 use dkc_inventory::observed::CertificateView;
-use dkc_inventory::plan::AuthorityView;
+use dkc_inventory::planning::AuthorityView;
 use dkc_inventory::render;
 use dkc_net::certificates::params::params;
 use dkc_platform::durable_file;

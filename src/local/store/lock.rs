@@ -13,7 +13,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::InventoryDigest;
+use dkc_inventory::planning::InventoryDigest;
 use dkc_inventory::yaml;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};

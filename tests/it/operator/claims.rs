@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dkc_inventory::plan::forecast::Domain;
+use dkc_inventory::planning::forecast::Domain;
 use serde_json::Value;
 
 use super::sequence::Sequence;

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::Plan;
-use dkc_inventory::plan::forecast::{Assessment, assess_after};
+use dkc_inventory::planning::Plan;
+use dkc_inventory::planning::forecast::{Assessment, assess_after};
 use serde_json::Value;
 
 use super::site::Site;

@@ -1,7 +1,7 @@
 //! Single commands that would cost a cluster its quorum, a failure domain or a healthy disk.
 
 use dkc_base::ids::MemberNo;
-use dkc_inventory::plan::{Action, HostAction, Plan};
+use dkc_inventory::planning::{Action, HostAction, Plan};
 use dkc_platform::small_disk::SmallDisk;
 
 use super::forecast::{Outcome, checked};

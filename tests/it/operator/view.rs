@@ -9,7 +9,7 @@ use dkc_base::ids::{ClusterName, MemberNo};
 use dkc_cluster::ring::{Node, ServiceState};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::forecast::{Assessment, Domain, assess};
+use dkc_inventory::planning::forecast::{Assessment, Domain, assess};
 use dkc_inventory::ring_facts::RingFacts;
 
 use super::site::{Site, WAIT_MAX};

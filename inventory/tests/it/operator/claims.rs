@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::ring::{Node, ServiceState};
-use dkc_inventory::plan::forecast::{self, Assessment};
-use dkc_inventory::plan::{HostAction, Plan, Step};
+use dkc_inventory::planning::forecast::{self, Assessment};
+use dkc_inventory::planning::{HostAction, Plan, Step};
 use dkc_inventory::status::ClusterReport;
 
 use super::Violation;

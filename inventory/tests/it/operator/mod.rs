@@ -17,7 +17,7 @@ mod world;
 
 use std::collections::BTreeMap;
 
-use dkc_inventory::plan::forecast::{Rule, without_rule};
+use dkc_inventory::planning::forecast::{Rule, without_rule};
 use world::World;
 
 /// The number of commands and accidents in one sequence.

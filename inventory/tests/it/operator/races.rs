@@ -10,8 +10,8 @@ use dkc_base::ids::HostAddress;
 use dkc_cluster::control::RoleStatus;
 use dkc_cluster::meta::{MetaCommand, MetaReply, OperationId};
 use dkc_inventory::observed::{HostView, ObservedState};
-use dkc_inventory::plan::forecast::{Recheck, Turn};
-use dkc_inventory::plan::{HostAction, Plan, Step};
+use dkc_inventory::planning::forecast::{Recheck, Turn};
+use dkc_inventory::planning::{HostAction, Plan, Step};
 use dkc_inventory::ring_facts::RingFacts;
 use fastrand::Rng;
 

@@ -8,7 +8,7 @@ use dkc_cluster::salvage::{LogPosition, SalvagedReplica, SalvagedServer, Salvage
 use dkc_inventory::edit::{self, RecoverCluster};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, *};
+use dkc_inventory::planning::{self, *};
 
 use super::world::{MIB, PROGRAM_BYTES, World, name, versions};
 use super::{Violation, claims};
@@ -86,7 +86,7 @@ fn plan_copy(
             parent,
             blocks_key,
         };
-        return plan::backup(inventory, observed, &request);
+        return planning::backup(inventory, observed, &request);
     };
     let mut growth = forecast::Growth::default();
     (0..keys).for_each(|key| growth.add(&Default::default(), &key.to_be_bytes(), MIB, 0));
@@ -101,7 +101,7 @@ fn plan_copy(
         encrypt_to,
         past: Vec::new(),
     };
-    plan::restore_live_with_size_check(inventory, observed, &request, growth)
+    planning::restore_live_with_size_check(inventory, observed, &request, growth)
 }
 
 /// A plan, and the inventory that its steps use.
@@ -209,8 +209,8 @@ impl World {
         let (allow_no_quorum, allow_silent) =
             (command.has("--allow-no-quorum"), command.has("--allow-silent"));
         let plan = match command.verb() {
-            "start" => plan::start(inventory, observed, &StartRequest { operation, target }),
-            "stop" => plan::stop(
+            "start" => planning::start(inventory, observed, &StartRequest { operation, target }),
+            "stop" => planning::stop(
                 inventory,
                 observed,
                 &StopRequest { operation, target, allow_silent, allow_no_quorum },
@@ -218,7 +218,7 @@ impl World {
             "restart" => {
                 let (rolling, at_once) =
                     (command.has("--rolling"), *command.values("--at-once").first().unwrap_or(&1));
-                plan::restart(
+                planning::restart(
                     inventory,
                     observed,
                     &RestartRequest { operation, target, rolling, at_once, allow_no_quorum },
@@ -231,11 +231,11 @@ impl World {
                     MaintenanceAction::Enter { allow_silent }
                 };
                 let hosts = BTreeSet::from_iter(command.values("--host"));
-                plan::maintenance(inventory, observed, &MaintenanceRequest { operation, hosts, action })
+                planning::maintenance(inventory, observed, &MaintenanceRequest { operation, hosts, action })
             }
             "deploy" => {
                 let (program, config_only) = (program(command.release), command.has("--config-only"));
-                plan::deploy(
+                planning::deploy(
                     inventory,
                     observed,
                     &DeployRequest { operation, program, config_only, ..crate::lab::deploy_request() },
@@ -250,7 +250,7 @@ impl World {
                         versions: versions(command.release),
                     },
                 };
-                plan::upgrade(
+                planning::upgrade(
                     inventory,
                     observed,
                     &UpgradeRequest { operation, cluster, to, without_slaves: false, allow_silent },
@@ -268,9 +268,9 @@ impl World {
                     restore: None,
                     past: Vec::new(),
                 };
-                plan::launch(inventory, observed, &request)
+                planning::launch(inventory, observed, &request)
             }
-            "check" => Ok(plan::remove_leftovers(
+            "check" => Ok(planning::remove_leftovers(
                 inventory,
                 observed,
                 &operation,
@@ -279,7 +279,7 @@ impl World {
             "tls" => {
                 let request =
                     RotateRequest { operation, cluster, authorities: authorities(), ca: command.has("--ca") };
-                plan::rotate(inventory, observed, &request)
+                planning::rotate(inventory, observed, &request)
             }
             "backup" | "restore" => plan_copy(inventory, observed, command),
             "apply" if command.has("FILE") => return self.plan_description(inventory, observed, command),
@@ -287,11 +287,15 @@ impl World {
                 let (clusters, authorities) = (vec![cluster], authorities());
                 let request =
                     ApplyRequest { operation, clusters, authorities, allow_silent, allow_no_quorum };
-                plan::apply_with_replicas(inventory, observed, &request, &self.lock())
+                planning::apply_with_replicas(inventory, observed, &request, &self.lock())
             }
             "destroy" => {
                 let target = DestroyTarget::Cluster { name: cluster, with_slaves: false };
-                plan::destroy(inventory, observed, &DestroyRequest { operation, target, with_roots: false })
+                planning::destroy(
+                    inventory,
+                    observed,
+                    &DestroyRequest { operation, target, with_roots: false },
+                )
             }
             "ring" => {
                 let args = [
@@ -302,7 +306,7 @@ impl World {
                 ];
                 let word = args.into_iter().find(|(word, _)| command.has(word)).unwrap().1;
                 let (base, numbers, lock) = (inventory.generation, command.numbers(), self.lock());
-                plan::ring(
+                planning::ring(
                     inventory,
                     observed,
                     &RingRequest { operation, cluster, base, word, numbers, lock, take_over: false },
@@ -337,7 +341,7 @@ impl World {
             allow_silent: command.has("--allow-silent"),
             allow_no_tolerance: command.has("--allow-no-tolerance"),
         };
-        let plan = plan::converge(&inventory, observed, &request)?;
+        let plan = planning::converge(&inventory, observed, &request)?;
         Ok((inventory, plan))
     }
 
@@ -357,7 +361,7 @@ impl World {
         } else if command.verb() == "rescue" {
             let (cluster, number, holder) = (name(), leave[0], self.lock().holder);
             let request = RescueRequest { cluster, number, port: None, allow_undamaged: false, holder };
-            added.extend(plan::rescue(before, observed, &request)?.address);
+            added.extend(planning::rescue(before, observed, &request)?.address);
         }
         let edited = (!added.is_empty())
             .then(|| edit::add_members(before, &name(), &added, &mut || self.uuid()).unwrap());
@@ -376,7 +380,7 @@ impl World {
             authorities: authorities(),
             allow_no_tolerance: command.has("--allow-no-tolerance"),
         };
-        let (plan, _) = plan::change_members(&inventory, observed, &request)?;
+        let (plan, _) = planning::change_members(&inventory, observed, &request)?;
         Ok((inventory, plan))
     }
 
@@ -387,14 +391,17 @@ impl World {
         command: Command<'_>,
     ) -> Planned {
         let (operation, lost) = (operation(command.line), BTreeSet::from_iter(command.values("--lost")));
-        let left = plan::survivors(before, observed, &name(), &lost, command.has("--allow-serving"))?;
+        let left = planning::survivors(before, observed, &name(), &lost, command.has("--allow-serving"))?;
         if !left.running.is_empty() {
-            return Ok((before.clone(), plan::stop_survivors(before, observed, &operation, &name(), &left)));
+            return Ok((
+                before.clone(),
+                planning::stop_survivors(before, observed, &operation, &name(), &left),
+            ));
         }
         let read =
             left.stopped.into_iter().filter_map(|(number, at)| Some((number, (at, self.salvaged(number)?))));
         let found = SalvageFindings { read: read.collect(), damaged: Default::default() };
-        plan::check_found(&name(), &found)?;
+        planning::check_found(&name(), &found)?;
         let old = before.clusters[&name()].clone();
         let read = old.servers.iter().filter(|server| found.read.contains_key(&server.number));
         let wanted =
@@ -411,7 +418,7 @@ impl World {
             directory: "/backups/left".into(),
             time_of: |ms| ms.to_string(),
         };
-        let plan = plan::recover(&inventory, observed, &request)?;
+        let plan = planning::recover(&inventory, observed, &request)?;
         Ok((inventory, plan))
     }
 

@@ -11,7 +11,7 @@ use dkc_cluster::versions::{DiskFormats, ProgramVersions, VersionRange};
 use dkc_inventory::edit::{self, RegisterHosts};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, NodeView, RunState};
-use dkc_inventory::plan::{Action, ClusterAction, HostAction, Step};
+use dkc_inventory::planning::{Action, ClusterAction, HostAction, Step};
 use dkc_kv::quota::Quota;
 use uuid::Uuid;
 

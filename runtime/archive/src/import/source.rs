@@ -5,7 +5,7 @@ use std::path::Path;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{BULK_IMPORT_RECORDS, ExportedRecord};
-use dkc_inventory::plan::forecast::Growth;
+use dkc_inventory::planning::forecast::Growth;
 use dkc_kv::rdb::file::{Purpose, SaveFile};
 
 use super::aof::Commands;

@@ -46,7 +46,7 @@ use std::time::{Duration, Instant};
 
 pub use address::SourceUrl;
 use dkc_base::ids::Namespace;
-use dkc_inventory::plan::forecast::Growth;
+use dkc_inventory::planning::forecast::Growth;
 use dkc_platform::retry::Retry;
 pub use interface::{MigrateError, Options, Report, Settings, Shell};
 use migration::Migration;

@@ -4,7 +4,7 @@
 //! The checks call the same functions as the migration, so a command that it needs cannot be missed.
 
 use dkc_base::ids::Namespace;
-use dkc_inventory::plan::forecast::Growth;
+use dkc_inventory::planning::forecast::Growth;
 use dkc_kv::operation::KeyAct;
 use dkc_resp::reply::ServerReply;
 

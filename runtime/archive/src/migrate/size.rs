@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::Namespace;
-use dkc_inventory::plan::forecast::Growth;
+use dkc_inventory::planning::forecast::Growth;
 use dkc_tablet::rows::ROW_OVERHEAD_BYTES;
 
 use super::interface::MigrateError;

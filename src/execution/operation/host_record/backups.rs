@@ -13,7 +13,7 @@ use dkc_base::ids::{ClusterId, ClusterName, HostAddress};
 use dkc_base::ordering::Gather;
 use dkc_cluster::metrics::BACKUP_TIME;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{ClusterAction, Plan};
+use dkc_inventory::planning::{ClusterAction, Plan};
 use dkc_platform::clock::now_ms;
 use dkc_platform::concurrent::join_limited;
 use serde::{Deserialize, Serialize};

@@ -19,7 +19,7 @@ use dkc_cluster::control::{
 };
 use dkc_cluster::feed::{FeedPosition, FeedReply, FeedRequest};
 use dkc_cluster::ring::SlotId;
-use dkc_inventory::plan::{ClusterAction, Endpoint, Restoration};
+use dkc_inventory::planning::{ClusterAction, Endpoint, Restoration};
 use dkc_kv::Reply;
 use dkc_kv::quota::Policy;
 use dkc_platform::concurrent::join_all;

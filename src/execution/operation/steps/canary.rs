@@ -8,7 +8,7 @@ use std::time::Duration;
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
 use dkc_cluster::ring::{RingMap, slot_of};
-use dkc_inventory::plan::Endpoint;
+use dkc_inventory::planning::Endpoint;
 use dkc_kv::standby::{FENCED, LOADING, READ_ONLY};
 use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
 use dkc_platform::retry::Retry;

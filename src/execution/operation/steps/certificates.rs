@@ -10,7 +10,7 @@ use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeUuid};
 use dkc_cluster::certificate::shown;
 use dkc_cluster::config::layout;
 use dkc_inventory::model::NodeName;
-use dkc_inventory::plan::AuthorityStep;
+use dkc_inventory::planning::AuthorityStep;
 use dkc_platform::durable_file::{PRIVATE_MODE, PUBLIC_MODE};
 
 use super::StepError;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dkc_cluster::control::{ControlReply, ControlRequest, RestartProgress};
 use dkc_inventory::observed::ServiceManager;
-use dkc_inventory::plan::Step;
+use dkc_inventory::planning::Step;
 use dkc_platform::retry::Retry;
 
 use super::servers::ANSWER_TIMEOUT;
@@ -63,7 +63,7 @@ async fn ask(host: &Host, dir: &str, word: &str) -> Option<RestartProgress> {
 mod tests {
     use dkc_base::ids::{MemberNo, SlaveId};
     use dkc_inventory::model::NodeName;
-    use dkc_inventory::plan::HostAction;
+    use dkc_inventory::planning::HostAction;
 
     use super::*;
 

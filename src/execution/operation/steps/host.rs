@@ -11,7 +11,7 @@ use dkc_cluster::config::layout;
 use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RestartProgress, RoleStatus};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{Author, ServiceManager};
-use dkc_inventory::plan::{HostAction, Plan, PlanRefusals, Step};
+use dkc_inventory::planning::{HostAction, Plan, PlanRefusals, Step};
 use dkc_inventory::render;
 use dkc_inventory::ring_facts::leaderless;
 use dkc_platform::retry::Retry;

@@ -4,7 +4,7 @@
 //! would have no server to ask. The endpoints are added when a step runs, so that the journals of earlier
 //! releases can be resumed too.
 
-use dkc_inventory::plan::{Endpoint, HostAction, Plan};
+use dkc_inventory::planning::{Endpoint, HostAction, Plan};
 
 /// Returns `listed`, followed by the servers that have joined the ring before step `number`. They come last,
 /// because a new server's copy of the meta state is the most likely to lag.
@@ -20,7 +20,7 @@ pub(super) fn with_joined(plan: &Plan, number: u32, listed: &[Endpoint]) -> Vec<
 #[cfg(test)]
 mod tests {
     use dkc_base::ids::NodeId;
-    use dkc_inventory::plan::Step;
+    use dkc_inventory::planning::Step;
 
     use super::*;
     use crate::execution::operation::journal::tests::plan_of;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutReply, LayoutRequest, reply_of_control};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{AddedAction, Endpoint};
+use dkc_inventory::planning::{AddedAction, Endpoint};
 use dkc_inventory::twins::{MovedNamespace, progress};
 use dkc_platform::retry::Retry;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::meta::{HOLDER_SILENT_MS, OperationId};
-use dkc_inventory::plan::forecast::Leave;
+use dkc_inventory::planning::forecast::Leave;
 use dkc_platform::concurrent::join_all;
 use dkc_platform::random;
 

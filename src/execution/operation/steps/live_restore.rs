@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::text::{count, quoted};
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, SnapshotPage};
-use dkc_inventory::plan::LiveRestoration;
+use dkc_inventory::planning::LiveRestoration;
 use dkc_kv::quota::{DISKS_FULL, NO_SPACE};
 
 use super::StepError;

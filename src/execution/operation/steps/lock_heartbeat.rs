@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dkc_cluster::control::ControlRequest;
 use dkc_cluster::meta::{HOLDER_SPEAKS_MS, OperationId};
-use dkc_inventory::plan::{Action, ClusterAction, HolderState};
+use dkc_inventory::planning::{Action, ClusterAction, HolderState};
 use dkc_platform::concurrent::join_all;
 
 use super::joined_servers::with_joined;

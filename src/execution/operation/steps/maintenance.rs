@@ -161,7 +161,7 @@ impl HostStep<'_> {
         // The plan may come from another machine, or from an earlier release.
         if self.host.is_this_machine().await? {
             return Err(StepError::Illegal(
-                dkc_inventory::plan::refuse_own_machine(&self.step.host).to_string(),
+                dkc_inventory::planning::refuse_own_machine(&self.step.host).to_string(),
             ));
         }
         Ok(self.host.must(Script::new("the check of sudo", CHECK_REBOOT, &[], STEP_LIMIT)).await.map(drop)?)

@@ -48,7 +48,7 @@ pub use certificates::{STAGED_ANCHORS, STAGED_NODE};
 use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{Action, Endpoint, HostAction, Plan, Step};
+use dkc_inventory::planning::{Action, Endpoint, HostAction, Plan, Step};
 use futures::StreamExt;
 pub(super) use guard::Guard;
 pub use host::StepError;
@@ -292,7 +292,7 @@ mod tests {
     use dkc_inventory::generation::Generation;
     use dkc_inventory::model::{Host, NodeName};
     use dkc_inventory::observed::ServiceManager;
-    use dkc_inventory::plan::forecast::Recheck;
+    use dkc_inventory::planning::forecast::Recheck;
 
     use super::*;
     use crate::execution::operation::journal::tests::plan_of;

@@ -14,7 +14,7 @@ use dkc_base::ids::{ClusterName, MemberNo, NodeUuid};
 use dkc_base::ordering::Gather;
 use dkc_cluster::control::{ControlReply, ControlRequest, MetaView};
 use dkc_cluster::meta::MetaRefusal;
-use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan};
+use dkc_inventory::planning::{Action, ClusterAction, Endpoint, Plan};
 use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 

@@ -16,7 +16,7 @@ use dkc_base::text::join;
 use dkc_cluster::control::{ControlReply, ControlRequest, SnapshotPart};
 use dkc_cluster::salvage::{COMMITS_COMMAND, RESOLVE_COMMAND, SalvagePart};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{Action, ClusterAction, Endpoint, SalvageSource};
+use dkc_inventory::planning::{Action, ClusterAction, Endpoint, SalvageSource};
 
 use super::backup::{PAGE_TIMEOUT, parse_location, unexpected_reply};
 use super::servers::Servers;

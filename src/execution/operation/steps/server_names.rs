@@ -7,7 +7,7 @@ use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
 use dkc_inventory::check::wanted_reaches;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::{HostAction, Plan, Step};
+use dkc_inventory::planning::{HostAction, Plan, Step};
 use dkc_platform::concurrent::join_limited;
 
 use super::CONCURRENT_HOSTS_MAX;

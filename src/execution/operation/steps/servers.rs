@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::Endpoint;
+use dkc_inventory::planning::Endpoint;
 
 use crate::hosts::world::{ControlClient, World, WorldError, no_daemon};
 use crate::interrupt::Interrupt;

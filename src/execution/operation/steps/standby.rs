@@ -9,7 +9,7 @@ use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, Pairing, Sta
 use dkc_cluster::meta::{NewToken, REUSABLE_TOKEN_TTL_MAX_MS, TOKEN_USES_UNLIMITED};
 use dkc_cluster::promotion::HEARTBEAT_INTERVAL;
 use dkc_cluster::token::JoinToken;
-use dkc_inventory::plan::{Endpoint, link_token_label};
+use dkc_inventory::planning::{Endpoint, link_token_label};
 use dkc_kv::standby::staging;
 use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::Endpoint;
+use dkc_inventory::planning::Endpoint;
 use dkc_kv::layout::RECORDS;
 use dkc_platform::clock::now_ms;
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use dkc_inventory::edit::{self, EditError, RegisterHosts};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::Refusal;
+use dkc_inventory::planning::Refusal;
 
 use super::*;
 

@@ -9,7 +9,7 @@ use dkc_kv::quota::Policy;
 
 use super::{RuleInputs, Verdict};
 use crate::error_ids;
-use crate::plan::Refusal;
+use crate::planning::Refusal;
 use crate::ring_facts::amount;
 use crate::situation::{Cause, Excess, raised_quotas};
 

@@ -6,8 +6,8 @@ use super::{NodeUpgrade, UpgradeRequest, UpgradeTarget};
 use crate::error_ids;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
-use crate::plan::Refusal;
-use crate::plan::value_limit::earlier_release_refusal;
+use crate::planning::Refusal;
+use crate::planning::value_limit::earlier_release_refusal;
 use crate::ring_facts::RingFacts;
 
 pub(super) fn all_refusals(

@@ -17,8 +17,8 @@ use super::Inputs;
 use super::effect::Effect;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
-use crate::plan::cluster_state::{is_bootstrapped, members_up};
-use crate::plan::{Action, Plan, Step};
+use crate::planning::cluster_state::{is_bootstrapped, members_up};
+use crate::planning::{Action, Plan, Step};
 use crate::ring_facts::RingFacts;
 use crate::situation::{Assessment, Formats, NodeState, Ring, Situation};
 

@@ -16,8 +16,8 @@ use crate::edit::counted;
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, ObservedState};
-use crate::plan::forecast::Draft;
-use crate::plan::{ClusterAction, Danger, Lock, PlanRefusals, Refusal, take_over};
+use crate::planning::forecast::Draft;
+use crate::planning::{ClusterAction, Danger, Lock, PlanRefusals, Refusal, take_over};
 use crate::ring_facts::{RingFacts, amount, is_replica_change};
 use crate::zones::{self, ZoneDifference, can_change_zones, zone_change_lock_text, zone_differences};
 

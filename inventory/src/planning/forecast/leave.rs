@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use crate::error_ids;
 use crate::model::NodeName;
-use crate::plan::{Endpoint, Plan, Refusal};
+use crate::planning::{Endpoint, Plan, Refusal};
 use crate::problem::ProblemKind;
 use crate::ring_facts::RingFacts;
 

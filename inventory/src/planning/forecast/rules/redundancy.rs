@@ -5,9 +5,9 @@ use dkc_base::ids::MemberNo;
 use super::{RuleInputs, Verdict, planned_absence};
 use crate::edit::counted;
 use crate::error_ids;
-use crate::plan::Refusal;
-use crate::plan::cluster_state::failure_count_text;
-use crate::plan::forecast::timeline::Merge;
+use crate::planning::Refusal;
+use crate::planning::cluster_state::failure_count_text;
+use crate::planning::forecast::timeline::Merge;
 use crate::replicas::listed;
 use crate::situation::{Assessment, Domain};
 

@@ -7,7 +7,7 @@
 use dkc_base::ids::ClusterName;
 use dkc_cluster::meta::{MemberChange, MetaCommand};
 
-use crate::plan::{Action, AddedAction, ClusterAction, HostAction};
+use crate::planning::{Action, AddedAction, ClusterAction, HostAction};
 
 /// The effect of one action. A host action affects the node in whose directory it works, and a cluster action
 /// the cluster of its endpoints.
@@ -97,7 +97,7 @@ fn host_action_effect(action: &HostAction) -> Effect<'_> {
 fn cluster_action_effect(action: &ClusterAction) -> Effect<'_> {
     use ClusterAction::*;
     match action.added() {
-        // A move needs its disk space only while it runs, and `plan/layout/` checks that space.
+        // A move needs its disk space only while it runs, and `planning/layout/` checks that space.
         Some(AddedAction::StartMove(_) | AddedAction::WaitMove(_) | AddedAction::AbortMove(_)) => {
             return Effect::None;
         }

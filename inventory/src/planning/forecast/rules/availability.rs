@@ -8,9 +8,9 @@ use dkc_base::ids::ClusterName;
 use super::{RuleInputs, Verdict, planned_absence};
 use crate::error_ids;
 use crate::model::Inventory;
-use crate::plan::Refusal;
-use crate::plan::cluster_state::failure_count_text;
-use crate::plan::forecast::timeline::Moment;
+use crate::planning::Refusal;
+use crate::planning::cluster_state::failure_count_text;
+use crate::planning::forecast::timeline::Moment;
 use crate::replicas::listed;
 
 /// The effect of a plan on a cluster's service. A number counts the failures that it still tolerates.

@@ -10,8 +10,8 @@ use dkc_kv::layout::{Serving, Twins};
 
 use super::{MoveSurvey, NamespaceMove};
 use crate::model::NodeName;
-use crate::plan::Refusal;
-use crate::plan::grants::may_have_slaves;
+use crate::planning::Refusal;
+use crate::planning::grants::may_have_slaves;
 use crate::remedy::{Advice, Remedy};
 use crate::ring_facts::RingFacts;
 use crate::situation::{DiskSpace, KEY_OVERHEAD_BYTES};

@@ -16,10 +16,10 @@ use super::{AcceptedRisks, Inputs, Rule, rules};
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{NodeView, ObservedState};
-use crate::plan::cluster_state::is_up;
-use crate::plan::header::endpoints_among;
-use crate::plan::steps::facts;
-use crate::plan::{Plan, PlanRefusals, Refusal, Step};
+use crate::planning::cluster_state::is_up;
+use crate::planning::header::endpoints_among;
+use crate::planning::steps::facts;
+use crate::planning::{Plan, PlanRefusals, Refusal, Step};
 use crate::problem::ProblemKind;
 use crate::ring_facts::RingFacts;
 

@@ -9,7 +9,7 @@ use dkc_cluster::meta::MemberChange;
 
 use super::{RuleInputs, Verdict};
 use crate::model::NodeName;
-use crate::plan::{ClusterAction, HostAction, Plan};
+use crate::planning::{ClusterAction, HostAction, Plan};
 use crate::ring_facts::RingFacts;
 
 /// Returns whether the plan begins or ends a maintenance.

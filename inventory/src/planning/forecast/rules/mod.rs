@@ -21,7 +21,7 @@ use super::AcceptedRisks;
 use super::timeline::Timeline;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
-use crate::plan::{Plan, Refusal};
+use crate::planning::{Plan, Refusal};
 
 /// A rule that every plan must pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

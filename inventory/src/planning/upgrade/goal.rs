@@ -10,8 +10,8 @@ use dkc_cluster::versions::ProgramVersions;
 use super::UpgradeTarget;
 use crate::error_ids;
 use crate::observed::HostFacts;
-use crate::plan::steps::ObservedNode;
-use crate::plan::{PlanRefusals, Refusal};
+use crate::planning::steps::ObservedNode;
+use crate::planning::{PlanRefusals, Refusal};
 
 /// The program that a node should run after the upgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]

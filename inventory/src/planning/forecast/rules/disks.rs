@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use dkc_base::ids::HostAddress;
 
 use super::{RuleInputs, Verdict};
-use crate::plan::Refusal;
+use crate::planning::Refusal;
 use crate::ring_facts::amount;
 use crate::situation::DiskSpace;
 

@@ -7,8 +7,8 @@ use dkc_base::ids::HostAddress;
 
 use super::{RuleInputs, Verdict};
 use crate::model::NodeName;
-use crate::plan::Action;
-use crate::plan::ownership::refuse_foreign_node;
+use crate::planning::Action;
+use crate::planning::ownership::refuse_foreign_node;
 
 pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let Some(cluster) = case.inventory.clusters.get(&case.timeline.cluster) else { return };

@@ -11,12 +11,12 @@ use crate::edit::{forget_backup_node, record_deployed};
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
-use crate::plan::forecast::Draft;
-use crate::plan::header::endpoints;
-use crate::plan::ring_rules::require_ring;
-use crate::plan::slaves::{draft_starts, is_new_slave};
-use crate::plan::steps::{Phase, Steps, nodes_with_facts};
-use crate::plan::{ClusterAction, Danger, Plan, PlanRefusals, RecordedFact, Refusal};
+use crate::planning::forecast::Draft;
+use crate::planning::header::endpoints;
+use crate::planning::ring_rules::require_ring;
+use crate::planning::slaves::{draft_starts, is_new_slave};
+use crate::planning::steps::{Phase, Steps, nodes_with_facts};
+use crate::planning::{ClusterAction, Danger, Plan, PlanRefusals, RecordedFact, Refusal};
 use crate::ring_facts::RingFacts;
 
 /// Plans the steps after which the node of `record` runs with its settings, and earlier nodes are gone.

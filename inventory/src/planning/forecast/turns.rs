@@ -10,7 +10,7 @@ use dkc_cluster::meta::MemberChange;
 use super::timeline::node_of;
 use super::{AcceptedRisks, rules};
 use crate::model::NodeName;
-use crate::plan::{ClusterAction, HostAction, Plan, Step};
+use crate::planning::{ClusterAction, HostAction, Plan, Step};
 
 /// The servers that one phase stops or deletes. They are checked together.
 #[derive(Debug, Clone, PartialEq, Eq)]

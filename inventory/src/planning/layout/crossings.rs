@@ -9,7 +9,7 @@ use dkc_cluster::control::crossings::{CrossingEffect, PairCrossings};
 use super::{MoveSurvey, NamespaceMove};
 use crate::duration::duration;
 use crate::model::NodeName;
-use crate::plan::Refusal;
+use crate::planning::Refusal;
 use crate::ring_facts::RingFacts;
 use crate::{enrolled, error_ids};
 
