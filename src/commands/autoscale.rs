@@ -153,7 +153,7 @@ fn changes_members(plan: &Plan, name: &ClusterName) -> bool {
             );
             is_change && endpoints.iter().any(is_of_cluster)
         }
-        Action::Host(_) => false,
+        _ => false,
     })
 }
 

@@ -92,15 +92,12 @@ pub async fn run_selection(
     }
     let inventory = fitted.inventory.clone();
     let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).gather();
-    let request = DeployRequest {
-        operation: operation::begin(session),
-        program: own_program()?,
-        // A step of the plan creates the missing ones.
-        authorities: authorities_of(session, &inventory, clusters.into_iter())?,
-        selection,
-        config_only,
-        past: operation::past(&session.store.journal_dir()),
-    };
+    let program = own_program()?;
+    // A step of the plan creates the missing ones.
+    let authorities = authorities_of(session, &inventory, clusters.into_iter())?;
+    let mut request = DeployRequest::new(&operation::begin(session), &program, &authorities);
+    (request.selection, request.config_only) = (selection, config_only);
+    request.past = operation::past(&session.store.journal_dir());
     let mut plan = planning::deploy(&inventory, &observed, &request).map_err(operation::refused("deploy"))?;
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused("deploy"))?;

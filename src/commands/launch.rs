@@ -220,15 +220,13 @@ pub fn request(
     name: &ClusterName,
     edited: &EditOutcome,
 ) -> Result<LaunchRequest, CommandError> {
-    Ok(LaunchRequest {
+    Ok(LaunchRequest::new(
         operation,
-        cluster: name.clone(),
-        base: edited.before.generation,
-        program: deploy::own_program()?,
-        authorities: deploy::authorities_of(session, &edited.inventory, [name].into_iter())?,
-        restore: None,
-        past: Vec::new(),
-    })
+        name.clone(),
+        edited.before.generation,
+        deploy::own_program()?,
+        deploy::authorities_of(session, &edited.inventory, [name].into_iter())?,
+    ))
 }
 
 /// Plans and carries out the launch of the cluster in `edited`, and restores the backup if there is one.
@@ -248,8 +246,8 @@ pub async fn carry_out(
     let past = if restore.is_some() { operation::past(&session.store.journal_dir()) } else { Vec::new() };
     let (restore, notes, growth) =
         restore.map(|item| (Some(item.records), item.notes, item.growth)).unwrap_or_default();
-    let launch =
-        LaunchRequest { restore, past, ..request(session, operation::begin(session), name, &edited)? };
+    let mut launch = request(session, operation::begin(session), name, &edited)?;
+    (launch.restore, launch.past) = (restore, past);
     let saved = start::revocations_to_restore(session, inventory, name)?;
     let mut plan = planning::launch_with_size_check(inventory, &observed, &launch, growth, &saved)
         .map_err(operation::refused(verb))?;

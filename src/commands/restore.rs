@@ -196,7 +196,7 @@ async fn restore(session: &mut Session, args: Args, added: &Added, moves: Moves)
     let CheckedBackup { records, notes, growth } = source.check(session, &session.inventory()?, &cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let past = operation::past(&session.store.journal_dir());
-    let request = RestoreRequest { operation: operation::begin(session), cluster, records, past };
+    let request = RestoreRequest::new(operation::begin(session), cluster, records, past);
     let make_plan = |inventory: &Inventory, observed: &ObservedState| {
         planning::restore_with_size_check(inventory, observed, &request, growth.clone())
             .map_err(operation::refused("restore"))

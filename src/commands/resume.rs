@@ -1,6 +1,6 @@
 //! `resume` continues an interrupted operation from its journal.
 
-use dkc_inventory::planning::{AddedAction, ClusterAction, PastPlan, Plan, layout};
+use dkc_inventory::planning::{ClusterAction, PastPlan, Plan, layout};
 
 use super::namespace;
 use crate::errors::{CommandError, codes};
@@ -26,7 +26,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         None => last_unfinished(session).or_else(|error| unrecorded_move(session, &past).ok_or(error))?,
     };
     let resumed = past.iter().find(|past| past.plan.operation == operation);
-    let Some((PastPlan { plan, done }, (cluster, moved))) =
+    let Some((PastPlan { plan, done, .. }, (cluster, moved))) =
         resumed.zip(resumed.and_then(|it| layout::move_of(&it.plan)))
     else {
         return operation::resume(session, &operation).await;
@@ -44,15 +44,15 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 fn waits_for_move(plan: &Plan) -> bool {
-    let last = plan.steps.last().and_then(|step| step.action.on_cluster()?.added());
-    matches!(last, Some(AddedAction::WaitMove(_)))
+    let last = plan.steps.last().and_then(|step| step.action.on_cluster());
+    matches!(last, Some(ClusterAction::WaitMove(_)))
 }
 
 /// Returns the newest move of a namespace, unless it was aborted or its renaming has begun. A completed
 /// plan counts only until the next operation, because another operator may have moved the namespace back.
 fn unrecorded_move(session: &Session, past: &[PastPlan]) -> Option<String> {
     let age = past.iter().position(|it| layout::move_of(&it.plan).is_some())?;
-    let (PastPlan { plan, done }, inventory) = (&past[age], session.inventory().ok()?);
+    let (PastPlan { plan, done, .. }, inventory) = (&past[age], session.inventory().ok()?);
     let (cluster, moved) = layout::move_of(plan)?;
     let is_open = waits_for_move(plan)
         && (age == 0 || done.len() < plan.steps.len())

@@ -206,14 +206,8 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         return Err(usage(format!("cluster {standby} is not registered"), next));
     }
     let operation = operation::begin(session);
-    let mut request = StandbyRequest {
-        backup: last_backup(session, &standby, &operation.id)?,
-        operation,
-        primary: primary.clone(),
-        standby: standby.clone(),
-        holder: holder(),
-        launch: None,
-    };
+    let backup = last_backup(session, &standby, &operation.id)?;
+    let mut request = StandbyRequest::new(operation, primary.clone(), standby.clone(), holder(), backup);
     let (inventory, observed, edited) = if servers.is_empty() {
         let hosts = operation::hosts_of_clusters("standby", &before, &[&primary, &standby])?;
         let (inventory, observed) = operation::observe(session, hosts).await?;

@@ -10,14 +10,14 @@ use dkc_inventory::generation::Generation;
 use dkc_inventory::live::ClusterHistory;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::planning::{Operation, Plan, PlanRefusals};
+use dkc_inventory::plan::{Operation, PastPlan, Plan, PlanRefusals};
 
 pub use self::{HostResults as Answers, JournalContent as Recorded, connect as meet};
 use super::error::{Code, CommandError, live_result};
 use super::session::Session;
 use super::store::InventoryGuard;
 use crate::execution::operation as live;
-pub use crate::execution::operation::{STAGED_ANCHORS, STAGED_NODE, activity, log, past, stop_service};
+pub use crate::execution::operation::{STAGED_ANCHORS, STAGED_NODE, activity, log, stop_service};
 use crate::hosts::observe::Scope;
 use crate::hosts::world::{Host, WorldError};
 
@@ -54,7 +54,7 @@ impl InventoryChanges {
 
     pub fn of_plan(plan: &Plan) -> InventoryChanges {
         let live::InventoryChanges { deployed, forgotten, founded, left, first } =
-            live::InventoryChanges::of_plan(plan);
+            live::InventoryChanges::of_plan(&plan.into());
         InventoryChanges { deployed, forgotten, founded, left, first }
     }
 
@@ -64,7 +64,7 @@ impl InventoryChanges {
         plan: &Plan,
         now: Inventory,
     ) -> Result<Inventory, CommandError> {
-        self.live().begin(&locked.0, plan, now).map_err(CommandError::of)
+        self.live().begin(&locked.0, &plan.into(), now).map_err(CommandError::of)
     }
 
     pub fn end(&self, locked: &InventoryGuard, planned: &Inventory) -> Result<(), CommandError> {
@@ -91,12 +91,17 @@ impl JournalContent {
     }
 
     pub fn newest_if_open(dir: &Path, now: Generation, matches_plan: impl Fn(&Plan) -> bool) -> Option<Plan> {
-        live::JournalContent::newest_if_open(dir, now, matches_plan)
+        live::JournalContent::newest_if_open(dir, now, |plan| matches_plan(&plan.clone().into()))
+            .map(Plan::from)
     }
 
     pub fn cut_off(dir: &Path, now: Generation, result: &Result<(), CommandError>) -> Option<String> {
         live::JournalContent::cut_off(dir, now, &live_result(result))
     }
+}
+
+pub fn past(dir: &Path) -> Vec<PastPlan> {
+    live::past(dir).into_iter().map(|past| PastPlan { plan: past.plan.into(), done: past.done }).collect()
 }
 
 pub fn begin(session: &Session) -> Operation {
@@ -183,7 +188,7 @@ pub async fn carry_out(
     plan: Plan,
     record: InventoryChanges,
 ) -> Result<(), CommandError> {
-    session.with_live(async |session| live::carry_out(session, plan, record.live()).await).await
+    session.with_live(async |session| live::carry_out(session, (&plan).into(), record.live()).await).await
 }
 
 pub async fn resume(session: &mut Session, operation: &str) -> Result<(), CommandError> {

@@ -8,7 +8,7 @@ use dkc_base::ids::{ClusterName, ConfigName, Namespace};
 use dkc_inventory::edit::{EditError, EditOutcome};
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::planning::{Plan, Screen, Target};
+use dkc_inventory::plan::{Plan, Screen, Target};
 
 use super::error::{CommandError, Exit, live_result};
 use super::store::{InventoryGuard, Store};
@@ -120,13 +120,16 @@ impl Session {
         self.live().show(default_format, listing);
     }
 
+    pub fn plan_text(&self, plan: &Plan) -> String {
+        self.live().plan_text(&plan.into())
+    }
+
     pub fn say_nothing_found(&self, is_empty: bool) {
         self.live().say_nothing_found(is_empty);
     }
 
     forward! { |session| session.live();
         fn brief_screen() -> Option<Screen>;
-        fn plan_text(plan: &Plan) -> String;
         fn timeout() -> Duration;
     }
 

@@ -1,6 +1,6 @@
 //! Checks that sibling modules never import each other in a cycle, in any crate and at any depth. Cargo
 //! checks the same between crates. The `mod` lines of the sources give the tree, and the `use` lines and
-//! paths give the imports. Test code may import anything.
+//! paths give the imports. Test code may import anything. `released.rs` checks the imports of `released`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -46,6 +46,9 @@ impl Sources {
         for (module, texts) in &self.0 {
             for path in texts.iter().flat_map(|text| paths(text)) {
                 let Some(target) = self.resolve(module, &path) else { continue };
+                if target.first().is_some_and(|name| name == "released") {
+                    continue;
+                }
                 let shared = module.iter().zip(&target).take_while(|(one, other)| one == other).count();
                 if let (Some(from), Some(to)) = (module.get(shared), target.get(shared)) {
                     let siblings = imports.entry(module[..shared].to_vec()).or_default();
@@ -74,12 +77,12 @@ impl Sources {
     }
 }
 
-fn without_comments(text: &str) -> String {
+pub fn without_comments(text: &str) -> String {
     text.lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n")
 }
 
 /// Removes the tests, which are at the end of a file.
-fn without_tests(text: &str) -> String {
+pub fn without_tests(text: &str) -> String {
     text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().to_owned()
 }
 
@@ -107,7 +110,7 @@ fn declared_modules(text: &str) -> Vec<(String, Option<String>)> {
 
 /// Returns every path that begins with `crate`, `super` or `self`, in `use` lines and elsewhere. Braces in
 /// `use` lines are expanded.
-fn paths(text: &str) -> Vec<Vec<String>> {
+pub fn paths(text: &str) -> Vec<Vec<String>> {
     let mut paths = Vec::new();
     let starts = ["crate::", "super::", "self::"];
     let mut at = 0;

@@ -163,7 +163,6 @@ fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
     // These modules are shared parts of plans, and not verbs.
     const SHARED: &[&str] = &[
         "action",
-        "added_action",
         "layout",
         "authority",
         "membership_resume",

@@ -3,6 +3,9 @@
 //! To add an action, define it here together with its description, then implement it in the shell: in
 //! `src/execution/operation/steps/host.rs` or `src/execution/operation/steps/cluster.rs`.
 //!
+//! The enums can grow, so a `match` in another crate needs a wildcard arm. Where every action must be
+//! decided, deny `clippy::wildcard_enum_match_arm`, which then names each action without an arm of its own.
+//!
 //! *Invariant:* every action is idempotent, so that an interrupted step can be repeated.
 
 use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeId, NodeUuid, SlaveId, TabletId};
@@ -13,17 +16,19 @@ use dkc_cluster::token::TokenId;
 use serde::{Deserialize, Serialize};
 
 use super::LiveRestoration;
-use super::added_action::AddedAction;
 use super::cluster_state::failure_count_text;
 use super::restoration::Restoration;
 use crate::edit::counted;
 use crate::observed::ServiceManager;
+use crate::released::journals;
+use crate::twins::MovedNamespace;
 
 /// The placeholder id of a slave that is known only by its UUID.
 pub const UNREGISTERED: SlaveId = SlaveId(u32::MAX);
 
 /// The action of a step. The variant decides which executor in the shell carries it out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::From)]
+#[non_exhaustive]
 pub enum Action {
     /// Runs on the step's host, as a shell script or as a request to a daemon there.
     #[from]
@@ -35,6 +40,7 @@ pub enum Action {
         /// The servers that answered when the plan was made, in order of preference.
         endpoints: Vec<Endpoint>,
         /// The action to perform through these servers.
+        #[serde(serialize_with = "journals::write_action", deserialize_with = "journals::read_action")]
         action: ClusterAction,
     },
 }
@@ -59,6 +65,7 @@ pub struct SalvageSource {
 
 /// An action on one host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum HostAction {
     /// Creates the host's root directory with its marker file and `bin/`.
     MakeRoot {
@@ -327,6 +334,7 @@ pub enum AuthorityStep {
 
 /// An action on the cluster as a whole, such as a membership change or a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum ClusterAction {
     /// Acquires the ring's lock for membership operations.
     BeginOperation {
@@ -536,6 +544,12 @@ pub enum ClusterAction {
         /// This cluster.
         cluster: ClusterName,
     },
+    /// Orders the servers to move a namespace to its twin.
+    StartMove(MovedNamespace),
+    /// Waits until the twin serves, and the old copy is removed.
+    WaitMove(MovedNamespace),
+    /// Ends a move before its switch, and waits until the new copy is removed.
+    AbortMove(MovedNamespace),
 }
 
 impl Action {
@@ -697,23 +711,7 @@ impl HostAction {
     }
 }
 
-impl From<AddedAction> for ClusterAction {
-    fn from(action: AddedAction) -> ClusterAction {
-        let holder = serde_json::to_string(&action).expect("an action is plain data");
-        ClusterAction::TakeOver { id: OperationId(uuid::Uuid::nil()), holder }
-    }
-}
-
 impl ClusterAction {
-    /// Returns the added action that this one carries. Check it before matching on the variant.
-    #[doc(hidden)]
-    pub fn added(&self) -> Option<AddedAction> {
-        match self {
-            ClusterAction::TakeOver { id, holder } if id.0.is_nil() => serde_json::from_str(holder).ok(),
-            _ => None,
-        }
-    }
-
     /// Returns whether the action waits for a merge.
     pub(super) fn is_merge(&self) -> bool {
         matches!(
@@ -725,9 +723,6 @@ impl ClusterAction {
     }
 
     fn describe(&self, endpoints: &[Endpoint]) -> String {
-        if let Some(added) = self.added() {
-            return added.describe();
-        }
         let first = endpoints.first().map_or("no server", |endpoint| last_component(&endpoint.dir));
         match self {
             ClusterAction::BeginOperation { .. } => format!("acquire the ring's lock through {first}"),
@@ -804,6 +799,11 @@ impl ClusterAction {
                 "accept writes, without waiting for the primary".into()
             }
             ClusterAction::Unpair { cluster } => format!("make {cluster} an independent cluster"),
+            ClusterAction::StartMove(MovedNamespace { from, to }) => format!("start to copy {from} to {to}"),
+            ClusterAction::WaitMove(MovedNamespace { to, .. }) => format!("wait until {to} serves"),
+            ClusterAction::AbortMove(MovedNamespace { from, to }) => {
+                format!("stop copying {from}, and remove the copy in {to}")
+            }
             ClusterAction::Canary => format!("write and read back a key of every tablet through {first}"),
             ClusterAction::Merge { .. } => "merge: move data to its new replicas".into(),
             ClusterAction::MergeReplicas { .. } => "merge: add or remove replicas".into(),
@@ -829,6 +829,6 @@ fn last_component(dir: &str) -> &str {
     dir.rsplit('/').next().unwrap_or(dir)
 }
 
-fn parent_directory(path: &str) -> &str {
+pub(crate) fn parent_directory(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }

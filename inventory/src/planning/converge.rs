@@ -193,7 +193,7 @@ impl<'a> Stages<'a> {
 
     fn add_slaves(&mut self, inventory: &Inventory, nodes: &[NodeName]) -> Result<(), PlanRefusals> {
         let request = &self.request;
-        let deploy = DeployRequest::to_install(&request.operation, &request.program, &request.authorities);
+        let deploy = DeployRequest::new(&request.operation, &request.program, &request.authorities);
         let stage = draft_new_slaves(inventory, &self.observed, &deploy, nodes)?;
         self.append(stage);
         Ok(())

@@ -38,6 +38,7 @@ const CONFIG_MODE: u32 = 0o640;
 
 /// The arguments of `deploy`.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct DeployRequest {
     /// The operation's id and command line.
     pub operation: Operation,
@@ -56,8 +57,8 @@ pub struct DeployRequest {
 }
 
 impl DeployRequest {
-    /// Returns the request with which another planner installs nodes that it has selected itself.
-    pub(super) fn to_install(
+    /// Returns the request for a complete deploy of all nodes, without earlier operations.
+    pub fn new(
         operation: &Operation,
         program: &Program,
         authorities: &BTreeMap<ClusterName, AuthorityView>,

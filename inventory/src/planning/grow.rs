@@ -51,7 +51,7 @@ impl<'a> Membership<'a> {
     }
 
     fn deploy_request(&self) -> DeployRequest {
-        DeployRequest::to_install(&self.request.operation, &self.request.program, &self.request.authorities)
+        DeployRequest::new(&self.request.operation, &self.request.program, &self.request.authorities)
     }
 
     /// Installs new members, registers them in the ring, starts them and waits until they have joined.

@@ -72,7 +72,7 @@ pub fn join_with(
     let file = NodeFile { config: request.config.clone(), added: added.clone() };
     let (mut inventory, node) = inventory_of(&request.config).expect("a slave's configuration");
     inventory.generation = request.generation;
-    let deploy = DeployRequest::to_install(&request.operation, &request.program, &Default::default());
+    let deploy = DeployRequest::new(&request.operation, &request.program, &Default::default());
     let mut refusals = Vec::new();
     let nodes = nodes_with_facts(&inventory, observed, &[node], &mut refusals);
     refusals.extend(install_refusals(&inventory, &deploy, &nodes));

@@ -29,6 +29,7 @@ use crate::observed::ObservedState;
 
 /// The arguments of `launch cluster`.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct LaunchRequest {
     /// The operation's id and command line.
     pub operation: Operation,
@@ -46,6 +47,19 @@ pub struct LaunchRequest {
     /// The earlier operations on this machine, newest first. They show whether the backup was already
     /// restored.
     pub past: Vec<PastPlan>,
+}
+
+impl LaunchRequest {
+    /// Returns the request for a cluster that starts empty.
+    pub fn new(
+        operation: Operation,
+        cluster: ClusterName,
+        base: Generation,
+        program: Program,
+        authorities: BTreeMap<ClusterName, AuthorityView>,
+    ) -> LaunchRequest {
+        LaunchRequest { operation, cluster, base, program, authorities, restore: None, past: Vec::new() }
+    }
 }
 
 /// Plans all steps that a registered cluster still needs before it serves applications.
@@ -84,7 +98,7 @@ pub(super) fn draft_launch(
     let nodes = inventory.nodes_of(name);
     let mut refusals = inventory_refusals(inventory, observed, &nodes, &request.authorities);
     let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
-    let deploy = DeployRequest::to_install(&request.operation, &request.program, &request.authorities);
+    let deploy = DeployRequest::new(&request.operation, &request.program, &request.authorities);
     refusals.extend(install_refusals(inventory, &deploy, &observed_nodes));
     for place in observed_nodes.iter().filter(|place| !is_running(place)) {
         refusals.extend(port_refusals(inventory, place));

@@ -31,8 +31,7 @@
 //! all files, a variable named `place` is usually a node with its host's facts (`ObservedNode`), a
 //! `*_words` function returns text for the operator, and to "found" a cluster means to bootstrap it.
 
-mod action;
-mod added_action;
+pub(crate) mod action;
 mod apply;
 mod authority;
 mod backup;
@@ -101,8 +100,6 @@ mod value_limit;
 mod waves;
 
 pub use action::{Action, AuthorityStep, ClusterAction, Endpoint, HostAction, SalvageSource, UNREGISTERED};
-#[doc(hidden)]
-pub use added_action::AddedAction;
 pub use apply::{ApplyRequest, apply};
 pub use authority::{AuthorityView, CERTIFICATE_RENEW_DAYS};
 pub use backup::{BackupRequest, backup};
@@ -218,6 +215,31 @@ pub struct Plan {
     /// The members and slaves to remove from the inventory after the last step.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaves: Vec<NodeName>,
+    /// Whether the operator has accepted the loss of a quorum. Plans of releases up to 0.4.0 do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) allows_no_quorum: Option<bool>,
+}
+
+impl Plan {
+    /// Returns a plan that changes nothing.
+    pub(crate) fn empty(operation: &Operation, danger: Danger, generation: Generation) -> Plan {
+        Plan {
+            operation: operation.id.clone(),
+            command: operation.command.clone(),
+            danger,
+            base: generation,
+            running: generation,
+            target: generation,
+            content: None,
+            ring_version: None,
+            confirm: None,
+            impact: Vec::new(),
+            undo: String::new(),
+            steps: Vec::new(),
+            leaves: Vec::new(),
+            allows_no_quorum: None,
+        }
+    }
 }
 
 /// A fact about a step's node that is recorded in the inventory when the plan is complete.
@@ -232,6 +254,11 @@ pub enum RecordedFact {
 }
 
 impl Step {
+    /// Creates a step. The planners number theirs in `steps.rs`.
+    pub fn new(number: u32, phase: u32, host: HostAddress, node: Option<NodeName>, action: Action) -> Step {
+        Step { number, phase, host, node, action }
+    }
+
     /// Returns the fact that this step records in the inventory, if any. It is derived from the action, so
     /// that it also works for journals of earlier releases.
     pub fn records(&self) -> Option<RecordedFact> {
@@ -246,6 +273,7 @@ impl Step {
 
 /// One action of a plan, with the host on which it runs and its position in the plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Step {
     /// The step's position in the plan, starting at 1.
     pub number: u32,
@@ -259,11 +287,3 @@ pub struct Step {
     /// The action to perform. It is idempotent.
     pub action: Action,
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use self::{
-    DriftCause as Cause, InventoryDigest as Content, MembershipChange as Doing, PlanRefusals as Refused,
-    RecordedFact as Record, RepairRequest as MendRequest, RingSubcommand as RingWord,
-    SalvageFindings as Found, SplitPlan as Splitting, UpgradeTarget as UpgradeTo,
-};

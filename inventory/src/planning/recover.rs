@@ -151,7 +151,7 @@ pub fn recover(
     let mut nodes = nodes_with_facts(inventory, observed, &servers, &mut refusals);
     let slaves = nodes_with_facts(inventory, observed, &inventory.slave_nodes_of(name), &mut Vec::new());
     // The old authority must not sign any further certificate.
-    let deploy = DeployRequest::to_install(&request.operation, &request.program, &BTreeMap::new());
+    let deploy = DeployRequest::new(&request.operation, &request.program, &BTreeMap::new());
     // Installed slaves are reconfigured for the new cluster. Other slaves are left to a later deploy.
     nodes.extend(slaves.into_iter().filter(|place| place.view().exists));
     refusals.extend(install_refusals(inventory, &deploy, &nodes));

@@ -27,6 +27,7 @@ const NOT_ATOMIC_IMPACT: &str = "applications see the keys change one by one";
 
 /// An earlier operation on this machine, read from its journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct PastPlan {
     /// The operation's plan.
     pub plan: Plan,
@@ -34,8 +35,16 @@ pub struct PastPlan {
     pub done: BTreeSet<u32>,
 }
 
+impl PastPlan {
+    /// Combines a plan with its progress.
+    pub fn new(plan: Plan, done: BTreeSet<u32>) -> PastPlan {
+        PastPlan { plan, done }
+    }
+}
+
 /// The arguments of `restore`.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RestoreRequest {
     /// The operation's id and command line.
     pub operation: Operation,
@@ -45,6 +54,18 @@ pub struct RestoreRequest {
     pub records: Restoration,
     /// The earlier operations on this machine, newest first.
     pub past: Vec<PastPlan>,
+}
+
+impl RestoreRequest {
+    /// Creates the request from its fields.
+    pub fn new(
+        operation: Operation,
+        cluster: ClusterName,
+        records: Restoration,
+        past: Vec<PastPlan>,
+    ) -> RestoreRequest {
+        RestoreRequest { operation, cluster, records, past }
+    }
 }
 
 /// Plans a restore. Refuses a cluster that has records, unless an interrupted restore of the same records
@@ -101,6 +122,7 @@ pub struct KeyCounts {
 
 /// The arguments of `restore --into-live`.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct LiveRestoreRequest {
     /// The operation's id and command line.
     pub operation: Operation,
@@ -118,6 +140,30 @@ pub struct LiveRestoreRequest {
     pub encrypt_to: Vec<String>,
     /// The earlier operations on this machine, newest first.
     pub past: Vec<PastPlan>,
+}
+
+impl LiveRestoreRequest {
+    /// Creates the request from its fields.
+    pub fn new(
+        operation: Operation,
+        cluster: ClusterName,
+        records: LiveRestoration,
+        counts: BTreeMap<Namespace, KeyCounts>,
+        (undo_name, undo_directory): (String, String),
+        encrypt_to: Vec<String>,
+        past: Vec<PastPlan>,
+    ) -> LiveRestoreRequest {
+        LiveRestoreRequest {
+            operation,
+            cluster,
+            records,
+            counts,
+            undo_name,
+            undo_directory,
+            encrypt_to,
+            past,
+        }
+    }
 }
 
 /// Plans a restore into a cluster that is in use.
@@ -175,8 +221,7 @@ pub fn restore_live_with_size_check(
 impl Growth {
     /// Judges the records of an import or a migration as if a restore stored them. The result has no steps,
     /// only the impact lines and the confirmation word.
-    #[doc(hidden)]
-    pub fn check_as_restore(
+    pub fn plan_as_restore(
         &self,
         inventory: &Inventory,
         observed: &ObservedState,

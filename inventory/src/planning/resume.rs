@@ -127,6 +127,7 @@ mod tests {
             undo: String::new(),
             steps: actions.into_iter().enumerate().map(step).collect(),
             leaves: Vec::new(),
+            allows_no_quorum: None,
         }
     }
 

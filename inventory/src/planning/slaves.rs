@@ -82,7 +82,7 @@ pub fn update_slaves(
     let mut plan = apply_to(inventory, observed, &apply, &installed)?;
     if let InactiveSlaves::Start(program) = &request.inactive {
         plan.append(draft_starts(inventory, observed, operation, &installed)?);
-        let deploy = DeployRequest::to_install(operation, program, authorities);
+        let deploy = DeployRequest::new(operation, program, authorities);
         plan.append(draft_new_slaves(inventory, observed, &deploy, &new)?);
     }
     let mut deployed = plan.recorded(RecordedFact::Deployed);

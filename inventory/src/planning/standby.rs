@@ -30,6 +30,7 @@ use crate::ring_facts::{RingFacts, amount};
 
 /// The arguments of `standby create`.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct StandbyRequest {
     /// The operation's id and command line.
     pub operation: Operation,
@@ -43,6 +44,19 @@ pub struct StandbyRequest {
     pub launch: Option<LaunchRequest>,
     /// The step that backs up a former primary, in case it has writes that the new primary lacks.
     pub backup: ClusterAction,
+}
+
+impl StandbyRequest {
+    /// Returns the request for a standby that exists already.
+    pub fn new(
+        operation: Operation,
+        primary: ClusterName,
+        standby: ClusterName,
+        holder: String,
+        backup: ClusterAction,
+    ) -> StandbyRequest {
+        StandbyRequest { operation, primary, standby, holder, launch: None, backup }
+    }
 }
 
 fn refuse(message: String, advice: String) -> PlanRefusals {

@@ -1,3 +1,7 @@
-//! Keeps the public items of earlier releases working. Live code must not use this module.
+//! Keeps the public items of earlier releases working, and knows how their journals store plans. Live code
+//! uses only `journals`, so it can change its own types freely.
 
-pub use crate::{cross_check as sides, liveness as hearing, planning as plan};
+pub(crate) mod journals;
+pub mod plan;
+
+pub use crate::{cross_check as sides, liveness as hearing};

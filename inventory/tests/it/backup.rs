@@ -35,12 +35,12 @@ pub fn records(digest: &str) -> Restoration {
 }
 
 fn restore_after(stage: &Stage, cluster: &str, past: Vec<PastPlan>) -> Result<Plan, PlanRefusals> {
-    let request = RestoreRequest {
-        operation: operation("restore -n c0 --backup one"),
-        cluster: cluster.parse().unwrap(),
-        records: records("d"),
+    let request = RestoreRequest::new(
+        operation("restore -n c0 --backup one"),
+        cluster.parse().unwrap(),
+        records("d"),
         past,
-    };
+    );
     planning::restore(&stage.inventory, &stage.observed, &request)
 }
 
@@ -104,10 +104,7 @@ fn a_restore_never_mixes_its_records_with_existing_ones() {
 fn an_interrupted_restore_restarts_only_if_the_existing_records_are_its_own() {
     let full = Stage::three();
     let plan = restore(&with_records(Stage::three(), 0), "c0").unwrap();
-    let past = |is_done: bool| PastPlan {
-        plan: plan.clone(),
-        done: (0..u32::from(is_done)).map(|n| n + 1).collect(),
-    };
+    let past = |is_done: bool| PastPlan::new(plan.clone(), (0..u32::from(is_done)).map(|n| n + 1).collect());
     let again = restore_after(&full, "c0", vec![past(false)]).unwrap();
     assert_eq!(again.steps, plan.steps);
     assert!(again.impact[0].contains("stored 60 records and was interrupted"), "{:?}", again.impact);

@@ -350,10 +350,9 @@ fn a_terminal_gets_a_line_for_each_host_and_the_whole_impact() {
 
     // Many hosts with the same tasks share a line.
     let stop = plan.steps.iter().find(|step| step.action.words().starts_with("stop")).unwrap().clone();
-    let on_host = |number: u32| planning::Step {
-        host: lab::host(&format!("h{number}")),
-        node: format!("c0-{number}").parse().ok(),
-        ..stop.clone()
+    let on_host = |number: u32| {
+        let (host, node) = (lab::host(&format!("h{number}")), format!("c0-{number}").parse().ok());
+        changed!(stop.clone(), host, node)
     };
     plan.steps = (1..=100).map(on_host).collect();
     assert_eq!(tasks(&plan), ["h1 and 99 more  c0-1 and 99 more: stop"]);

@@ -5,8 +5,7 @@ use dkc_cluster::config::{NodeConfig, Vocabulary, layout};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState};
 use dkc_inventory::planning::{
-    DeployRequest, DriftCause, DriftRequest, HostAction, Plan, UpgradeRequest, UpgradeTarget, deploy, drift,
-    upgrade,
+    DriftCause, DriftRequest, HostAction, Plan, UpgradeRequest, UpgradeTarget, deploy, drift, upgrade,
 };
 use dkc_inventory::{config_drift, edit, render};
 
@@ -86,7 +85,7 @@ fn of_the_first_release() -> (Inventory, ObservedState) {
 }
 
 fn config_only(inventory: &Inventory, observed: &ObservedState) -> Plan {
-    deploy(inventory, observed, &DeployRequest { config_only: true, ..deploy_request() }).unwrap()
+    deploy(inventory, observed, &changed!(deploy_request(), config_only: true)).unwrap()
 }
 
 /// Returns the configurations that a plan writes.

@@ -223,7 +223,17 @@ fn an_accepted_loss_of_the_quorum_stays_accepted_and_needs_no_leave() {
         Ok(Vec::new())
     );
     plan.command += " --allow-no-quorum";
-    assert_eq!(check_first_turn(&plan, &later), Ok(Vec::new()));
+    assert!(check_first_turn(&plan, &later).is_err(), "the command line is only text");
+
+    let mut stored = serde_json::to_value(&plan).unwrap();
+    stored.as_object_mut().unwrap().remove("allows_no_quorum").unwrap();
+    let of_0_4_0 = serde_json::from_value(stored).unwrap();
+    assert_eq!(check_first_turn(&of_0_4_0, &later), Ok(Vec::new()));
+
+    let request = RestartRequest { allow_no_quorum: true, ..restart(&[1], false) };
+    let accepted = planning::restart(&stage.inventory, &stage.observed, &request).unwrap();
+    let resumed = serde_json::from_value(serde_json::to_value(accepted).unwrap()).unwrap();
+    assert_eq!(check_first_turn(&resumed, &later), Ok(Vec::new()));
 }
 
 #[test]

@@ -11,9 +11,7 @@ use dkc_inventory::edit::{
 };
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, HostView, ObservedState, RunState, ServiceManager, Silence};
-use dkc_inventory::planning::{
-    AuthorityView, DeployRequest, Operation, PlanRefusals, Program, Selection, Target,
-};
+use dkc_inventory::planning::{AuthorityView, DeployRequest, Operation, PlanRefusals, Program, Target};
 use dkc_inventory::render::UnitHost;
 use uuid::Uuid;
 
@@ -160,19 +158,16 @@ pub fn authority() -> AuthorityView {
 }
 
 pub fn deploy_request() -> DeployRequest {
-    DeployRequest {
-        operation: operation("deploy"),
-        selection: Selection::default(),
-        program: Program {
+    DeployRequest::new(
+        &operation("deploy"),
+        &Program {
             digest: PROGRAM.into(),
             bytes: 30_000_000,
             architecture: "x86_64".into(),
             ..Program::default()
         },
-        authorities: authorities(),
-        config_only: false,
-        past: Vec::new(),
-    }
+        &authorities(),
+    )
 }
 
 pub fn servers(numbers: &[u32]) -> Target {

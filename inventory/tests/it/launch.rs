@@ -58,19 +58,17 @@ fn planned_with(
     restore: Option<Restoration>,
     past: Vec<PastPlan>,
 ) -> Result<Plan, PlanRefusals> {
-    planning::launch(inventory, observed, &LaunchRequest { restore, past, ..launch_request(inventory) })
+    planning::launch(inventory, observed, &changed!(launch_request(inventory), restore, past))
 }
 
 fn launch_request(inventory: &Inventory) -> LaunchRequest {
-    LaunchRequest {
-        operation: operation("launch"),
-        cluster: "c1".parse().unwrap(),
-        base: inventory.generation,
-        program: deploy_request().program,
-        authorities: [("c1".parse().unwrap(), lab::authority())].into(),
-        restore: None,
-        past: Vec::new(),
-    }
+    LaunchRequest::new(
+        operation("launch"),
+        "c1".parse().unwrap(),
+        inventory.generation,
+        deploy_request().program,
+        [("c1".parse().unwrap(), lab::authority())].into(),
+    )
 }
 
 const ALL: &str = "10.77.0.11 10.77.0.12 10.77.0.13 10.77.1.1 10.77.1.2 10.77.1.3 10.77.1.4";
@@ -163,15 +161,13 @@ fn a_launch_after_an_interrupted_bootstrap_restores_the_missing_revocations() {
     stage.inventory.clusters.values_mut().for_each(|cluster| cluster.founded = false);
     let saved = [restored, missing].map(|uuid| (uuid, RevokedSlave { id, by: by.clone() }));
     let Stage { inventory, observed, .. } = &stage;
-    let request = LaunchRequest {
-        operation: operation("launch"),
-        cluster: "c0".parse().unwrap(),
-        base: inventory.generation,
-        program: deploy_request().program,
-        authorities: lab::authorities(),
-        restore: None,
-        past: Vec::new(),
-    };
+    let request = LaunchRequest::new(
+        operation("launch"),
+        "c0".parse().unwrap(),
+        inventory.generation,
+        deploy_request().program,
+        lab::authorities(),
+    );
     let plan =
         planning::launch_with_size_check(inventory, observed, &request, Default::default(), &saved.into());
     let steps = plan.unwrap().steps;
@@ -208,14 +204,14 @@ fn a_repeated_launch_plans_to_record_the_earlier_bootstrap() {
 #[test]
 fn a_repeated_standby_create_restores_the_missing_revocations_before_it_pairs() {
     let (inventory, observed) = after_an_unrecorded_launch();
-    let request = planning::StandbyRequest {
-        operation: operation("standby create"),
-        primary: "c0".parse().unwrap(),
-        standby: "c1".parse().unwrap(),
-        holder: String::new(),
-        launch: Some(launch_request(&inventory)),
-        backup: ClusterAction::Canary,
-    };
+    let mut request = planning::StandbyRequest::new(
+        operation("standby create"),
+        "c0".parse().unwrap(),
+        "c1".parse().unwrap(),
+        String::new(),
+        ClusterAction::Canary,
+    );
+    request.launch = Some(launch_request(&inventory));
     let (uuid, id, by) = (NodeUuid(uuid::Uuid::from_u128(901)), SlaveId(7), "ann@admin1".to_owned());
     let saved = [(uuid, RevokedSlave { id, by: by.clone() })].into();
     let plan = planning::create_standby_with_revocations(&inventory, &observed, &request, &saved).unwrap();
@@ -238,7 +234,7 @@ fn a_backup_is_restored_before_any_slave_starts_and_only_once() {
     assert_eq!(plan.impact[1], "c1 begins with 5 records of /b/one");
 
     let (after, partial) = (record(&inventory, &plan), apply(&bare, &plan));
-    let past = |done: usize| vec![PastPlan { plan: plan.clone(), done: (1..=done as u32).collect() }];
+    let past = |done: usize| vec![PastPlan::new(plan.clone(), (1..=done as u32).collect())];
     let serving = crate::lab::answering(&after, &partial);
     assert!(launch(&after, &serving, "d", past(plan.steps.len())).unwrap().is_empty());
     let rest = launch(&after, &serving, "d", past(restore)).unwrap();

@@ -17,7 +17,7 @@ fn c0() -> ClusterName {
     "c0".parse().unwrap()
 }
 
-fn spreading() -> MovedNamespace {
+pub fn spreading() -> MovedNamespace {
     MovedNamespace { from: "{app}".parse().unwrap(), to: "app".parse().unwrap() }
 }
 
@@ -30,7 +30,7 @@ fn set(inventory: &mut Inventory, name: &str, value: &str) {
 }
 
 /// Plans to spread `{app}`, whose slave has counted one command with this effect.
-fn start(
+pub fn start(
     effect: CrossingEffect,
     change: impl FnOnce(&mut Stage, &mut MoveSurvey),
 ) -> Result<Plan, PlanRefusals> {
@@ -61,7 +61,7 @@ fn start_move(
         operation: lab::operation("modify namespace app --spread"),
         authorities: lab::authorities(),
     };
-    case.start(&survey).map(|(plan, _)| plan)
+    case.plan_start(&survey).map(|(plan, _)| plan)
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn only_the_serving_name_keeps_its_quota_and_pair_after_a_switch_or_an_abort() {
             operation: lab::operation("resume"),
             authorities: lab::authorities(),
         };
-        let mut after = case.rename().unwrap().1.inventory;
+        let mut after = case.plan_rename().unwrap().1.inventory;
         assert_eq!(after.clusters[&c0()].parameters["quotas"].to_string(), format!("{name}:1GiB:lru"));
         assert_eq!(pairs(&mut after)[0].namespace.as_str(), name);
     }

@@ -1,5 +1,8 @@
 //! Tests the inventory through its public interface, with commands as input and text as output.
 
+#[macro_use]
+mod changed;
+
 mod apply;
 mod backup;
 mod change_members;
@@ -27,6 +30,7 @@ mod properties;
 mod quotas;
 mod recover;
 mod refusals;
+mod released;
 mod render;
 mod replica_count;
 mod restart_after_repair;

@@ -180,7 +180,7 @@ impl Pair {
             ["standby", "create", "-n", primary, "--as", standby] => {
                 let (primary, standby) = (primary.parse().unwrap(), standby.parse().unwrap());
                 let (holder, backup) = (String::new(), ClusterAction::Canary);
-                let request = StandbyRequest { operation, primary, standby, holder, launch: None, backup };
+                let request = StandbyRequest::new(operation, primary, standby, holder, backup);
                 planning::create_standby(inventory, &observed, &request)
             }
             _ => panic!("the advice is no command: {command}"),

@@ -6,8 +6,8 @@ use dkc_inventory::edit;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{ObservedState, ServiceManager};
 use dkc_inventory::planning::{
-    self, DeployRequest, DestroyRequest, DestroyTarget, Detail, Plan, RestartRequest, Selection,
-    StartRequest, StopRequest, Target,
+    self, DestroyRequest, DestroyTarget, Detail, Plan, RestartRequest, Selection, StartRequest, StopRequest,
+    Target,
 };
 
 use crate::lab::{self, deploy_request, operation, servers, slave, three_servers};
@@ -99,10 +99,8 @@ fn a_first_deploy_installs_every_node_on_every_host() {
     let inventory = three_servers();
     let mut observed = lab::bare_hosts(&inventory);
     lab::facts_mut(&mut observed, "10.77.0.21").service = ServiceManager::SystemdUser;
-    let request = DeployRequest {
-        selection: Selection { hosts: lab::hosts("10.77.0.11 10.77.0.21"), ..Selection::default() },
-        ..deploy_request()
-    };
+    let selection = Selection { hosts: lab::hosts("10.77.0.11 10.77.0.21"), ..Selection::default() };
+    let request = changed!(deploy_request(), selection);
     check(
         &planning::deploy(&inventory, &observed, &request).unwrap(),
         "\
@@ -188,10 +186,8 @@ fn a_changed_parameter_is_shown_as_a_diff_and_restarts_nothing() {
     let (inventory, observed) = running();
     let inventory = lab::with_parameters(&inventory, &[("heartbeat_ms", 50)]);
     assert_eq!(inventory.undeployed().len(), 4);
-    let request = DeployRequest {
-        selection: Selection { hosts: lab::hosts("10.77.0.12"), ..Selection::default() },
-        ..deploy_request()
-    };
+    let selection = Selection { hosts: lab::hosts("10.77.0.12"), ..Selection::default() };
+    let request = changed!(deploy_request(), selection);
     check(
         &planning::deploy(&inventory, &observed, &request).unwrap(),
         "\
@@ -233,11 +229,8 @@ fn reloadable_parameters_are_reloaded_and_others_need_a_restart() {
     mark_configs_in_use(&deployed, &mut observed);
     let check = |set: &[(&str, u64)], want: &[&str]| {
         let inventory = lab::with_parameters(&deployed, set);
-        let request = DeployRequest {
-            selection: Selection { hosts: lab::hosts("10.77.0.12 10.77.0.13"), ..Selection::default() },
-            config_only: true,
-            ..deploy_request()
-        };
+        let selection = Selection { hosts: lab::hosts("10.77.0.12 10.77.0.13"), ..Selection::default() };
+        let request = changed!(deploy_request(), selection, config_only: true);
         let plan = planning::deploy(&inventory, &observed, &request).unwrap();
         let reload = |step: &planning::Step| {
             let steps = step.action.words();
@@ -313,7 +306,7 @@ fn a_certificate_that_expires_soon_is_reissued() {
 fn a_missing_authority_is_created_before_any_certificate_is_signed() {
     let inventory = three_servers();
     let bare = lab::bare_hosts(&inventory);
-    let request = DeployRequest { authorities: Default::default(), ..deploy_request() };
+    let request = changed!(deploy_request(), authorities: Default::default());
     let plan = planning::deploy(&inventory, &bare, &request).unwrap();
     let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     let creation = "create the certificate authority of c0, on this machine next to the inventory";
@@ -331,7 +324,7 @@ fn a_missing_authority_is_created_before_any_certificate_is_signed() {
 #[test]
 fn the_authority_of_a_bootstrapped_cluster_is_never_recreated() {
     let (inventory, mut observed) = running();
-    let request = DeployRequest { authorities: Default::default(), ..deploy_request() };
+    let request = changed!(deploy_request(), authorities: Default::default());
     check(&planning::deploy(&inventory, &observed, &request).unwrap(), "deploy: nothing to do\n");
     let node = NodeName::Server("c0".parse().unwrap(), MemberNo(2));
     lab::facts_mut(&mut observed, "10.77.0.13").nodes.get_mut(&node).unwrap().certificate_days = Some(29);
@@ -350,7 +343,7 @@ fn a_deploy_of_configuration_renews_certificates_and_leaves_the_program() {
     let facts = lab::facts_mut(&mut observed, "10.77.0.13");
     let view = facts.nodes.get_mut(&node).unwrap();
     (view.certificate_days, view.program) = (Some(29), Some("older".into()));
-    let request = DeployRequest { config_only: true, ..deploy_request() };
+    let request = changed!(deploy_request(), config_only: true);
     let plan = planning::deploy(&inventory, &observed, &request).unwrap();
     let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     let want = [

@@ -6,9 +6,7 @@ use dkc_base::ids::{MemberNo, SlaveId};
 use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::{self, Change, EditError, EditOutcome};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::planning::{
-    self, DeployRequest, DestroyRequest, DestroyTarget, StartRequest, StopRequest, Target,
-};
+use dkc_inventory::planning::{self, DestroyRequest, DestroyTarget, StartRequest, StopRequest, Target};
 use dkc_inventory::yaml;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -217,7 +215,7 @@ proptest! {
         let observed = lab::bare_hosts(&inventory);
         // A symbolic deploy writes the text `anchors` to the hosts as the trust anchors.
         let authorities = inventory.clusters.keys().map(|name| (name.clone(), lab::authority())).collect();
-        let request = DeployRequest { authorities, ..lab::deploy_request() };
+        let request = changed!(lab::deploy_request(), authorities);
         // The deploy is refused if the inventory records a deployed and bootstrapped cluster whose hosts are
         // empty. Other tests cover that case.
         let Ok(plan) = planning::deploy(&inventory, &observed, &request) else {

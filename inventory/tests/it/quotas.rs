@@ -113,21 +113,15 @@ fn growth(namespace: &str, keys: u64, bytes: u64, replaced_bytes: u64) -> Growth
 }
 
 fn restore_live(stage: &Stage, growth: Growth) -> Result<Plan, PlanRefusals> {
-    let request = LiveRestoreRequest {
-        operation: operation("restore -n c0 --into-live --backup one"),
-        cluster: "c0".parse().unwrap(),
-        records: LiveRestoration {
-            from: records("d"),
-            keys: Vec::new(),
-            as_namespace: None,
-            planned_at_ms: 1,
-        },
-        counts: Default::default(),
-        undo_name: "undo".into(),
-        undo_directory: "/b/undo".into(),
-        encrypt_to: Vec::new(),
-        past: Vec::new(),
-    };
+    let request = LiveRestoreRequest::new(
+        operation("restore -n c0 --into-live --backup one"),
+        "c0".parse().unwrap(),
+        LiveRestoration { from: records("d"), keys: Vec::new(), as_namespace: None, planned_at_ms: 1 },
+        Default::default(),
+        ("undo".into(), "/b/undo".into()),
+        Vec::new(),
+        Vec::new(),
+    );
     planning::restore_live_with_size_check(&stage.inventory, &stage.observed, &request, growth)
 }
 
@@ -135,12 +129,12 @@ fn restore(mut stage: Stage, growth: Growth) -> Result<Plan, PlanRefusals> {
     servers(&mut stage)
         .flat_map(|server_status| &mut server_status.tablets)
         .for_each(|tablet| tablet.records = 0);
-    let request = RestoreRequest {
-        operation: operation("restore -n c0 --backup one"),
-        cluster: "c0".parse().unwrap(),
-        records: records("d"),
-        past: Vec::new(),
-    };
+    let request = RestoreRequest::new(
+        operation("restore -n c0 --backup one"),
+        "c0".parse().unwrap(),
+        records("d"),
+        Vec::new(),
+    );
     planning::restore_with_size_check(&stage.inventory, &stage.observed, &request, growth)
 }
 
@@ -238,15 +232,14 @@ fn a_launch_checks_its_backup_against_the_quotas_with_which_the_servers_start() 
     let mut stage = running();
     stage.inventory = lab::three_servers();
     configure(&mut stage, "{app}:10MiB:refuse");
-    let request = LaunchRequest {
-        operation: operation("launch"),
-        cluster: "c0".parse().unwrap(),
-        base: stage.inventory.generation,
-        program: lab::deploy_request().program,
-        authorities: lab::authorities(),
-        restore: Some(records("d")),
-        past: Vec::new(),
-    };
+    let mut request = LaunchRequest::new(
+        operation("launch"),
+        "c0".parse().unwrap(),
+        stage.inventory.generation,
+        lab::deploy_request().program,
+        lab::authorities(),
+    );
+    request.restore = Some(records("d"));
     let hosts = lab::bare_hosts(&stage.inventory);
     let launch = |keys| {
         let growth = growth("{app}", keys, MIB, 0);

@@ -5,7 +5,7 @@ use dkc_cluster::config::layout;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{Exposure, HostFacts, NodeView, ObservedState, RunState};
 use dkc_inventory::planning::{
-    self, DeployRequest, DestroyRequest, DestroyTarget, RestartRequest, Selection, StartRequest, Target,
+    self, DestroyRequest, DestroyTarget, RestartRequest, Selection, StartRequest, Target,
 };
 use uuid::Uuid;
 
@@ -123,7 +123,7 @@ fn the_refusals_of_all_hosts_are_reported_together() {
 fn unknown_names_are_reported_with_a_suggestion() {
     let inventory = three_servers();
     let check = |selection: Selection, text: &str, advice: &[&str]| {
-        let request = DeployRequest { selection, ..deploy_request() };
+        let request = changed!(deploy_request(), selection);
         let problem =
             planning::deploy(&inventory, &ObservedState::default(), &request).unwrap_err().problem("deploy");
         assert_eq!(

@@ -10,7 +10,7 @@ use crate::lab::{deploy_request, facts_mut};
 use crate::plans::running;
 
 fn request() -> DeployRequest {
-    DeployRequest { config_only: true, ..deploy_request() }
+    changed!(deploy_request(), config_only: true)
 }
 
 fn slave() -> NodeName {

@@ -187,8 +187,8 @@ fn a_repeated_deploy_revokes_the_access_that_a_killed_one_had_yet_to_revoke() {
     let killed = planning::deploy(&stage.inventory, &stage.observed, &lab::deploy_request()).unwrap();
     let last = killed.steps.last().unwrap().number;
     let deploy = |stage: &Stage, done: u32| {
-        let past = vec![planning::PastPlan { plan: killed.clone(), done: (1..=done).collect() }];
-        let request = planning::DeployRequest { past, ..lab::deploy_request() };
+        let past = vec![planning::PastPlan::new(killed.clone(), (1..=done).collect())];
+        let request = changed!(lab::deploy_request(), past);
         let plan = planning::deploy(&stage.inventory, &stage.observed, &request).unwrap();
         steps(&plan).iter().filter(|step| step.contains("revoke access to web for")).count()
     };

@@ -218,7 +218,7 @@ fn a_rollback_reverts_only_the_last_change() {
     let mut partial = after(
         &inventory,
         &observed,
-        &Plan { steps: Vec::new(), ..planned(&inventory, &observed, new_program()).unwrap() },
+        &changed!(planned(&inventory, &observed, new_program()).unwrap(), steps: Vec::new()),
         0,
     );
     for facts in partial.hosts.values_mut() {

@@ -80,7 +80,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     let link = view.record.link_of(&moved.from);
     let (plan, first) = match view.record.running() {
         Some(change) if MovedNamespace::from(change) == moved => {
-            (case.watch().map_err(operation::refused(VERB))?, None)
+            (case.plan_watch().map_err(operation::refused(VERB))?, None)
         }
         Some(change) => {
             let other = MovedNamespace::from(change);
@@ -103,7 +103,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
                 return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, message).next(list));
             }
             (survey.allow_failing, survey.allow_silent) = (args.allow_failing_commands, args.allow_silent);
-            let (plan, edited) = case.start(&survey).map_err(operation::refused(VERB))?;
+            let (plan, edited) = case.plan_start(&survey).map_err(operation::refused(VERB))?;
             (plan, Some(edited).filter(|edited| edited.is_changed))
         }
     };
@@ -121,7 +121,7 @@ pub(crate) async fn rejoin(
     let view = ClusterView::observe(session, cluster).await?;
     let is_running = view.record.running().is_some_and(|change| MovedNamespace::from(change) == *moved);
     if is_running {
-        let plan = view.planner(session, moved)?.watch().map_err(operation::refused(VERB))?;
+        let plan = view.planner(session, moved)?.plan_watch().map_err(operation::refused(VERB))?;
         operation::carry_out(session, plan, InventoryChanges::default()).await?;
     } else if view.record.link_of(&moved.to).is_none_or(|link| link.serving != moved.to) {
         close_journals(session, cluster, moved);
@@ -152,7 +152,7 @@ async fn abort(session: &mut Session, view: &ClusterView, name: &Namespace) -> R
     // The servers know nothing of a plan that is still rolling out the quotas.
     let newest =
         operation::past(&session.store.journal_dir()).into_iter().find(|it| move_in(&it.plan).is_some());
-    if let Some(PastPlan { plan, done }) = newest.filter(|_| view.record.running().is_none())
+    if let Some(PastPlan { plan, done, .. }) = newest.filter(|_| view.record.running().is_none())
         && done.len() < plan.steps.len()
         && let Some(moved) = move_in(&plan)
         && view.record.link_of(&moved.to).is_none_or(|link| link.serving != moved.to)
@@ -175,7 +175,7 @@ async fn abort(session: &mut Session, view: &ClusterView, name: &Namespace) -> R
         }
         Phase::Aborted => finish(session, cluster, &moved, false).await,
         _ => {
-            let plan = view.planner(session, &moved)?.abort().map_err(operation::refused(VERB))?;
+            let plan = view.planner(session, &moved)?.plan_abort().map_err(operation::refused(VERB))?;
             operation::carry_out(session, plan, InventoryChanges::default()).await?;
             close_journals(session, cluster, &moved);
             finish(session, cluster, &moved, true).await

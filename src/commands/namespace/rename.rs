@@ -108,7 +108,7 @@ async fn rename(
         return Ok(());
     }
     let case = view.planner(session, moved)?;
-    let (plan, edited) = case.rename().map_err(operation::refused(VERB))?;
+    let (plan, edited) = case.plan_rename().map_err(operation::refused(VERB))?;
     if plan.is_empty() && !edited.is_changed && !session.settings.dry_run {
         session.ui.note_change(follows_plan);
         return Ok(());

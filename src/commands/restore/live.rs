@@ -78,16 +78,15 @@ pub async fn run(session: &mut Session, args: &Args, moves: Moves) -> Result<(),
         encrypt_to = create::default_recipients(session)?;
     }
     let past = operation::past(&session.store.journal_dir());
-    let request = LiveRestoreRequest {
+    let request = LiveRestoreRequest::new(
         operation,
-        cluster: cluster.clone(),
+        cluster.clone(),
         records,
         counts,
-        undo_name,
-        undo_directory,
+        (undo_name, undo_directory),
         encrypt_to,
         past,
-    };
+    );
     let namespaces: Vec<Namespace> = request.counts.keys().cloned().collect();
     let plan_with_quotas = |inventory: &Inventory, observed: &ObservedState| {
         let quotas = reported_quotas(inventory, observed, cluster, &namespaces).unwrap_or_default();

@@ -9,7 +9,7 @@ use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Gather;
 use dkc_cluster::meta::MemberChange;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::planning::{Action, AddedAction, ClusterAction, Endpoint, HostAction, Plan, Step};
+use dkc_inventory::planning::{Action, ClusterAction, Endpoint, HostAction, Plan, Step};
 
 use crate::local::store::Claim;
 
@@ -29,14 +29,16 @@ pub fn steps_before_release(plan: &Plan, inventory: &Inventory) -> Option<BTreeS
     Some(steps.gather::<BTreeSet<_>>()).filter(|steps| steps.len() < plan.steps.len())
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn step_claims(step: &Step, inventory: &Inventory) -> Vec<Claim> {
     match &step.action {
         Action::Host(action) => host_action_claims(action, step, inventory),
         Action::Cluster { endpoints, action } => cluster_action_claims(action, endpoints),
+        _ => inventory.clusters.keys().cloned().map(Claim::Cluster).collect(),
     }
 }
 
-/// Do not add a wildcard arm. A new action would run beside every other operation.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn host_action_claims(action: &HostAction, step: &Step, inventory: &Inventory) -> Vec<Claim> {
     use HostAction::*;
     let node = step.node.iter().cloned().map(Claim::Node);
@@ -80,19 +82,13 @@ fn host_action_claims(action: &HostAction, step: &Step, inventory: &Inventory) -
         | RemoveNode { .. }
         | WaitJoined { .. }
         | MarkRemoved { .. } => node.chain(step.node.iter().map(cluster_of)).collect(),
+        _ => inventory.nodes_on(&step.host).iter().map(cluster_of).collect(),
     }
 }
 
-/// Do not add a wildcard arm. A new action would run beside every other operation.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn cluster_action_claims(action: &ClusterAction, endpoints: &[Endpoint]) -> Vec<Claim> {
     use ClusterAction::*;
-    match action.added() {
-        // The servers run one move at a time, and no other operation disturbs a move.
-        Some(AddedAction::StartMove(_) | AddedAction::WaitMove(_) | AddedAction::AbortMove(_)) => {
-            return Vec::new();
-        }
-        None => {}
-    }
     let own = cluster_at(endpoints).into_iter();
     let role =
         |name: &ClusterName| [Claim::PlannedPromotion(name.clone()), Claim::ForcedPromotion(name.clone())];
@@ -105,8 +101,10 @@ fn cluster_action_claims(action: &ClusterAction, endpoints: &[Endpoint]) -> Vec<
             vec![Claim::Backup(directory.clone())]
         }
         SalvageEncrypted { salvage, .. } => cluster_action_claims(salvage, endpoints),
-        Promote { is_forced: false } => own.map(Claim::PlannedPromotion).collect(),
+        // The servers run one move at a time, and no other operation disturbs a move.
+        StartMove(_) | WaitMove(_) | AbortMove(_) => Vec::new(),
         Promote { is_forced: true } => own.map(Claim::ForcedPromotion).collect(),
+        Promote { .. } => own.map(Claim::PlannedPromotion).collect(),
         BecomeStandby { cluster, primary, .. } => [role(cluster), role(primary)].concat(),
         Unpair { cluster } => role(cluster).into(),
         ChangeMembers { change: MemberChange::SetMaintenance { .. }, .. } => Vec::new(),
@@ -124,6 +122,7 @@ fn cluster_action_claims(action: &ClusterAction, endpoints: &[Endpoint]) -> Vec<
         | RestoreSalvaged { .. }
         | Canary
         | WaitHealthy { .. } => own.map(Claim::Cluster).collect(),
+        _ => own.map(Claim::Cluster).collect(),
     }
 }
 

@@ -191,7 +191,7 @@ fn attempts(path: &Path) -> Result<BTreeMap<u32, Option<Attempt>>, JournalError>
 /// Returns the operations of all readable journals, newest first.
 pub fn past(dir: &Path) -> Vec<PastPlan> {
     let read = newest_first(dir).into_iter().filter_map(|name| read(dir, &name).ok());
-    read.map(|JournalContent { plan, done, .. }| PastPlan { plan, done }).collect()
+    read.map(|JournalContent { plan, done, .. }| PastPlan::new(plan, done)).collect()
 }
 
 /// Returns the newest operation in these journals that has created the ring of a cluster.
@@ -335,23 +335,13 @@ pub(super) mod tests {
 
     /// Returns a plan with one phase for each action.
     pub fn plan_of(operation: &str, actions: Vec<Action>) -> Plan {
-        let step =
-            |(number, action)| Step { number, phase: number, host: "h".parse().unwrap(), node: None, action };
-        Plan {
-            operation: operation.into(),
-            command: "deploy".into(),
-            danger: Danger::Reversible,
-            base: Generation::new(1),
-            running: Generation::new(1),
-            target: Generation::new(2),
-            content: None,
-            ring_version: None,
-            confirm: None,
-            impact: Vec::new(),
-            undo: String::new(),
-            steps: (1..).zip(actions).map(step).collect(),
-            leaves: Vec::new(),
-        }
+        let step = |(number, action)| Step::new(number, number, "h".parse().unwrap(), None, action);
+        let steps: Vec<Step> = (1..).zip(actions).map(step).collect();
+        let plan = serde_json::json!({
+            "operation": operation, "command": "deploy", "danger": Danger::Reversible, "generation": 1,
+            "generation_running": 1, "generation_after": 2, "impact": [], "undo": "", "steps": steps,
+        });
+        serde_json::from_value(plan).unwrap()
     }
 
     #[test]

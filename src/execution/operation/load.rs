@@ -67,7 +67,7 @@ impl LoadTarget {
     /// Returns the risks of this growth as a plan without steps, or the reason to refuse it.
     pub(crate) fn risks(&self, growth: &Growth) -> Result<Plan, CommandError> {
         let mut risks = growth
-            .check_as_restore(&self.inventory, &self.observed, &self.cluster)
+            .plan_as_restore(&self.inventory, &self.observed, &self.cluster)
             .map_err(super::refused(self.verb))?;
         // Unlike a restore, a load that a quota may stop can simply be repeated.
         risks.confirm.take_if(|_| self.evictable_bytes() == 0);

@@ -7,7 +7,7 @@
 use dkc_base::ids::ClusterName;
 use dkc_cluster::meta::{MemberChange, MetaCommand};
 
-use crate::planning::{Action, AddedAction, ClusterAction, HostAction};
+use crate::planning::{Action, ClusterAction, HostAction};
 
 /// The effect of one action. A host action affects the node in whose directory it works, and a cluster action
 /// the cluster of its endpoints.
@@ -96,13 +96,6 @@ fn host_action_effect(action: &HostAction) -> Effect<'_> {
 
 fn cluster_action_effect(action: &ClusterAction) -> Effect<'_> {
     use ClusterAction::*;
-    match action.added() {
-        // A move needs its disk space only while it runs, and `planning/layout/` checks that space.
-        Some(AddedAction::StartMove(_) | AddedAction::WaitMove(_) | AddedAction::AbortMove(_)) => {
-            return Effect::None;
-        }
-        None => {}
-    }
     match action {
         BeginOperation { id, holder, what, .. } => Effect::Submits(MetaCommand::BeginOperation {
             id: *id,
@@ -121,6 +114,8 @@ fn cluster_action_effect(action: &ClusterAction) -> Effect<'_> {
         BecomeStandby { primary, .. } => Effect::Follows(primary),
         Promote { is_forced } => Effect::Promotes { is_forced: *is_forced },
         Unpair { .. } => Effect::Unpairs,
+        // A move needs its disk space only while it runs, and `planning/layout/` checks that space.
+        StartMove(_) | WaitMove(_) | AbortMove(_) => Effect::None,
         // These concern the access of slaves, which hold no data.
         TakeBack { .. } | RevokeSlave { .. } | IssueToken { .. } | RevokeToken { .. } => Effect::None,
         // These only read the cluster, and write a new backup.

@@ -73,21 +73,8 @@ pub(super) struct Inputs {
 impl Draft {
     /// Creates a draft without steps for the inventory's current generation.
     pub fn new(inventory: &Inventory, operation: &Operation, danger: Danger) -> Draft {
-        let plan = Plan {
-            operation: operation.id.clone(),
-            command: operation.command.clone(),
-            danger,
-            base: inventory.generation,
-            running: inventory.generation,
-            target: inventory.generation,
-            content: Some(InventoryDigest::of(inventory)),
-            ring_version: None,
-            confirm: None,
-            impact: Vec::new(),
-            undo: String::new(),
-            steps: Vec::new(),
-            leaves: Vec::new(),
-        };
+        let mut plan = Plan::empty(operation, danger, inventory.generation);
+        plan.content = Some(InventoryDigest::of(inventory));
         Draft { plan, accepted: AcceptedRisks::default(), inputs: Inputs::default() }
     }
 
@@ -145,6 +132,7 @@ impl Draft {
         rules: &[Rule],
     ) -> (Plan, Vec<Refusal>) {
         let Draft { mut plan, accepted, inputs } = self;
+        plan.allows_no_quorum = Some(accepted.no_quorum == Some(true));
         let mut refusals = Vec::new();
         for timeline in timeline::predict(inventory, observed, &plan, &inputs) {
             let case = rules::RuleInputs { plan: &plan, timeline: &timeline, accepted, inventory, observed };

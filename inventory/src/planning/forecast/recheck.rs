@@ -4,6 +4,7 @@
 //! Only identity and availability are judged again. The other rules judge what the operator has confirmed,
 //! and refusing that would only leave the operation half done.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress};
@@ -27,7 +28,7 @@ pub(super) const REPEATED_RULES: [Rule; 2] = [Rule::Identity, Rule::Availability
 
 /// The checks of one run of a plan.
 pub struct Recheck<'a> {
-    plan: &'a Plan,
+    plan: Cow<'a, Plan>,
     /// The plan without its steps. Copying the whole plan for each turn would take quadratic time.
     header: Plan,
     accepted: AcceptedRisks,
@@ -39,11 +40,15 @@ pub struct Recheck<'a> {
 impl<'a> Recheck<'a> {
     /// Prepares the checks of the steps that are not in `done`.
     pub fn new(plan: &'a Plan, done: &BTreeSet<u32>) -> Recheck<'a> {
-        let mut turns = turns_of(plan);
-        let accepted = AcceptedRisks::of_plan(plan, &turns);
+        Recheck::of(Cow::Borrowed(plan), done)
+    }
+
+    pub(crate) fn of(plan: Cow<'a, Plan>, done: &BTreeSet<u32>) -> Recheck<'a> {
+        let mut turns = turns_of(&plan);
+        let accepted = AcceptedRisks::of_plan(&plan, &turns);
         turns.iter_mut().for_each(|turn| turn.actions.retain(|number| !done.contains(number)));
         turns.retain(|turn| !turn.actions.is_empty());
-        let header = Plan { steps: Vec::new(), impact: Vec::new(), leaves: Vec::new(), ..plan.clone() };
+        let header = Plan { steps: Vec::new(), impact: Vec::new(), leaves: Vec::new(), ..Plan::clone(&plan) };
         Recheck { plan, header, accepted, turns, initial_outages: BTreeMap::new() }
     }
 
@@ -171,7 +176,7 @@ impl<'a> Recheck<'a> {
         (!endpoints.is_empty()).then(|| Leave {
             takes_lock,
             notice_roots,
-            ..Leave::new(self.plan, &stopped, endpoints)
+            ..Leave::new(&self.plan, &stopped, endpoints)
         })
     }
 }

@@ -1,5 +1,5 @@
-//! Reads from a plan's steps when it stops or deletes servers, and which risks its operator has accepted.
-//! Both follow from the actions, so they also work for the journals of earlier releases.
+//! Reads from a plan when it stops or deletes servers, and which risks its operator has accepted. Most of
+//! that follows from the actions, so it also works for the journals of earlier releases.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -11,6 +11,7 @@ use super::timeline::node_of;
 use super::{AcceptedRisks, rules};
 use crate::model::NodeName;
 use crate::planning::{ClusterAction, HostAction, Plan, Step};
+use crate::released::journals;
 
 /// The servers that one phase stops or deletes. They are checked together.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,8 +90,9 @@ impl AcceptedRisks {
     /// Returns the risks to availability that the operator has accepted by confirming this plan.
     pub(super) fn of_plan(plan: &Plan, turns: &[Turn]) -> AcceptedRisks {
         let is_canary = |step: &Step| matches!(step.action.on_cluster(), Some(ClusterAction::Canary));
+        let no_quorum = plan.allows_no_quorum.unwrap_or_else(|| journals::allows_no_quorum(&plan.command));
         AcceptedRisks {
-            no_quorum: plan.command.split(' ').any(|word| word == "--allow-no-quorum").then_some(true),
+            no_quorum: no_quorum.then_some(true),
             no_tolerance: None,
             partial_stop: turns.iter().any(|turn| turn.is_shutdown),
             requires_service: rules::is_maintenance(plan),

@@ -18,14 +18,13 @@ use dkc_cluster::config::{Pair, Protocol};
 use dkc_cluster::control::crossings::PairCrossings;
 use dkc_cluster::layout::{LayoutRecord, extra_pause};
 
-use super::added_action::AddedAction;
 use super::apply::{ApplyRequest, apply_to};
 use super::authority::AuthorityView;
 use super::forecast::Draft;
 use super::header::endpoints;
 use super::ring_rules::require_ring;
 use super::steps::{Phase, Steps};
-use super::{Danger, Endpoint, Operation, Plan, PlanRefusals};
+use super::{ClusterAction, Danger, Endpoint, Operation, Plan, PlanRefusals};
 use crate::config_drift::ConfigAction;
 use crate::edit::EditOutcome;
 use crate::model::{Inventory, NodeName};
@@ -84,14 +83,18 @@ pub fn servers(
 
 /// Returns the cluster and the move that a plan orders, awaits or aborts.
 pub fn move_of(plan: &Plan) -> Option<(ClusterName, MovedNamespace)> {
-    let action = plan.steps.last()?.action.on_cluster()?.added()?;
+    use ClusterAction::{AbortMove, StartMove, WaitMove};
+    let (StartMove(moved) | WaitMove(moved) | AbortMove(moved)) = plan.steps.last()?.action.on_cluster()?
+    else {
+        return None;
+    };
     let server: NodeName = plan.endpoints().first()?.dir.rsplit('/').next()?.parse().ok()?;
-    Some((server.cluster().clone(), action.moved().clone()))
+    Some((server.cluster().clone(), moved.clone()))
 }
 
 impl NamespaceMove<'_> {
     /// Plans the move. The edit gives the new name its quotas, so that they apply from the switch on.
-    pub fn start(&self, survey: &MoveSurvey) -> Result<(Plan, EditOutcome), PlanRefusals> {
+    pub fn plan_start(&self, survey: &MoveSurvey) -> Result<(Plan, EditOutcome), PlanRefusals> {
         let NamespaceMove { inventory, observed, cluster, moved, .. } = *self;
         let ring = require_ring(inventory, observed, cluster)?;
         let mut refusals = refusals::all(self, &ring, survey);
@@ -112,7 +115,7 @@ impl NamespaceMove<'_> {
         let reloaded = if edited.is_changed { self.nodes() } else { Vec::new() };
         let mut plan = self.draft_rollout(&edited.inventory, &reloaded, survey.allow_silent)?;
         plan.impact.splice(..0, self.impact(survey).into_iter().chain(commands));
-        plan.append(self.draft_orders(&[AddedAction::StartMove, AddedAction::WaitMove])?);
+        plan.append(self.draft_orders(&[ClusterAction::StartMove, ClusterAction::WaitMove])?);
         // A plan that records a result would keep its claim on the cluster during the whole copy.
         plan.target = plan.running;
         plan.danger = Danger::Disruptive;
@@ -121,8 +124,8 @@ impl NamespaceMove<'_> {
     }
 
     /// Plans the wait for a move that is running.
-    pub fn watch(&self) -> Result<Plan, PlanRefusals> {
-        let mut plan = self.draft_orders(&[AddedAction::WaitMove])?;
+    pub fn plan_watch(&self) -> Result<Plan, PlanRefusals> {
+        let mut plan = self.draft_orders(&[ClusterAction::WaitMove])?;
         let MovedNamespace { from, to } = self.moved;
         plan.impact
             .push(format!("{from} is already moving to {to}; afterwards, pairs and quotas get that name"));
@@ -131,15 +134,15 @@ impl NamespaceMove<'_> {
     }
 
     /// Plans the abort of a move that is running.
-    pub fn abort(&self) -> Result<Plan, PlanRefusals> {
-        let mut plan = self.draft_orders(&[AddedAction::AbortMove])?;
+    pub fn plan_abort(&self) -> Result<Plan, PlanRefusals> {
+        let mut plan = self.draft_orders(&[ClusterAction::AbortMove])?;
         plan.impact.push(format!("{} keeps its keys, and continues to serve", self.moved.from));
         plan.undo = self.moved.command_with_name(self.cluster);
         plan.check(self.inventory, self.observed)
     }
 
     /// Plans the renaming of pairs and quotas after a move has ended, with or without a switch.
-    pub fn rename(&self) -> Result<(Plan, EditOutcome), PlanRefusals> {
+    pub fn plan_rename(&self) -> Result<(Plan, EditOutcome), PlanRefusals> {
         let NamespaceMove { inventory, observed, cluster, moved, .. } = *self;
         let mut after = inventory.clone();
         match self.record.link_of(&moved.from) {
@@ -216,10 +219,10 @@ impl NamespaceMove<'_> {
         Ok(plan)
     }
 
-    fn draft_orders(&self, actions: &[fn(MovedNamespace) -> AddedAction]) -> Result<Draft, PlanRefusals> {
+    fn draft_orders(&self, actions: &[fn(MovedNamespace) -> ClusterAction]) -> Result<Draft, PlanRefusals> {
         let (servers, mut steps) = (servers(self.inventory, self.observed, self.cluster)?, Steps::default());
         for action in actions {
-            steps.cluster_action(Phase::Finish, servers.clone(), action(self.moved.clone()).into());
+            steps.cluster_action(Phase::Finish, servers.clone(), action(self.moved.clone()));
         }
         let mut plan = Draft::new(self.inventory, &self.operation, Danger::Reversible);
         plan.steps = steps.into_numbered();

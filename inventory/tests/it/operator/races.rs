@@ -165,7 +165,7 @@ fn some_plan(world: &mut World, random: &mut Rng, operation: &str) -> Option<Pla
     world.history.push(format!("{operation}: {line}"));
     let command = Command { line: &line, release: RELEASES[2], dies_after: None };
     let (_, plan) = world.plan(&world.inventory.clone(), &world.observe(), command).ok()?;
-    Some(Plan { operation: operation.into(), ..plan })
+    Some(changed!(plan, operation: operation.into()))
 }
 
 /// Runs one race, and returns its history.

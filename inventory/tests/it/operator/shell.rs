@@ -91,16 +91,15 @@ fn plan_copy(
     let mut growth = forecast::Growth::default();
     (0..keys).for_each(|key| growth.add(&Default::default(), &key.to_be_bytes(), MIB, 0));
     let from = Restoration { records: keys, ..crate::backup::records("digest") };
-    let request = LiveRestoreRequest {
+    let request = LiveRestoreRequest::new(
         operation,
         cluster,
-        records: LiveRestoration { from, keys: Vec::new(), as_namespace: None, planned_at_ms: 1 },
-        counts: Default::default(),
-        undo_name: name,
-        undo_directory: directory,
+        LiveRestoration { from, keys: Vec::new(), as_namespace: None, planned_at_ms: 1 },
+        Default::default(),
+        (name, directory),
         encrypt_to,
-        past: Vec::new(),
-    };
+        Vec::new(),
+    );
     planning::restore_live_with_size_check(inventory, observed, &request, growth)
 }
 
@@ -238,7 +237,7 @@ impl World {
                 planning::deploy(
                     inventory,
                     observed,
-                    &DeployRequest { operation, program, config_only, ..crate::lab::deploy_request() },
+                    &changed!(crate::lab::deploy_request(), operation, program, config_only),
                 )
             }
             "upgrade" => {
@@ -259,15 +258,7 @@ impl World {
             "launch" => {
                 let (base, program, authorities) =
                     (inventory.generation, program(command.release), authorities());
-                let request = LaunchRequest {
-                    operation,
-                    cluster,
-                    base,
-                    program,
-                    authorities,
-                    restore: None,
-                    past: Vec::new(),
-                };
+                let request = LaunchRequest::new(operation, cluster, base, program, authorities);
                 planning::launch(inventory, observed, &request)
             }
             "check" => Ok(planning::remove_leftovers(

@@ -190,6 +190,7 @@ impl World {
         match &step.action {
             Action::Host(action) => self.on_host(step, action),
             Action::Cluster { action, .. } => self.on_cluster(action),
+            other => panic!("the model lacks {other:?}"),
         }
     }
 
@@ -224,7 +225,7 @@ impl World {
             _ => {}
         }
         let facts = &mut self.hosts.get_mut(&step.host).unwrap().facts;
-        symbolic_executor::carry_out(facts, &Step { node: node.clone(), ..step.clone() });
+        symbolic_executor::carry_out(facts, &changed!(step.clone(), node: node.clone()));
         let Some(node) = node else { return Ok(()) };
         let view = facts.nodes.get_mut(&node).unwrap();
         match action {

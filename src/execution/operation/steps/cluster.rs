@@ -45,10 +45,8 @@ impl EndpointViews {
 
 impl Servers<'_> {
     /// Dispatches the action to the request or method that implements it.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub async fn run(&self, action: &ClusterAction) -> Result<(), StepError> {
-        if let Some(added) = action.added() {
-            return self.run_added(&added).await;
-        }
         match action {
             ClusterAction::BeginOperation { id, holder, what, .. } => {
                 self.acquire_lock(*id, holder, what).await
@@ -105,11 +103,15 @@ impl Servers<'_> {
                 self.become_standby(cluster, (primary, primary_endpoints), by).await
             }
             ClusterAction::WaitStandby => self.wait_standby().await,
-            ClusterAction::Promote { is_forced: false } => self.promote().await,
             ClusterAction::Promote { is_forced: true } => self.order(Order::ForcePromote).await,
+            ClusterAction::Promote { .. } => self.promote().await,
             ClusterAction::Unpair { .. } => self.order(Order::Unpair).await,
             ClusterAction::Canary => self.canary().await,
             ClusterAction::WaitHealthy { failures } => self.wait_healthy(*failures).await,
+            ClusterAction::StartMove(moved) => self.start_move(moved).await,
+            ClusterAction::WaitMove(moved) => self.wait_until_moved(moved).await,
+            ClusterAction::AbortMove(moved) => self.abort_move(moved).await,
+            _ => Err(StepError::UnknownAction),
         }
     }
 

@@ -75,12 +75,8 @@ mod tests {
         let stop = |node| (node, HostAction::StopNode { dir: dir(), manager });
         let start = |node| (node, HostAction::StartNode { dir: dir(), manager });
         let check = |actions: Vec<(NodeName, HostAction)>, want: bool| {
-            let step = |(number, (node, action)): (u32, (NodeName, HostAction))| Step {
-                number,
-                phase: 1,
-                host: "127.0.0.1".parse().unwrap(),
-                node: Some(node),
-                action: action.into(),
+            let step = |(number, (node, action)): (u32, (NodeName, HostAction))| {
+                Step::new(number, 1, "127.0.0.1".parse().unwrap(), Some(node), action.into())
             };
             let steps: Vec<Step> = (1..).zip(actions).map(step).collect();
             assert_eq!(is_restart_of_slave(&steps, &steps[0]), want, "{steps:?}");

@@ -59,6 +59,8 @@ pub enum StepError {
     Journal(JournalError),
     #[error("the host is no longer in the inventory")]
     UnknownHost,
+    #[error("this shell cannot carry out the step")]
+    UnknownAction,
     #[error("the node is no longer in the inventory")]
     UnknownNode,
     #[error("{dir} on {host} does not belong to this node: {reason}")]
@@ -132,6 +134,7 @@ pub struct HostStep<'a> {
 
 impl HostStep<'_> {
     /// Dispatches the action to the script or method that implements it.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub async fn run(&self) -> Result<(), StepError> {
         let operation = self.plan.operation.as_str();
         match self.action {
@@ -217,6 +220,7 @@ impl HostStep<'_> {
                 let arguments = [dir.as_str(), &uuid.to_string(), operation];
                 self.run_as_node_owner("mark directory", MARK_REMOVED, &arguments).await
             }
+            _ => Err(StepError::UnknownAction),
         }
     }
 

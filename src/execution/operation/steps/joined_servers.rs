@@ -34,9 +34,10 @@ mod tests {
         let joins = |number: u32| {
             let Endpoint { host, dir } = endpoint(number);
             let action = HostAction::WaitJoined { dir, node_id: NodeId(number.into()) }.into();
-            Step { number, phase: number, host, node: None, action }
+            Step::new(number, number, host, None, action)
         };
-        let plan = Plan { steps: vec![joins(2), joins(3)], ..plan_of("op-00000001", Vec::new()) };
+        let mut plan = plan_of("op-00000001", Vec::new());
+        plan.steps = vec![joins(2), joins(3)];
         assert_eq!(with_joined(&plan, 1, &[endpoint(1)]), [endpoint(1)]);
         assert_eq!(with_joined(&plan, 4, &[endpoint(1)]), [1, 2, 3].map(endpoint));
         assert_eq!(with_joined(&plan, 4, &[endpoint(3), endpoint(1)]), [3, 1, 2].map(endpoint));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutReply, LayoutRequest, reply_of_control};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::planning::{AddedAction, Endpoint};
+use dkc_inventory::planning::Endpoint;
 use dkc_inventory::twins::{MovedNamespace, progress};
 use dkc_platform::retry::Retry;
 
@@ -50,29 +50,26 @@ pub(crate) async fn ask_layout(
 }
 
 impl Servers<'_> {
-    pub(super) async fn run_added(&self, action: &AddedAction) -> Result<(), StepError> {
-        let MovedNamespace { from, to } = action.moved().clone();
-        match action {
-            AddedAction::StartMove(_) => self.layout_request(LayoutRequest::Start(from, to)).await.map(drop),
-            AddedAction::WaitMove(moved) => {
-                let record = self.wait_for_move(moved).await?;
-                if record.link_of(&to).is_some_and(|link| link.serving == to) {
-                    return Ok(());
-                }
-                let reason =
-                    record.change.filter(|change| change.to == to).and_then(|change| change.obstacle);
-                let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
-                Err(StepError::Illegal(format!("the move was aborted, and {from} still serves{reason}")))
-            }
-            AddedAction::AbortMove(moved) => {
-                self.layout_request(LayoutRequest::Abort(from)).await?;
-                match self.wait_for_move(moved).await?.link_of(&to) {
-                    Some(link) if link.serving == to => {
-                        Err(StepError::Illegal(format!("{to} already serves")))
-                    }
-                    _ => Ok(()),
-                }
-            }
+    pub(super) async fn start_move(&self, moved: &MovedNamespace) -> Result<(), StepError> {
+        self.layout_request(LayoutRequest::Start(moved.from.clone(), moved.to.clone())).await.map(drop)
+    }
+
+    pub(super) async fn wait_until_moved(&self, moved: &MovedNamespace) -> Result<(), StepError> {
+        let (MovedNamespace { from, to }, record) = (moved, self.wait_for_move(moved).await?);
+        if record.link_of(to).is_some_and(|link| link.serving == *to) {
+            return Ok(());
+        }
+        let reason = record.change.filter(|change| change.to == *to).and_then(|change| change.obstacle);
+        let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        Err(StepError::Illegal(format!("the move was aborted, and {from} still serves{reason}")))
+    }
+
+    pub(super) async fn abort_move(&self, moved: &MovedNamespace) -> Result<(), StepError> {
+        let MovedNamespace { from, to } = moved;
+        self.layout_request(LayoutRequest::Abort(from.clone())).await?;
+        match self.wait_for_move(moved).await?.link_of(to) {
+            Some(link) if link.serving == *to => Err(StepError::Illegal(format!("{to} already serves"))),
+            _ => Ok(()),
         }
     }
 

@@ -192,6 +192,7 @@ impl Execution<'_> {
                 };
                 return servers.run(action).await;
             }
+            _ => return Err(StepError::UnknownAction),
         };
         let entry = self.inventory.host(&step.host).ok_or(StepError::UnknownHost)?;
         let host = self.world.host(&step.host, &entry).await?;
@@ -328,19 +329,19 @@ mod tests {
         fn plan(&self, actions: Vec<HostAction>) -> Plan {
             self.operations.set(self.operations.get() + 1);
             let node = NodeName::Server("c0".parse().unwrap(), MemberNo(0));
-            let step = |(index, action): (usize, HostAction)| Step {
-                number: index as u32 + 1,
-                phase: 1,
-                host: "127.0.0.1".parse().unwrap(),
-                node: Some(node.clone()),
-                action: action.into(),
+            let step = |(index, action): (usize, HostAction)| {
+                Step::new(
+                    index as u32 + 1,
+                    1,
+                    "127.0.0.1".parse().unwrap(),
+                    Some(node.clone()),
+                    action.into(),
+                )
             };
-            Plan {
-                command: "test".into(),
-                target: Generation::new(1),
-                steps: actions.into_iter().enumerate().map(step).collect(),
-                ..plan_of(&format!("op-{:08x}", self.operations.get()), Vec::new())
-            }
+            let mut plan = plan_of(&format!("op-{:08x}", self.operations.get()), Vec::new());
+            (plan.command, plan.target) = ("test".into(), Generation::new(1));
+            plan.steps = actions.into_iter().enumerate().map(step).collect();
+            plan
         }
 
         /// Runs the actions on this machine, and asserts the number of completed steps and the failure
