@@ -148,7 +148,7 @@ fn path_length(text: &str) -> usize {
 }
 
 /// Expands `a::{b, c::{d, e}}` to `a::b`, `a::c::d` and `a::c::e`.
-fn spread(path: &str) -> Vec<String> {
+pub fn spread(path: &str) -> Vec<String> {
     let Some((head, rest)) = path.split_once('{') else {
         return vec![path.split(" as ").next().unwrap_or_default().to_owned()];
     };

@@ -86,6 +86,7 @@ mod redis_sources;
 mod regions;
 mod register_app;
 mod release;
+mod released;
 mod reload;
 mod repairs;
 mod replace;

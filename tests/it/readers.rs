@@ -58,7 +58,7 @@ const EXEMPT: &[&str] = &[
 const SYSTEM_VARIABLES: [&str; 5] = ["HOME", "LESS", "SSH_ASKPASS_PROMPT", "SSH_CLIENT", "USER"];
 
 /// Returns the Rust files below a path, without their tests.
-fn sources(path: &Path) -> Vec<(PathBuf, String)> {
+pub fn sources(path: &Path) -> Vec<(PathBuf, String)> {
     if path.is_dir() {
         return fs::read_dir(path).unwrap().flat_map(|entry| sources(&entry.unwrap().path())).collect();
     }
