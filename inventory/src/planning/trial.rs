@@ -30,11 +30,15 @@ pub fn upgrade_with_parameters(
         servers.iter().filter_map(|node| installed_versions(inventory, observed, node)).collect();
     let state = installed.iter().map(|versions| versions.state.newest).min().unwrap_or(0);
     let meta = installed.iter().map(|versions| versions.meta.newest).min().unwrap_or(0);
-    let possible = FormatHold::within(state, meta).filter(|hold| {
+    let is_known = |hold: &FormatHold| {
         let value = Setting::Text(hold.release().to_owned());
         target.is_some_and(|target| target.vocabulary.has_setting(FormatHold::PARAMETER, &value))
-    });
+    };
+    let possible = FormatHold::within(state, meta).filter(is_known);
     let present = inventory.clusters.get(name).and_then(|it| inventory.added_parameters_of(it).format_hold());
+    // The new program's nodes would not get this value, and its shell could not read the inventory.
+    let ends_hold = target.is_some() && present.is_some_and(|hold| !is_known(&hold));
+    let present = present.filter(|_| !ends_hold);
 
     let mut change = ModifyCluster::parameters(name.clone(), Overrides::new(), Vec::new());
     let starts_hold = holds_formats && present.is_none();
@@ -49,7 +53,7 @@ pub fn upgrade_with_parameters(
         change.set.insert(FormatHold::PARAMETER.to_owned(), Setting::Text(hold.release().to_owned()));
     }
     let set = inventory.clusters.get(name).map(|it| inventory.overrides_of(it)).unwrap_or_default();
-    if request.to == UpgradeTarget::Before && set.contains_key(FormatHold::PARAMETER) {
+    if (ends_hold || request.to == UpgradeTarget::Before) && set.contains_key(FormatHold::PARAMETER) {
         change.unset.push(FormatHold::PARAMETER.to_owned());
     }
     if request.to == UpgradeTarget::Before
@@ -87,8 +91,8 @@ pub fn upgrade_with_parameters(
     plan.impact.extend(
         change.set.iter().map(|(parameter, value)| format!("{name} gets the parameter {parameter}={value}")),
     );
-    plan.impact
-        .extend(change.unset.iter().map(|parameter| format!("{name} loses the parameter {parameter}")));
+    let lost = change.unset.iter().filter(|parameter| !change.set.contains_key(*parameter));
+    plan.impact.extend(lost.map(|parameter| format!("{name} loses the parameter {parameter}")));
     plan.impact.extend(group_notes);
     let Some(target) = target.filter(|_| !plan.is_empty()) else { return Ok((plan, edited)) };
     if let Some(hold) = present.or(possible.filter(|_| starts_hold)) {

@@ -560,6 +560,23 @@ fn a_hold_that_the_new_program_does_not_know_is_refused() {
 }
 
 #[test]
+fn a_hold_ends_if_the_new_program_does_not_know_it() {
+    let ((mut inventory, observed), mut target) = (running(), new_program());
+    let hold = dkc_cluster::config::Setting::Text("0.4.0".to_owned());
+    inventory.clusters.values_mut().next().unwrap().parameters.insert("hold_formats".to_owned(), hold);
+    let is_held = |target| {
+        let (plan, edited) =
+            planning::upgrade_with_parameters(&inventory, &observed, &request(target), false).unwrap();
+        let is_set = edited.inventory.clusters.values().any(|it| it.parameters.contains_key("hold_formats"));
+        (is_set, plan.impact.iter().any(|line| line.contains("are held")))
+    };
+    assert_eq!(is_held(new_program()), (true, true));
+    let UpgradeTarget::Program { versions, .. } = &mut target else { panic!("not a program") };
+    versions.vocabulary = dkc_cluster::config::Vocabulary::NINTH;
+    assert_eq!(is_held(target), (false, false));
+}
+
+#[test]
 fn status_says_whether_the_previous_program_can_read_the_data() {
     let (inventory, mut observed) = running();
     let words = |observed: &ObservedState| {
