@@ -476,6 +476,7 @@ fn a_restore_into_a_live_cluster_changes_only_its_keys_and_can_be_undone() {
     ]);
     loopback.ok("backup create -n c0 --name one --yes");
     wait_for("the expiry", LIMIT, || (redis.ok(words!["EXISTS", "user:brief"]).text() == b"0").then_some(()));
+    redis.run_all(&(0..1_200).map(|it| words!["SET", format!("user:{it}"), "new"]).collect::<Vec<_>>());
     redis.run_all(&["user:1", "user:2", "user:3"].map(|key| words!["DEL", key]));
     redis.run_all(
         &["other", "user:10", "user:new", "user:brief", "user:list"].map(|key| words!["SET", key, "new"]),
@@ -508,6 +509,8 @@ fn a_restore_into_a_live_cluster_changes_only_its_keys_and_can_be_undone() {
         .map(|key| ask(&port, &format!("get {key}")));
     assert_eq!(values, ["old", "old", "old", "new", "new", "new"]);
     assert_eq!(ask(&port, "llen user:list"), "25000");
+    let is_restored = |it: &u32| redis.ok(words!["GET", format!("user:{it}")]).text() == b"old";
+    assert_eq!((0..1_200).filter(is_restored).count(), 1_200);
 
     let undo = text.lines().find_map(|line| line.strip_prefix("to undo it: ")).expect(&text);
     let text = loopback.ok(&format!("{undo} --yes"));
