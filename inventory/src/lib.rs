@@ -52,7 +52,7 @@
 //! 5. [`ring_facts`] combines the servers' answers into one view of a cluster, which plans and reports share.
 //! 6. [`troubles`] holds the rules that detect problems, each with advice for the operator.
 //!
-//! The tests in `inventory/tests/it` need no hosts. `symbolic.rs` there runs a plan against an
+//! The tests in `inventory/tests/it` need no hosts. `symbolic_executor.rs` there runs a plan against an
 //! [`observed::ObservedState`] value instead of real machines.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]

@@ -162,6 +162,6 @@ fn on_node(view: &mut NodeView, action: &HostAction, has_program: impl Fn(&str) 
             assert_eq!(view.run, RunState::Stopped);
             *view = NodeView::default();
         }
-        other => panic!("not a step of a node: {other:?}"),
+        other => panic!("the symbolic executor needs an arm for {other:?}"),
     }
 }
