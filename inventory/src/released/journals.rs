@@ -1,4 +1,5 @@
-//! Knows the two facts that releases up to 0.4.0 had no place for in a stored plan.
+//! Handles two forms in the journals of 0.4.0: a namespace's move inside a `TakeOver`, and an accepted loss
+//! of the quorum that appears only in the command line.
 
 use dkc_cluster::meta::OperationId;
 use serde::de::DeserializeOwned;

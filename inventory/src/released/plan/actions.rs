@@ -1,4 +1,5 @@
-//! The released actions. One that they lack becomes a carrier (see `journals`), and converts back whole.
+//! Defines the actions of release 0.4.0. A newer action is converted to a `TakeOver` that holds it as JSON,
+//! so an old program can pass a plan back without losing a step.
 
 use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeId, NodeUuid, SlaveId, TabletId};
 use dkc_cluster::meta::{MemberChange, MemberZones, NewToken, OperationId};
