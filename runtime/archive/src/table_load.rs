@@ -10,8 +10,8 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedContent, ExportedRecord};
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::codec::{decode_reply, encode_command};
-use dkc_kv::{Command, KEY_MAX_BYTES, Key, Recache};
-use dkc_tablet::table::{LOADED, TableRecord, UNSUPPORTED, write_of_table};
+use dkc_kv::{Command, KEY_MAX_BYTES, Key, Recache, Write};
+use dkc_tablet::table::{LOADED, TableRecord, UNSUPPORTED};
 
 /// Fewer records gain too little to start a state format for them.
 const TABLE_RECORDS_MIN: usize = 64;
@@ -106,7 +106,7 @@ fn encode_table(
         TableRecord { key: &sorted.key, value: &bytes_of(value)?, flags, expires_at_ms }.encode(&mut table);
     }
     let key = Key { namespace: namespace.clone(), bytes: Bytes::copy_from_slice(&strings.first()?.0.key) };
-    let write = write_of_table(key, table.freeze());
+    let write = Write::load_table(key, table.freeze());
     let mut command = BytesMut::with_capacity(write.payload_bytes() + dkc_tablet::batch::ITEM_REST_MAX_BYTES);
     encode_command(&Command::Write(write), &mut command);
     Some(Blob::from_bytes(&command))

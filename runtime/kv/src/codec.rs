@@ -21,12 +21,11 @@ use dkc_base::ids::{DEFAULT_NAMESPACE, Namespace};
 use crate::borrowed::{encode_found, encode_get};
 use crate::events::KeyEvents;
 pub use crate::reader::{BadBytes, Reader, pack, unpack};
-use crate::tag;
 pub use crate::writer::PutFields;
 use crate::writer::{put_bytes, put_namespace, put_option_u64, put_packed};
 use crate::{
     Adjustment, Command, Delta, Effects, Expiry, Initial, Key, Operations, Read, Recache, Record, Reply,
-    StoreMode, Value, Write,
+    StoreMode, Value, Write, tag,
 };
 
 /// Appends a command to `out`.
@@ -190,7 +189,7 @@ pub fn encode_write(write: &Write, out: &mut BytesMut) {
             events.encode(out);
         }
         Write::Standby(write) => {
-            out.put_u8(if write.layout().is_some() { tag::LAYOUT } else { tag::STANDBY });
+            out.put_u8(write.tag());
             put_packed(write, out);
         }
         Write::Win { key, version } => {

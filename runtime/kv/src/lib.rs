@@ -38,6 +38,7 @@
 //! # Where to start reading
 //!
 //! 1. [`Command`], [`Write`] and [`Reply`] in this file are the types that travel through the whole system.
+//!    [`kind`] says what each one means.
 //! 2. [`operation`] defines the Redis commands, with one file for each data type.
 //! 3. [`value`] defines their replies and errors.
 //! 4. [`codec`] has the byte layout, and tests with the exact bytes that must stay readable.
@@ -60,6 +61,7 @@ mod feature;
 pub mod geo;
 pub mod glob;
 pub mod hyperloglog;
+pub mod kind;
 #[doc(hidden)]
 pub mod layout;
 pub mod logged_read;
@@ -71,6 +73,8 @@ pub mod quota;
 pub mod rdb;
 mod reader;
 mod recache;
+mod refusal;
+mod released;
 pub mod standby;
 mod tag;
 pub mod value;
@@ -84,6 +88,7 @@ use operation::Act;
 use operation::transaction::TransactionStep;
 pub use operation::{Effects, Operation, Operations};
 pub use recache::{Recache, Winner};
+pub use refusal::Refusal;
 use serde::{Deserialize, Serialize};
 pub use value::{Fault, SCRIPT_DEPTH_MAX, Score, Value};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -544,16 +549,10 @@ impl Write {
         }
     }
 
-    /// Returns whether the leader must evaluate this write and propose its [`Effects`] instead. Some older
-    /// names call this evaluation a rehearsal.
+    /// Returns whether the leader must evaluate this write and propose its [`Effects`] instead.
     pub fn needs_evaluation(&self) -> bool {
         let Write::Operations(all) = self else { return false };
         all.record_to_read().is_some() || (all.has(Act::needs_evaluation) && all.step().is_none())
-    }
-
-    #[doc(hidden)]
-    pub fn needs_rehearsal(&self) -> bool {
-        self.needs_evaluation()
     }
 
     /// Returns whether the leader may answer without a log entry if the write changes nothing. The session
@@ -588,7 +587,7 @@ impl Write {
 
     /// Returns whether a standby or a fenced cluster refuses the write.
     pub fn needs_primary(&self) -> bool {
-        !matches!(self, Write::Standby(_)) && !self.step().is_some_and(TransactionStep::is_cleanup)
+        !self.is_from_driver() && !self.step().is_some_and(TransactionStep::is_cleanup)
     }
 
     /// Returns whether the write needs the Lua interpreter.

@@ -1,28 +1,20 @@
 //! Turns reads into writes, so that they run at a position in the log between two writes of a pipeline.
 //!
 //! The resulting writes can be applied by every release. [`Operations`] that only read are already such a
-//! write. No write returns a whole record without changing it, so [`Read::Get`] is sent as an empty list of
-//! operations. The leader evaluates that list and logs only the reply.
+//! write. For a [`Read::Get`], the leader evaluates the write and logs only the reply.
 
-use crate::{Key, Operations, Read, Recache, Record, Reply, Value, Write};
+use crate::{Operations, Read, Recache, Record, Reply, Value, Write};
 
 impl Read {
     /// Returns the write that performs this read in the log, or `None` if the read does not concern specific
     /// keys.
     pub fn logged(&self) -> Option<Write> {
         let operations = match self {
-            Read::Get { key } => Box::new(Operations { key: key.clone(), watched: None, all: Vec::new() }),
+            Read::Get { key } => Box::new(Operations::read_of_record(key.clone())),
             Read::Operations(operations) => operations.clone(),
             _ => return None,
         };
         Some(Write::Operations(operations))
-    }
-}
-
-impl Operations {
-    /// Returns the key if these operations represent a [`Read::Get`].
-    pub fn record_to_read(&self) -> Option<&Key> {
-        (self.all.is_empty() && self.watched.is_none()).then_some(&self.key)
     }
 }
 

@@ -23,7 +23,7 @@ pub const STAGING: &str = "dkc-standby";
 pub const READ_ONLY: &str = "READONLY this cluster is a standby and accepts no writes; write to its primary";
 /// The refusal of a read from a standby that has no complete copy yet.
 pub const LOADING: &str = "LOADING this cluster is a standby that is still copying its primary";
-/// The refusal of any request to a former primary. Routers recognise it by its text.
+/// The refusal of any request to a former primary.
 pub const FENCED: &str = "this cluster is fenced, because its standby was promoted; see dkc standby status";
 
 /// Returns the namespace [`STAGING`].
@@ -129,23 +129,7 @@ pub enum StandbyAction {
     Apply(u64, Vec<(u32, Change)>),
 }
 
-/// The epoch that marks a write as the carrier of a `LayoutWrite`.
-const LAYOUT_EPOCH: u64 = u64::MAX;
-/// The first byte of a packed `LayoutWrite` that applies changes.
-const LAYOUT_APPLY: u8 = 0;
-
 impl StandbyWrite {
-    pub(crate) fn of_layout(packed: Bytes) -> StandbyWrite {
-        StandbyWrite { epoch: LAYOUT_EPOCH, slots: None, action: StandbyAction::Note(packed) }
-    }
-
-    pub(crate) fn layout(&self) -> Option<&Bytes> {
-        match &self.action {
-            StandbyAction::Note(packed) if self.epoch == LAYOUT_EPOCH => Some(packed),
-            _ => None,
-        }
-    }
-
     /// Returns the key by which the write is routed, if it has one.
     pub fn key(&self) -> Option<&Key> {
         if let StandbyAction::Stage(key, _) = &self.action { Some(key) } else { None }
@@ -162,6 +146,6 @@ impl StandbyWrite {
     /// cluster can always be fenced or promoted.
     pub fn may_grow(&self) -> bool {
         matches!(self.action, StandbyAction::Stage(_, Some(_)) | StandbyAction::Apply(..))
-            || self.layout().is_some_and(|packed| packed.starts_with(&[LAYOUT_APPLY]))
+            || self.fills_a_twin()
     }
 }

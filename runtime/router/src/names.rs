@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_kv::layout::{Moved, Serving, Twins};
-use dkc_kv::{Command, Key, Read};
+use dkc_kv::{Command, Key, Read, Refusal};
 use parking_lot::RwLock;
 use tokio::time::Instant;
 
@@ -149,7 +149,12 @@ impl RouteError {
     /// Returns the move if the command was refused because its namespace has changed its layout.
     #[doc(hidden)]
     pub fn moved(&self) -> Option<Moved> {
-        if let RouteError::Refused(reason) = self { Moved::parse(reason) } else { None }
+        if let Some(Refusal::Moved(moved)) = self.refusal() { Some(moved) } else { None }
+    }
+
+    /// Returns the reason if a server has refused the command.
+    pub fn refusal(&self) -> Option<Refusal> {
+        if let RouteError::Refused(reason) = self { Some(Refusal::of(reason)) } else { None }
     }
 }
 

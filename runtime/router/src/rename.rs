@@ -2,8 +2,8 @@
 
 use dkc_base::ids::Namespace;
 use dkc_kv::channels::LeaderQueryKind::{Changes, Listen, Wait};
+use dkc_kv::operation::Act;
 use dkc_kv::operation::transaction::TransactionStep::InNamespace;
-use dkc_kv::operation::{Act, CompoundAct};
 use dkc_kv::{Command, Read, Write};
 
 /// Returns whether the command means the same in both layouts. That excludes commands with a position in a
@@ -36,9 +36,7 @@ pub(super) fn rename(command: &mut Command, new_name: &dyn Fn(&Namespace) -> Opt
     match command {
         Command::Read(Read::Operations(all)) | Command::Write(Write::Operations(all)) => {
             replace(&mut all.key.namespace);
-            if let Some(Act::Compound(act)) = all.all.last_mut().map(|last| &mut last.act)
-                && let CompoundAct::Transaction(InNamespace { namespace, .. }) = &mut **act
-            {
+            if let Some(InNamespace { namespace, .. }) = all.step_mut() {
                 replace(namespace);
             }
         }

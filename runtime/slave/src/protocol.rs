@@ -13,9 +13,8 @@ use bytes::BytesMut;
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::ring::slot_of;
 use dkc_kv::borrowed::RecordRef;
-use dkc_kv::operation::terms::NO_ATOMIC_FLUSH;
 use dkc_kv::operation::{Act, NamespaceAct};
-use dkc_kv::{Command, Fault, NOT_EVERYWHERE, Operation, Operations, Reply, Value, Write};
+use dkc_kv::{Command, Fault, Operation, Operations, Refusal, Reply, Value, Write};
 use dkc_platform::worker::Workers;
 /// The outcome of one command.
 pub(crate) use dkc_router::Outcome;
@@ -442,7 +441,9 @@ pub(crate) fn flush_operation() -> Operation {
 /// Returns whether a transaction with a flush has had no effect, because of old servers or held formats.
 pub(crate) fn lacks_atomic_flush(outcome: &Outcome) -> bool {
     match outcome {
-        Err(RouteError::Refused(reason)) => reason == NO_ATOMIC_FLUSH || reason == NOT_EVERYWHERE,
+        Err(RouteError::Refused(reason)) => {
+            matches!(Refusal::of(reason), Refusal::NoAtomicFlush | Refusal::NotEverywhere)
+        }
         outcome => matches!(outcome, Ok(Reply::Value(Value::Fault(Fault::CrossSlot)))),
     }
 }
@@ -453,7 +454,7 @@ pub(crate) fn partly_done(error: RouteError) -> RouteError {
         RouteError::Unreachable { after_ms, why } => RouteError::Unknown { after_ms, why },
         // The read-only error of a standby cluster stays definite. All its tablets refuse writes, so nothing
         // else can have been written.
-        RouteError::Refused(why) if why != dkc_kv::standby::READ_ONLY => {
+        RouteError::Refused(why) if Refusal::of(&why) != Refusal::ReadOnly => {
             RouteError::Unknown { after_ms: 0, why }
         }
         other => other,

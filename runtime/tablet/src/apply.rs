@@ -9,6 +9,7 @@ use dkc_base::ids::Namespace;
 use dkc_base::mutant;
 use dkc_base::mutant::{AnyMutant, Mutant};
 use dkc_cluster::ring::slot_of;
+use dkc_kv::kind::WriteKind;
 use dkc_kv::layout::Serving;
 use dkc_kv::number::{CounterError, CounterUpdate};
 use dkc_kv::operation::Act;
@@ -27,7 +28,6 @@ use crate::rows::{
     encode_record, encode_sweep, expiry_row, feature_row, marker_rows,
 };
 use crate::sessions::{CLOCK_STEP_MAX_MS, KEPT_VALUE_MAX_BYTES, Verdict, is_large};
-use crate::table::table_of_write;
 use crate::view::{KeyRow, View};
 use crate::{Changes, Item, Outcome, Rows, Tablet};
 
@@ -188,8 +188,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         if let Verdict::Answer(outcome) = self.admit(item)? {
             return Ok(outcome);
         }
-        // A standby write records `Feature::Standby` itself, even if the write needs `Feature::Swaps`.
-        if !matches!(item.write, Write::Standby(_)) {
+        // A driver's write records its capability itself. That is `Standby` even if the write needs `Swaps`.
+        if !item.write.is_from_driver() {
             self.use_capability(item.write.feature().capability());
         }
         if let Write::Operations(part) = &item.write
@@ -215,22 +215,20 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// `None` if the write was carried out but its reply is not available.
     fn write(&mut self, write: &Write) -> Result<Option<Reply>, R::Error> {
-        let reply = match write {
-            Write::Effects(effects) => {
+        let reply = match write.kind() {
+            WriteKind::Effects(effects) => {
                 self.apply_effects(&effects.operations)?;
                 return Ok(effects.answer.clone().map(Reply::Value));
             }
-            Write::Standby(standby) => match write.layout() {
-                Some(packed) => self.change_layout(packed)?.to_reply(),
-                None => return self.standby(standby).map(Some),
-            },
+            WriteKind::Layout(packed) => self.change_layout(packed)?.to_reply(),
+            WriteKind::Standby(standby) => return self.standby(standby).map(Some),
             _ if write.key().is_some_and(|key| key.bytes.len() > KEY_MAX_BYTES) => Reply::TooLarge,
-            Write::Operations(operations) => match table_of_write(write) {
-                Some(table) if self.tablet.has_large_elements() => {
-                    self.load_table(write.namespace(), table)?
-                }
-                _ => return self.operations(operations),
-            },
+            WriteKind::LoadTable { table, .. } if self.tablet.has_large_elements() => {
+                self.load_table(write.namespace(), table)?
+            }
+            WriteKind::Operations(all) | WriteKind::LoadTable { instead: all, .. } => {
+                return self.operations(all);
+            }
             _ => self.plain_write(write)?,
         };
         let bytes = reply.value_bytes();

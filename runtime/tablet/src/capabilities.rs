@@ -5,6 +5,7 @@
 //! *Invariant:* only a write leads to a start, because a start ends the rollback to earlier releases.
 
 use bytes::Bytes;
+use dkc_kv::kind::{ActKind, WriteKind};
 use dkc_kv::operation::evaluated::NO_EVALUATION;
 use dkc_kv::operation::stream::GroupAct;
 use dkc_kv::operation::terms::NO_ATOMIC_FLUSH;
@@ -14,9 +15,7 @@ use dkc_kv::operation::{
 };
 use dkc_kv::{Capability, KEY_MAX_BYTES, Operation, Operations, Value, Write};
 
-use crate::operations::whole_value::WholeWrite;
 use crate::sessions::KEPT_VALUE_MAX_BYTES;
-use crate::table::table_of_write;
 use crate::{Batch, Item, Tablet};
 
 const UNTIL_UPGRADED: &str = "only when all servers run dkc 0.4.0 or later, and hold_formats is off";
@@ -31,7 +30,7 @@ pub fn refusal_of_act(act: &Act, before: usize) -> Option<String> {
     } else if act.adds_long_name() {
         let limit = format!("a field or member can have more than {KEY_MAX_BYTES} bytes");
         Some(format!("element is too long: {limit} {UNTIL_UPGRADED}"))
-    } else if matches!(act, Act::Compound(act) if WholeWrite::packed_in(act).is_some()) {
+    } else if matches!(act.kind(), ActKind::WriteWhole(_)) {
         Some(format!("a value can move to another slot {UNTIL_UPGRADED}"))
     } else {
         None
@@ -40,7 +39,7 @@ pub fn refusal_of_act(act: &Act, before: usize) -> Option<String> {
 
 /// Returns the error for a write while the leader cannot meet [`Need::REQUIRED`], if the write has that need.
 pub fn refusal_before_large_elements(write: &Write) -> Option<String> {
-    if write.layout().is_some() {
+    if let WriteKind::Layout(_) = write.kind() {
         return Some(dkc_kv::layout::NEEDS_UPGRADE.into());
     }
     let Write::Operations(all) = write else { return None };
@@ -155,13 +154,13 @@ impl Tablet {
         };
         add(Need::LARGE_DATA, &|| self.has_missed_large_data);
         for item in &batch.items {
-            add(Need::REQUIRED, &|| item.write.layout().is_some());
+            add(Need::REQUIRED, &|| matches!(item.write.kind(), WriteKind::Layout(_)));
             let Write::Operations(all) = &item.write else { continue };
             add(Need::CONSUMERS, &|| all.has(uses_consumer));
             add(Need::LARGE_DATA, &|| all.all.len() > 1 && all.has(extends_string));
             add(Need::LARGE_DATA, &|| all.all.iter().any(adds_large_elements));
             add(Need::LARGE_DATA, &|| all.has(pops_several) || has_large_reply(all));
-            add(Need::LARGE_DATA, &|| table_of_write(&item.write).is_some());
+            add(Need::LARGE_DATA, &|| matches!(item.write.kind(), WriteKind::LoadTable { .. }));
             add(Need::LARGE_DATA, &|| all.terms().is_some() && all.has(Act::stores_time));
             add(Need::REQUIRED, &|| refusal_before_large_elements(&item.write).is_some());
         }

@@ -84,6 +84,7 @@ mod page;
 mod paged_string;
 mod read;
 mod recount;
+mod released;
 mod removal;
 mod row_queue;
 pub mod rows;
@@ -506,7 +507,7 @@ impl Tablet {
             is_deferred |= may_defer && context.must_defer(item);
             outcomes.push(if is_deferred { Outcome::NotHere } else { context.item(item)? });
             // A promotion starts the clock, which the next items of this entry must see.
-            if matches!(item.write, Write::Standby(_)) {
+            if item.write.is_from_driver() {
                 context.move_clock(batch.now_ms);
             }
         }

@@ -5,19 +5,15 @@
 //! record   u16 key length, u32 value length, u32 flags, u64 expires_at_ms (0: never), key, value
 //! ```
 //!
-//! [`Write`] is a released type and cannot get a variant. A table therefore travels as a transaction that
-//! watches a version which no key ever has.
-//!
-//! *Invariant (R1):* a tablet loads tables only from state format 12 on. Until then, every release aborts
-//! that transaction in the same way.
+//! *Invariant (R1):* a tablet loads tables only from state format 12 on. Until then, every release answers
+//! [`UNSUPPORTED`] and changes nothing.
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 use dkc_kv::codec::PutFields;
-use dkc_kv::operation::{Act, Content, KeyAct};
-use dkc_kv::{Expiry, Key, Operation, Operations, Reply, Value, Write};
+use dkc_kv::{Reply, Value};
 
-/// The watched version. It is below the versions that `watches.rs` reserves.
-const TABLE_MARK: u64 = (1 << 62) - 2;
+#[doc(hidden)]
+pub use crate::released::{table_of_write, write_of_table};
 
 /// The reply if all records were stored.
 pub const LOADED: Reply = Reply::Value(Value::Integer(1));
@@ -60,26 +56,5 @@ impl<'t> TableRecord<'t> {
         let key = rest.split_off(..usize::from(key_bytes))?;
         let value = rest.split_off(..value_bytes as usize)?;
         Some(TableRecord { key, value, flags, expires_at_ms: (at_ms != 0).then_some(at_ms) })
-    }
-}
-
-/// Returns the write that loads a table into the tablet and the namespace of `key`.
-pub fn write_of_table(key: Key, table: Bytes) -> Write {
-    let act = KeyAct::Restore { content: Content::String(table), expiry: Expiry::Never, replaces: false };
-    let all = vec![Operation { key: key.bytes.clone(), act: Act::Key(act) }];
-    let watched = Some(vec![(key.bytes.clone(), TABLE_MARK)]);
-    Write::Operations(Box::new(Operations { key, watched, all }))
-}
-
-/// Returns the table that a write carries, if any.
-#[inline]
-pub fn table_of_write(write: &Write) -> Option<&Bytes> {
-    let Write::Operations(operations) = write else { return None };
-    match (operations.watched.as_deref()?, &operations.all[..]) {
-        (
-            [(_, TABLE_MARK)],
-            [Operation { act: Act::Key(KeyAct::Restore { content: Content::String(table), .. }), .. }],
-        ) => Some(table),
-        _ => None,
     }
 }

@@ -8,9 +8,8 @@ use bytes::Bytes;
 use dkc_base::text::count;
 use dkc_cluster::ring::{UPSTREAM_MARK, companion};
 use dkc_kv::operation::{Act, FieldAct, KeyAct};
-use dkc_kv::quota::NO_SPACE;
 use dkc_kv::rdb::file::SavedKey;
-use dkc_kv::{Command, Expiry, KEY_MAX_BYTES, Operation, RESTORE_MAX_BYTES, Value};
+use dkc_kv::{Command, Expiry, KEY_MAX_BYTES, Operation, RESTORE_MAX_BYTES, Refusal, Value};
 
 use super::interface::{MigrateError, Report, SourceKey};
 use super::migration::Migration;
@@ -119,7 +118,7 @@ impl Batch {
                     self.stored += 1;
                     continue;
                 }
-                Err(reason) if reason.starts_with(NO_SPACE) => {
+                Err(reason) if Refusal::of(reason).is_for_space() => {
                     return Err(MigrateError::Refused(reason.clone()));
                 }
                 Err(reason) => reason.clone(),

@@ -14,8 +14,7 @@ use dkc_base::ids::Namespace;
 pub use twins::{Moved, Serving, Twins};
 pub use write::{LayoutAction, LayoutReply, LayoutWrite, Link, NamespaceSettings, Report};
 
-use crate::Key;
-use crate::channels::{LeaderQuery, LeaderQueryKind};
+pub use crate::released::format_12::{SINCE_SWITCH, twin_query};
 
 /// The name of the namespace with the records of layout changes. Only servers write to it.
 pub const RECORDS: &str = "dkc-layouts.settings";
@@ -24,19 +23,8 @@ pub const RECORDS: &str = "dkc-layouts.settings";
 pub const NEEDS_UPGRADE: &str =
     "a namespace can change its layout only when all servers run dkc 0.4.0 or later, and hold_formats is off";
 
-/// The value of [`Listen::after`](crate::channels::Listen::after) that asks for all messages since the
-/// namespace took over from its twin.
-pub const SINCE_SWITCH: u64 = u64::MAX;
-
 /// Returns the namespace [`RECORDS`].
 pub fn records() -> &'static Namespace {
     static NAMESPACE: LazyLock<Namespace> = LazyLock::new(|| RECORDS.parse().expect("a valid name"));
     &NAMESPACE
-}
-
-/// Returns the query whose reply is `OK` if the namespace has a twin. Otherwise the reply is the quota, as it
-/// always is from a server of 0.3.0.
-pub fn twin_query(namespace: &Namespace) -> LeaderQuery {
-    let key = Key { namespace: namespace.clone(), bytes: "twin".into() };
-    LeaderQuery { key, question: LeaderQueryKind::Quota }
 }

@@ -2,20 +2,11 @@
 //!
 //! A twin's *family* is the namespace itself, its databases 1 to 15 and the settings namespace of each.
 
-use std::fmt;
-
-use bytes::Bytes;
 use dkc_base::ids::{BadWord, Namespace};
 use serde::{Deserialize, Serialize};
 
-use crate::Reply;
-
 /// The number of Redis databases in a family.
 const DATABASES: u32 = 16;
-
-const MOVED_START: &str = "namespace ";
-const MOVED_MIDDLE: &str = " has moved to ";
-const MOVED_END: &str = "; use that name, or a slave of dkc 0.4.0 or later";
 
 /// The two names under which the same data can be stored.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -107,7 +98,7 @@ impl Twins {
     }
 }
 
-/// The refusal of a request for a hidden twin. It travels as the text that `Display` writes.
+/// The refusal of a request for a hidden twin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Moved {
     /// The two names.
@@ -117,46 +108,9 @@ pub struct Moved {
 }
 
 impl Moved {
-    /// Recognises the text of a refusal.
-    pub fn parse(refusal: &str) -> Option<Moved> {
-        let (from, to) =
-            refusal.strip_prefix(MOVED_START)?.strip_suffix(MOVED_END)?.split_once(MOVED_MIDDLE)?;
-        let (from, to): (Namespace, Namespace) = (from.parse().ok()?, to.parse().ok()?);
-        let serving = Serving::of(&to);
-        let (one_slot, spread) = if serving == Serving::OneSlot { (to, from) } else { (from, to) };
-        Some(Moved { twins: Twins { one_slot, spread }, serving })
-    }
-
     /// Returns the serving name for a member of either family.
     pub fn rename(&self, namespace: &Namespace) -> Option<Namespace> {
         self.twins.rename(namespace, self.serving)
-    }
-
-    /// Returns the form in which a tablet reports the refusal to its server, and keeps it in a session. No
-    /// command can produce this reply, because a scan's cursor is never empty.
-    pub fn to_reply(&self) -> Reply {
-        let text = (self.serving != Serving::Neither).then(|| Bytes::from(self.to_string()));
-        Reply::Keys { keys: text.into_iter().collect(), next: Some(Bytes::new()) }
-    }
-
-    /// Recognises [`Moved::to_reply`], and returns the refusal's text. The text is empty for `Neither`.
-    #[inline]
-    pub fn text_in(reply: &Reply) -> Option<&[u8]> {
-        match reply {
-            Reply::Keys { keys, next: Some(next) } if next.is_empty() => {
-                Some(keys.first().map(|text| &text[..]).unwrap_or_default())
-            }
-            _ => None,
-        }
-    }
-}
-
-impl fmt::Display for Moved {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.twins.name(self.serving.other()), self.twins.name(self.serving)) {
-            (Some(from), Some(to)) => write!(f, "{MOVED_START}{from}{MOVED_MIDDLE}{to}{MOVED_END}"),
-            _ => write!(f, "namespace {} is changing its layout", self.twins.spread),
-        }
     }
 }
 
@@ -183,15 +137,5 @@ mod tests {
             assert_eq!(app.side_of(&other.parse().unwrap()), None, "{other}");
         }
         assert!(app.overlaps(&twins("app-1")) && !app.overlaps(&twins("app-16")));
-    }
-
-    #[test]
-    fn a_refusal_survives_its_text() {
-        for serving in [Serving::OneSlot, Serving::Spread] {
-            let moved = Moved { twins: twins("{app}x"), serving };
-            assert_eq!(Moved::text_in(&moved.to_reply()), Some(moved.to_string().as_bytes()));
-            assert_eq!(Moved::parse(&moved.to_string()), Some(moved));
-        }
-        assert_eq!(Moved::parse("namespace a has moved"), None);
     }
 }

@@ -1,24 +1,14 @@
 //! Defines the requests with which a driver reads and changes the links of a tablet, and fills a hidden twin.
 //!
-//! [`Write`] is released and cannot grow. In memory, a [`LayoutWrite`] is therefore a [`StandbyWrite`] with a
-//! reserved epoch. It has a tag of its own in requests and logs, which release 0.3.0 refuses to decode.
-//!
 //! *Invariant:* rows and logs store these types with postcard, so they only gain variants at the end.
 
-use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::twins::{Serving, Twins};
+use crate::Key;
 use crate::change::{Change, Slots};
-use crate::codec::{pack, unpack};
 use crate::events::KeyEvents;
-use crate::standby::StandbyWrite;
-use crate::{Key, Read, Reply, Write};
-
-/// The cursor of the scan that asks for a [`Report`]. It comes after all rows.
-const REPORT_CURSOR: &[u8] = b"\xffreport";
 
 /// A write of a driver to one tablet. Only servers may send it. The reply is a [`LayoutReply`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,59 +94,4 @@ pub struct Report {
     pub settings: Vec<NamespaceSettings>,
     /// The tablet's version counter.
     pub position: u64,
-}
-
-impl LayoutWrite {
-    /// Returns the write to send to the tablet.
-    pub fn to_write(&self) -> Write {
-        Write::Standby(Box::new(StandbyWrite::of_layout(pack(self))))
-    }
-}
-
-impl Write {
-    /// Returns the packed [`LayoutWrite`], if this is one.
-    #[doc(hidden)]
-    #[inline]
-    pub fn layout(&self) -> Option<&Bytes> {
-        if let Write::Standby(write) = self { write.layout() } else { None }
-    }
-}
-
-impl LayoutReply {
-    /// Packs the reply in a form that a session keeps whatever its size.
-    pub fn to_reply(&self) -> Reply {
-        Reply::Keys { keys: vec![pack(self)], next: None }
-    }
-
-    /// Reverses [`LayoutReply::to_reply`].
-    pub fn of_reply(reply: &Reply) -> Option<LayoutReply> {
-        unpack_reply(reply)
-    }
-}
-
-impl Report {
-    /// Returns the read that asks a tablet for its report. It works in every mode of a standby.
-    pub fn read() -> Read {
-        Read::Scan { namespace: super::records().clone(), after: Bytes::from_static(REPORT_CURSOR), limit: 0 }
-    }
-
-    /// Returns whether this is [`Report::read`].
-    pub fn is_asked_by(read: &Read) -> bool {
-        matches!(read, Read::Scan { limit: 0, .. }) && *read == Report::read()
-    }
-
-    /// Packs the report.
-    pub fn to_reply(&self) -> Reply {
-        Reply::Keys { keys: vec![pack(self)], next: None }
-    }
-
-    /// Reverses [`Report::to_reply`]. Returns `None` for the reply of release 0.3.0.
-    pub fn of_reply(reply: &Reply) -> Option<Report> {
-        unpack_reply(reply)
-    }
-}
-
-fn unpack_reply<T: DeserializeOwned>(reply: &Reply) -> Option<T> {
-    let Reply::Keys { keys, next: None } = reply else { return None };
-    unpack(keys.first()?, "reply about a layout").ok()
 }

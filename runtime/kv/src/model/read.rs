@@ -13,10 +13,6 @@ use crate::operation::stream::StreamPage;
 use crate::operation::{Act, Content, FieldAct, HashAct, ListAct, SetAct, SortedSetAct, Span, StreamAct};
 use crate::{Score, Value};
 
-/// Precedes the cursor of a [`StreamAct::Export`] to make it the generic read, whose reply is a packed
-/// [`Content`] and the next cursor. No cursor of a stream starts like this.
-pub const GENERIC_READ: &[u8] = &[0];
-
 /// Where a part of a collection begins. Only the same kind of [`PartReader`] can continue there.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Position {
@@ -63,7 +59,7 @@ impl PartReader {
             Some(Kind::Set) => Act::Set(SetAct::Scan { after, count }),
             Some(Kind::SortedSet) => Act::SortedSet(SortedSetAct::Scan { after, count }),
             Some(Kind::Stream) => Act::Stream(StreamAct::Export { from: from.row.clone() }),
-            _ => Act::Stream(StreamAct::Export { from: [GENERIC_READ, &from.row[..]].concat().into() }),
+            _ => Act::read_part(&from.row),
         }
     }
 

@@ -18,7 +18,7 @@ use crate::{Expiry, Feature};
 /// An action that the tablet carries out as several simple actions, atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CompoundAct {
-    /// `SET` with `IFEQ`, and `DELIFEQ` (see [`CompoundAct::delete_if_equal`])
+    /// `SET` with `IFEQ`
     SetIfEqual {
         /// The new value.
         value: Bytes,
@@ -135,28 +135,12 @@ impl StreamStart {
 }
 
 impl CompoundAct {
-    /// Returns the action of `DELIFEQ`, which is a conditional `SET` that expires at once. A leader of 0.2.0
-    /// therefore deletes the key too, but replies with nil instead of 0.
-    pub fn delete_if_equal(expected: Bytes) -> CompoundAct {
-        let (value, expiry) = (Bytes::new(), Some(Expiry::After(0)));
-        CompoundAct::SetIfEqual { value, expected, expiry, answer: SetAnswer::Flag }
-    }
-
-    /// Returns whether this is the action of `DELIFEQ`.
-    pub fn is_delete_if_equal(&self) -> bool {
-        matches!(self, Self::SetIfEqual { expiry: Some(Expiry::After(0)), answer: SetAnswer::Flag, .. })
-    }
-
     pub(super) fn usage(&self) -> Usage<'_> {
         use CompoundAct::*;
         match self {
-            SetIfEqual { .. } if self.is_delete_if_equal() => Usage::write(Feature::Scripts),
+            _ if let Some(usage) = self.usage_of_other_kind() => usage,
             SetIfEqual { .. } => Usage::grow(Feature::Scripts),
             SetMany { others, .. } => Usage::grow(Feature::Scripts).with_keys_and_values(others),
-            // This form only removes its key (`operations/whole_value.rs` in `dkc-tablet`).
-            RestoreExpiringHash { content: Content::String(_), replaces: false, .. } => {
-                Usage::write(Feature::Settings)
-            }
             SetFields { .. } | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } => {
                 Usage::grow(Feature::Settings)
             }

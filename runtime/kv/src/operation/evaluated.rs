@@ -1,22 +1,17 @@
 //! Defines the additions to the commit protocol for requests that the coordinator evaluates, such as `LMOVE`
-//! and scripts. Like the [terms](super::terms), they travel as the key of the step's operation.
+//! and scripts.
 
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::Operations;
-use super::terms::Terms;
-use super::transaction::{AttemptId, ReadStamp, TransactionStep};
+use super::transaction::{AttemptId, ReadStamp};
 use crate::Value;
-use crate::reader::{pack, unpack};
+pub use crate::released::format_12::CHECKED;
 
 /// The refusal of an evaluated part while state format 12 cannot start. Nothing has changed.
 pub const NO_EVALUATION: &str =
     "a command can span slots only when all servers run dkc 0.4.0 or later, and hold_formats is off";
-/// The first answer to a `Prepare` with a [`Check`]. No command has this answer, so release 0.3.0 never sends
-/// it.
-pub const CHECKED: Value = Value::Boolean(true);
 
 /// The bit in the number of an attempt that marks its part in a second namespace.
 const OTHER_NAMESPACE: u32 = 1 << 31;
@@ -101,7 +96,7 @@ impl Check {
     }
 }
 
-/// Turns a [`TransactionStep::Read`] into a call of the attempt's draft, whose commands may write. The reply
+/// Turns the step `Read` into a call of the attempt's draft, whose commands may write. The reply
 /// has their answers and then a packed [`DraftReport`]. It is `RESTART` if the draft is lost or outdated.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DraftCall {
@@ -132,51 +127,12 @@ pub struct DraftReport {
     pub abort: Option<String>,
 }
 
-impl Operations {
-    /// Appends a `Prepare` or a `Decide` of an evaluated request.
-    #[doc(hidden)]
-    pub fn with_check(self, step: TransactionStep, terms: Terms, check: &Check) -> Operations {
-        self.with_attachment(step, &(terms, check))
-    }
-
-    /// Returns the conditions of the step, if it belongs to an evaluated request.
-    #[doc(hidden)]
-    pub fn check(&self) -> Option<Check> {
-        self.attachment().map(|(_, check): (Terms, Check)| check)
-    }
-
-    /// Turns the commands into a call of a draft. It must be sent as a read.
-    #[doc(hidden)]
-    pub fn in_draft(self, call: DraftCall) -> Operations {
-        self.with_attachment(TransactionStep::Read, &call)
-    }
-
-    /// Reverses `in_draft`.
-    #[doc(hidden)]
-    pub fn draft_call(&self) -> Option<DraftCall> {
-        if matches!(self.step()?, TransactionStep::Read) { self.attachment() } else { None }
-    }
-
-    pub(super) fn with_attachment(self, step: TransactionStep, attachment: &impl Serialize) -> Operations {
-        // The leading flag only ensures that the packed bytes differ from the part's key.
-        let packed = pack(&(self.key.bytes.first() == Some(&0), attachment));
-        let mut part = self.with_step(step);
-        part.all.last_mut().expect("it has the step").key = packed;
-        part
-    }
-
-    /// Decodes the beginning of the step's attachment.
-    pub(super) fn attachment<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
-        let step = self.step().and(self.all.last()).filter(|step| step.key != self.key.bytes)?;
-        unpack(&step.key, "terms of a step").ok().map(|(_, attachment): (bool, T)| attachment)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::codec::{decode_command, encode_command};
-    use crate::operation::{KeyAct, Operation};
+    use crate::operation::transaction::TransactionStep;
+    use crate::operation::{KeyAct, Operation, Operations};
     use crate::{Command, Read};
 
     #[test]

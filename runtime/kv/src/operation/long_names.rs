@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::{Act, CompoundAct, Content, HashAct, KeyAct, SetAct, SortedSetAct};
 use crate::KEY_MAX_BYTES;
+use crate::kind::ActKind;
 
 fn is_long(name: &Bytes) -> bool {
     name.len() > KEY_MAX_BYTES
@@ -30,7 +31,7 @@ impl Act {
             }
             Act::SortedSet(SortedSetAct::IncrementBy { member, .. }) => is_long(member),
             Act::Key(KeyAct::Restore { content, .. }) => has_long_name(content),
-            Act::Compound(act) => match &**act {
+            _ if let ActKind::Compound(act) = self.kind() => match act {
                 CompoundAct::SetFields { pairs, .. } | CompoundAct::SetFieldsIfKey { pairs, .. } => {
                     pairs.iter().any(|(field, _)| is_long(field))
                 }

@@ -29,7 +29,7 @@ pub mod stream;
 mod string;
 pub mod terms;
 pub mod transaction;
-mod usage;
+pub(crate) mod usage;
 
 use bytes::{Bytes, BytesMut};
 pub use compound::{CompoundAct, StreamStart};
@@ -50,6 +50,7 @@ pub use string::{BitField, BitFieldAct, BitOperator, HyperLogLogAct, Overflow, S
 use usage::Usage;
 
 use crate::channels::Message;
+use crate::kind::ActKind;
 use crate::reader::{BadBytes, Reader};
 use crate::writer::put_packed;
 use crate::{Feature, KEY_MAX_BYTES, Key, OverLimit};
@@ -123,7 +124,7 @@ pub enum Act {
     Fields(Vec<Bytes>, FieldAct),
     /// An action on all of the namespace's keys in one tablet. The operation's key only selects the tablet.
     Namespace(NamespaceAct),
-    /// An action that is composed of the others.
+    /// An action that is composed of the others. Inspect it only through [`Act::kind`].
     #[from(CompoundAct)]
     Compound(Box<CompoundAct>),
 }
@@ -265,37 +266,19 @@ impl Operation {
 
     /// Returns the size of the value that a `RESTORE` carries, or 0 for any other operation.
     pub fn restored_bytes(&self) -> usize {
-        if let Act::Compound(act) = &self.act
-            && matches!(**act, CompoundAct::RestoreExpiringHash { .. })
+        if let ActKind::Compound(CompoundAct::RestoreExpiringHash { .. }) | ActKind::WriteWhole(_) =
+            self.act.kind()
         {
-            return postcard::experimental::serialized_size(act).unwrap_or(0);
+            // The size leaves out the byte that selects the variant.
+            return self.act.encoded_bytes() - 1;
         }
         if let Act::Key(KeyAct::Restore { content, .. }) = &self.act { content.size_bytes() } else { 0 }
     }
 }
 
 impl Operations {
-    /// Creates the read with which `WATCH` asks for the version of a key. It lists the key as watched, so
-    /// that an absent key gets a token (see `watches.rs` in `dkc-tablet`). Servers of earlier releases ignore
-    /// the list and answer 0.
-    pub fn watch(namespace: Namespace, key: Bytes) -> Operations {
-        let watched = Some(vec![(key.clone(), 0)]);
-        Operations {
-            watched,
-            ..Operations::one(namespace, Operation { key, act: Act::Key(KeyAct::Version) })
-        }
-    }
-
-    /// Returns the key if this read was created by [`Operations::watch`].
-    pub fn key_to_watch(&self) -> Option<&Bytes> {
-        match (self.watched.as_deref(), &self.all[..]) {
-            (Some([(key, _)]), [Operation { act: Act::Key(KeyAct::Version), .. }]) => Some(key),
-            _ => None,
-        }
-    }
-
     /// Wraps a single operation that is not part of a transaction.
-    pub fn one(namespace: dkc_base::ids::Namespace, operation: Operation) -> Operations {
+    pub fn one(namespace: Namespace, operation: Operation) -> Operations {
         let key = Key { namespace, bytes: operation.key.clone() };
         Operations { key, watched: None, all: vec![operation] }
     }

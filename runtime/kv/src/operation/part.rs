@@ -1,10 +1,10 @@
 //! Joins a part of a transaction with its step of the commit protocol (see [`super::transaction`]).
 
 use bytes::Bytes;
-use dkc_base::ids::Namespace;
 
 use super::transaction::TransactionStep;
-use super::{Act, CompoundAct, KeyAct, Operation, Operations};
+use super::{Act, CompoundAct, Operation, Operations};
+use crate::kind::ActKind;
 use crate::{Key, Write};
 
 impl TransactionStep {
@@ -15,37 +15,6 @@ impl TransactionStep {
 }
 
 impl Operations {
-    /// Returns the request of `MOVE`. Release 0.3.0 answers it with `CROSSSLOT`, because it has a step but is
-    /// no transaction.
-    #[doc(hidden)]
-    pub fn move_to(source: Key, target: Namespace) -> Operations {
-        let act = KeyAct::Rename { to: source.bytes.clone(), only_if_absent: true };
-        Operations::transfer(source, act, target)
-    }
-
-    /// Like [`Operations::move_to`], for `COPY` with a target in another namespace.
-    #[doc(hidden)]
-    pub fn copy_to(source: Key, target: Key, replaces: bool) -> Operations {
-        Operations::transfer(source, KeyAct::Copy { to: target.bytes, replaces }, target.namespace)
-    }
-
-    fn transfer(source: Key, act: KeyAct, namespace: Namespace) -> Operations {
-        Operations::one(source.namespace, Operation { key: source.bytes, act: act.into() })
-            .with_step(TransactionStep::InNamespace { namespace, must_be_absent: false })
-    }
-
-    /// Returns the target of a request from [`Operations::move_to`] or [`Operations::copy_to`].
-    #[doc(hidden)]
-    pub fn transfer_target(&self) -> Option<Key> {
-        let TransactionStep::InNamespace { namespace, .. } = self.step()? else { return None };
-        let [Operation { act: Act::Key(KeyAct::Rename { to, .. } | KeyAct::Copy { to, .. }), .. }] =
-            self.commands()
-        else {
-            return None;
-        };
-        self.watched.is_none().then(|| Key { namespace: namespace.clone(), bytes: to.clone() })
-    }
-
     /// Appends a step of the commit protocol.
     pub fn with_step(mut self, step: TransactionStep) -> Operations {
         self.all.push(Operation { key: self.key.bytes.clone(), act: CompoundAct::Transaction(step).into() });
@@ -57,6 +26,12 @@ impl Operations {
     pub fn step(&self) -> Option<&TransactionStep> {
         let Act::Compound(act) = &self.all.last()?.act else { return None };
         if let CompoundAct::Transaction(step) = &**act { Some(step) } else { None }
+    }
+
+    /// Like [`Operations::step`], but the caller may change the step.
+    pub fn step_mut(&mut self) -> Option<&mut TransactionStep> {
+        let Act::Compound(act) = &mut self.all.last_mut()?.act else { return None };
+        if let CompoundAct::Transaction(step) = &mut **act { Some(step) } else { None }
     }
 
     /// Returns the operations without the step.
@@ -88,14 +63,14 @@ impl Act {
         match self {
             Act::Script(_) | Act::Publish(_) | Act::Namespace(_) => false,
             Act::Sort(_) => !self.has_patterns(),
-            Act::Compound(act) => match **act {
+            _ if let ActKind::Compound(act) = self.kind() => match act {
                 Transaction(_) | TrackConsumers | IsConsumerUnseen { .. } => false,
                 SetIfEqual { .. } | SetMany { .. } | TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. }
                 | SetFieldsIfKey { .. } | RestoreExpiringHash { .. }
                 | RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } => true,
             },
             Act::String(_) | Act::Key(_) | Act::List(_) | Act::Hash(_) | Act::Set(_) | Act::SortedSet(_)
-            | Act::Stream(_) | Act::Geo(_) | Act::HyperLogLog(_) | Act::Fields(..) => true,
+            | Act::Stream(_) | Act::Geo(_) | Act::HyperLogLog(_) | Act::Fields(..) | Act::Compound(_) => true,
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use crate::kind::ActKind;
 use crate::operation::{Act, CompoundAct, KeyAct, Operation, SetAnswer, StringAct};
 use crate::{Expiry, Fault, Value};
 
@@ -43,7 +44,7 @@ impl Operation {
             Act::String(StringAct::SetMany { value, others, only_if_none: false }) => {
                 Some((self.set_each(value, others, Some(Expiry::Never)), ReplyAggregation::Okay))
             }
-            Act::Compound(act) => match &**act {
+            _ if let ActKind::Compound(act) = self.act.kind() => match act {
                 CompoundAct::SetMany { value, others, condition: None, expiry } => {
                     Some((self.set_each(value, others, *expiry), ReplyAggregation::One))
                 }
@@ -65,7 +66,7 @@ impl Operation {
             )
             | Act::List(..) | Act::Hash(..) | Act::Set(..) | Act::SortedSet(..) | Act::Stream(..)
             | Act::Publish(..) | Act::Script(..) | Act::Geo(..) | Act::HyperLogLog(..) | Act::Sort(..)
-            | Act::Fields(..) | Act::Namespace(..) => None,
+            | Act::Fields(..) | Act::Namespace(..) | Act::Compound(..) => None,
         }
     }
 

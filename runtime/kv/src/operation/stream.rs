@@ -222,7 +222,7 @@ pub enum StreamAct {
         others: Vec<Bytes>,
         group: Bytes,
     },
-    /// Exports one page of the stream. The reply is a packed [`StreamPage`]. See also `model::GENERIC_READ`.
+    /// Exports one page of the stream. The reply is a packed [`StreamPage`].
     Export {
         from: Bytes,
     },

@@ -1,19 +1,15 @@
 //! Defines the terms that a coordinator attaches to a `Prepare` or a `Decide` (see [`super::transaction`]).
 //!
-//! The steps are released types and cannot grow. The terms therefore travel as the key of the step's
-//! operation, which otherwise repeats the part's key. Release 0.3.0 never reads that key.
-//!
 //! *Invariant (R1):* a tablet ignores the terms until it has started state format 12. From then on, it
 //! confirms the terms of a `Prepare` with one more answer, which is its packed [`Timing`].
 
 use serde::{Deserialize, Serialize};
 
-use super::transaction::TransactionStep;
-use super::{Act, CompoundAct, FieldAct, KeyAct, NamespaceAct, Operations, StringAct};
-use crate::{Expiry, Reply};
+use super::{Act, CompoundAct, FieldAct, KeyAct, NamespaceAct, StringAct};
+use crate::Expiry;
+use crate::kind::ActKind;
+pub use crate::released::format_12::OUTDATED;
 
-/// The reply to a step that has had no effect, because the transaction needs an attempt with a later time.
-pub const OUTDATED: Reply = Reply::Touched;
 /// The refusal of a flush across tablets while state format 12 cannot start. Nothing has changed.
 pub const NO_ATOMIC_FLUSH: &str =
     "a flush is atomic only when all servers run dkc 0.4.0 or later, and hold_formats is off";
@@ -60,30 +56,6 @@ impl Timing {
     }
 }
 
-impl Operations {
-    /// Appends a step together with its terms.
-    pub fn with_terms(self, step: TransactionStep, terms: Terms) -> Operations {
-        self.with_attachment(step, &terms)
-    }
-
-    /// Returns the terms of the step, if it has any.
-    pub fn terms(&self) -> Option<Terms> {
-        self.attachment()
-    }
-
-    /// Marks a transaction whose flushes apply to all tablets of its namespace. Release 0.3.0 answers it with
-    /// `CROSSSLOT`. Without the mark, it would flush only the tablet of the first key.
-    pub fn on_all_tablets(self) -> Operations {
-        let namespace = self.key.namespace.clone();
-        self.with_step(TransactionStep::InNamespace { namespace, must_be_absent: false })
-    }
-
-    /// Returns whether this is a transaction with a flush across tablets, or a part of one.
-    pub fn flushes_across_tablets(&self) -> bool {
-        self.step().is_some() && self.has(Act::is_flush)
-    }
-}
-
 impl Act {
     /// Returns whether the action empties its namespace.
     pub fn is_flush(&self) -> bool {
@@ -98,7 +70,9 @@ impl Act {
             Act::String(StringAct::Set { expiry, .. } | StringAct::GetAndExpire { expiry, .. }) => *expiry,
             Act::Key(KeyAct::Expire { expiry, .. } | KeyAct::Restore { expiry, .. })
             | Act::Fields(_, FieldAct::Expire(expiry, _)) => Some(*expiry),
-            Act::Compound(act) => match **act {
+            // Tablets have always given the time of its transaction to a `DELIFEQ` (R1).
+            _ if let ActKind::DeleteIfEqual(_) = self.kind() => return true,
+            _ if let ActKind::Compound(act) = self.kind() => match *act {
                 SetIfEqual { expiry, .. }
                 | SetMany { expiry, .. }
                 | SetFields { expiry, .. }
@@ -125,7 +99,8 @@ impl Act {
             | Act::HyperLogLog(_)
             | Act::Sort(_)
             | Act::Fields(..)
-            | Act::Namespace(_) => None,
+            | Act::Namespace(_)
+            | Act::Compound(_) => None,
         };
         expiry.is_some_and(|expiry| expiry != Expiry::Never)
     }

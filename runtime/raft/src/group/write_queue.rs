@@ -10,12 +10,12 @@ use std::sync::Arc;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, first_version_with};
+use dkc_kv::kind::WriteKind;
 use dkc_kv::layout::Serving;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::Mode;
 use dkc_kv::{Feature, KEY_MAX_BYTES, NOT_EVERYWHERE, Write};
-use dkc_tablet::Item;
-use dkc_tablet::{Need, refusal_before_large_elements};
+use dkc_tablet::{Item, Need, refusal_before_large_elements};
 use tokio::sync::{Notify, mpsc};
 
 use super::Group;
@@ -146,7 +146,7 @@ impl Group {
         }
         let bytes = size_bytes(write);
         // Refusing the whole write here keeps a transaction from applying its other commands.
-        if (bytes > KEY_MAX_BYTES || write.step().is_some() || write.layout().is_some())
+        if (bytes > KEY_MAX_BYTES || write.step().is_some() || matches!(write.kind(), WriteKind::Layout(_)))
             && let Some(refusal) = refusal_before_large_elements(write)
             && !can_start(&self.machine, &self.transport, need_for_admission(write))
             && !self.machine.has_large_elements()

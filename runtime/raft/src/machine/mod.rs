@@ -36,6 +36,7 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::meta::{META_ROW, MemberChange, MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;
+use dkc_kv::kind::WriteKind;
 use dkc_kv::layout::RECORDS;
 use dkc_kv::quota::Quota;
 use dkc_kv::standby::{Mode, StandbyState};
@@ -49,7 +50,6 @@ use dkc_services::wait_queues::WaitQueues;
 use dkc_storage::{Install, LongWorkPolicy, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows};
 use dkc_tablet::evaluation::{EvaluatedBatch, Evaluation, Leader, ScriptAbort};
 use dkc_tablet::eviction::{EvictionHand, Usage, Victims};
-use dkc_tablet::table::table_of_write;
 use dkc_tablet::{Batch, Capture, Changes, EntryTerms, Layout, Need, Outcome, Rows, Split, Tablet, rows};
 use futures::{Stream, TryStreamExt};
 use openraft::impls::EmptyNode;
@@ -779,7 +779,7 @@ impl Machine {
         if batch.is_void_at(index) {
             return Ok((ApplyOutcome::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
         }
-        *has_table = batch.items.iter().any(|item| table_of_write(&item.write).is_some());
+        *has_table = batch.items.iter().any(|item| matches!(item.write.kind(), WriteKind::LoadTable { .. }));
         self.touch_keys(batch.items.iter().map(|item| item.write.key()));
         let flushed = self.tracking.is_used().then(|| tablet.flushed());
         let value_max_bytes = self.bounds.value_max_bytes;

@@ -8,7 +8,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use dkc_kv::layout::Report;
+use dkc_kv::kind::ReadKind;
 use dkc_kv::standby::{Mode, STAGING};
 use dkc_kv::{Read, Reply};
 use dkc_storage::{StorageError, TabletSnapshot};
@@ -22,7 +22,7 @@ use crate::types::LogId;
 /// latest state and its staged changes in every mode.
 pub(crate) fn is_driver_read(read: &Read) -> bool {
     *read == Read::Standby
-        || Report::is_asked_by(read)
+        || read.kind() == ReadKind::LayoutReport
         || read.key().is_some_and(|key| key.namespace.as_str() == STAGING)
 }
 

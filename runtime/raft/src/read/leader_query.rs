@@ -7,8 +7,9 @@ use dkc_cluster::ring::slot_of;
 use dkc_cluster::wire::Answer;
 use dkc_kv::channels::{Delivery, LeaderQuery, LeaderQueryKind};
 use dkc_kv::codec::pack;
-use dkc_kv::layout::{Moved, SINCE_SWITCH, twin_query};
-use dkc_kv::{Read, Reply, Value};
+use dkc_kv::kind::ReadKind;
+use dkc_kv::layout::SINCE_SWITCH;
+use dkc_kv::{Read, Refusal, Reply, Value};
 use dkc_services::leader_query::{self, WAIT_MAX};
 use dkc_services::pubsub::Channels;
 use tokio::time::Instant;
@@ -29,9 +30,9 @@ impl Group {
             listen.after = self.machine.opened_at(&key.namespace);
         }
         let answer = match (confirmed, &read.read) {
-            (Some(Answer::Reply(Reply::Number { .. })), Read::Channels(inquiry))
-                if **inquiry == twin_query(&inquiry.key.namespace)
-                    && self.machine.twin_of(&inquiry.key.namespace).is_some() =>
+            (Some(Answer::Reply(Reply::Number { .. })), query)
+                if let ReadKind::HasTwin(namespace) = query.kind()
+                    && self.machine.twin_of(namespace).is_some() =>
             {
                 Answer::Reply(Reply::Value(Value::OKAY))
             }
@@ -50,7 +51,9 @@ impl Group {
                     Answer::NotHere { ring_version: self.ring_version.get() }
                 }
             }
-            (Some(Answer::Refused(reason)), Read::Channels(inquiry)) if Moved::parse(&reason).is_some() => {
+            (Some(Answer::Refused(reason)), Read::Channels(inquiry))
+                if let Refusal::Moved(_) = Refusal::of(&reason) =>
+            {
                 let last = last_delivery(&self.machine.channels, inquiry, self.machine.position());
                 last.map(|delivery| Reply::Value(Value::Text(pack(&delivery))))
                     .map_or(Answer::Refused(reason), Answer::Reply)

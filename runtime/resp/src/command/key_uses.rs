@@ -2,6 +2,7 @@
 //! patterns are checked against this list.
 
 use bytes::Bytes;
+use dkc_kv::kind::ActKind;
 use dkc_kv::operation::{Act, CompoundAct, GeoAct, SetAnswer, SortedSetAct, StringAct};
 
 use super::row::{KeyFlags, READ, READ_UPDATE};
@@ -51,8 +52,8 @@ fn flags_from_options(act: &Act) -> Option<KeyFlags> {
             | GetBit { .. } | BitCount { .. } | BitPosition { .. } | BitOperation { .. }
             | LongestCommon { .. } | CommonRanges { .. } | StringAct::SetMany { .. } => None,
         },
-        Act::Compound(compound) => match **compound {
-            SetIfEqual { .. } => (!compound.is_delete_if_equal()).then_some(READ_UPDATE),
+        _ if let ActKind::Compound(compound) = act.kind() => match compound {
+            SetIfEqual { .. } => Some(READ_UPDATE),
             TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. } | RankWithScore { .. }
             | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } | Transaction(_)
             | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } | TrackConsumers | IsConsumerUnseen { .. }
@@ -60,6 +61,6 @@ fn flags_from_options(act: &Act) -> Option<KeyFlags> {
         },
         Act::Key(..) | Act::List(..) | Act::Hash(..) | Act::Set(..) | Act::SortedSet(..) | Act::Stream(..)
         | Act::Publish(..) | Act::Script(..) | Act::Geo(..) | Act::HyperLogLog(..) | Act::Sort(..)
-        | Act::Fields(..) | Act::Namespace(..) => None,
+        | Act::Fields(..) | Act::Namespace(..) | Act::Compound(..) => None,
     }
 }

@@ -12,9 +12,8 @@ use dkc_base::ids::{NodeId, NodeUuid, RingVersion, TabletId};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, ReadAny, Relay, Request, WIRE_VERSION_TRACKING};
-use dkc_kv::layout::Moved;
 use dkc_kv::standby::FENCED;
-use dkc_kv::{Command, NOT_EVERYWHERE, Read, Reply};
+use dkc_kv::{Command, NOT_EVERYWHERE, Read, Refusal, Reply};
 use dkc_net::{Client, ExtensionLimits, LARGE_FRAME_BYTES, Link, NetError, Receive};
 use dkc_platform::activity::refused;
 use dkc_platform::retry::backoff;
@@ -55,14 +54,16 @@ const TRANSFER_TIME_PER_MIB: Duration = Duration::from_millis(500);
 /// the presumed leader that is still opening. After that it tries another replica.
 const CONNECTING_FAILURES_MAX: u32 = 4;
 
-/// The start of a server's refusal of a command that it cannot decode. Released servers send this text.
-const UNDECODABLE: &str = "bad bytes in command ";
 const CREATED_AGAIN: &str = "the cluster was destroyed and created again";
 
 /// Returns the error for a server's refusal. A router sends only valid commands, so a server that cannot
 /// decode one runs an older release.
 fn refusal(reason: String) -> RouteError {
-    RouteError::Refused(if reason.starts_with(UNDECODABLE) { NOT_EVERYWHERE.into() } else { reason })
+    RouteError::Refused(if Refusal::of(&reason) == Refusal::Undecodable {
+        NOT_EVERYWHERE.into()
+    } else {
+        reason
+    })
 }
 
 /// One command and the state of its attempts.
@@ -431,13 +432,15 @@ impl InFlightCommand {
         match answer {
             Ok(Answer::Reply(reply)) => return NextStep::Done(Ok(reply)),
             Ok(Answer::TooLarge { bytes }) => return NextStep::Done(Err(RouteError::NoRoom { bytes })),
-            Ok(Answer::Refused(reason)) if reason == FENCED && self.shared.is_following => {
+            Ok(Answer::Refused(reason))
+                if Refusal::of(&reason) == Refusal::Fenced && self.shared.is_following =>
+            {
                 // A tablet refuses a retry only after it has found no earlier attempt in the session.
                 self.clear_ambiguity();
                 self.shared.fenced.notify_one();
                 self.last_error = LastError::Fenced;
             }
-            Ok(Answer::Refused(reason)) if let Some(moved) = Moved::parse(&reason) => {
+            Ok(Answer::Refused(reason)) if let Refusal::Moved(moved) = Refusal::of(&reason) => {
                 return self.follow(&moved);
             }
             Ok(Answer::Refused(reason)) if self.may_have_applied() => {
@@ -536,7 +539,7 @@ impl InFlightCommand {
         match answer.ok().and_then(|frame| Answer::decode(frame.body).ok()) {
             Some(Answer::Reply(reply)) => NextStep::Done(Ok(reply)),
             Some(Answer::TooLarge { bytes }) => NextStep::Done(Err(RouteError::NoRoom { bytes })),
-            Some(Answer::Refused(reason)) if Moved::parse(&reason).is_none() => {
+            Some(Answer::Refused(reason)) if !matches!(Refusal::of(&reason), Refusal::Moved(_)) => {
                 NextStep::Done(Err(refusal(reason)))
             }
             Some(Answer::NotLeader { ring_version, .. } | Answer::NotHere { ring_version }) => {

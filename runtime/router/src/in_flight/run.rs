@@ -17,6 +17,7 @@ use dkc_base::ids::{GroupId, TabletId};
 use dkc_cluster::wire::{
     Answer, Frame, Kind, RUN_MAX, WIRE_VERSION_COMPOUND, WIRE_VERSION_RUNS, decode_answers,
 };
+use dkc_kv::kind::ActKind;
 use dkc_kv::operation::{Act, CompoundAct};
 use dkc_kv::{Command, Feature, Read, Reply, logged_read};
 use dkc_net::{Client, NetError, Receive};
@@ -249,13 +250,10 @@ impl InFlightCommand {
 }
 
 fn can_decode(wire_version: u8, command: &Command) -> bool {
-    let is_unknown = |act: &Act| match act {
-        Act::Compound(act) => match **act {
-            CompoundAct::SetFieldsIfKey { .. } | CompoundAct::RestoreExpiringHash { .. } => {
-                wire_version < Feature::Transactions.wire_version()
-            }
-            _ => wire_version < WIRE_VERSION_COMPOUND,
-        },
+    let is_unknown = |act: &Act| match act.kind() {
+        ActKind::Compound(CompoundAct::SetFieldsIfKey { .. } | CompoundAct::RestoreExpiringHash { .. })
+        | ActKind::WriteWhole(_) => wire_version < Feature::Transactions.wire_version(),
+        ActKind::Compound(_) | ActKind::DeleteIfEqual(_) => wire_version < WIRE_VERSION_COMPOUND,
         _ => false,
     };
     !command.operations().is_some_and(|all| all.has(is_unknown))

@@ -6,7 +6,7 @@ use dkc_cluster::wire::{Answer, BadBody, Relay, Request};
 use dkc_kv::layout::RECORDS;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::STAGING;
-use dkc_kv::{Command, Operations, Read, Write};
+use dkc_kv::{Command, Operations, Read};
 use dkc_net::{NodeRole, Peer};
 use dkc_raft::Group;
 
@@ -41,7 +41,8 @@ fn may_use_staging(peer: &Peer, replicas: &Replicas, command: &Command) -> bool 
         !tablets.is_empty() && tablets.iter().all(|group| group.machine.standby().borrow().is_none())
     };
     match command {
-        Command::Read(Read::Standby) | Command::Write(Write::Standby(_)) => is_server,
+        Command::Read(Read::Standby) => is_server,
+        Command::Write(write) if write.is_from_driver() => is_server,
         Command::Read(_) if is_server => true,
         // The certificate of a partner names this namespace only to identify the partner.
         _ if peer.access.is_some_and(is_link) => false,

@@ -14,8 +14,8 @@ use dkc_cluster::wire::Answer;
 use dkc_kv::operation::Act;
 use dkc_kv::operation::terms::{OUTDATED, Timing};
 use dkc_kv::operation::transaction::{AttemptId, Decision, RESTART, TransactionStep};
-use dkc_kv::standby::{FENCED, Mode, READ_ONLY};
-use dkc_kv::{Fault, Key, Operations, Reply, Value, Write};
+use dkc_kv::standby::Mode;
+use dkc_kv::{Fault, Key, Operations, Refusal, Reply, Value, Write};
 use dkc_platform::retry::backoff;
 use dkc_platform::{random, task};
 use dkc_raft::respond::WriteClaim;
@@ -275,7 +275,11 @@ impl Transaction {
 
     pub fn refusal_of_part(reason: String) -> Answer {
         // Only the deciding tablet may give these refusals, because it knows of earlier attempts.
-        if reason == FENCED || reason == READ_ONLY { Answer::Busy } else { Answer::Refused(reason) }
+        if let Refusal::Fenced | Refusal::ReadOnly = Refusal::of(&reason) {
+            Answer::Busy
+        } else {
+            Answer::Refused(reason)
+        }
     }
 
     pub async fn prepare(

@@ -29,11 +29,10 @@ use commit::{PendingDeletions, RunningAttempts, Ticket, Transaction, encode, ove
 use dkc_cluster::control::LockedKeys;
 use dkc_cluster::wire::{Answer, Request};
 use dkc_kv::operation::Act;
-use dkc_kv::operation::evaluated::NO_EVALUATION;
 use dkc_kv::operation::terms::NO_ATOMIC_FLUSH;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::Mode;
-use dkc_kv::{Capability, Command, Fault, Feature, NOT_EVERYWHERE, Read, Reply, Value, Write};
+use dkc_kv::{Capability, Command, Fault, Feature, NOT_EVERYWHERE, Read, Refusal, Reply, Value, Write};
 use dkc_platform::blocking::run_off_runtime_if_large;
 use dkc_raft::respond::limit_answer_size;
 use dkc_raft::{Group, QueuedWrite, ReplySender, Transport};
@@ -202,7 +201,9 @@ impl Coordinator {
                 (None, None) => transaction.commit().await,
             };
             match answer {
-                Answer::Refused(reason) if reason == NO_EVALUATION || reason == NO_ATOMIC_FLUSH => {
+                Answer::Refused(reason)
+                    if let Refusal::NoEvaluation | Refusal::NoAtomicFlush = Refusal::of(&reason) =>
+                {
                     decline(respond)
                 }
                 answer => respond.send(limit_answer_size(answer, reply_is_bounded)),

@@ -15,8 +15,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use dkc_kv::borrowed::RecordRef;
-use dkc_kv::quota::{DISKS_FULL, NO_SPACE};
-use dkc_kv::{Command, Expiry, Reply, StoreMode, Winner, Write};
+use dkc_kv::{Command, Expiry, Refusal, Reply, StoreMode, Winner, Write};
 use dkc_memcache::binary::{BINARY_REQUEST, BinaryParser, Head, Packet, Status, write_failure};
 use dkc_memcache::{
     Detail, Keys, LOGGED_IN, Login, LoginParser, MemcacheParseOutcome as Found, Meta, Parser, RequestKind,
@@ -427,7 +426,7 @@ impl Memcache {
 /// Returns whether a write was refused because of a quota, which the slave answers like a full memcached. A
 /// full disk does not count: it is reported as an outage, and a failed `set` keeps the old value.
 fn is_over_quota(error: &RouteError) -> bool {
-    matches!(error, RouteError::Refused(why) if why.starts_with(NO_SPACE) && !why.starts_with(DISKS_FULL))
+    error.refusal() == Some(Refusal::QuotaUsed)
 }
 
 /// Returns a request that needs no command and has this fixed reply.

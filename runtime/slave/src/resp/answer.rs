@@ -3,9 +3,7 @@
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::unpack;
 use dkc_kv::operation::{ReplyAggregation, gathered};
-use dkc_kv::quota::NO_SPACE;
-use dkc_kv::standby::{LOADING, READ_ONLY};
-use dkc_kv::{Fault, Record, Reply, Value};
+use dkc_kv::{Fault, Record, Refusal, Reply, Value};
 use dkc_platform::clock;
 use dkc_resp::refusal::Reason;
 use dkc_resp::{matching, write_array_head, write_bulk_head, write_error, write_observed};
@@ -255,7 +253,8 @@ pub(super) fn error_message(error: &RouteError) -> String {
         RouteError::Unreachable { .. } => format!("CLUSTERDOWN {error}"),
         // These refusals begin with the error code that Redis uses for them.
         RouteError::Refused(reason)
-            if reason.starts_with(NO_SPACE) || reason == READ_ONLY || reason == LOADING =>
+            if let Refusal::DisksFull | Refusal::QuotaUsed | Refusal::ReadOnly | Refusal::Loading =
+                Refusal::of(reason) =>
         {
             reason.clone()
         }

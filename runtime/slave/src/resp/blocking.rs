@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use dkc_kv::channels::{Wait, WaitReply};
+use dkc_kv::kind::ActKind;
 use dkc_kv::operation::stream::StreamId;
 use dkc_kv::operation::{Act, CompoundAct, KeyAct, ListAct, StreamAct};
 use dkc_kv::{Feature, Key, Operation, Operations, Reply, Value};
@@ -247,8 +248,9 @@ impl Resp {
 /// if those streams are empty. Returns the original operation if it has a `+`. The caller must try that once
 /// before it waits, but after `resolve_last_ids` has resolved `$`, so that no entry is missed in between.
 fn wait_for_new_entries(operation: &mut Operation) -> Option<Operation> {
-    let Act::Compound(act) = &operation.act else { return None };
-    let CompoundAct::ReadStreams { others, starts, count } = &**act else { return None };
+    let ActKind::Compound(CompoundAct::ReadStreams { others, starts, count }) = operation.act.kind() else {
+        return None;
+    };
     let after = starts.iter().map(|start| start.waits_after()).collect();
     let act = StreamAct::Read { others: others.clone(), after, count: *count }.into();
     Some(Operation { key: operation.key.clone(), act: std::mem::replace(&mut operation.act, act) })

@@ -42,8 +42,7 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::operation::{Act, KeyAct, ReplyAggregation, SetAnswer, StringAct};
-use dkc_kv::standby::READ_ONLY;
-use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, StoreMode, Value, Write};
+use dkc_kv::{Command, Key, Operation, Operations, Read, Refusal, Reply, StoreMode, Value, Write};
 use dkc_platform::random;
 pub(super) use dkc_resp::REDIS_VERSION;
 use dkc_resp::acl::{ALWAYS_ALLOWED, User};
@@ -348,7 +347,7 @@ impl Protocol for Resp {
 
     /// Repeats a command that changes nothing, such as `XPENDING`, as a read if a standby has refused it.
     fn fallback(answer: &Answer, touched: &CommandTarget, error: &RouteError) -> Option<Fallback> {
-        let is_standby = matches!(error, RouteError::Refused(why) if why == READ_ONLY);
+        let is_standby = error.refusal() == Some(Refusal::ReadOnly);
         let read = touched.substitute.as_deref().filter(|_| is_standby && !Self::leaves_messages(answer))?;
         Some(Fallback::Retry(read.clone()))
     }

@@ -5,8 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_cluster::ring::companion;
 use dkc_kv::operation::{Act, Content, KeyAct};
-use dkc_kv::quota::NO_SPACE;
-use dkc_kv::{Command, Expiry, Key, Operation, Operations, Reply, StoreMode, Value, Write};
+use dkc_kv::{Command, Expiry, Key, Operation, Operations, Refusal, Reply, StoreMode, Value, Write};
 use dkc_platform::clock;
 use dkc_router::{Call, RouteError};
 
@@ -68,7 +67,9 @@ impl Upstream {
                 // The cluster refuses the value, for example because it is too large for one write. The slave
                 // adds an explanation, except to out-of-space errors, which clients recognise by the prefix
                 // `OOM`.
-                Err(RouteError::Refused(reason)) if !reason.starts_with(NO_SPACE) => not_taken(&reason),
+                Err(RouteError::Refused(reason)) if !Refusal::of(&reason).is_for_space() => {
+                    not_taken(&reason)
+                }
                 Err(error) => error,
             };
             fetched.failed.insert(wanted.key, error);

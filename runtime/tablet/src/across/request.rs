@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
+use dkc_kv::kind::ActKind;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::operation::{
     Act, Combination, CompoundAct, GeoAct, HyperLogLogAct, KeyAct, ListAct, NamespaceAct, Script, SetAct,
@@ -78,7 +79,8 @@ impl Engine<'_> {
     }
 
     fn command(&mut self, command: &Operation) -> Answer {
-        use {SortedSetAct as Sorted, StringAct as Text};
+        use SortedSetAct as Sorted;
+        use StringAct as Text;
         if is_direct(&self.namespace, command) {
             return self.run_one(command.clone());
         }
@@ -146,7 +148,7 @@ impl Engine<'_> {
                 self.write(vec![command.clone()])?;
                 Ok(Value::Integer(self.leader.receivers(&self.namespace, message) as i64))
             }
-            Act::Compound(act) => match &**act {
+            _ if let ActKind::Compound(act) = command.act.kind() => match act {
                 CompoundAct::SetMany { value, others, condition, expiry } => {
                     self.write_if(command, *condition, command.set_each(value, others, *expiry))
                 }

@@ -86,7 +86,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
             Act::Key(KeyAct::Delete { others }) if !others.is_empty() => {
                 self.delete_each(std::iter::once(operation.key).chain(others))
             }
-            Act::Compound(ref act) => compound_writes::carry_out(self, &operation, act),
+            Act::Compound(_) => compound_writes::carry_out(self, &operation),
             _ => self.step(operation),
         }
     }

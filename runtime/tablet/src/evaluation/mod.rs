@@ -269,7 +269,7 @@ impl Evaluation {
                     if !mutant::is_active(Mutant::RehearsalSkipsWrites) {
                         outcomes[place] = context.item(item)?;
                     }
-                    is_reusable &= !matches!(item.write, Write::Standby(_)) && item.write.step().is_none();
+                    is_reusable &= !item.write.is_from_driver() && item.write.step().is_none();
                     needs_entry = true;
                     items.push(item.clone());
                     continue;

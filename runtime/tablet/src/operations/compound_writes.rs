@@ -6,10 +6,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use dkc_kv::kind::ActKind;
 use dkc_kv::model::expire_fields;
-use dkc_kv::operation::{
-    Act, CompoundAct, Condition, Content, FieldAct, HashAct, KeyAct, SetAnswer, StringAct,
-};
+use dkc_kv::operation::{Act, CompoundAct, Condition, FieldAct, HashAct, KeyAct, SetAnswer, StringAct};
 use dkc_kv::{Expiry, Operation, Value};
 
 /// The executor of the simple actions.
@@ -28,19 +27,25 @@ fn on_key(key: &Bytes, act: impl Into<Act>) -> Operation {
     Operation { key: key.clone(), act: act.into() }
 }
 
-/// Carries out `act`, which is the action of `operation`.
-pub fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &CompoundAct) -> Answer<A> {
+/// Carries out an operation whose action is composed of simple ones.
+pub fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation) -> Answer<A> {
+    let key = &operation.key;
+    match operation.act.kind() {
+        ActKind::Compound(act) => carry_out_compound(acts, operation, act),
+        ActKind::DeleteIfEqual(expected) => match acts.run(on_key(key, StringAct::Get))? {
+            Value::Text(old) if old == *expected => {
+                acts.run(on_key(key, KeyAct::Delete { others: Vec::new() }))
+            }
+            Value::Text(_) | Value::Nil => Ok(Value::Integer(0)),
+            error => Ok(error),
+        },
+        _ => acts.run(operation.clone()),
+    }
+}
+
+fn carry_out_compound<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &CompoundAct) -> Answer<A> {
     let key = &operation.key;
     match act {
-        CompoundAct::SetIfEqual { expected, .. } if act.is_delete_if_equal() => {
-            match acts.run(on_key(key, StringAct::Get))? {
-                Value::Text(old) if old == *expected => {
-                    acts.run(on_key(key, KeyAct::Delete { others: Vec::new() }))
-                }
-                Value::Text(_) | Value::Nil => Ok(Value::Integer(0)),
-                error => Ok(error),
-            }
-        }
         CompoundAct::SetIfEqual { value, expected, expiry, answer } => {
             match acts.run(on_key(key, StringAct::Get))? {
                 Value::Text(old) if old == *expected => {
@@ -95,8 +100,6 @@ pub fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &Compo
                 error => Ok(error),
             }
         }
-        // This form carries a `WholeWrite`.
-        CompoundAct::RestoreExpiringHash { content: Content::String(_), .. } => acts.run(operation.clone()),
         CompoundAct::RestoreExpiringHash { content, field_expiries, expiry, replaces } => {
             let restore = KeyAct::Restore { content: content.clone(), expiry: *expiry, replaces: *replaces };
             let answer = acts.run(on_key(key, restore))?;

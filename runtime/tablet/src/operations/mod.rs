@@ -34,13 +34,13 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::channels::PublishedMessage;
+use dkc_kv::kind::ActKind;
 use dkc_kv::operation::transaction::RESTART;
 use dkc_kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, Operation, Operations};
 use dkc_kv::{Capability, Fault, Key, Read, Reply, Value};
 pub use key::{PatternTarget, pattern_target};
 pub use stream::READ_GROUP_SUFFIX;
 pub use transaction::{Step, abort_text, reports_limit};
-use whole_value::WholeRead;
 
 use crate::apply::ApplyContext;
 use crate::budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, Meter, answer_max_bytes};
@@ -258,9 +258,10 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.flush(namespace, 0);
                 Ok(Value::OKAY)
             }
-            Act::Compound(act) => self.write_whole(&key, act),
+            _ if let ActKind::WriteWhole(packed) = operation.act.kind() => self.write_whole(&key, packed),
             Act::Geo(GeoAct::Positions(_) | GeoAct::Hashes(_) | GeoAct::Distance(..))
-            | Act::HyperLogLog(HyperLogLogAct::Count(_)) => misrouted_error(),
+            | Act::HyperLogLog(HyperLogLogAct::Count(_))
+            | Act::Compound(_) => misrouted_error(),
         }
     }
 }
@@ -290,10 +291,10 @@ impl<R: Rows> View<'_, R> {
             Act::Hash(act) => self.hash(&key, act),
             Act::Set(act) => self.set(&key, act),
             Act::SortedSet(act) => self.sorted_set(&key, act),
-            Act::Stream(act) => match WholeRead::of(act) {
-                Some(read) => self.read_whole(&key, read),
-                None => self.stream(&key, act),
-            },
+            _ if let ActKind::ReadWhole(packed) = operation.act.kind() => self.read_whole(&key, packed),
+            _ if let ActKind::ReadPart(from) = operation.act.kind() => self.export_part(&key, from, true),
+            _ if let ActKind::Compound(act) = operation.act.kind() => self.compound(&key, act),
+            Act::Stream(act) => self.stream(&key, act),
             Act::Geo(act) => self.geo(&key, act),
             Act::HyperLogLog(HyperLogLogAct::Count(others)) => {
                 Ok(Value::Integer(self.union_of(&key, others)?.count()))
@@ -305,8 +306,8 @@ impl<R: Rows> View<'_, R> {
                 self.field_times(&key, fields, *is_absolute, *in_seconds)
             }
             Act::Namespace(act) => self.namespace(namespace, act),
-            Act::Compound(act) => self.compound(&key, act),
-            Act::Publish(_)
+            Act::Compound(_)
+            | Act::Publish(_)
             | Act::Script(_)
             | Act::HyperLogLog(HyperLogLogAct::Add(_) | HyperLogLogAct::Merge(_))
             | Act::Fields(_, FieldAct::Expire(..) | FieldAct::Persist) => misrouted_error(),

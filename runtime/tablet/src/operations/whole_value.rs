@@ -2,16 +2,13 @@
 //! another (see `across`). Unlike `DUMP` and `RESTORE`, they keep everything that `RENAME` keeps, and publish
 //! the key event of the client's command.
 //!
-//! `Act` is a released type and cannot grow, so these reads and writes travel in forms that no client's
-//! command has: an export with a reserved cursor, and the restore of a hash whose content is a string.
-//!
 //! *Invariant:* these types are stored in logs from state format 12 on, so new variants go last.
 
 use bytes::Bytes;
 use dkc_kv::codec::{pack, unpack};
 use dkc_kv::model::{FieldExpiries, ValuePart, expire_fields};
 use dkc_kv::operation::geo::Search;
-use dkc_kv::operation::{Act, Combination, CompoundAct, Content, StreamAct};
+use dkc_kv::operation::{Act, Combination, Content};
 use dkc_kv::{Expiry, Fault, Key, Operation, Recache, Score, Value};
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +16,7 @@ use super::collection::layout::OpenCollection;
 use super::events::event_name;
 use super::sorted_set::score_of;
 use super::stream::ConsumerActivity;
-use super::{ActResult, EarlyExit, misrouted_error, refuse};
+use super::{ActResult, EarlyExit, refuse};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
@@ -30,8 +27,6 @@ use crate::view::View;
 pub const TOO_LARGE: &str = "TOOLARGE the value is too large for a command across slots or databases; \
     give the keys the same hash tag, or copy the elements in batches";
 
-/// The first byte of the cursor that carries a [`WholeRead`]. No entry of a stream has this mark.
-const READ_MARK: &[u8] = &[1];
 /// The most members and bytes of a set that [`Members::AllIfFew`] returns.
 const FEW_MEMBERS: (u64, u64) = (128, 16 * 1024);
 
@@ -74,14 +69,7 @@ pub enum Members {
 
 impl From<WholeRead> for Act {
     fn from(read: WholeRead) -> Act {
-        StreamAct::Export { from: [READ_MARK, &pack(&read)].concat().into() }.into()
-    }
-}
-
-impl WholeRead {
-    pub(super) fn of(act: &StreamAct) -> Option<WholeRead> {
-        let StreamAct::Export { from } = act else { return None };
-        unpack(from.strip_prefix(READ_MARK)?, "read of a whole value").ok()
+        Act::read_whole(&pack(&read))
     }
 }
 
@@ -130,20 +118,7 @@ pub struct WholeWrite {
 
 impl From<WholeWrite> for Act {
     fn from(write: WholeWrite) -> Act {
-        let (content, field_expiries) = (Content::String(pack(&write)), Vec::new());
-        // No quota refuses the form without `replaces`, so a key can leave a full namespace.
-        let replaces = write.value.is_some();
-        CompoundAct::RestoreExpiringHash { content, field_expiries, expiry: Expiry::Never, replaces }.into()
-    }
-}
-
-impl WholeWrite {
-    /// Returns the packed write that the action carries, if it has one.
-    pub fn packed_in(act: &CompoundAct) -> Option<&Bytes> {
-        let CompoundAct::RestoreExpiringHash { content: Content::String(packed), .. } = act else {
-            return None;
-        };
-        Some(packed)
+        Act::write_whole(pack(&write), write.value.is_some())
     }
 }
 
@@ -212,10 +187,7 @@ pub fn pack_elements(content: Content) -> Option<Bytes> {
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// Carries out a [`WholeWrite`], and publishes its key events.
-    pub(super) fn write_whole(&mut self, key: &Key, act: &CompoundAct) -> ActResult<Value, R> {
-        let Some(packed) = WholeWrite::packed_in(act) else {
-            return misrouted_error();
-        };
+    pub(super) fn write_whole(&mut self, key: &Key, packed: &[u8]) -> ActResult<Value, R> {
         let Ok((cause, value)) =
             unpack::<WholeWrite>(packed, "write of a whole value").and_then(|WholeWrite { cause, value }| {
                 Ok((cause, value.map(|value| unpack::<WholeValue>(&value, "whole value")).transpose()?))

@@ -2,7 +2,7 @@
 
 use dkc_kv::change::Kind;
 use dkc_kv::codec::pack;
-use dkc_kv::model::{GENERIC_READ, ValuePart};
+use dkc_kv::model::ValuePart;
 use dkc_kv::operation::Content;
 use dkc_kv::{Expiry, Fault, Key, Operation, Value, rdb};
 
@@ -64,10 +64,9 @@ impl<R: Rows> View<'_, R> {
         if is_too_large { fault(Fault::AnswerTooLarge) } else { Ok(value) }
     }
 
-    /// Answers `StreamAct::Export`. The expiry times of fields are left out, because they are stored after
-    /// the last field, and a record needs them beside their fields.
-    pub(crate) fn export_part(&self, key: &Key, from: &[u8]) -> ActResult<Value, R> {
-        let (is_generic, from) = from.strip_prefix(GENERIC_READ).map_or((false, from), |rest| (true, rest));
+    /// Answers `StreamAct::Export`, or `ActKind::ReadPart` with `is_generic`. The expiry times of fields are
+    /// left out, because they are stored after the last field, and a record needs them beside their fields.
+    pub(crate) fn export_part(&self, key: &Key, from: &[u8], is_generic: bool) -> ActResult<Value, R> {
         let key_row = self.find_row(key)?;
         let (kind, head) = match key_row.head().map(|head| (head.kind.model_kind(), head.clone())) {
             Some((Some(kind), head)) if is_generic || kind == Kind::Stream => (kind, head),

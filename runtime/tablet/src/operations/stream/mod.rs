@@ -76,7 +76,7 @@ impl<R: Rows> View<'_, R> {
             StreamAct::PendingSummary { group } => self.pending_summary(key, group)?,
             StreamAct::Info { full } => self.stream_info(key, *full)?,
             StreamAct::Groups => self.groups_info(key)?,
-            StreamAct::Export { from } => self.export_part(key, from)?,
+            StreamAct::Export { from } => self.export_part(key, from, false)?,
             StreamAct::Add { .. }
             | StreamAct::Trim(..)
             | StreamAct::Delete(..)

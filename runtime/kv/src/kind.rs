@@ -1,0 +1,79 @@
+//! Defines what a write, a read, an action or a reply means. Match on these views to dispatch a command.
+//!
+//! [`Write`](crate::Write), [`Read`](crate::Read), [`Act`](crate::operation::Act) and
+//! [`Reply`](crate::Reply) are released and cannot gain variants, so they also hold some commands that have
+//! no variant of their own. Their method `kind` returns a view in which every such command has one.
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+
+use crate::layout::Moved;
+use crate::operation::CompoundAct;
+use crate::standby::StandbyWrite;
+use crate::{Effects, Operations};
+
+/// The meaning of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WriteKind<'a> {
+    /// A write to one record or one namespace. Its variant says which.
+    Plain,
+    /// Redis commands, or a step of the commit protocol.
+    Operations(&'a Operations),
+    /// The result of an evaluation at the leader.
+    Effects(&'a Effects),
+    /// Loads a sorted run of strings (`table.rs` in `dkc-tablet`).
+    LoadTable {
+        /// The encoded records.
+        table: &'a Bytes,
+        /// What a tablet runs instead before state format 12. These operations change nothing (R1).
+        instead: &'a Operations,
+    },
+    /// A packed [`LayoutWrite`](crate::layout::LayoutWrite).
+    Layout(&'a Bytes),
+    /// A write that manages a standby or its primary.
+    Standby(&'a StandbyWrite),
+}
+
+/// The meaning of a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReadKind<'a> {
+    /// The read means what its variant says.
+    Plain,
+    /// Asks a tablet for its [`Report`](crate::layout::Report).
+    LayoutReport,
+    /// Asks the leader whether this namespace has a twin.
+    HasTwin(&'a Namespace),
+}
+
+/// The meaning of an action.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ActKind<'a> {
+    /// The action is not compound, and means what its variant says.
+    Plain,
+    /// A compound action that means what its variant says.
+    Compound(&'a CompoundAct),
+    /// `DELIFEQ`, with the value that the key must have.
+    DeleteIfEqual(&'a Bytes),
+    /// Reads one part of a collection of any type, from this cursor. The reply is a packed
+    /// [`Content`](crate::operation::Content) and the next cursor.
+    ReadPart(&'a [u8]),
+    /// Reads a value for a command across slots. The bytes are a packed `WholeRead` of `dkc-tablet`.
+    ReadWhole(&'a [u8]),
+    /// Replaces or removes a key for a command across slots. The bytes are a packed `WholeWrite`.
+    WriteWhole(&'a Bytes),
+}
+
+/// The meaning of a tablet's reply.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReplyKind {
+    /// The reply means what its variant says.
+    Plain,
+    /// The namespace is a hidden twin, and the sender must use the other.
+    Moved(Moved),
+    /// Neither twin serves at the moment, so the sender must try again.
+    Switching,
+}

@@ -1,0 +1,38 @@
+//! Defines the refusals of servers on which a sender acts.
+
+use crate::layout::Moved;
+
+/// The reason why a server has refused a command. [`Refusal::of`] finds it in the server's answer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// The cluster is a standby, and accepts no writes.
+    ReadOnly,
+    /// The cluster is a standby without a complete copy.
+    Loading,
+    /// The cluster is a former primary.
+    Fenced,
+    /// The namespace is a hidden twin.
+    Moved(Moved),
+    /// The servers' disks are full.
+    DisksFull,
+    /// The namespace has used its quota.
+    QuotaUsed,
+    /// The server cannot decode the command, because it runs an earlier release.
+    Undecodable,
+    /// Some server runs a release that does not know the command.
+    NotEverywhere,
+    /// A flush cannot be atomic yet, because state format 12 cannot start.
+    NoAtomicFlush,
+    /// A command cannot span slots yet, for the same reason.
+    NoEvaluation,
+    /// Any other reason, whose text is only for people.
+    Other,
+}
+
+impl Refusal {
+    /// Returns whether a disk or a quota is full.
+    pub fn is_for_space(&self) -> bool {
+        matches!(self, Refusal::DisksFull | Refusal::QuotaUsed)
+    }
+}

@@ -1,0 +1,424 @@
+//! Translates between the views in [`crate::kind`] and the forms that releases up to 0.4.0 gave to commands
+//! without a variant of their own.
+//!
+//! | meaning | form |
+//! |---|---|
+//! | load a table | a transaction that watches a version which no key has |
+//! | a layout's write | a standby's note with a reserved epoch |
+//! | a layout's report, and the replies about layouts | a scan with a reserved cursor, and its page of keys |
+//! | whether a namespace has a twin | the query for its quota, with a reserved key |
+//! | read a whole value, or a part of any type | the export of a stream with a reserved cursor |
+//! | write a whole value | the restore of a hash whose content is a string |
+//! | `DELIFEQ` | a conditional `SET` that expires at once |
+//! | a step's terms, check or draft | the key of the step's operation, which release 0.3.0 never reads |
+//! | the outcomes of steps | memcached's replies |
+//!
+//! *Invariant:* these forms are in logs and sessions, so they never change. The list is closed.
+
+use std::fmt;
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::channels::{LeaderQuery, LeaderQueryKind};
+use crate::codec::{pack, unpack};
+use crate::kind::{ActKind, ReadKind, ReplyKind, WriteKind};
+use crate::layout::{LayoutReply, LayoutWrite, Moved, Report, Serving, Twins, records};
+use crate::operation::evaluated::{Check, DraftCall};
+use crate::operation::terms::Terms;
+use crate::operation::transaction::TransactionStep;
+use crate::operation::usage::Usage;
+use crate::operation::{Act, CompoundAct, Content, KeyAct, SetAnswer, StreamAct};
+use crate::standby::{StandbyAction, StandbyWrite};
+use crate::{Expiry, Feature, Key, Operation, Operations, Read, Reply, Value, Write, tag};
+
+/// The reply to a step that has had no effect, after which the transaction needs a new attempt.
+pub const RESTART: Reply = Reply::Exists;
+/// The reply to [`TransactionStep::Inquire`] if the attempt has committed.
+pub const COMMITTED: Reply = Reply::Done;
+/// The reply to [`TransactionStep::Inquire`] if the attempt can never commit.
+pub const ABORTED: Reply = Reply::NotFound;
+/// The reply to [`TransactionStep::Inquire`] while the attempt's coordinator is still working on it.
+pub const UNDECIDED: Reply = Reply::NotStored;
+/// The reply to a step that has had no effect, because the transaction needs an attempt with a later time.
+pub const OUTDATED: Reply = Reply::Touched;
+/// The first answer to a `Prepare` with a check. No command has this answer, so release 0.3.0 never sends
+/// it.
+pub const CHECKED: Value = Value::Boolean(true);
+/// The value of [`Listen::after`](crate::channels::Listen::after) that asks for all messages since the
+/// namespace took over from its twin.
+pub const SINCE_SWITCH: u64 = u64::MAX;
+/// Precedes the cursor of [`ActKind::ReadPart`]. No cursor of a stream starts like this.
+pub const GENERIC_READ: &[u8] = &[0];
+
+/// Precedes the bytes of [`ActKind::ReadWhole`]. No cursor of a stream starts like this either.
+const WHOLE_READ: &[u8] = &[1];
+/// The version that the load of a table watches. It is below those that `watches.rs` in `dkc-tablet` reserves.
+const TABLE_VERSION: u64 = (1 << 62) - 2;
+const LAYOUT_EPOCH: u64 = u64::MAX;
+/// The first byte of a packed [`LayoutWrite`] that applies changes.
+const LAYOUT_APPLY: u8 = 0;
+/// The cursor of the scan that asks for a [`Report`]. It comes after all rows.
+const REPORT_CURSOR: &[u8] = b"\xffreport";
+const TWIN_KEY: &[u8] = b"twin";
+const MOVED_START: &str = "namespace ";
+const MOVED_MIDDLE: &str = " has moved to ";
+const MOVED_END: &str = "; use that name, or a slave of dkc 0.4.0 or later";
+
+impl Write {
+    /// Returns what the write means.
+    #[inline]
+    pub fn kind(&self) -> WriteKind<'_> {
+        match self {
+            Write::Operations(all) => match (all.watched.as_deref(), &all.all[..]) {
+                (Some([(_, TABLE_VERSION)]), [Operation { act: Act::Key(act), .. }])
+                    if let KeyAct::Restore { content: Content::String(table), .. } = act =>
+                {
+                    WriteKind::LoadTable { table, instead: all }
+                }
+                _ => WriteKind::Operations(all),
+            },
+            Write::Effects(effects) => WriteKind::Effects(effects),
+            Write::Standby(write) => {
+                write.packed_layout().map_or(WriteKind::Standby(write), WriteKind::Layout)
+            }
+            _ => WriteKind::Plain,
+        }
+    }
+
+    /// Returns the write that loads a table into the tablet and the namespace of `key`.
+    pub fn load_table(key: Key, table: Bytes) -> Write {
+        let act = KeyAct::Restore { content: Content::String(table), expiry: Expiry::Never, replaces: false };
+        let all = vec![Operation { key: key.bytes.clone(), act: Act::Key(act) }];
+        let watched = Some(vec![(key.bytes.clone(), TABLE_VERSION)]);
+        Write::Operations(Box::new(Operations { key, watched, all }))
+    }
+
+    /// Returns whether the write comes from the driver of a standby or of a layout. Only servers may send it.
+    #[inline]
+    pub fn is_from_driver(&self) -> bool {
+        matches!(self, Write::Standby(_))
+    }
+}
+
+impl LayoutWrite {
+    /// Returns the write to send to the tablet.
+    pub fn to_write(&self) -> Write {
+        let action = StandbyAction::Note(pack(self));
+        Write::Standby(Box::new(StandbyWrite { epoch: LAYOUT_EPOCH, slots: None, action }))
+    }
+}
+
+impl StandbyWrite {
+    fn packed_layout(&self) -> Option<&Bytes> {
+        match &self.action {
+            StandbyAction::Note(packed) if self.epoch == LAYOUT_EPOCH => Some(packed),
+            _ => None,
+        }
+    }
+
+    /// A layout's write has a tag of its own, which release 0.3.0 refuses to decode.
+    pub(crate) fn tag(&self) -> u8 {
+        if self.packed_layout().is_some() { tag::LAYOUT } else { tag::STANDBY }
+    }
+
+    pub(crate) fn fills_a_twin(&self) -> bool {
+        self.packed_layout().is_some_and(|packed| packed.starts_with(&[LAYOUT_APPLY]))
+    }
+}
+
+impl Read {
+    /// Returns what the read means.
+    #[inline]
+    pub fn kind(&self) -> ReadKind<'_> {
+        match self {
+            Read::Scan { limit: 0, .. } if *self == Report::read() => ReadKind::LayoutReport,
+            Read::Channels(query)
+                if query.question == LeaderQueryKind::Quota && query.key.bytes == TWIN_KEY =>
+            {
+                ReadKind::HasTwin(&query.key.namespace)
+            }
+            _ => ReadKind::Plain,
+        }
+    }
+}
+
+/// Returns the query whose reply is `OK` if the namespace has a twin. Otherwise the reply is the quota, as it
+/// always is from a server of 0.3.0.
+pub fn twin_query(namespace: &Namespace) -> LeaderQuery {
+    let key = Key { namespace: namespace.clone(), bytes: Bytes::from_static(TWIN_KEY) };
+    LeaderQuery { key, question: LeaderQueryKind::Quota }
+}
+
+impl Report {
+    /// Returns the read that asks a tablet for its report. It works in every mode of a standby.
+    pub fn read() -> Read {
+        Read::Scan { namespace: records().clone(), after: Bytes::from_static(REPORT_CURSOR), limit: 0 }
+    }
+
+    /// Packs the report.
+    pub fn to_reply(&self) -> Reply {
+        Reply::Keys { keys: vec![pack(self)], next: None }
+    }
+
+    /// Reverses [`Report::to_reply`]. Returns `None` for the reply of release 0.3.0.
+    pub fn of_reply(reply: &Reply) -> Option<Report> {
+        unpack_reply(reply)
+    }
+}
+
+impl LayoutReply {
+    /// Packs the reply in a form that a session keeps whatever its size.
+    pub fn to_reply(&self) -> Reply {
+        Reply::Keys { keys: vec![pack(self)], next: None }
+    }
+
+    /// Reverses [`LayoutReply::to_reply`].
+    pub fn of_reply(reply: &Reply) -> Option<LayoutReply> {
+        unpack_reply(reply)
+    }
+}
+
+fn unpack_reply<T: DeserializeOwned>(reply: &Reply) -> Option<T> {
+    let Reply::Keys { keys, next: None } = reply else { return None };
+    unpack(keys.first()?, "reply about a layout").ok()
+}
+
+impl Reply {
+    /// Returns what a tablet's reply means.
+    #[inline]
+    pub fn kind(&self) -> ReplyKind {
+        match text_of_move(self) {
+            None => ReplyKind::Plain,
+            Some(text) => {
+                str::from_utf8(text).ok().and_then(read_move).map_or(ReplyKind::Switching, ReplyKind::Moved)
+            }
+        }
+    }
+}
+
+impl Moved {
+    /// Returns the form in which a tablet reports the refusal to its server, and keeps it in a session. No
+    /// command can produce this reply, because a scan's cursor is never empty.
+    pub fn to_reply(&self) -> Reply {
+        let text = (self.serving != Serving::Neither).then(|| Bytes::from(self.to_string()));
+        Reply::Keys { keys: text.into_iter().collect(), next: Some(Bytes::new()) }
+    }
+}
+
+/// Returns the text in [`Moved::to_reply`], which is empty while neither twin serves.
+#[inline]
+pub(super) fn text_of_move(reply: &Reply) -> Option<&[u8]> {
+    match reply {
+        Reply::Keys { keys, next: Some(next) } if next.is_empty() => {
+            Some(keys.first().map(|text| &text[..]).unwrap_or_default())
+        }
+        _ => None,
+    }
+}
+
+impl fmt::Display for Moved {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.twins.name(self.serving.other()), self.twins.name(self.serving)) {
+            (Some(from), Some(to)) => write!(f, "{MOVED_START}{from}{MOVED_MIDDLE}{to}{MOVED_END}"),
+            _ => write!(f, "namespace {} is changing its layout", self.twins.spread),
+        }
+    }
+}
+
+/// Reverses the `Display` of [`Moved`].
+pub(super) fn read_move(text: &str) -> Option<Moved> {
+    let (from, to) = text.strip_prefix(MOVED_START)?.strip_suffix(MOVED_END)?.split_once(MOVED_MIDDLE)?;
+    let (from, to): (Namespace, Namespace) = (from.parse().ok()?, to.parse().ok()?);
+    let serving = Serving::of(&to);
+    let (one_slot, spread) = if serving == Serving::OneSlot { (to, from) } else { (from, to) };
+    Some(Moved { twins: Twins { one_slot, spread }, serving })
+}
+
+impl Act {
+    /// Returns what the action means.
+    #[inline]
+    pub fn kind(&self) -> ActKind<'_> {
+        match self {
+            Act::Compound(act) => act.kind(),
+            Act::Stream(StreamAct::Export { from }) => match from.split_at_checked(1) {
+                Some((GENERIC_READ, cursor)) => ActKind::ReadPart(cursor),
+                Some((WHOLE_READ, packed)) => ActKind::ReadWhole(packed),
+                _ => ActKind::Plain,
+            },
+            _ => ActKind::Plain,
+        }
+    }
+
+    /// Returns the action of [`ActKind::ReadPart`].
+    pub(crate) fn read_part(cursor: &[u8]) -> Act {
+        StreamAct::Export { from: [GENERIC_READ, cursor].concat().into() }.into()
+    }
+
+    /// Returns the action of [`ActKind::ReadWhole`].
+    pub fn read_whole(packed: &[u8]) -> Act {
+        StreamAct::Export { from: [WHOLE_READ, packed].concat().into() }.into()
+    }
+
+    /// Returns the action of [`ActKind::WriteWhole`]. No quota refuses it unless it `adds_data`, so that a
+    /// key can leave a full namespace.
+    pub fn write_whole(packed: Bytes, adds_data: bool) -> Act {
+        let (content, field_expiries, expiry) = (Content::String(packed), Vec::new(), Expiry::Never);
+        CompoundAct::RestoreExpiringHash { content, field_expiries, expiry, replaces: adds_data }.into()
+    }
+}
+
+impl CompoundAct {
+    /// Returns the action of `DELIFEQ`, which is a conditional `SET` that expires at once. A leader of 0.2.0
+    /// therefore deletes the key too, but replies with nil instead of 0.
+    pub fn delete_if_equal(expected: Bytes) -> CompoundAct {
+        let (value, expiry) = (Bytes::new(), Some(Expiry::After(0)));
+        CompoundAct::SetIfEqual { value, expected, expiry, answer: SetAnswer::Flag }
+    }
+
+    pub(super) fn kind(&self) -> ActKind<'_> {
+        match self {
+            Self::SetIfEqual {
+                expected, expiry: Some(Expiry::After(0)), answer: SetAnswer::Flag, ..
+            } => ActKind::DeleteIfEqual(expected),
+            Self::RestoreExpiringHash { content: Content::String(packed), .. } => ActKind::WriteWhole(packed),
+            _ => ActKind::Compound(self),
+        }
+    }
+
+    /// Returns the usage of an action that does not mean what its variant says, if that makes a difference.
+    pub(crate) fn usage_of_other_kind(&self) -> Option<Usage<'_>> {
+        match (self.kind(), self) {
+            (ActKind::DeleteIfEqual(_), _) => Some(Usage::write(Feature::Scripts)),
+            (ActKind::WriteWhole(_), Self::RestoreExpiringHash { replaces: false, .. }) => {
+                Some(Usage::write(Feature::Settings))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Operations {
+    /// Creates the read with which `WATCH` asks for the version of a key. It lists the key as watched, so
+    /// that an absent key gets a token (see `watches.rs` in `dkc-tablet`). Servers of earlier releases ignore
+    /// the list and answer 0.
+    pub fn watch(namespace: Namespace, key: Bytes) -> Operations {
+        let watched = Some(vec![(key.clone(), 0)]);
+        Operations {
+            watched,
+            ..Operations::one(namespace, Operation { key, act: Act::Key(KeyAct::Version) })
+        }
+    }
+
+    /// Returns the key if this read was created by [`Operations::watch`].
+    pub fn key_to_watch(&self) -> Option<&Bytes> {
+        match (self.watched.as_deref(), &self.all[..]) {
+            (Some([(key, _)]), [Operation { act: Act::Key(KeyAct::Version), .. }]) => Some(key),
+            _ => None,
+        }
+    }
+
+    /// Returns the operations that represent a [`Read::Get`] in the log. No write of any release returns a
+    /// whole record without changing it.
+    pub(crate) fn read_of_record(key: Key) -> Operations {
+        Operations { key, watched: None, all: Vec::new() }
+    }
+
+    /// Returns the key if these operations represent a [`Read::Get`].
+    pub fn record_to_read(&self) -> Option<&Key> {
+        (self.all.is_empty() && self.watched.is_none()).then_some(&self.key)
+    }
+
+    /// Returns the request of `MOVE`. Release 0.3.0 answers it with `CROSSSLOT`, because it has a step but is
+    /// no transaction.
+    #[doc(hidden)]
+    pub fn move_to(source: Key, target: Namespace) -> Operations {
+        let act = KeyAct::Rename { to: source.bytes.clone(), only_if_absent: true };
+        Operations::transfer(source, act, target)
+    }
+
+    /// Like [`Operations::move_to`], for `COPY` with a target in another namespace.
+    #[doc(hidden)]
+    pub fn copy_to(source: Key, target: Key, replaces: bool) -> Operations {
+        Operations::transfer(source, KeyAct::Copy { to: target.bytes, replaces }, target.namespace)
+    }
+
+    fn transfer(source: Key, act: KeyAct, namespace: Namespace) -> Operations {
+        Operations::one(source.namespace, Operation { key: source.bytes, act: act.into() })
+            .with_step(TransactionStep::InNamespace { namespace, must_be_absent: false })
+    }
+
+    /// Returns the target of a request from [`Operations::move_to`] or [`Operations::copy_to`].
+    #[doc(hidden)]
+    pub fn transfer_target(&self) -> Option<Key> {
+        let TransactionStep::InNamespace { namespace, .. } = self.step()? else { return None };
+        let [Operation { act: Act::Key(KeyAct::Rename { to, .. } | KeyAct::Copy { to, .. }), .. }] =
+            self.commands()
+        else {
+            return None;
+        };
+        self.watched.is_none().then(|| Key { namespace: namespace.clone(), bytes: to.clone() })
+    }
+
+    /// Appends a step together with its terms.
+    pub fn with_terms(self, step: TransactionStep, terms: Terms) -> Operations {
+        self.with_attachment(step, &terms)
+    }
+
+    /// Returns the terms of the step, if it has any.
+    pub fn terms(&self) -> Option<Terms> {
+        self.attachment()
+    }
+
+    /// Marks a transaction whose flushes apply to all tablets of its namespace. Release 0.3.0 answers it with
+    /// `CROSSSLOT`. Without the mark, it would flush only the tablet of the first key.
+    pub fn on_all_tablets(self) -> Operations {
+        let namespace = self.key.namespace.clone();
+        self.with_step(TransactionStep::InNamespace { namespace, must_be_absent: false })
+    }
+
+    /// Returns whether this is a transaction with a flush across tablets, or a part of one.
+    pub fn flushes_across_tablets(&self) -> bool {
+        self.step().is_some() && self.has(Act::is_flush)
+    }
+
+    /// Appends a `Prepare` or a `Decide` of an evaluated request.
+    #[doc(hidden)]
+    pub fn with_check(self, step: TransactionStep, terms: Terms, check: &Check) -> Operations {
+        self.with_attachment(step, &(terms, check))
+    }
+
+    /// Returns the conditions of the step, if it belongs to an evaluated request.
+    #[doc(hidden)]
+    pub fn check(&self) -> Option<Check> {
+        self.attachment().map(|(_, check): (Terms, Check)| check)
+    }
+
+    /// Turns the commands into a call of a draft. It must be sent as a read.
+    #[doc(hidden)]
+    pub fn in_draft(self, call: DraftCall) -> Operations {
+        self.with_attachment(TransactionStep::Read, &call)
+    }
+
+    /// Reverses `in_draft`.
+    #[doc(hidden)]
+    pub fn draft_call(&self) -> Option<DraftCall> {
+        if matches!(self.step()?, TransactionStep::Read) { self.attachment() } else { None }
+    }
+
+    fn with_attachment(self, step: TransactionStep, attachment: &impl Serialize) -> Operations {
+        // The leading flag only ensures that the packed bytes differ from the part's key.
+        let packed = pack(&(self.key.bytes.first() == Some(&0), attachment));
+        let mut part = self.with_step(step);
+        part.all.last_mut().expect("it has the step").key = packed;
+        part
+    }
+
+    /// Decodes the beginning of the step's attachment.
+    fn attachment<T: DeserializeOwned>(&self) -> Option<T> {
+        let step = self.step().and(self.all.last()).filter(|step| step.key != self.key.bytes)?;
+        unpack(&step.key, "terms of a step").ok().map(|(_, attachment): (bool, T)| attachment)
+    }
+}

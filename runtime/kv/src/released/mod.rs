@@ -1,0 +1,7 @@
+//! Keeps the formats and the public items of earlier releases working.
+
+mod adapters;
+pub(crate) mod format_12;
+mod refusals;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,121 @@
+//! Pins the forms that release 0.4.0 reads, and checks the adapters against the views.
+
+#![expect(deprecated)]
+
+use bytes::{Bytes, BytesMut};
+
+use crate::codec::{decode_command, encode_command};
+use crate::kind::{ActKind, ReadKind, ReplyKind, WriteKind};
+use crate::layout::{LayoutAction, LayoutWrite, Moved, Report, Serving, Twins, twin_query};
+use crate::operation::{Act, CompoundAct, StreamAct};
+use crate::{Command, Key, Read, Refusal, Reply, Write};
+
+fn twins() -> Twins {
+    Twins::of(&"{app}x".parse().unwrap()).unwrap()
+}
+
+fn key() -> Key {
+    Key { namespace: Default::default(), bytes: "k".into() }
+}
+
+/// Returns the command's bytes, after checking that they decode to the same command.
+fn bytes_of(command: &Command) -> Bytes {
+    let mut out = BytesMut::new();
+    encode_command(command, &mut out);
+    let out = out.freeze();
+    assert_eq!(decode_command(&out).as_ref(), Ok(command));
+    out
+}
+
+#[test]
+fn a_table_and_a_layout_are_writes_of_their_own_kinds() {
+    let load = Write::load_table(key(), "rows".into());
+    assert!(matches!(load.kind(), WriteKind::LoadTable { table, .. } if table == "rows"));
+    let watched_version = b"\xfe\xff\xff\xff\xff\xff\xff\xff\x3f";
+    assert!(bytes_of(&Command::Write(load)).windows(9).any(|bytes| bytes == watched_version));
+
+    let layout = |action| {
+        let slots = crate::change::Slots { first: 0, last: 9 };
+        LayoutWrite { action, twins: twins(), epoch: 1, number: 1, slots, versions_above: 0 }.to_write()
+    };
+    let write = layout(LayoutAction::Unlink);
+    assert_eq!(write.kind(), WriteKind::Layout(write.layout().unwrap()));
+    assert!(write.is_from_driver() && write.only_frees() && !write.needs_rehearsal());
+    assert!(!layout(LayoutAction::Apply(Vec::new())).only_frees());
+    assert_eq!(bytes_of(&Command::Write(write))[0], 29);
+    assert_eq!(Write::Delete { key: key(), version: None }.kind(), WriteKind::Plain);
+}
+
+#[test]
+fn the_reads_about_layouts_have_kinds() {
+    assert!(Report::read().kind() == ReadKind::LayoutReport && Report::is_asked_by(&Report::read()));
+    let (namespace, scan) =
+        (twins().spread, |namespace| Read::Scan { namespace, after: Bytes::new(), limit: 0 });
+    assert_eq!(Read::Channels(Box::new(twin_query(&namespace))).kind(), ReadKind::HasTwin(&namespace));
+    assert_eq!(scan(crate::layout::records().clone()).kind(), ReadKind::Plain);
+}
+
+#[test]
+fn each_action_without_a_variant_has_a_kind_and_its_own_usage() {
+    let (bytes, grows) = (Bytes::from("v"), crate::quota::may_grow);
+    let delete = CompoundAct::delete_if_equal(bytes.clone());
+    assert!(delete.is_delete_if_equal() && !grows(&delete.clone().into()));
+    assert_eq!(Act::from(delete).kind(), ActKind::DeleteIfEqual(&bytes));
+    assert_eq!(Act::read_part(b"v").kind(), ActKind::ReadPart(b"v"));
+    assert_eq!(Act::read_whole(b"v"), StreamAct::Export { from: "\x01v".into() }.into());
+    assert_eq!(Act::read_whole(b"v").kind(), ActKind::ReadWhole(b"v"));
+    assert_eq!(Act::from(StreamAct::Export { from: "e".into() }).kind(), ActKind::Plain);
+    for adds_data in [false, true] {
+        let write = Act::write_whole(bytes.clone(), adds_data);
+        assert_eq!(
+            (write.kind(), write.is_write(), grows(&write)),
+            (ActKind::WriteWhole(&bytes), true, adds_data)
+        );
+    }
+}
+
+#[test]
+fn a_move_survives_its_reply_and_its_text() {
+    for serving in [Serving::OneSlot, Serving::Spread] {
+        let moved = Moved { twins: twins(), serving };
+        let (reply, text) = (moved.to_reply(), moved.to_string());
+        assert_eq!(
+            (Moved::text_in(&reply), Moved::parse(&text)),
+            (Some(text.as_bytes()), Some(moved.clone()))
+        );
+        assert_eq!(
+            (reply.kind(), Refusal::of(&text)),
+            (ReplyKind::Moved(moved.clone()), Refusal::Moved(moved))
+        );
+    }
+    assert_eq!(Moved { twins: twins(), serving: Serving::Neither }.to_reply().kind(), ReplyKind::Switching);
+    assert_eq!(Reply::Keys { keys: Vec::new(), next: None }.kind(), ReplyKind::Plain);
+}
+
+#[test]
+fn the_refusals_of_release_0_4_0_are_recognised() {
+    let until = "only when all servers run dkc 0.4.0 or later, and hold_formats is off";
+    let moved = Moved { twins: twins(), serving: Serving::Spread };
+    for (text, want) in [
+        ("READONLY this cluster is a standby and accepts no writes; write to its primary", Refusal::ReadOnly),
+        ("LOADING this cluster is a standby that is still copying its primary", Refusal::Loading),
+        ("this cluster is fenced, because its standby was promoted; see dkc standby status", Refusal::Fenced),
+        (
+            "namespace {app}x has moved to appx; use that name, or a slave of dkc 0.4.0 or later",
+            Refusal::Moved(moved),
+        ),
+        ("OOM the servers' disks are full; delete keys, free space or add servers", Refusal::DisksFull),
+        ("OOM the namespace a has used its quota of 5 bytes (parameter quotas)", Refusal::QuotaUsed),
+        (&decode_command(&Bytes::from_static(&[255])).unwrap_err().to_string(), Refusal::Undecodable),
+        ("bad bytes in command at byte 9: operations are unknown here", Refusal::Undecodable),
+        (
+            "a server of the cluster runs a release that does not know this command; upgrade it",
+            Refusal::NotEverywhere,
+        ),
+        (&format!("a flush is atomic {until}"), Refusal::NoAtomicFlush),
+        (&format!("a command can span slots {until}"), Refusal::NoEvaluation),
+        ("namespace a has moved", Refusal::Other),
+    ] {
+        assert_eq!(Refusal::of(text), want, "{text}");
+    }
+}
