@@ -69,6 +69,7 @@ pub mod meta;
 pub mod metrics;
 #[doc(hidden)]
 pub mod promotion;
+mod released;
 pub mod ring;
 pub mod salvage;
 #[doc(hidden)]

@@ -8,7 +8,7 @@
 
 use std::fmt;
 
-use dkc_kv::{Capability, Feature};
+use dkc_kv::Capability;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Vocabulary;
@@ -21,15 +21,15 @@ pub const LOG_FORMAT: u32 = 1;
 pub const STATE_FORMAT_OLDEST: u32 = 1;
 /// The state format that stores collections as trees. A cluster with collections switches to it
 /// automatically, once all its servers support it.
-pub const STATE_FORMAT_TREES: u32 = Feature::Trees.state_format();
+pub const STATE_FORMAT_TREES: u32 = Capability::Trees.state_format();
 /// The state format that stores large strings in pages. A cluster switches to it automatically after an edit
 /// of a large string, once all its servers support it.
-pub const STATE_FORMAT_PAGED_STRINGS: u32 = Feature::PagedStrings.state_format();
+pub const STATE_FORMAT_PAGED_STRINGS: u32 = Capability::PagedStrings.state_format();
 /// The state format of a cluster that has or had a standby, or is or was one.
-pub const STATE_FORMAT_STANDBY: u32 = Feature::Standby.state_format();
+pub const STATE_FORMAT_STANDBY: u32 = Capability::Standby.state_format();
 /// The state format of a standby that has followed the rename of a large key. A server also has it while one
 /// of its replicas has lost rows.
-pub const STATE_FORMAT_SWAPS: u32 = Feature::Swaps.state_format();
+pub const STATE_FORMAT_SWAPS: u32 = Capability::Swaps.state_format();
 /// The newest format of the state store.
 pub const STATE_FORMAT_NEWEST: u32 = Capability::NEWEST.state_format();
 

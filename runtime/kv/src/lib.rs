@@ -30,8 +30,7 @@
 //! - An [`Expiry`] is evaluated against the replicated clock of the tablet only (T1).
 //! - The encodings are stored in logs and exchanged between releases. Tags are never reused, and types that
 //!   postcard serialises only gain variants and fields at the end.
-//! - Every write reports the [`Feature`] that it needs, and is refused until all servers support that
-//!   feature.
+//! - Every write reports the [`Capability`] that it needs, and is refused until all servers support it.
 //! - Decoding checks all bounds. Invalid bytes cause an error and never a panic.
 //! - The [`Effects`] of a script are valid only at the log index for which the leader evaluated it (S1).
 //!
@@ -51,13 +50,13 @@
 #![warn(missing_docs)]
 
 pub mod borrowed;
+mod capability;
 pub mod change;
 pub mod channels;
 pub mod codec;
 pub mod decimal;
 pub mod events;
 pub mod expiry_counts;
-mod feature;
 pub mod geo;
 pub mod glob;
 pub mod hyperloglog;
@@ -81,14 +80,16 @@ pub mod value;
 mod writer;
 
 use bytes::Bytes;
+pub use capability::Capability;
 use dkc_base::ids::Namespace;
-pub use feature::{Capability, Feature};
 pub use number::Delta;
 use operation::Act;
 use operation::transaction::TransactionStep;
 pub use operation::{Effects, Operation, Operations};
 pub use recache::{Recache, Winner};
 pub use refusal::Refusal;
+#[doc(hidden)]
+pub use released::Feature;
 use serde::{Deserialize, Serialize};
 pub use value::{Fault, SCRIPT_DEPTH_MAX, Score, Value};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -534,18 +535,18 @@ impl Write {
         }
     }
 
-    /// Returns the feature that a server must support to decode and apply this write.
-    pub fn feature(&self) -> Feature {
+    /// Returns the capability that a server must support to decode and apply this write.
+    pub fn capability(&self) -> Capability {
         match self {
-            Write::Standby(write) => write.feature(),
-            Write::Notify { .. } => Feature::Settings,
-            write if write.namespace().is_settings() => Feature::Settings,
-            Write::Effects(effects) => effects.operations.feature().max(Feature::Scripts),
-            Write::Operations(all) if all.feature() > Feature::Basic => all.feature(),
-            Write::Invalidate { .. } | Write::Win { .. } => Feature::Recache,
-            Write::Store { mode, .. } if mode.affects_recache() => Feature::Recache,
-            write if write.namespace().tag_hash().is_some() => Feature::Recache,
-            _ => Feature::Basic,
+            Write::Standby(write) => write.capability(),
+            Write::Notify { .. } => Capability::Settings,
+            write if write.namespace().is_settings() => Capability::Settings,
+            Write::Effects(effects) => effects.operations.capability().max(Capability::Scripts),
+            Write::Operations(all) if all.capability() > Capability::Basic => all.capability(),
+            Write::Invalidate { .. } | Write::Win { .. } => Capability::Recache,
+            Write::Store { mode, .. } if mode.affects_recache() => Capability::Recache,
+            write if write.namespace().tag_hash().is_some() => Capability::Recache,
+            _ => Capability::Basic,
         }
     }
 
@@ -596,7 +597,7 @@ impl Write {
     }
 }
 
-/// The error for a command whose [`Feature`] some server does not support.
+/// The error for a command whose [`Capability`] some server does not support.
 pub const NOT_EVERYWHERE: &str =
     "a server of the cluster runs a release that does not know this command; upgrade it";
 

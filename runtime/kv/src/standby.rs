@@ -11,7 +11,7 @@ use dkc_base::ids::Namespace;
 use serde::{Deserialize, Serialize};
 
 use crate::change::{Change, Slots};
-use crate::{Feature, Key};
+use crate::{Capability, Key};
 
 /// The name of the namespace in which a standby stages changes before it applies them.
 ///
@@ -135,10 +135,12 @@ impl StandbyWrite {
         if let StandbyAction::Stage(key, _) = &self.action { Some(key) } else { None }
     }
 
-    pub(crate) fn feature(&self) -> Feature {
+    pub(crate) fn capability(&self) -> Capability {
         match &self.action {
-            StandbyAction::Apply(_, all) if all.iter().any(|(_, change)| change.is_swap()) => Feature::Swaps,
-            _ => Feature::Standby,
+            StandbyAction::Apply(_, all) if all.iter().any(|(_, change)| change.is_swap()) => {
+                Capability::Swaps
+            }
+            _ => Capability::Standby,
         }
     }
 

@@ -8,7 +8,7 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::ring::ALL_SLOTS;
 use dkc_kv::channels::Message;
 use dkc_kv::operation::{Act, Script};
-use dkc_kv::{Feature, Operation, Operations, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
+use dkc_kv::{Operation, Operations, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
 use dkc_resp::{Request, request};
 use dkc_script::Interpreter;
 use dkc_tablet::evaluation::{Evaluation, Host, Leader, ScriptAbort};
@@ -33,10 +33,6 @@ struct Lua;
 impl Leader for Lua {
     fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
         Interpreter::new()?.run(script, Duration::from_secs(600), host)
-    }
-
-    fn is_known(&self, _: Feature) -> bool {
-        true
     }
 
     fn receivers(&self, _: &Namespace, _: &Message) -> u64 {

@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::wire::{WIRE_VERSION_SAFETY, first_version_with};
+use dkc_cluster::wire::WIRE_VERSION_SAFETY;
 use dkc_kv::channels::{LeaderQueryKind, Message};
 use dkc_kv::operation::Script;
-use dkc_kv::{Feature, Value};
+use dkc_kv::{Capability, Value};
 use dkc_platform::warm_threads::WarmThreads;
 use dkc_script::{Interpreter, too_slow};
 use dkc_tablet::batch::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
@@ -202,8 +202,9 @@ impl Leader for BatchEvaluation {
         Ok(returned)
     }
 
-    fn is_known(&self, feature: Feature) -> bool {
-        self.host.all_speak(first_version_with(feature)) && self.host.may_start_format(feature.state_format())
+    fn supports(&self, capability: Capability) -> bool {
+        self.host.all_speak(capability.wire_version())
+            && self.host.may_start_format(capability.state_format())
     }
 
     fn postpone_for(&self, need: Need) -> bool {

@@ -15,30 +15,32 @@ use bytes::Bytes;
 use dkc_base::ids::GroupId;
 use dkc_cluster::ring::SlotId;
 use dkc_cluster::versions::{STATE_FORMAT_NEWEST, STATE_FORMAT_SWAPS};
-use dkc_kv::{Capability, Feature};
+use dkc_kv::Capability;
 
 use crate::StorageError;
 use crate::incarnation::{PREFIX_BYTES, number_of};
+#[doc(hidden)]
+pub use crate::released::Catalog;
 use crate::row_prefix::SharedRows;
 
 /// The base format, with one keyspace and an incarnation in front of every row. Format 1 had a keyspace for
 /// each group, and `format_migration.rs` converts it.
-pub const FORMAT_VERSION: u32 = Feature::Basic.state_format();
+pub const FORMAT_VERSION: u32 = Capability::Basic.state_format();
 /// The format while tablets share rows after a split. The engine's layout is the same as in format 2.
 pub const FORMAT_WITH_SHARED_ROWS: u32 = 3;
-/// The format after the first write of [`Feature::Recache`]. The state is as in format 3, but the log has
+/// The format after the first write of [`Capability::Recache`]. The state is as in format 3, but the log has
 /// commands that older releases do not know.
-pub const FORMAT_WITH_RECACHE: u32 = Feature::Recache.state_format();
+pub const FORMAT_WITH_RECACHE: u32 = Capability::Recache.state_format();
 /// The format after the first script, published message or stream.
-pub const FORMAT_WITH_SCRIPTS: u32 = Feature::Scripts.state_format();
-/// The format after the first write of [`Feature::Settings`].
-pub const FORMAT_WITH_SETTINGS: u32 = Feature::Settings.state_format();
+pub const FORMAT_WITH_SCRIPTS: u32 = Capability::Scripts.state_format();
+/// The format after the first write of [`Capability::Settings`].
+pub const FORMAT_WITH_SETTINGS: u32 = Capability::Settings.state_format();
 /// The format after a tablet first stored its collections as trees.
-pub const FORMAT_WITH_TREES: u32 = Feature::Trees.state_format();
+pub const FORMAT_WITH_TREES: u32 = Capability::Trees.state_format();
 /// The format after a tablet first allowed paged strings.
-pub const FORMAT_WITH_PAGED_STRINGS: u32 = Feature::PagedStrings.state_format();
-/// The format after the first write of [`Feature::Standby`].
-pub const FORMAT_WITH_STANDBY: u32 = Feature::Standby.state_format();
+pub const FORMAT_WITH_PAGED_STRINGS: u32 = Capability::PagedStrings.state_format();
+/// The format after the first write of [`Capability::Standby`].
+pub const FORMAT_WITH_STANDBY: u32 = Capability::Standby.state_format();
 /// The most characters of an unknown format version that an error message shows.
 const FORMAT_SHOWN_MAX: usize = 20;
 const HEADER_PREFIX: &str = "dkcd state";
@@ -68,46 +70,6 @@ pub(crate) struct CatalogFile {
     /// The newest capability that a write has used. It determines the format version, so that releases
     /// without the capability refuse the directory.
     pub capability: Capability,
-}
-
-/// A catalog in a format of release 0.3.0, for programs that were written against that release.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Catalog {
-    pub groups: BTreeMap<GroupId, CatalogEntry>,
-    /// The vote floors of the groups that this server has left.
-    pub vote_floors: BTreeMap<GroupId, Bytes>,
-    /// The last incarnation number that was allocated.
-    pub incarnations: u64,
-    /// The newest feature that a write has used.
-    pub feature: Feature,
-}
-
-impl Catalog {
-    fn file(&self) -> CatalogFile {
-        let Catalog { groups, vote_floors, incarnations, feature } = self.clone();
-        CatalogFile { groups, vote_floors, incarnations, capability: feature.capability() }
-    }
-
-    /// Returns the lowest format that can represent this state.
-    pub fn format_version(&self) -> u32 {
-        self.file().format_version()
-    }
-
-    /// Returns the text of the file.
-    pub fn render(&self) -> String {
-        self.file().render()
-    }
-
-    /// Parses a catalog of formats 2 to 11. `path` is only used in errors.
-    pub fn parse(text: &str, path: &Path) -> Result<Catalog, StorageError> {
-        let CatalogFile { groups, vote_floors, incarnations, capability } = CatalogFile::parse(text, path)?;
-        let feature = capability.feature();
-        if feature.capability() != capability {
-            let found = capability.state_format().to_string();
-            return Err(StorageError::Version { path: path.into(), found, known: feature.state_format() });
-        }
-        Ok(Catalog { groups, vote_floors, incarnations, feature })
-    }
 }
 
 impl CatalogFile {

@@ -72,6 +72,7 @@ mod install;
 mod memory;
 mod position;
 mod prefetch;
+mod released;
 mod row;
 mod row_prefix;
 mod scale;

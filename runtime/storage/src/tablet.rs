@@ -16,7 +16,7 @@ use bytes::Bytes;
 use dkc_base::ids::GroupId;
 use dkc_base::mutant::AnyMutant;
 use dkc_cluster::ring::SlotId;
-use dkc_kv::{Capability, Feature, Key};
+use dkc_kv::{Capability, Key};
 use dkc_platform::blocking::LongRwLock;
 use dkc_tablet::rows::{KIND_DATA, set_data_row};
 use dkc_tablet::{Changes, Rows};
@@ -207,11 +207,6 @@ impl TabletStore {
             .fetch_add(growth.replay_bytes.max(growth.memory_bytes.max(0) as u64), Ordering::Relaxed);
         self.inner.shared.budget.grow(growth);
         self.inner.shared.resize_row_cache();
-    }
-
-    #[doc(hidden)]
-    pub fn note_feature(&self, feature: Feature) -> Result<(), StorageError> {
-        self.note_capability(feature.capability())
     }
 
     /// Records in the catalog that the log or the state uses `capability`. From then on, a release that lacks

@@ -24,8 +24,8 @@ use crate::budget::{ENTRY_FULL_BYTES, Meter, UNBUDGETED_ANSWERS_MAX_BYTES};
 use crate::head::{Head, garbage_row, slot_of_row};
 use crate::overlay::Overlay;
 use crate::rows::{
-    KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW, conversion_row,
-    encode_record, encode_sweep, expiry_row, feature_row, marker_rows,
+    KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW, capability_row,
+    conversion_row, encode_record, encode_sweep, expiry_row, marker_rows,
 };
 use crate::sessions::{CLOCK_STEP_MAX_MS, KEPT_VALUE_MAX_BYTES, Verdict, is_large};
 use crate::view::{KeyRow, View};
@@ -183,14 +183,14 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     }
 
     /// Applies one item if it is admitted, and stores the outcome in its session. The first write that needs
-    /// a newer feature also records that feature in the rows.
+    /// a newer capability also records it in the rows.
     pub fn item(&mut self, item: &Item) -> Result<Outcome, R::Error> {
         if let Verdict::Answer(outcome) = self.admit(item)? {
             return Ok(outcome);
         }
         // A driver's write records its capability itself. That is `Standby` even if the write needs `Swaps`.
         if !item.write.is_from_driver() {
-            self.use_capability(item.write.feature().capability());
+            self.use_capability(item.write.capability());
         }
         if let Write::Operations(part) = &item.write
             && let Some(step) = part.step()
@@ -541,7 +541,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.tablet.capability = capability;
         self.changes.extend(marker_rows(before, capability));
         if before < Capability::Trees {
-            self.changes.extend(feature_row(capability.feature()));
+            self.changes.extend(capability_row(capability));
             if self.tablet.uses_trees() {
                 // From now on new collections are trees, and empty batches convert the existing ones.
                 let has_records = self.tablet.counted().0 > 0 || self.tablet.recount.is_some();

@@ -19,7 +19,7 @@
 
 use bytes::{Bytes, BytesMut};
 use dkc_kv::codec::{BadBytes, PutFields, Reader};
-use dkc_kv::{Capability, Feature, Key, Write, codec};
+use dkc_kv::{Capability, Key, Write, codec};
 
 use crate::{Batch, Item, Outcome};
 
@@ -56,11 +56,11 @@ impl Layout {
         [Layout::PagedStrings, Layout::Trees].into_iter().find(|layout| is_met(*layout))
     }
 
-    /// Returns the feature that a release must support to read the layout.
-    pub fn feature(self) -> Feature {
+    /// Returns the capability that a release must support to read the layout.
+    pub fn capability(self) -> Capability {
         match self {
-            Layout::Trees => Feature::Trees,
-            Layout::PagedStrings => Feature::PagedStrings,
+            Layout::Trees => Capability::Trees,
+            Layout::PagedStrings => Capability::PagedStrings,
         }
     }
 }
@@ -135,7 +135,10 @@ impl Batch {
     /// Returns the capability that an encoded entry starts, if it is newer than release 0.3.0.
     pub fn starts_capability(bytes: &[u8]) -> Option<Capability> {
         let format = u32::from(*bytes.first()?);
-        Capability::ALL[Feature::ALL.len()..].iter().copied().find(|it| it.state_format() == format)
+        Capability::ALL
+            .iter()
+            .copied()
+            .find(|it| *it > Capability::Transactions && it.state_format() == format)
     }
 
     /// Decodes a log entry and its limit on the size of values, if it has one.

@@ -118,7 +118,7 @@ use dkc_kv::codec::{BadBytes, unpack};
 use dkc_kv::events::KeyEvents;
 use dkc_kv::operation::{Act, Content, KeyAct};
 use dkc_kv::standby::{Mode, StandbyState};
-use dkc_kv::{Capability, Feature, Key, Read, Reply, Write};
+use dkc_kv::{Capability, Key, Read, Reply, Write};
 use erased_rows::{AnyRows, RowError, with_any_rows};
 #[doc(hidden)]
 pub use links::Links;
@@ -380,9 +380,7 @@ impl Tablet {
         };
         // The leader evaluates a batch with the current layout, and replicas must apply it with the same one.
         // So a batch that needs an evaluation never starts a layout.
-        self.capability < layout.feature().capability()
-            && has_use()
-            && !batch.items.iter().any(Item::needs_evaluation)
+        self.capability < layout.capability() && has_use() && !batch.items.iter().any(Item::needs_evaluation)
     }
 
     /// Whether commands have a memory budget and are rolled back when they fail. A command that fails halfway
@@ -481,7 +479,7 @@ impl Tablet {
         context.move_clock(batch.now_ms);
         context.begin_due_flushes();
         if let Some(layout) = context.tablet.starts {
-            context.use_capability(layout.feature().capability());
+            context.use_capability(layout.capability());
         }
         if let Some(capability) = context.tablet.starts_capability.take() {
             context.use_capability(capability);
@@ -661,11 +659,6 @@ impl Tablet {
     /// Those before `Capability::Scripts` are not recorded.
     pub fn capability(&self) -> Capability {
         self.capability
-    }
-
-    /// Like [`Tablet::capability`], but leaves out what is newer than release 0.3.0.
-    pub fn feature(&self) -> Feature {
-        self.capability.feature()
     }
 
     fn events(&self, namespace: &Namespace) -> KeyEvents {

@@ -7,7 +7,7 @@
 //!                             and where either is used: key events, u64 evicted
 //!          1 'r'            → format, u16 first slot, u16 last slot, u32 since epoch (absent: never split)
 //!          1 'c'            → see `recount` (absent: the counts are exact)
-//!          1 'f'            → see `feature_row`
+//!          1 'f'            → see `capability_row`
 //!          1 'p'            → nothing (absent: the tablet does not use paged strings yet)
 //!          1 'v'            → format, data row at which the conversion to trees continues
 //!                             (empty: done; absent: the tablet does not use trees yet)
@@ -37,8 +37,10 @@ use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::{BadBytes, PutFields, Reader};
 use dkc_kv::events::KeyEvents;
-use dkc_kv::{Capability, Feature, Key, Recache, Record, fingerprint};
+use dkc_kv::{Capability, Key, Recache, Record, fingerprint};
 
+#[doc(hidden)]
+pub use crate::released::feature_row;
 use crate::{Changes, Rows};
 
 /// The kind of the rows that describe the tablet itself, such as its clock and namespaces.
@@ -56,14 +58,14 @@ pub const KIND_GARBAGE: u8 = 6;
 
 /// The key of the row that holds the [`State`].
 pub const STATE_ROW: &[u8] = &[KIND_SYSTEM, b's'];
-/// The key of the row that [`feature_row`] builds.
+/// The key of the row that `capability_row` builds.
 pub const FEATURE_ROW: &[u8] = &[KIND_SYSTEM, b'f'];
 /// The key of the row that records where the sweep for flushed records continues.
 pub const SWEEP_ROW: &[u8] = &[KIND_SYSTEM, b'w'];
 /// Present once the tablet stores collections as trees. Releases that cannot read trees refuse this row.
 pub const CONVERSION_ROW: &[u8] = &[KIND_SYSTEM, b'v'];
 /// Present once the tablet may store strings in pages. Releases that cannot read them refuse this row.
-pub const PAGED_STRINGS_ROW: &[u8] = &[KIND_SYSTEM, Feature::PagedStrings.marker().unwrap()];
+pub const PAGED_STRINGS_ROW: &[u8] = &[KIND_SYSTEM, Capability::PagedStrings.marker().unwrap()];
 /// Present once the cluster has had a standby or was one. Releases without standbys refuse this row.
 pub const STANDBY_ROW: &[u8] = &[KIND_SYSTEM, b'y'];
 /// Present once a namespace has had a twin.
@@ -96,12 +98,12 @@ const NAMESPACE_MIN_BYTES: usize = 1 + 4 * 8;
 /// The approximate size of a record without its key and value. Quotas count it for each key.
 pub const ROW_OVERHEAD_BYTES: u64 = 48;
 
-/// Returns the row that records that the tablet has used a feature, or `None` for the features before
-/// `Feature::Scripts`. The row travels with Raft snapshots, so that a release can detect state that it does
-/// not support. Features after `Feature::Settings` have the same value, and a further row.
-pub fn feature_row(feature: Feature) -> Option<(Vec<u8>, Option<Bytes>)> {
-    let value: &[u8] = if feature == Feature::Scripts { &[] } else { &[1] };
-    (feature >= Feature::Scripts).then(|| (FEATURE_ROW.to_vec(), Some(Bytes::from_static(value))))
+/// Returns the row that records that the tablet has used a capability, or `None` for those before
+/// `Capability::Scripts`. The row travels with Raft snapshots, so that a release can detect state that it does
+/// not support. Capabilities after `Capability::Settings` have the same value, and a further row.
+pub(crate) fn capability_row(capability: Capability) -> Option<(Vec<u8>, Option<Bytes>)> {
+    let value: &[u8] = if capability == Capability::Scripts { &[] } else { &[1] };
+    (capability >= Capability::Scripts).then(|| (FEATURE_ROW.to_vec(), Some(Bytes::from_static(value))))
 }
 
 /// Returns the marker rows (see [`Capability::marker`]) of the capabilities after `after`, up to and

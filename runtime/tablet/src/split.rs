@@ -27,7 +27,7 @@ use dkc_kv::standby::StandbyState;
 use crate::recount::Recount;
 use crate::rows::{
     FORMAT, KIND_DATA, LINKS_ROW, NamespaceState, RANGE_ROW, RECOUNT_ROW, STANDBY_ROW, STATE_ROW, SWEEP_ROW,
-    State, check_format, conversion_row, encode_sweep, feature_row, marker_rows,
+    State, capability_row, check_format, conversion_row, encode_sweep, marker_rows,
 };
 use crate::{Changes, Tablet};
 
@@ -161,7 +161,7 @@ impl Tablet {
         for (namespace, state) in &self.namespaces {
             rows.insert(NamespaceState::row(namespace), Some(share(state, slots, &self.slots).encode()));
         }
-        rows.extend(feature_row(self.capability.feature()));
+        rows.extend(capability_row(self.capability));
         if self.uses_trees() {
             rows.extend([conversion_row(self.convert_from.as_deref())]);
         }

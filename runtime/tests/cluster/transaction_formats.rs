@@ -6,7 +6,7 @@
 use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
 use dkc_cluster::control::{ControlReply, DataRequest};
 use dkc_cluster::ring::slot_of;
-use dkc_kv::{Feature, Reply, Value};
+use dkc_kv::{Capability, Reply, Value};
 use uuid::Uuid;
 
 use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of, split};
@@ -78,7 +78,7 @@ fn a_server_finishes_the_unfinished_transaction_in_the_fixture() {
 fn transactions_get_crossslot_until_the_last_server_is_upgraded() {
     // With two servers, every leader has connected to the other one and knows its version.
     let mut lab = Lab::new(2, 2, |_| {});
-    start_with_wire(&mut lab.servers[1], Feature::Transactions.wire_version() - 1);
+    start_with_wire(&mut lab.servers[1], Capability::Transactions.wire_version() - 1);
     lab.servers[0].start();
     lab.servers.iter().for_each(Server::wait_until_responsive);
     lab.found();
@@ -101,7 +101,7 @@ fn transactions_get_crossslot_until_the_last_server_is_upgraded() {
     wait_for("both keys are unchanged", || {
         keys().iter().all(|key| lab.servers[0].try_get(key).as_deref() == Some("old"))
     });
-    let has_format = |server: &Server| formats_of(server).state == Feature::Transactions.state_format();
+    let has_format = |server: &Server| formats_of(server).state == Capability::Transactions.state_format();
     assert!(!lab.servers.iter().any(has_format), "a rollback stays possible until the first use");
     wait_for("a commit", || has_committed(&transact(&lab.servers[0], "set", "new")));
     assert_both_hold(&lab.servers[0], "new");

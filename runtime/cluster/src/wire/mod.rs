@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use dkc_base::ids::{ClusterId, ClusterName, GroupId, Namespace, NodeId, NodeUuid, RingVersion, SlaveId};
-use dkc_kv::{Capability, Command, Feature, Reply, Write};
+use dkc_kv::{Capability, Command, Reply, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::ring::Node;
@@ -30,6 +30,9 @@ pub use body::{
 };
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
+#[doc(hidden)]
+pub use crate::released::first_version_with;
+
 /// The newest version of the protocol. The version covers frames, bodies and the meaning of each kind.
 /// It is the version of the newest [`Capability`] or of the newest message, whichever is higher.
 pub const WIRE_VERSION: u8 = {
@@ -47,17 +50,17 @@ pub const WIRE_VERSION_READ_ANY: u8 = 3;
 pub const WIRE_VERSION_READS: u8 = 4;
 /// The first version that supports [`dkc_kv::Recache`] and one-slot namespaces. Such writes are refused while
 /// any server has an older version, because that server could not apply the log entry.
-pub const WIRE_VERSION_RECACHE: u8 = Feature::Recache.wire_version();
+pub const WIRE_VERSION_RECACHE: u8 = Capability::Recache.wire_version();
 /// The first version with `Kind::Invalidate` and `Request::is_tracked`.
 pub const WIRE_VERSION_TRACKING: u8 = 4;
 /// The first version that supports scripts, pub/sub messages and streams.
-pub const WIRE_VERSION_SCRIPTS: u8 = Feature::Scripts.wire_version();
-/// The first version that supports `Feature::Settings`.
-pub const WIRE_VERSION_SETTINGS: u8 = Feature::Settings.wire_version();
-/// The first version that supports `Feature::Trees`.
-pub const WIRE_VERSION_TREES: u8 = Feature::Trees.wire_version();
-/// The first version that supports `Feature::PagedStrings`.
-pub const WIRE_VERSION_PAGED_STRINGS: u8 = Feature::PagedStrings.wire_version();
+pub const WIRE_VERSION_SCRIPTS: u8 = Capability::Scripts.wire_version();
+/// The first version that supports `Capability::Settings`.
+pub const WIRE_VERSION_SETTINGS: u8 = Capability::Settings.wire_version();
+/// The first version that supports `Capability::Trees`.
+pub const WIRE_VERSION_TREES: u8 = Capability::Trees.wire_version();
+/// The first version that supports `Capability::PagedStrings`.
+pub const WIRE_VERSION_PAGED_STRINGS: u8 = Capability::PagedStrings.wire_version();
 /// The first version with `MetaCommand::Moved`.
 pub const WIRE_VERSION_MOVED: u8 = 6;
 /// The first version with `Kind::RingDiffers`.
@@ -79,10 +82,10 @@ pub const WIRE_VERSION_REPLICAS: u8 = 13;
 pub const WIRE_VERSION_REUSABLE_TOKENS: u8 = 14;
 /// The first version with `Act::Compound` and `LeaderQueryKind::Changes`.
 pub const WIRE_VERSION_COMPOUND: u8 = WIRE_VERSION_REUSABLE_TOKENS;
-/// The first version with the change feed, `Kind::Feed` and `Feature::Standby`.
-pub const WIRE_VERSION_FEED: u8 = Feature::Standby.wire_version();
-/// The first version with `FeedRequest::ChangesIn` and `Feature::Swaps`.
-pub const WIRE_VERSION_SWAPS: u8 = Feature::Swaps.wire_version();
+/// The first version with the change feed, `Kind::Feed` and `Capability::Standby`.
+pub const WIRE_VERSION_FEED: u8 = Capability::Standby.wire_version();
+/// The first version with `FeedRequest::ChangesIn` and `Capability::Swaps`.
+pub const WIRE_VERSION_SWAPS: u8 = Capability::Swaps.wire_version();
 /// The first version with `MemberChange::SetZones`.
 pub const WIRE_VERSION_ZONES: u8 = 17;
 /// The first version with `MemberChange::SetMaintenance`.
@@ -105,11 +108,6 @@ pub const APPEND_FRAME_MAX_BYTES: usize = FRAME_MAX_BYTES + dkc_kv::VALUE_MAX_BY
 pub const REPLY_BOUNDED_MAX_BYTES: usize = 64 * 1024;
 /// The largest frame before the `Hello` was accepted, so that an unauthenticated peer costs little memory.
 pub const FRAME_MAX_BYTES_BEFORE_HELLO: usize = 4 * 1024;
-
-/// Returns the first wire version that supports the writes of this feature.
-pub fn first_version_with(feature: Feature) -> u8 {
-    feature.wire_version()
-}
 
 /// The type of a frame's body. The numbers are part of the protocol and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -13,7 +13,7 @@ use super::stream::{GroupAct, StreamId};
 use super::transaction::TransactionStep;
 use super::usage::Usage;
 use super::{Condition, Content, SetAnswer};
-use crate::{Expiry, Feature};
+use crate::{Capability, Expiry};
 
 /// An action that the tablet carries out as several simple actions, atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,7 +107,7 @@ pub enum CompoundAct {
         replaces: bool,
     },
     /// Makes a tablet track stream consumers as Redis 7.4 does. The leader logs it before the first write
-    /// that uses a consumer. It does nothing except need the feature.
+    /// that uses a consumer. It does nothing except need the capability.
     #[doc(hidden)]
     TrackConsumers,
     /// Returns 1 if the tablet tracks consumers, and has not seen this one since `since_ms`.
@@ -139,19 +139,21 @@ impl CompoundAct {
         use CompoundAct::*;
         match self {
             _ if let Some(usage) = self.usage_of_other_kind() => usage,
-            SetIfEqual { .. } => Usage::grow(Feature::Scripts),
-            SetMany { others, .. } => Usage::grow(Feature::Scripts).with_keys_and_values(others),
+            SetIfEqual { .. } => Usage::grow(Capability::Scripts),
+            SetMany { others, .. } => Usage::grow(Capability::Scripts).with_keys_and_values(others),
             SetFields { .. } | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } => {
-                Usage::grow(Feature::Settings)
+                Usage::grow(Capability::Settings)
             }
-            TakeFields(_) => Usage::write(Feature::Scripts),
-            GetFieldsAndExpire(..) => Usage::write(Feature::Settings),
-            RankWithScore { .. } | ScanFields { .. } | InspectGroup { .. } => Usage::read(Feature::Scripts),
+            TakeFields(_) => Usage::write(Capability::Scripts),
+            GetFieldsAndExpire(..) => Usage::write(Capability::Settings),
+            RankWithScore { .. } | ScanFields { .. } | InspectGroup { .. } => {
+                Usage::read(Capability::Scripts)
+            }
             Transaction(TransactionStep::Read) | TrackConsumers | IsConsumerUnseen { .. } => {
-                Usage::read(Feature::Transactions)
+                Usage::read(Capability::Transactions)
             }
-            Transaction(_) => Usage::write(Feature::Transactions),
-            ReadStreams { others, .. } => Usage::read(Feature::Scripts).with_keys(others),
+            Transaction(_) => Usage::write(Capability::Transactions),
+            ReadStreams { others, .. } => Usage::read(Capability::Scripts).with_keys(others),
         }
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::usage::Usage;
-use crate::{Feature, Score};
+use crate::{Capability, Score};
 
 /// An action on a sorted set whose scores are geographic positions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,9 +24,9 @@ impl GeoAct {
         use GeoAct::*;
         match self {
             Search(search) => {
-                Usage::grow_if(search.into.is_some(), Feature::Settings).with_keys(search.into.as_slice())
+                Usage::grow_if(search.into.is_some(), Capability::Settings).with_keys(search.into.as_slice())
             }
-            Positions(..) | Hashes(..) | Distance(..) => Usage::read(Feature::Settings),
+            Positions(..) | Hashes(..) | Distance(..) => Usage::read(Capability::Settings),
         }
     }
 }

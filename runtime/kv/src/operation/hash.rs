@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::key::ExpireCondition;
 use super::usage::Usage;
-use crate::{Expiry, Feature};
+use crate::{Capability, Expiry};
 
 /// An action on a hash. A hash that becomes empty is deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,9 +98,9 @@ impl HashAct {
         use HashAct::*;
         match self {
             Set { .. } | SetIfAbsent { .. } | Increment { .. } | IncrementFloat { .. } => {
-                Usage::grow(Feature::Basic)
+                Usage::grow(Capability::Basic)
             }
-            Delete { .. } => Usage::write(Feature::Basic),
+            Delete { .. } => Usage::write(Capability::Basic),
             Get { .. }
             | GetMany { .. }
             | All
@@ -110,7 +110,7 @@ impl HashAct {
             | Exists { .. }
             | ValueLength { .. }
             | Scan { .. }
-            | Random { .. } => Usage::read(Feature::Basic),
+            | Random { .. } => Usage::read(Capability::Basic),
         }
     }
 }
@@ -135,8 +135,8 @@ impl FieldAct {
     pub(super) fn usage(&self) -> Usage<'_> {
         use FieldAct::*;
         match self {
-            Expire(..) | Persist => Usage::write(Feature::Settings),
-            Time { .. } => Usage::read(Feature::Settings),
+            Expire(..) | Persist => Usage::write(Capability::Settings),
+            Time { .. } => Usage::read(Capability::Settings),
         }
     }
 }

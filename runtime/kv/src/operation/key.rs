@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::stream::StreamPart;
 use super::usage::Usage;
-use crate::{Expiry, Feature, Score};
+use crate::{Capability, Expiry, Score};
 
 /// The condition under which `EXPIRE` takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,11 +145,11 @@ impl Content {
         postcard::experimental::serialized_size(self).unwrap_or(0)
     }
 
-    fn feature(&self) -> Feature {
+    fn capability(&self) -> Capability {
         use Content::*;
         match self {
-            String(_) | List(_) | Hash(_) | Set(_) | SortedSet(_) => Feature::Basic,
-            Stream(_) => Feature::Settings,
+            String(_) | List(_) | Hash(_) | Set(_) | SortedSet(_) => Capability::Basic,
+            Stream(_) => Capability::Settings,
         }
     }
 }
@@ -158,14 +158,14 @@ impl KeyAct {
     pub(super) fn usage(&self) -> Usage<'_> {
         use KeyAct::*;
         match self {
-            Copy { to, .. } => Usage::grow(Feature::Basic).with_key(to),
-            Restore { content, .. } => Usage::grow(content.feature()),
-            Delete { others } => Usage::write(Feature::Basic).with_keys(others),
-            Expire { .. } | Persist => Usage::write(Feature::Basic),
-            Rename { to, .. } => Usage::write(Feature::Basic).with_key(to),
-            Evict { .. } => Usage::write(Feature::Settings),
-            Size | BadRestore(..) => Usage::read(Feature::Settings),
-            Exists { others } => Usage::read(Feature::Basic).with_keys(others),
+            Copy { to, .. } => Usage::grow(Capability::Basic).with_key(to),
+            Restore { content, .. } => Usage::grow(content.capability()),
+            Delete { others } => Usage::write(Capability::Basic).with_keys(others),
+            Expire { .. } | Persist => Usage::write(Capability::Basic),
+            Rename { to, .. } => Usage::write(Capability::Basic).with_key(to),
+            Evict { .. } => Usage::write(Capability::Settings),
+            Size | BadRestore(..) => Usage::read(Capability::Settings),
+            Exists { others } => Usage::read(Capability::Basic).with_keys(others),
             Remaining { .. }
             | ExpiresAt { .. }
             | Type
@@ -174,7 +174,7 @@ impl KeyAct {
             | IdleTime
             | References
             | Frequency
-            | Dump => Usage::read(Feature::Basic),
+            | Dump => Usage::read(Capability::Basic),
         }
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Span;
 use super::usage::Usage;
-use crate::Feature;
+use crate::Capability;
 
 /// An end of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,11 +122,13 @@ impl ListAct {
     pub(super) fn usage(&self) -> Usage<'_> {
         use ListAct::*;
         match self {
-            Push { .. } | Set { .. } | Insert { .. } => Usage::grow(Feature::Basic),
-            Pop { .. } | Trim { .. } | Remove { .. } => Usage::write(Feature::Basic),
-            Move { to, .. } => Usage::write(Feature::Basic).with_key(to),
-            PopFirst { others, .. } | PopOne { others, .. } => Usage::write(Feature::Basic).with_keys(others),
-            Length | Range { .. } | Index { .. } | Position { .. } => Usage::read(Feature::Basic),
+            Push { .. } | Set { .. } | Insert { .. } => Usage::grow(Capability::Basic),
+            Pop { .. } | Trim { .. } | Remove { .. } => Usage::write(Capability::Basic),
+            Move { to, .. } => Usage::write(Capability::Basic).with_key(to),
+            PopFirst { others, .. } | PopOne { others, .. } => {
+                Usage::write(Capability::Basic).with_keys(others)
+            }
+            Length | Range { .. } | Index { .. } | Position { .. } => Usage::read(Capability::Basic),
         }
     }
 }

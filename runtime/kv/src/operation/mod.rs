@@ -6,7 +6,7 @@
 //! *Invariant:* these types are serialised with postcard, so variants and fields are only added at the end.
 //!
 //! *Invariant:* the matches that classify actions name every variant. A new variant therefore does not
-//! compile until it declares whether it writes, which feature it needs and which keys it uses.
+//! compile until it declares whether it writes, which capability it needs and which keys it uses.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -53,7 +53,7 @@ use crate::channels::Message;
 use crate::kind::ActKind;
 use crate::reader::{BadBytes, Reader};
 use crate::writer::put_packed;
-use crate::{Feature, KEY_MAX_BYTES, Key, OverLimit};
+use crate::{Capability, KEY_MAX_BYTES, Key, OverLimit};
 
 /// The maximum number of operations in one command or transaction that every release accepts.
 pub const OPERATIONS_MAX: usize = 65_536;
@@ -195,9 +195,9 @@ impl Act {
             && !matches!(self, Act::Stream(StreamAct::Group { act: Pending { .. } | Consumers, .. }))
     }
 
-    /// Returns the feature that a server must support to execute this action.
-    pub fn feature(&self) -> Feature {
-        self.usage().feature
+    /// Returns the capability that a server must support to execute this action.
+    pub fn capability(&self) -> Capability {
+        self.usage().capability
     }
 
     /// Returns whether this is a list, hash, set, sorted set or stream action.
@@ -227,13 +227,13 @@ impl Act {
             Act::Fields(_, act) => act.usage(),
             Act::Namespace(act) => act.usage(),
             Act::Compound(act) => act.usage(),
-            Act::Publish(_) => Usage::write(Feature::Scripts),
+            Act::Publish(_) => Usage::write(Capability::Scripts),
             Act::Script(script) => {
                 let usage = if script.is_read_only { Usage::write } else { Usage::grow };
-                usage(Feature::Scripts).with_keys(script.keys.get(1..).unwrap_or_default())
+                usage(Capability::Scripts).with_keys(script.keys.get(1..).unwrap_or_default())
             }
             Act::Sort(sort) => {
-                Usage::grow_if(sort.into.is_some(), Feature::Settings).with_keys(sort.into.as_slice())
+                Usage::grow_if(sort.into.is_some(), Capability::Settings).with_keys(sort.into.as_slice())
             }
         }
     }
@@ -288,9 +288,9 @@ impl Operations {
         self.all.iter().any(|operation| operation.act.is_write())
     }
 
-    /// Returns the newest feature that any of the operations needs.
-    pub fn feature(&self) -> Feature {
-        self.all.iter().map(|operation| operation.act.feature()).max().unwrap_or_default()
+    /// Returns the newest capability that any of the operations needs.
+    pub fn capability(&self) -> Capability {
+        self.all.iter().map(|operation| operation.act.capability()).max().unwrap_or_default()
     }
 
     /// Returns whether any operation's action satisfies the predicate.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::usage::Usage;
-use crate::Feature;
+use crate::Capability;
 
 /// An action with which a transaction or a script works on a whole namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,8 +36,8 @@ impl NamespaceAct {
     pub(super) fn usage(&self) -> Usage<'_> {
         use NamespaceAct::*;
         match self {
-            Flush => Usage::write(Feature::Settings),
-            Count | Keys { .. } | Events | RandomKey { .. } => Usage::read(Feature::Settings),
+            Flush => Usage::write(Capability::Settings),
+            Count | Keys { .. } | Events | RandomKey { .. } => Usage::read(Capability::Settings),
         }
     }
 }

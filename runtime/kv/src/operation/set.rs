@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Combination;
 use super::usage::Usage;
-use crate::Feature;
+use crate::Capability;
 
 /// An action on a set. A set that becomes empty is deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,15 +93,15 @@ impl SetAct {
     pub(super) fn usage(&self) -> Usage<'_> {
         use SetAct::*;
         match self {
-            Add { .. } => Usage::grow(Feature::Basic),
-            CombineInto { sources: others, .. } => Usage::grow(Feature::Basic).with_keys(others),
-            Remove { .. } | Pop { .. } => Usage::write(Feature::Basic),
-            Move { to, .. } => Usage::write(Feature::Basic).with_key(to),
+            Add { .. } => Usage::grow(Capability::Basic),
+            CombineInto { sources: others, .. } => Usage::grow(Capability::Basic).with_keys(others),
+            Remove { .. } | Pop { .. } => Usage::write(Capability::Basic),
+            Move { to, .. } => Usage::write(Capability::Basic).with_key(to),
             Contains { .. } | ContainsMany { .. } | Members | Length | Random { .. } | Scan { .. } => {
-                Usage::read(Feature::Basic)
+                Usage::read(Capability::Basic)
             }
             Combine { others, .. } | IntersectionLength { others, .. } => {
-                Usage::read(Feature::Basic).with_keys(others)
+                Usage::read(Capability::Basic).with_keys(others)
             }
         }
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::usage::Usage;
 use super::{Combination, Condition, Span};
-use crate::Feature;
+use crate::Capability;
 use crate::value::Score;
 
 /// A bound of a range of scores.
@@ -274,11 +274,13 @@ impl SortedSetAct {
     pub(super) fn usage(&self) -> Usage<'_> {
         use SortedSetAct::*;
         match self {
-            Add { .. } | IncrementBy { .. } => Usage::grow(Feature::Basic),
-            RangeInto { source, .. } => Usage::grow(Feature::Basic).with_key(source),
-            MergeInto { merge } => Usage::grow(Feature::Basic).with_keys(&merge.sources),
-            Remove { .. } | RemoveRange { .. } | Pop { .. } => Usage::write(Feature::Basic),
-            PopOne { others, .. } | PopFirst { others, .. } => Usage::write(Feature::Basic).with_keys(others),
+            Add { .. } | IncrementBy { .. } => Usage::grow(Capability::Basic),
+            RangeInto { source, .. } => Usage::grow(Capability::Basic).with_key(source),
+            MergeInto { merge } => Usage::grow(Capability::Basic).with_keys(&merge.sources),
+            Remove { .. } | RemoveRange { .. } | Pop { .. } => Usage::write(Capability::Basic),
+            PopOne { others, .. } | PopFirst { others, .. } => {
+                Usage::write(Capability::Basic).with_keys(others)
+            }
             Score { .. }
             | Scores { .. }
             | Length
@@ -286,9 +288,9 @@ impl SortedSetAct {
             | Rank { .. }
             | Range { .. }
             | Random { .. }
-            | Scan { .. } => Usage::read(Feature::Basic),
-            Merged { merge, .. } => Usage::read(Feature::Basic).with_keys(&merge.sources),
-            IntersectionLength { others, .. } => Usage::read(Feature::Basic).with_keys(others),
+            | Scan { .. } => Usage::read(Capability::Basic),
+            Merged { merge, .. } => Usage::read(Capability::Basic).with_keys(&merge.sources),
+            IntersectionLength { others, .. } => Usage::read(Capability::Basic).with_keys(others),
         }
     }
 }

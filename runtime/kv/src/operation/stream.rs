@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::usage::Usage;
-use crate::{Feature, OPERATIONS_ROOM_BYTES};
+use crate::{Capability, OPERATIONS_ROOM_BYTES};
 
 /// The maximum length of a group or consumer name. Both names must fit into the key of one row.
 pub const NAME_MAX_BYTES: usize = 16 * 1024;
@@ -145,7 +145,7 @@ impl GroupAct {
     pub(super) fn usage(&self) -> Usage<'_> {
         use GroupAct::*;
         match self {
-            Create { .. } | CreateConsumer(..) => Usage::grow(Feature::Scripts),
+            Create { .. } | CreateConsumer(..) => Usage::grow(Capability::Scripts),
             SetId(..)
             | Destroy
             | DeleteConsumer(..)
@@ -153,7 +153,7 @@ impl GroupAct {
             | Claim { .. }
             | AutoClaim { .. }
             | Pending { .. }
-            | Consumers => Usage::write(Feature::Scripts),
+            | Consumers => Usage::write(Capability::Scripts),
         }
     }
 }
@@ -234,15 +234,15 @@ impl StreamAct {
     pub(super) fn usage(&self) -> Usage<'_> {
         use StreamAct::*;
         match self {
-            Add { .. } | Import(..) => Usage::grow(Feature::Scripts),
-            Trim(..) | Delete(..) | SetId { .. } => Usage::write(Feature::Scripts),
-            ReadGroup { others, .. } => Usage::write(Feature::Scripts).with_keys(others),
+            Add { .. } | Import(..) => Usage::grow(Capability::Scripts),
+            Trim(..) | Delete(..) | SetId { .. } => Usage::write(Capability::Scripts),
+            ReadGroup { others, .. } => Usage::write(Capability::Scripts).with_keys(others),
             Group { act, .. } => act.usage(),
             Length | Range { .. } | PendingSummary { .. } | Info { .. } | Groups | Export { .. } => {
-                Usage::read(Feature::Scripts)
+                Usage::read(Capability::Scripts)
             }
             Read { others, .. } | LastIds { others } | HasUndelivered { others, .. } => {
-                Usage::read(Feature::Scripts).with_keys(others)
+                Usage::read(Capability::Scripts).with_keys(others)
             }
         }
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::usage::Usage;
 use super::{Condition, Span};
-use crate::{Expiry, Feature};
+use crate::{Capability, Expiry};
 
 /// The form of the reply to `SET` and its variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -206,22 +206,22 @@ impl StringAct {
     pub(super) fn usage(&self) -> Usage<'_> {
         use StringAct::*;
         match self {
-            BitFields { acts } => Usage::grow_if(acts.iter().any(|act| act.field().0), Feature::Basic),
+            BitFields { acts } => Usage::grow_if(acts.iter().any(|act| act.field().0), Capability::Basic),
             Set { .. }
             | Append { .. }
             | SetRange { .. }
             | Increment { .. }
             | IncrementFloat { .. }
-            | SetBit { .. } => Usage::grow(Feature::Basic),
-            SetMany { others, .. } => Usage::grow(Feature::Basic).with_keys_and_values(others),
-            BitOperation { sources: others, .. } => Usage::grow(Feature::Basic).with_keys(others),
-            GetAndExpire { .. } | GetAndDelete => Usage::write(Feature::Basic),
+            | SetBit { .. } => Usage::grow(Capability::Basic),
+            SetMany { others, .. } => Usage::grow(Capability::Basic).with_keys_and_values(others),
+            BitOperation { sources: others, .. } => Usage::grow(Capability::Basic).with_keys(others),
+            GetAndExpire { .. } | GetAndDelete => Usage::write(Capability::Basic),
             Get | Length | GetRange { .. } | GetBit { .. } | BitCount { .. } | BitPosition { .. } => {
-                Usage::read(Feature::Basic)
+                Usage::read(Capability::Basic)
             }
-            GetMany { others } => Usage::read(Feature::Basic).with_keys(others),
+            GetMany { others } => Usage::read(Capability::Basic).with_keys(others),
             LongestCommon { other, .. } | CommonRanges { other, .. } => {
-                Usage::read(Feature::Basic).with_key(other)
+                Usage::read(Capability::Basic).with_key(other)
             }
         }
     }
@@ -242,9 +242,9 @@ impl HyperLogLogAct {
     pub(super) fn usage(&self) -> Usage<'_> {
         use HyperLogLogAct::*;
         match self {
-            Add(..) => Usage::grow(Feature::Settings),
-            Merge(others) => Usage::grow(Feature::Settings).with_keys(others),
-            Count(others) => Usage::read(Feature::Settings).with_keys(others),
+            Add(..) => Usage::grow(Capability::Settings),
+            Merge(others) => Usage::grow(Capability::Settings).with_keys(others),
+            Count(others) => Usage::read(Capability::Settings).with_keys(others),
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::Feature;
+use crate::Capability;
 
 /// The requirements for sending an action to its tablet.
 pub(crate) struct Usage<'a> {
@@ -11,30 +11,30 @@ pub(crate) struct Usage<'a> {
     pub is_write: bool,
     /// Whether the action may add data.
     pub may_grow: bool,
-    /// The feature that every server must support before the action is sent.
-    pub feature: Feature,
+    /// The capability that every server must support before the action is sent.
+    pub capability: Capability,
     keys: &'a [Bytes],
     keys_with_values: &'a [(Bytes, Bytes)],
 }
 
 impl<'a> Usage<'a> {
-    pub fn read(feature: Feature) -> Self {
-        Usage { is_write: false, may_grow: false, feature, keys: &[], keys_with_values: &[] }
+    pub fn read(capability: Capability) -> Self {
+        Usage { is_write: false, may_grow: false, capability, keys: &[], keys_with_values: &[] }
     }
 
     /// A write that is accepted when a quota or a disk is full, such as one that drains a queue.
-    pub fn write(feature: Feature) -> Self {
-        Usage { is_write: true, ..Usage::read(feature) }
+    pub fn write(capability: Capability) -> Self {
+        Usage { is_write: true, ..Usage::read(capability) }
     }
 
     /// A write that may add data.
-    pub fn grow(feature: Feature) -> Self {
-        Usage::grow_if(true, feature)
+    pub fn grow(capability: Capability) -> Self {
+        Usage::grow_if(true, capability)
     }
 
     /// An action that may add data if `stores` is set, and otherwise only reads.
-    pub fn grow_if(stores: bool, feature: Feature) -> Self {
-        Usage { is_write: stores, may_grow: stores, ..Usage::read(feature) }
+    pub fn grow_if(stores: bool, capability: Capability) -> Self {
+        Usage { is_write: stores, may_grow: stores, ..Usage::read(capability) }
     }
 
     pub fn with_key(self, key: &'a Bytes) -> Self {

@@ -32,7 +32,7 @@ use crate::operation::transaction::TransactionStep;
 use crate::operation::usage::Usage;
 use crate::operation::{Act, CompoundAct, Content, KeyAct, SetAnswer, StreamAct};
 use crate::standby::{StandbyAction, StandbyWrite};
-use crate::{Expiry, Feature, Key, Operation, Operations, Read, Reply, Value, Write, tag};
+use crate::{Capability, Expiry, Key, Operation, Operations, Read, Reply, Value, Write, tag};
 
 /// The reply to a step that has had no effect, after which the transaction needs a new attempt.
 pub const RESTART: Reply = Reply::Exists;
@@ -291,9 +291,9 @@ impl CompoundAct {
     /// Returns the usage of an action that does not mean what its variant says, if that makes a difference.
     pub(crate) fn usage_of_other_kind(&self) -> Option<Usage<'_>> {
         match (self.kind(), self) {
-            (ActKind::DeleteIfEqual(_), _) => Some(Usage::write(Feature::Scripts)),
+            (ActKind::DeleteIfEqual(_), _) => Some(Usage::write(Capability::Scripts)),
             (ActKind::WriteWhole(_), Self::RestoreExpiringHash { replaces: false, .. }) => {
-                Some(Usage::write(Feature::Settings))
+                Some(Usage::write(Capability::Settings))
             }
             _ => None,
         }

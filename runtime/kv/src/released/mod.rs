@@ -1,7 +1,10 @@
 //! Keeps the formats and the public items of earlier releases working.
 
 mod adapters;
+mod feature;
 pub(crate) mod format_12;
 mod refusals;
 #[cfg(test)]
 mod tests;
+
+pub use feature::Feature;

@@ -8,7 +8,7 @@ use crate::codec::{decode_command, encode_command};
 use crate::kind::{ActKind, ReadKind, ReplyKind, WriteKind};
 use crate::layout::{LayoutAction, LayoutWrite, Moved, Report, Serving, Twins, twin_query};
 use crate::operation::{Act, CompoundAct, StreamAct};
-use crate::{Command, Key, Read, Refusal, Reply, Write};
+use crate::{Capability, Command, Feature, Key, Operation, Operations, Read, Refusal, Reply, Write};
 
 fn twins() -> Twins {
     Twins::of(&"{app}x".parse().unwrap()).unwrap()
@@ -118,4 +118,17 @@ fn the_refusals_of_release_0_4_0_are_recognised() {
     ] {
         assert_eq!(Refusal::of(text), want, "{text}");
     }
+}
+
+#[test]
+fn each_feature_is_the_capability_of_its_name() {
+    for feature in Feature::ALL {
+        assert_eq!(format!("{feature:?}"), format!("{:?}", feature.capability()));
+        assert_eq!(feature.capability().feature(), *feature);
+    }
+    assert_eq!((Feature::ALL.len(), Capability::NEWEST.feature()), (9, Feature::Transactions));
+    let operation = Operation { key: "k".into(), act: StreamAct::Length.into() };
+    let all = Operations::one(Default::default(), operation.clone());
+    let features = [operation.act.feature(), all.feature(), Write::Operations(Box::new(all)).feature()];
+    assert_eq!(features, [Feature::Scripts; 3]);
 }

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
-use dkc_cluster::wire::{Answer, first_version_with};
+use dkc_cluster::wire::Answer;
 use dkc_kv::kind::WriteKind;
 use dkc_kv::layout::Serving;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::Mode;
-use dkc_kv::{Feature, KEY_MAX_BYTES, NOT_EVERYWHERE, Write};
+use dkc_kv::{Capability, KEY_MAX_BYTES, NOT_EVERYWHERE, Write};
 use dkc_tablet::{Item, Need, refusal_before_large_elements};
 use tokio::sync::{Notify, mpsc};
 
@@ -129,18 +129,18 @@ impl Group {
         }
         // A write that the leader evaluates is logged as its effects, and every server's release must be able
         // to apply such an entry.
-        let least = if write.needs_evaluation() { Feature::Scripts } else { Feature::Basic };
-        let feature = write.feature().max(least);
-        if feature > Feature::Basic
-            && *oldest_wire.get_or_init(|| self.transport.oldest_wire()) < first_version_with(feature)
+        let least = if write.needs_evaluation() { Capability::Scripts } else { Capability::Basic };
+        let capability = write.capability().max(least);
+        if capability > Capability::Basic
+            && *oldest_wire.get_or_init(|| self.transport.oldest_wire()) < capability.wire_version()
         {
             return Err(Answer::Refused(NOT_EVERYWHERE.into()));
         }
         if write.step().is_some_and(TransactionStep::is_cleanup) {
             return Ok(self.tuning.write_budget.overdraw(size_bytes(write)));
         }
-        if feature > Feature::Basic
-            && let Some(hold) = self.transport.hold_against(feature.state_format())
+        if capability > Capability::Basic
+            && let Some(hold) = self.transport.hold_against(capability.state_format())
         {
             return Err(Answer::Refused(hold.refusal()));
         }

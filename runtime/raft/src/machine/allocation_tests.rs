@@ -31,10 +31,6 @@ impl Leader for LuaLeader {
         self.0.run(script, Duration::from_secs(600), host)
     }
 
-    fn is_known(&self, _: dkc_kv::Feature) -> bool {
-        true
-    }
-
     fn receivers(&self, _: &Namespace, _: &channels::Message) -> u64 {
         0
     }

@@ -771,10 +771,10 @@ impl Machine {
             batch.now_ms = dkc_platform::clock::now_ms();
         }
         let starts = Batch::starts(proposal);
-        let features = batch.items.iter().map(|item| item.write.feature());
-        let feature = features.chain(starts.map(Layout::feature)).max().unwrap_or_default();
+        let used = batch.items.iter().map(|item| item.write.capability());
+        let used = used.chain(starts.map(Layout::capability)).max().unwrap_or_default();
         let started = Batch::starts_capability(proposal);
-        *self.capability.lock() = started.unwrap_or(feature.capability());
+        *self.capability.lock() = started.unwrap_or(used);
         started.into_iter().for_each(|capability| tablet.start_with_next_batch(capability));
         if batch.is_void_at(index) {
             return Ok((ApplyOutcome::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dkc_kv::operation::transaction::AttemptId;
-use dkc_kv::{Feature, Reply};
+use dkc_kv::{Capability, Reply};
 use dkc_tablet::Tablet;
 use dkc_tablet::transactions::Transactions;
 use tokio::sync::Notify;
@@ -35,7 +35,7 @@ pub(super) struct TransactionSummary {
 impl TransactionSummary {
     /// Follows a change of the tablet. The caller must hold the state's write lock.
     pub fn update(&self, tablet: &Tablet) {
-        if tablet.feature() >= Feature::Transactions {
+        if tablet.capability() >= Capability::Transactions {
             self.is_used.store(true, Ordering::SeqCst);
             if self.is_active.swap(!tablet.transactions().is_idle(), Ordering::SeqCst) {
                 self.changed.notify_waiters();
@@ -45,7 +45,7 @@ impl TransactionSummary {
 }
 
 impl Machine {
-    /// Returns whether the tablet has recorded [`Feature::Transactions`].
+    /// Returns whether the tablet has recorded [`Capability::Transactions`].
     pub fn uses_transactions(&self) -> bool {
         self.transactions.is_used.load(Ordering::SeqCst)
     }

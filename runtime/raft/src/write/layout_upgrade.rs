@@ -15,7 +15,7 @@ use crate::replication::transport::Transport;
 /// Returns the layout that the entry of this batch should start, if any.
 pub fn layout_to_start(machine: &Machine, transport: &Transport, batch: &Batch) -> Option<Layout> {
     Layout::newest(|layout| {
-        let need = Need { capability: layout.feature().capability(), is_required: false };
+        let need = Need { capability: layout.capability(), is_required: false };
         machine.needs(layout, batch) && can_start(machine, transport, need)
     })
 }

@@ -5,8 +5,8 @@
 
 pub use Access::*;
 pub use Complexity::*;
-pub use Feature::{Basic, Scripts, Settings};
-use dkc_kv::Feature;
+use dkc_kv::Capability;
+pub use dkc_kv::Capability::{Basic, Scripts, Settings};
 
 use super::args::Args;
 use super::slave::{ConnectionCommand, SlaveCommand};
@@ -31,8 +31,11 @@ pub struct CommandInfo {
     pub access: Access,
     /// The time complexity of the command in Redis. dkc must not exceed it.
     pub complexity: Complexity,
-    /// The feature that every server must support before the command can run.
-    pub feature: Feature,
+    /// The capability that every server must support before the command can run.
+    pub capability: Capability,
+    /// The released form of `capability`.
+    #[doc(hidden)]
+    pub feature: dkc_kv::Feature,
     /// The subcommands, in the order of `HELP`. Most commands have none.
     pub subcommands: &'static [Subcommand],
     /// The flags of the key that routes the command, and the flags of its other keys.
@@ -113,7 +116,7 @@ pub const fn row(
     arity: i32,
     access: Access,
     complexity: Complexity,
-    feature: Feature,
+    capability: Capability,
     keys: Keys,
     categories: Categories,
     parser: fn(&mut Args<'_>) -> Parse,
@@ -133,7 +136,8 @@ pub const fn row(
         group: "",
         access,
         complexity,
-        feature,
+        capability,
+        feature: capability.feature(),
         subcommands: &[],
         key_flags: keys.flags,
         categories: categories | implied,
@@ -148,11 +152,11 @@ pub const fn slave_row(
     arity: i32,
     access: Access,
     complexity: Complexity,
-    feature: Feature,
+    capability: Capability,
     categories: Categories,
     command: SlaveCommand,
 ) -> CommandInfo {
-    let plain = row(name, arity, access, complexity, feature, NO_KEYS, categories, |args| {
+    let plain = row(name, arity, access, complexity, capability, NO_KEYS, categories, |args| {
         Ok(Request::Connection(ConnectionCommand { name: args.name, words: args.rest() }))
     });
     CommandInfo { slave_command: Some(command), ..plain }

@@ -61,7 +61,7 @@ fn every_command_is_found_by_its_name_and_has_an_example() {
 }
 
 #[test]
-fn the_command_table_declares_the_access_and_feature_that_each_command_needs() {
+fn the_command_table_declares_the_access_and_capability_that_each_command_needs() {
     for row in rows() {
         let acts: Vec<Act> = examples_of(row).iter().filter_map(|(_, request)| act_of(request)).collect();
         let Some(most) = acts.iter().map(actual).max() else {
@@ -72,7 +72,12 @@ fn the_command_table_declares_the_access_and_feature_that_each_command_needs() {
             continue;
         };
         assert_eq!(most, declared(row.access), "whether {} uses the log and adds data", row.name);
-        assert_eq!(acts.iter().map(Act::feature).max(), Some(row.feature), "the feature of {}", row.name);
+        assert_eq!(
+            acts.iter().map(Act::capability).max(),
+            Some(row.capability),
+            "the capability of {}",
+            row.name
+        );
         for act in acts {
             let special = match act {
                 Act::Script(script) if script.is_read_only => Some(Access::RunsReader),
@@ -158,7 +163,7 @@ fn no_argument_makes_a_parser_panic_or_exceed_the_commands_declared_access() {
                 key_uses(row.name, &request);
                 let Some(act) = act_of(&request) else { continue };
                 assert!(actual(&act) <= declared(row.access), "{args:?}");
-                assert!(act.feature() <= row.feature, "{args:?}");
+                assert!(act.capability() <= row.capability, "{args:?}");
             }
         }
     }

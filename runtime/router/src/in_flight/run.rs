@@ -19,7 +19,7 @@ use dkc_cluster::wire::{
 };
 use dkc_kv::kind::ActKind;
 use dkc_kv::operation::{Act, CompoundAct};
-use dkc_kv::{Command, Feature, Read, Reply, logged_read};
+use dkc_kv::{Capability, Command, Read, Reply, logged_read};
 use dkc_net::{Client, NetError, Receive};
 use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
@@ -252,7 +252,7 @@ impl InFlightCommand {
 fn can_decode(wire_version: u8, command: &Command) -> bool {
     let is_unknown = |act: &Act| match act.kind() {
         ActKind::Compound(CompoundAct::SetFieldsIfKey { .. } | CompoundAct::RestoreExpiringHash { .. })
-        | ActKind::WriteWhole(_) => wire_version < Feature::Transactions.wire_version(),
+        | ActKind::WriteWhole(_) => wire_version < Capability::Transactions.wire_version(),
         ActKind::Compound(_) | ActKind::DeleteIfEqual(_) => wire_version < WIRE_VERSION_COMPOUND,
         _ => false,
     };

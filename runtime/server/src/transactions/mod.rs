@@ -32,7 +32,7 @@ use dkc_kv::operation::Act;
 use dkc_kv::operation::terms::NO_ATOMIC_FLUSH;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::Mode;
-use dkc_kv::{Capability, Command, Fault, Feature, NOT_EVERYWHERE, Read, Refusal, Reply, Value, Write};
+use dkc_kv::{Capability, Command, Fault, NOT_EVERYWHERE, Read, Refusal, Reply, Value, Write};
 use dkc_platform::blocking::run_off_runtime_if_large;
 use dkc_raft::respond::limit_answer_size;
 use dkc_raft::{Group, QueuedWrite, ReplySender, Transport};
@@ -134,8 +134,8 @@ impl Coordinator {
         let ticket = Ticket { session, sequence, answered_below, is_retry: is_retry && is_write };
         let (has_flush, has_step) = (operations.has(Act::is_flush), operations.step().is_some());
         let is_evaluated = operations.watched.is_none() || !parts::is_divisible(&operations);
-        let has_transactions = self.transport.oldest_wire() >= Feature::Transactions.wire_version();
-        let hold = self.transport.hold_against(Feature::Transactions.state_format());
+        let has_transactions = self.transport.oldest_wire() >= Capability::Transactions.wire_version();
+        let hold = self.transport.hold_against(Capability::Transactions.state_format());
         // Another leader may have committed the first attempt of a retry. Only the session can rule that out,
         // and so let the slave use the method of earlier releases.
         let retry = (ticket.is_retry && has_transactions && hold.is_none())

@@ -11,7 +11,7 @@ use dkc_cluster::wire::{Answer, REPLY_BOUNDED_MAX_BYTES, Request};
 use dkc_kv::channels::Message;
 use dkc_kv::operation::Script;
 use dkc_kv::operation::transaction::TransactionStep;
-use dkc_kv::{Command, Feature, Key, Operation, Operations, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
+use dkc_kv::{Command, Key, Operation, Operations, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
 use dkc_router::testing::Act;
 use dkc_script::Interpreter;
 use dkc_storage::{Storage, StorageOptions, TabletStore};
@@ -327,10 +327,6 @@ impl Leader for Store {
         let source =
             self.sources.lock().entry(script.digest.clone()).or_insert(script.source.clone()).clone();
         self.interpreter.lock().run(&Script { source, ..script.clone() }, LIMIT, host)
-    }
-
-    fn is_known(&self, _: Feature) -> bool {
-        true
     }
 
     fn postpone_for(&self, need: Need) -> bool {

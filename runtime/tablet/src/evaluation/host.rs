@@ -7,7 +7,7 @@ use dkc_kv::channels::{self, LeaderQueryKind, Message};
 use dkc_kv::operation::{Act, NamespaceAct, Script};
 use dkc_kv::quota::{is_use, may_grow};
 use dkc_kv::{
-    Feature, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, Operation, Operations, VALUE_MAX_BYTES_LIMIT, Value,
+    Capability, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, Operation, Operations, VALUE_MAX_BYTES_LIMIT, Value,
 };
 use dkc_resp::acl::{MissingPermission, User};
 use dkc_resp::{KeyTransfer, NO_SWAP, Request};
@@ -255,7 +255,7 @@ impl<E: Executor> RunningScript<'_, E> {
             _ if operation.keys().any(|key| key.len() > KEY_MAX_BYTES) => {
                 self.refuse(format!("ERR a key has at most {KEY_MAX_BYTES} bytes"))
             }
-            act if act.feature() > Feature::Scripts && !self.leader.is_known(act.feature()) => {
+            act if act.capability() > Capability::Scripts && !self.leader.supports(act.capability()) => {
                 self.refuse(format!("ERR {NOT_EVERYWHERE}"))
             }
             act if self.script.caller.has_upstream

@@ -35,7 +35,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_kv::channels::{LeaderQueryKind, Message};
 use dkc_kv::operation::{Act, Script};
-use dkc_kv::{Effects, Fault, Feature, Key, Operation, Operations, Reply, Value, Write};
+use dkc_kv::{Capability, Effects, Fault, Key, Operation, Operations, Reply, Value, Write};
 use reuse::EvaluatedState;
 pub(crate) use reuse::EvaluationSlot;
 use unlogged::EvaluationFacts;
@@ -80,8 +80,15 @@ pub trait Host {
 pub trait Leader {
     /// Runs a script to its end.
     fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort>;
-    /// Whether every replica can apply writes that need this feature.
-    fn is_known(&self, feature: Feature) -> bool;
+    /// Whether every replica can apply writes that need this capability.
+    fn supports(&self, capability: Capability) -> bool {
+        self.is_known(capability.feature())
+    }
+    /// The released form of `supports`.
+    #[doc(hidden)]
+    fn is_known(&self, _: dkc_kv::Feature) -> bool {
+        true
+    }
     /// Asks the leader to start a capability, and to run the current write again afterwards. Returns false
     /// if the leader cannot start it.
     fn postpone_for(&self, _need: Need) -> bool {

@@ -54,7 +54,7 @@ impl EvaluatedState {
             && copy.has_budget()
             && tablet.value_max_bytes == copy.value_max_bytes
             && tablet.capability == copy.capability
-            && batch.items.iter().all(|item| item.write.feature().capability() <= tablet.capability)
+            && batch.items.iter().all(|item| item.write.capability() <= tablet.capability)
             && tablet.census.has_counted_as_far_as(&copy.census)
             && self.batch == *batch
     }

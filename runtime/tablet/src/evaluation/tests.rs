@@ -19,10 +19,6 @@ fn split_args(line: &str) -> Vec<Bytes> {
 }
 
 impl Leader for Lines {
-    fn is_known(&self, _: Feature) -> bool {
-        true
-    }
-
     fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
         let call = |_, line| {
             if line == "forever" {

@@ -77,7 +77,7 @@ fn entries_from_a_leader_of_an_earlier_release_keep_their_replies_and_enable_no_
     replica.run(4000, "hset h f v; hexpire h 100 fields 1 f");
     assert!(matches!(replica.apply(4000, plain(1, "dump h"), false), Value::Error(_)));
     assert!(matches!(replica.apply(4000, plain(1, "dump h"), true), Value::Text(_)));
-    assert!(replica.tablet().feature() < Feature::Transactions);
+    assert!(replica.tablet().capability() < Capability::Transactions);
 }
 
 #[test]
@@ -85,14 +85,14 @@ fn xinfo_consumers_after_a_write_in_a_script_does_not_enable_consumer_time_track
     let mut replica = Replica::with_consumer();
     let reply = replica.apply(4000, script(1, "xack n g 1; xinfo consumers n g", false), true);
     assert_eq!(numbers(&reply), [0, 3000, 3000]);
-    assert!(replica.tablet().feature() < Feature::Transactions);
+    assert!(replica.tablet().capability() < Capability::Transactions);
 }
 
 #[test]
 fn empty_reads_reset_a_consumers_idle_time_once_a_write_has_started_the_tracking() {
     let mut replica = Replica::with_consumer();
     assert_eq!(replica.run(4000, CONSUMERS), [1, 3000, 3000]);
-    assert!(replica.tablet().feature() < Feature::Transactions);
+    assert!(replica.tablet().capability() < Capability::Transactions);
     replica.prepare_for("xreadgroup group g a streams n >");
     replica.run(5000, "xreadgroup group g a streams n >; xreadgroup group g b streams n >");
     replica.run(5500, "xreadgroup group g b streams n >; xautoclaim n g c 99999 0");

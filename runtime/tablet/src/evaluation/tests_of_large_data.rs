@@ -26,10 +26,6 @@ impl Leader for Replica {
         Lines.run(namespace, script, host)
     }
 
-    fn is_known(&self, _: Feature) -> bool {
-        true
-    }
-
     fn postpone_for(&self, need: Need) -> bool {
         self.postponed_for.set(Some(need).filter(|_| !self.has_old_peer));
         !self.has_old_peer

@@ -197,7 +197,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Removes a key if it has expired, or else its expired fields, and publishes the events. It does nothing
-    /// before the tablet has used `Feature::Settings`, which introduced both key events and expiring fields.
+    /// before the tablet has used `Capability::Settings`, which introduced both key events and expiring fields.
     pub fn settle(&mut self, namespace: &Namespace, key: &Bytes) -> Result<(), R::Error> {
         let now_ms = self.tablet.clock_ms();
         if self.tablet.capability < Capability::Settings

@@ -9,9 +9,7 @@ use dkc_cluster::ring::ALL_SLOTS;
 use dkc_kv::channels::Message;
 use dkc_kv::codec::BadBytes;
 use dkc_kv::operation::{Act, Content, KeyAct, Script};
-use dkc_kv::{
-    Expiry, Fault, Feature, Operation, Operations, Read, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write,
-};
+use dkc_kv::{Expiry, Fault, Operation, Operations, Read, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
 use dkc_resp::request;
 
 use crate::evaluation::{Evaluation, Host, Leader, ScriptAbort};
@@ -96,10 +94,6 @@ pub(crate) struct NoScripts;
 impl Leader for NoScripts {
     fn run(&self, _: &Namespace, _: &Script, _: &mut dyn Host) -> Result<Value, ScriptAbort> {
         unreachable!("these tests have no scripts")
-    }
-
-    fn is_known(&self, _: Feature) -> bool {
-        true
     }
 
     fn receivers(&self, _: &Namespace, _: &Message) -> u64 {

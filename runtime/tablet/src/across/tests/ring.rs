@@ -8,7 +8,7 @@ use dkc_cluster::ring::{ALL_SLOTS, slot_of};
 use dkc_kv::channels::Message;
 use dkc_kv::events::KeyEvents;
 use dkc_kv::operation::{Act, Script};
-use dkc_kv::{Capability, Feature, Key, Operation, Operations, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
+use dkc_kv::{Capability, Key, Operation, Operations, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
 use dkc_resp::Request;
 
 use crate::across::{Call, DraftChanges, Drafts, evaluate};
@@ -54,10 +54,6 @@ impl Leader for Lines {
     fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
         let lines = std::str::from_utf8(&script.source).unwrap().split(';');
         lines.map(|line| host.call(&words(line))).collect::<Result<_, _>>().map(Value::Array)
-    }
-
-    fn is_known(&self, _: Feature) -> bool {
-        true
     }
 
     fn receivers(&self, _: &Namespace, _: &Message) -> u64 {

@@ -2,7 +2,7 @@
 //! *active*, which means that it got a pending entry.
 //!
 //! Redis 7.0 and dkc 0.2.0 have only one time, and ignore attempts that find nothing. A tablet keeps those
-//! rules until it has `Feature::Transactions` (R1). From then on it *tracks* consumers as Redis 7.4 does.
+//! rules until it has `Capability::Transactions` (R1). From then on it *tracks* consumers as Redis 7.4 does.
 
 use bytes::Bytes;
 use dkc_kv::operation::Content;

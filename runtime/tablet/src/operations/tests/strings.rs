@@ -3,7 +3,7 @@
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::codec::BadBytes;
-use dkc_kv::{Adjustment, Delta, Feature, logged_read};
+use dkc_kv::{Adjustment, Capability, Delta, logged_read};
 
 use super::*;
 use crate::evaluation::Evaluation;
@@ -277,23 +277,23 @@ fn paged_strings_behave_like_a_byte_vector_and_like_unpaged_strings() {
 #[test]
 fn editing_a_large_string_requests_paging_and_only_a_log_entry_enables_it() {
     let mut replica = Replica::new();
-    let mut check = |starts, write: Write, want: (bool, usize, Feature)| {
+    let mut check = |starts, write: Write, want: (bool, usize, Capability)| {
         let bytes =
             Batch::default().encode_with_terms(EntryTerms { value_max_bytes: 1, has_budget: true, starts });
         assert_eq!(Batch::decode(&bytes), Ok(Batch::default()));
         replica.apply_starting(Batch::starts(&bytes), 1, &[write]);
         let needs = replica.tablet.needs(Layout::PagedStrings, &Batch::default());
         replica.reopen();
-        assert_eq!((needs, replica.check_pages(), replica.tablet.feature()), want);
+        assert_eq!((needs, replica.check_pages(), replica.tablet.capability()), want);
     };
     let (large, append) = (vec![1; 2 * ROW_MAX_BYTES], || command("append edited x", None));
-    check(None, command("set whole", Some(&large)), (false, 0, Feature::Basic));
-    check(None, command("append edited", Some(&large[..ROW_MAX_BYTES])), (false, 0, Feature::Basic));
-    check(None, append(), (true, 0, Feature::Basic));
-    check(Some(Layout::Trees), append(), (true, 0, Feature::Trees));
-    check(Some(Layout::PagedStrings), append(), (false, 1, Feature::PagedStrings));
-    check(Some(Layout::Trees), command("set other", Some(&large)), (false, 1, Feature::PagedStrings));
-    check(None, command("set edited", Some(&large)), (false, 0, Feature::PagedStrings));
+    check(None, command("set whole", Some(&large)), (false, 0, Capability::Basic));
+    check(None, command("append edited", Some(&large[..ROW_MAX_BYTES])), (false, 0, Capability::Basic));
+    check(None, append(), (true, 0, Capability::Basic));
+    check(Some(Layout::Trees), append(), (true, 0, Capability::Trees));
+    check(Some(Layout::PagedStrings), append(), (false, 1, Capability::PagedStrings));
+    check(Some(Layout::Trees), command("set other", Some(&large)), (false, 1, Capability::PagedStrings));
+    check(None, command("set edited", Some(&large)), (false, 0, Capability::PagedStrings));
 }
 
 #[test]
@@ -327,7 +327,10 @@ fn both_halves_of_a_split_keep_and_count_their_paged_strings() {
         replica.apply_starting(None, 2, &[command(&format!("append {name} y"), None)]);
         replica.apply(2, &[]);
         assert!(value_of(&replica.get(name)) == [&[0; 40000][..], b"xy"].concat());
-        assert_eq!((replica.tablet.counted(), replica.tablet.feature()), ((1, 40003), Feature::PagedStrings));
+        assert_eq!(
+            (replica.tablet.counted(), replica.tablet.capability()),
+            ((1, 40003), Capability::PagedStrings)
+        );
     }
 }
 

@@ -171,7 +171,7 @@ fn a_tablet_splits_only_without_prepared_transactions_and_commit_records() {
         let (_, child) = group.tablet.split(&split_at(SlotId(100))).unwrap();
         let mut rows = Map::new();
         write_changes(&mut rows, child.rows);
-        assert_eq!(open(&rows).feature(), Feature::Transactions);
+        assert_eq!(open(&rows).capability(), Capability::Transactions);
     }
 }
 

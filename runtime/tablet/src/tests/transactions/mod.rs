@@ -16,7 +16,7 @@ use dkc_cluster::ring::ALL_SLOTS;
 use dkc_kv::channels::Message;
 use dkc_kv::operation::transaction::{AttemptId, Decision, RESTART, TransactionStep};
 use dkc_kv::operation::{Act, Script};
-use dkc_kv::{Feature, Operation, Operations, Read, Reply, Value, Write};
+use dkc_kv::{Capability, Operation, Operations, Read, Reply, Value, Write};
 use dkc_resp::{Request, request};
 
 use super::{Map, item, k};
@@ -32,10 +32,6 @@ struct OneCommand;
 impl Leader for OneCommand {
     fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
         host.call(&words(std::str::from_utf8(&script.source).unwrap()))
-    }
-
-    fn is_known(&self, _: Feature) -> bool {
-        true
     }
 
     fn receivers(&self, _: &Namespace, _: &Message) -> u64 {

@@ -80,95 +80,27 @@ capabilities! {
     LargeElements { wire: 20, state: 12, catalog: Some("large-elements"), marker: Some(b'l') },
 }
 
-/// Defines [`Feature`] and its conversions.
-macro_rules! released_features {
-    ($($(#[$attribute:meta])* $name:ident),*) => {
-        /// The capabilities of release 0.3.0. Programs may match this type exhaustively, so it never grows.
-        #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Feature {
-            $(#[doc = concat!("See [`Capability::", stringify!($name), "`].")] $(#[$attribute])* $name,)*
-        }
-
-        impl Feature {
-            /// All features, from the oldest to the newest.
-            pub const ALL: &[Feature] = &[$(Feature::$name),*];
-        }
-    };
-}
-
-released_features!(
-    #[default]
-    Basic,
-    Recache,
-    Scripts,
-    Settings,
-    Trees,
-    PagedStrings,
-    Standby,
-    Swaps,
-    Transactions
-);
-
-impl Feature {
-    /// The newest feature of release 0.3.0. See [`Capability::NEWEST`] for this program's.
-    pub const NEWEST: Feature = Feature::Transactions;
-
-    /// Returns the capability of the same name.
-    pub const fn capability(self) -> Capability {
-        Capability::ALL[self as usize]
-    }
-
-    /// See [`Capability::wire_version`].
-    pub const fn wire_version(self) -> u8 {
-        self.capability().wire_version()
-    }
-
-    /// See [`Capability::state_format`].
-    pub const fn state_format(self) -> u32 {
-        self.capability().state_format()
-    }
-
-    /// See [`Capability::catalog_line`].
-    pub const fn catalog_line(self) -> Option<&'static str> {
-        self.capability().catalog_line()
-    }
-
-    /// See [`Capability::marker`].
-    pub const fn marker(self) -> Option<u8> {
-        self.capability().marker()
-    }
-}
-
-impl Capability {
-    /// Returns the newest feature of release 0.3.0 that this capability implies.
-    pub fn feature(self) -> Feature {
-        Feature::ALL.get(self as usize).copied().unwrap_or(Feature::NEWEST)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn published_features_keep_their_versions_and_stored_names() {
+    fn published_capabilities_keep_their_versions_and_stored_names() {
         let published = [
-            (Feature::Basic, 1, 2, None, None),
-            (Feature::Recache, 4, 4, Some("recache"), None),
-            (Feature::Scripts, 5, 5, Some("scripts"), None),
-            (Feature::Settings, 6, 6, Some("settings"), None),
-            (Feature::Trees, 11, 7, Some("trees"), None),
-            (Feature::PagedStrings, 12, 8, Some("paged-strings"), Some(b'p')),
-            (Feature::Standby, 15, 9, Some("standby"), None),
-            (Feature::Swaps, 16, 10, Some("swaps"), None),
-            (Feature::Transactions, 19, 11, Some("transactions"), Some(b'x')),
+            (Capability::Basic, 1, 2, None, None),
+            (Capability::Recache, 4, 4, Some("recache"), None),
+            (Capability::Scripts, 5, 5, Some("scripts"), None),
+            (Capability::Settings, 6, 6, Some("settings"), None),
+            (Capability::Trees, 11, 7, Some("trees"), None),
+            (Capability::PagedStrings, 12, 8, Some("paged-strings"), Some(b'p')),
+            (Capability::Standby, 15, 9, Some("standby"), None),
+            (Capability::Swaps, 16, 10, Some("swaps"), None),
+            (Capability::Transactions, 19, 11, Some("transactions"), Some(b'x')),
+            (Capability::LargeElements, 20, 12, Some("large-elements"), Some(b'l')),
         ];
-        assert!(Feature::ALL.iter().all(|it| format!("{it:?}") == format!("{:?}", it.capability())));
-        let row = |it: Feature| (it, it.wire_version(), it.state_format(), it.catalog_line(), it.marker());
-        assert_eq!(Vec::from_iter(Feature::ALL.iter().copied().map(row)), published);
-        let large = Capability::LargeElements;
-        assert_eq!((large.wire_version(), large.state_format()), (20, 12));
-        assert_eq!((large.catalog_line(), large.marker()), (Some("large-elements"), Some(b'l')));
+        let row =
+            |&it: &Capability| (it, it.wire_version(), it.state_format(), it.catalog_line(), it.marker());
+        assert_eq!(Vec::from_iter(Capability::ALL.iter().take(published.len()).map(row)), published);
     }
 
     #[test]

@@ -1,0 +1,6 @@
+//! Keeps the formats and the public items of earlier releases working.
+
+/// Returns the first wire version that supports the writes of this feature.
+pub fn first_version_with(feature: dkc_kv::Feature) -> u8 {
+    feature.wire_version()
+}
