@@ -78,6 +78,15 @@ capabilities! {
     /// [terms](crate::operation::terms) of transactions. No action needs this capability.
     /// The leader starts it with an entry of its own.
     LargeElements { wire: 20, state: 12, catalog: Some("large-elements"), marker: Some(b'l') },
+    /// `XACKDEL`, `XDELEX` and `DELEX`.
+    ConditionalDeletes { wire: 21, state: 13, catalog: Some("conditional-deletes"), marker: Some(b'd') },
+}
+
+impl Capability {
+    /// Returns whether the capability is newer than release 0.4.0.
+    pub fn is_added(self) -> bool {
+        self > Capability::LargeElements
+    }
 }
 
 #[cfg(test)]

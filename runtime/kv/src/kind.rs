@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 
 use crate::layout::Moved;
-use crate::operation::CompoundAct;
+pub use crate::operation::kind::{ActKind, PackedAct};
 use crate::standby::StandbyWrite;
 use crate::{Effects, Operations};
 
@@ -45,25 +45,6 @@ pub enum ReadKind<'a> {
     LayoutReport,
     /// Asks the leader whether this namespace has a twin.
     HasTwin(&'a Namespace),
-}
-
-/// The meaning of an action.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum ActKind<'a> {
-    /// The action is not compound, and means what its variant says.
-    Plain,
-    /// A compound action that means what its variant says.
-    Compound(&'a CompoundAct),
-    /// `DELIFEQ`, with the value that the key must have.
-    DeleteIfEqual(&'a Bytes),
-    /// Reads one part of a collection of any type, from this cursor. The reply is a packed
-    /// [`Content`](crate::operation::Content) and the next cursor.
-    ReadPart(&'a [u8]),
-    /// Reads a value for a command across slots. The bytes are a packed `WholeRead` of `dkc-tablet`.
-    ReadWhole(&'a [u8]),
-    /// Replaces or removes a key for a command across slots. The bytes are a packed `WholeWrite`.
-    WriteWhole(&'a Bytes),
 }
 
 /// The meaning of a tablet's reply.

@@ -537,12 +537,17 @@ impl Write {
 
     /// Returns the capability that a server must support to decode and apply this write.
     pub fn capability(&self) -> Capability {
+        let of_actions = match self {
+            Write::Effects(effects) => effects.operations.capability().max(Capability::Scripts),
+            Write::Operations(all) => all.capability(),
+            _ => Capability::Basic,
+        };
         match self {
             Write::Standby(write) => write.capability(),
             Write::Notify { .. } => Capability::Settings,
-            write if write.namespace().is_settings() => Capability::Settings,
-            Write::Effects(effects) => effects.operations.capability().max(Capability::Scripts),
-            Write::Operations(all) if all.capability() > Capability::Basic => all.capability(),
+            // Releases up to 0.4.0 record only `Settings` for their actions in such a namespace (R1).
+            write if write.namespace().is_settings() && !of_actions.is_added() => Capability::Settings,
+            _ if of_actions > Capability::Basic => of_actions,
             Write::Invalidate { .. } | Write::Win { .. } => Capability::Recache,
             Write::Store { mode, .. } if mode.affects_recache() => Capability::Recache,
             write if write.namespace().tag_hash().is_some() => Capability::Recache,
@@ -559,7 +564,7 @@ impl Write {
     /// Returns whether the leader may answer without a log entry if the write changes nothing. The session
     /// then has no record of the attempt, so a second attempt may have another outcome.
     pub fn may_be_unlogged(&self) -> bool {
-        matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_) | Act::Compound(_))))
+        matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_)) || act.is_composed()))
             && self.step().is_none()
     }
 

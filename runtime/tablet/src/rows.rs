@@ -13,6 +13,7 @@
 //!                             (empty: done; absent: the tablet does not use trees yet)
 //!          1 'x'            → nothing (absent: the tablet has seen no transaction across slots)
 //!          1 'l'            → nothing (absent: the tablet has no large elements and keeps no large replies)
+//!          1 'd'            → nothing (absent: the tablet has not used `Capability::ConditionalDeletes`)
 //!          1 'g'            → the packed generation of transactions (absent: 0)
 //!          1 't' u32 number → a packed attempt id and `transactions::PreparedPart`
 //!          1 'k' u32 number → a packed attempt id and the hash of the namespace that its part has locked
@@ -99,8 +100,8 @@ const NAMESPACE_MIN_BYTES: usize = 1 + 4 * 8;
 pub const ROW_OVERHEAD_BYTES: u64 = 48;
 
 /// Returns the row that records that the tablet has used a capability, or `None` for those before
-/// `Capability::Scripts`. The row travels with Raft snapshots, so that a release can detect state that it does
-/// not support. Capabilities after `Capability::Settings` have the same value, and a further row.
+/// `Capability::Scripts`. The row travels with Raft snapshots, so that a release can detect state that it
+/// does not support. Capabilities after `Capability::Settings` have the same value, and a further row.
 pub(crate) fn capability_row(capability: Capability) -> Option<(Vec<u8>, Option<Bytes>)> {
     let value: &[u8] = if capability == Capability::Scripts { &[] } else { &[1] };
     (capability >= Capability::Scripts).then(|| (FEATURE_ROW.to_vec(), Some(Bytes::from_static(value))))

@@ -1,6 +1,7 @@
 //! Tests whole servers as processes on loopback: bootstrap, availability when a leader dies, restarts,
 //! snapshots, supervision, refusals and rolled-back directories.
 
+mod added_actions;
 mod authority;
 #[cfg(not(feature = "simulation"))]
 mod busy_slave;

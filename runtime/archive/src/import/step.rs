@@ -267,7 +267,8 @@ mod tests {
     #[test]
     fn every_write_of_the_command_table_can_be_replayed() {
         let needs_arm = |step: &Step| {
-            matches!(step, Step::Unsupported { .. } | Step::Run(Operation { act: Act::Compound(_), .. }))
+            matches!(step, Step::Unsupported { .. })
+                || matches!(step, Step::Run(run) if run.act.is_composed())
         };
         for example in EXAMPLES.iter().filter(|it| !NEVER_LOGGED.iter().any(|start| it.starts_with(start))) {
             let args = words_of(example);

@@ -193,6 +193,11 @@ impl Follower {
                     ));
                 }
                 Step::Swap(..) | Step::LoadLibrary => continue,
+                // The cluster may run an earlier release, or hold its formats.
+                Step::Run(Operation { key, act }) if act.capability().is_added() => {
+                    self.handle_unreplayable_change(migration, (database, key), offset)?;
+                    continue;
+                }
                 Step::Run(operation) => operation,
                 Step::SetFieldsKeepingExpiry { key, pairs } => Operation {
                     key,

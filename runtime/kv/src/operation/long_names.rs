@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
+use super::kind::ActKind;
 use super::{Act, CompoundAct, Content, HashAct, KeyAct, SetAct, SortedSetAct};
 use crate::KEY_MAX_BYTES;
-use crate::kind::ActKind;
 
 fn is_long(name: &Bytes) -> bool {
     name.len() > KEY_MAX_BYTES

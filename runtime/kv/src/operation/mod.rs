@@ -10,6 +10,7 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+mod added;
 mod compound;
 #[doc(hidden)]
 pub mod evaluated;
@@ -31,6 +32,7 @@ pub mod terms;
 pub mod transaction;
 pub(crate) mod usage;
 
+pub use added::{AddedAct, References};
 use bytes::{Bytes, BytesMut};
 pub use compound::{CompoundAct, StreamStart};
 use dkc_base::ids::Namespace;
@@ -84,8 +86,8 @@ pub struct Operation {
 }
 
 /// An action, grouped by the data type that it works on. If the key holds another type, the reply is
-/// [`crate::Fault::WrongType`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::From)]
+/// [`crate::Fault::WrongType`]. It also holds the actions of [`AddedAct`], which [`Act::kind`] returns.
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::From)]
 pub enum Act {
     /// An action on a string. memcached's records are strings too.
     #[from]
@@ -205,10 +207,17 @@ impl Act {
         matches!(self, Act::List(_) | Act::Hash(_) | Act::Set(_) | Act::SortedSet(_) | Act::Stream(_))
     }
 
+    /// Returns whether a tablet carries out the action as a sequence of simple ones.
+    #[inline]
+    pub fn is_composed(&self) -> bool {
+        matches!(self, Act::Compound(_)) && !matches!(self.kind(), ActKind::Added(_))
+    }
+
     /// Returns whether the leader must evaluate a write that contains this action. Releases differ in their
     /// replies to some reads, and sessions store replies, so only the leader may compute those (R1).
     pub(crate) fn needs_evaluation(&self) -> bool {
-        matches!(self, Act::Script(_) | Act::Publish(_) | Act::Compound(_) | Act::Key(KeyAct::Dump))
+        matches!(self, Act::Script(_) | Act::Publish(_) | Act::Key(KeyAct::Dump))
+            || self.is_composed()
             || matches!(self, Act::Stream(StreamAct::Info { full: Some(_) } | StreamAct::Groups))
             || matches!(self, Act::Stream(StreamAct::Group { act: stream::GroupAct::Consumers, .. }))
     }

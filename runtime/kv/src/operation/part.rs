@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
+use super::kind::ActKind;
 use super::transaction::TransactionStep;
 use super::{Act, CompoundAct, Operation, Operations};
-use crate::kind::ActKind;
 use crate::{Key, Write};
 
 impl TransactionStep {

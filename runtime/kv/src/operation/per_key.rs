@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::kind::ActKind;
+use super::kind::ActKind;
 use crate::operation::{Act, CompoundAct, KeyAct, Operation, SetAnswer, StringAct};
 use crate::{Expiry, Fault, Value};
 

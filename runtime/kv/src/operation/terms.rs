@@ -5,9 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::kind::ActKind;
 use super::{Act, CompoundAct, FieldAct, KeyAct, NamespaceAct, StringAct};
 use crate::Expiry;
-use crate::kind::ActKind;
 pub use crate::released::format_12::OUTDATED;
 
 /// The refusal of a flush across tablets while state format 12 cannot start. Nothing has changed.
@@ -62,11 +62,12 @@ impl Act {
         matches!(self, Act::Namespace(NamespaceAct::Flush))
     }
 
-    /// Returns whether the action sets an expiry time or changes a stream, which stores times too.
+    /// Returns whether the action may set an expiry time or change a stream, which stores times too.
     pub fn stores_time(&self) -> bool {
         use CompoundAct::*;
         let expiry = match self {
             Act::Stream(_) => return self.changes_data(),
+            _ if let ActKind::Added(_) = self.kind() => return self.changes_data(),
             Act::String(StringAct::Set { expiry, .. } | StringAct::GetAndExpire { expiry, .. }) => *expiry,
             Act::Key(KeyAct::Expire { expiry, .. } | KeyAct::Restore { expiry, .. })
             | Act::Fields(_, FieldAct::Expire(expiry, _)) => Some(*expiry),

@@ -13,7 +13,8 @@
 //! | a step's terms, check or draft | the key of the step's operation, which release 0.3.0 never reads |
 //! | the outcomes of steps | memcached's replies |
 //!
-//! *Invariant:* these forms are in logs and sessions, so they never change. The list is closed.
+//! *Invariant:* these forms are in logs and sessions, so they never change. The list is closed, because
+//! `carrier.rs` serves all later kinds.
 
 use std::fmt;
 
@@ -24,7 +25,7 @@ use serde::de::DeserializeOwned;
 
 use crate::channels::{LeaderQuery, LeaderQueryKind};
 use crate::codec::{pack, unpack};
-use crate::kind::{ActKind, ReadKind, ReplyKind, WriteKind};
+use crate::kind::{ActKind, PackedAct, ReadKind, ReplyKind, WriteKind};
 use crate::layout::{LayoutReply, LayoutWrite, Moved, Report, Serving, Twins, records};
 use crate::operation::evaluated::{Check, DraftCall};
 use crate::operation::terms::Terms;
@@ -284,13 +285,14 @@ impl CompoundAct {
                 expected, expiry: Some(Expiry::After(0)), answer: SetAnswer::Flag, ..
             } => ActKind::DeleteIfEqual(expected),
             Self::RestoreExpiringHash { content: Content::String(packed), .. } => ActKind::WriteWhole(packed),
-            _ => ActKind::Compound(self),
+            _ => PackedAct::of(self).map_or(ActKind::Compound(self), ActKind::Added),
         }
     }
 
     /// Returns the usage of an action that does not mean what its variant says, if that makes a difference.
     pub(crate) fn usage_of_other_kind(&self) -> Option<Usage<'_>> {
         match (self.kind(), self) {
+            (ActKind::Added(packed), _) => Some(packed.usage()),
             (ActKind::DeleteIfEqual(_), _) => Some(Usage::write(Capability::Scripts)),
             (ActKind::WriteWhole(_), Self::RestoreExpiringHash { replaces: false, .. }) => {
                 Some(Usage::write(Capability::Settings))

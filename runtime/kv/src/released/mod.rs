@@ -1,6 +1,7 @@
 //! Keeps the formats and the public items of earlier releases working.
 
 mod adapters;
+pub(crate) mod carrier;
 mod feature;
 pub(crate) mod format_12;
 mod refusals;

@@ -390,11 +390,9 @@ impl Machine {
     /// Returns the reasons to start a capability before this batch. See [`Tablet::needs_before`].
     pub(crate) fn needs_before(&self, batch: &Batch) -> Vec<Need> {
         let state = self.lock_for_reading();
-        let Some(tablet) = state.tablet().filter(|tablet| !tablet.has_large_elements()) else {
-            return Vec::new();
-        };
+        let Some(tablet) = state.tablet() else { return Vec::new() };
         let mut needs = tablet.needs_before(batch);
-        needs.extend(self.postponed_for.lock().take());
+        needs.extend(self.postponed_for.lock().take().filter(|need| need.capability > tablet.capability()));
         needs.sort_unstable();
         needs
     }

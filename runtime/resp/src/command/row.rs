@@ -6,7 +6,7 @@
 pub use Access::*;
 pub use Complexity::*;
 use dkc_kv::Capability;
-pub use dkc_kv::Capability::{Basic, Scripts, Settings};
+pub use dkc_kv::Capability::{Basic, ConditionalDeletes, Scripts, Settings};
 
 use super::args::Args;
 use super::slave::{ConnectionCommand, SlaveCommand};

@@ -253,6 +253,7 @@ fn can_decode(wire_version: u8, command: &Command) -> bool {
     let is_unknown = |act: &Act| match act.kind() {
         ActKind::Compound(CompoundAct::SetFieldsIfKey { .. } | CompoundAct::RestoreExpiringHash { .. })
         | ActKind::WriteWhole(_) => wire_version < Capability::Transactions.wire_version(),
+        ActKind::Added(_) => wire_version < act.capability().wire_version(),
         ActKind::Compound(_) | ActKind::DeleteIfEqual(_) => wire_version < WIRE_VERSION_COMPOUND,
         _ => false,
     };

@@ -31,6 +31,7 @@ const FORMS: &[&str] = &[
     "hset <key> <field> <value>",
     "zadd <key> <count> <field>",
     "xadd <key> <count>-* f v",
+    "xackdel <key> g <references> <ids>",
     "del <key>",
     "del <key> <key>",
 ];
@@ -49,6 +50,8 @@ fn choices(word: &str) -> Option<&'static [&'static str]> {
         "<expiry>" => &["", "", "keepttl", "exat 9000000000", "pxat 8000000000001", "exat 1", "ex x"],
         "<field-expiry>" => &["", "persist", "exat 9000000000", "pxat 8000000000001", "exat 1", "px -1"],
         "<fields>" => &["fields 1 f", "fields 2 f g", "fields 3 h g h", "fields 2 f", "fields 0"],
+        "<references>" => &["", "", "keepref", "delref", "acked", "acked delref"],
+        "<ids>" => &["ids 1 1-0", "ids 2 2-0 1-1", "ids 1 2-1 acked", "ids 2 1-0", "ids 0 1", "ids 1 1 1"],
         _ => return None,
     })
 }
@@ -102,7 +105,8 @@ async fn exchange_dumps_of_expiring_fields(sides: &mut [Answers; 3]) {
     }
 }
 
-/// Compares `entries-read`, `lag` and the number of consumers with Redis. Their rules changed after 7.0.
+/// Compares streams and their consumer groups with Redis. The rules for `entries-read`, `lag` and the number
+/// of consumers changed after 7.0.
 async fn compare_consumer_groups([ours, redis, _]: &mut [Answers; 3], random: &mut Random) {
     const STEPS: &[&str] = &[
         "xadd # 1-* f v",
@@ -115,13 +119,21 @@ async fn compare_consumer_groups([ours, redis, _]: &mut [Answers; 3], random: &m
         "xreadgroup group g cN count 2 streams # >",
         "xclaim # g cN 0 1-N",
         "xautoclaim # g cN 0 1-N",
+        "xreadgroup group h c count 2 streams # >",
+        "xackdel # g ids 2 1-N 1-N",
+        "xackdel # g acked ids 3 1-N 1-1 1-4",
+        "xackdel # h acked ids 3 1-N 1-1 1-4",
+        "xackdel # h delref ids 2 1-0 1-N",
     ];
-    for _ in 0..20 {
-        let start = ["del #", "xgroup create # g 0 mkstream", "xinfo consumers # g"];
+    for _ in 0..60 {
+        let start = ["del #", "xgroup create # g 0 mkstream", "xgroup create # h 0", "xinfo consumers # g"];
         let mut lines = Vec::from(start.map(str::to_owned));
         for _ in 0..30 {
             let (step, number) = (random.pick(STEPS), random.pick(&["0", "1", "2", "3", "5", "8"]));
-            lines.extend([step.replace('N', number), "xinfo groups #".to_owned()]);
+            lines.push(step.replace('N', number));
+            lines.extend(
+                ["xinfo groups #", "xpending # g", "xpending # h", "xrange # - +"].map(str::to_owned),
+            );
         }
         for (at, line) in lines.iter().enumerate() {
             let sent = encode(&split(line));

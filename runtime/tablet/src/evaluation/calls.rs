@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::operation::{Act, BULK_OPERATIONS_MAX, KeyAct, Script};
-use dkc_kv::{Key, OPERATIONS_MAX_BYTES, Operation, Operations, Value};
+use dkc_kv::{Key, NOT_EVERYWHERE, OPERATIONS_MAX_BYTES, Operation, Operations, Value};
 
 use super::host::{Executor, ScriptResult, check_growth, run_script};
 use super::unlogged::{EvaluationFacts, sees_expiry};
@@ -40,7 +40,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     ) -> Self {
         let bytes_before = context.tablet.size_bytes();
         let (written, usage) = (Vec::new(), EvaluationFacts::default());
-        let may_expand = command.has(|act| matches!(act, Act::Script(_) | Act::Compound(_)));
+        let may_expand = command.has(|act| matches!(act, Act::Script(_)) || act.is_composed());
         Calls {
             context,
             command,
@@ -86,7 +86,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
             Act::Key(KeyAct::Delete { others }) if !others.is_empty() => {
                 self.delete_each(std::iter::once(operation.key).chain(others))
             }
-            Act::Compound(_) => compound_writes::carry_out(self, &operation),
+            _ if operation.act.is_composed() => compound_writes::carry_out(self, &operation),
             _ => self.step(operation),
         }
     }
@@ -124,6 +124,17 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         }
         if !self.context.tablet.tracks_consumers() && uses_consumer(&operation.act) {
             self.postpone_for(Need::CONSUMERS)?;
+        }
+        // A capability implies all earlier ones, so replicas could apply the effects by other rules.
+        let capability = operation.act.capability();
+        if capability.is_added() && capability > self.context.tablet.capability {
+            self.postpone_for(Need { capability, is_required: true })?;
+            if !self.leader.supports(capability) {
+                return Err(ScriptAbort(abort_text(
+                    self.command,
+                    &Value::error(format!("ERR {NOT_EVERYWHERE}")),
+                )));
+            }
         }
         let before = self.context.change_count();
         if self.written.is_empty() && !self.usage.saw_expiry {

@@ -6,6 +6,7 @@
 //! before their first change. If one fails later, or exceeds the budget, `transaction` rolls the command
 //! back.
 
+mod added;
 mod collection;
 mod commit;
 mod compound;
@@ -34,6 +35,7 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::channels::PublishedMessage;
+use dkc_kv::codec::unpack;
 use dkc_kv::kind::ActKind;
 use dkc_kv::operation::transaction::RESTART;
 use dkc_kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, Operation, Operations};
@@ -178,8 +180,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         if !operation.act.is_write() {
             return self.meter.answer(self.view().operation(namespace, operation));
         }
-        // The only compound write that arrives here publishes its own events.
-        let glances = if self.tablet.events(namespace).is_on() && !matches!(operation.act, Act::Compound(_)) {
+        // Writes of the other kinds publish their own events.
+        let glances = if self.tablet.events(namespace).is_on() && operation.act.kind() == ActKind::Plain {
             self.key_snapshots(namespace, operation)?
         } else {
             Vec::new()
@@ -197,7 +199,8 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Removes a key if it has expired, or else its expired fields, and publishes the events. It does nothing
-    /// before the tablet has used `Capability::Settings`, which introduced both key events and expiring fields.
+    /// before the tablet has used `Capability::Settings`, which introduced both key events and expiring
+    /// fields.
     pub fn settle(&mut self, namespace: &Namespace, key: &Bytes) -> Result<(), R::Error> {
         let now_ms = self.tablet.clock_ms();
         if self.tablet.capability < Capability::Settings
@@ -259,6 +262,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 Ok(Value::OKAY)
             }
             _ if let ActKind::WriteWhole(packed) = operation.act.kind() => self.write_whole(&key, packed),
+            _ if let ActKind::Added(act) = operation.act.kind() => self.added(&key, act.unpack()),
             Act::Geo(GeoAct::Positions(_) | GeoAct::Hashes(_) | GeoAct::Distance(..))
             | Act::HyperLogLog(HyperLogLogAct::Count(_))
             | Act::Compound(_) => misrouted_error(),
@@ -291,7 +295,11 @@ impl<R: Rows> View<'_, R> {
             Act::Hash(act) => self.hash(&key, act),
             Act::Set(act) => self.set(&key, act),
             Act::SortedSet(act) => self.sorted_set(&key, act),
-            _ if let ActKind::ReadWhole(packed) = operation.act.kind() => self.read_whole(&key, packed),
+            _ if let ActKind::ReadWhole(packed) = operation.act.kind()
+                && let Ok(read) = unpack(packed, "read of a whole value") =>
+            {
+                self.read_whole(&key, read)
+            }
             _ if let ActKind::ReadPart(from) = operation.act.kind() => self.export_part(&key, from, true),
             _ if let ActKind::Compound(act) = operation.act.kind() => self.compound(&key, act),
             Act::Stream(act) => self.stream(&key, act),

@@ -239,7 +239,9 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// Like `step`, but also carries out a compound action.
     #[inline]
     pub(crate) fn command(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Step, R::Error> {
-        let Act::Compound(_) = &operation.act else { return self.step(namespace, operation) };
+        if !operation.act.is_composed() {
+            return self.step(namespace, operation);
+        }
         match compound_writes::carry_out(&mut DirectActs { context: self, namespace }, operation) {
             Ok(answer) => Ok(Step::Answer(answer)),
             Err(error) => error.map(Step::Abort),

@@ -4,7 +4,7 @@ mod groups;
 mod ids;
 
 use dkc_kv::operation::stream::{GroupAct, IdRange, NewId, StreamId, Trim, TrimStrategy};
-use dkc_kv::operation::{Act, CompoundAct, StreamAct, StreamStart};
+use dkc_kv::operation::{Act, AddedAct, CompoundAct, References, StreamAct, StreamStart};
 
 use super::args::Args;
 use super::row::*;
@@ -15,6 +15,10 @@ use super::{ErrorMessage, Parse, SYNTAX, arity_error, blocking_request, on_key, 
 pub const ROWS: &[CommandInfo] = &group("stream", [
     row("xack", -4, Writes, PerItem, Scripts, one(UPDATE), STREAM | FAST,
         |args| on_group(args, |args| all_ids(args).map(GroupAct::Acknowledge))),
+    row("xackdel", -6, Writes, PerItem, ConditionalDeletes, one("RW update delete"), STREAM | FAST, |args| {
+        let (key, group, (references, ids)) = (args.next()?, args.next()?, deletion(args)?);
+        on_key(key, AddedAct::AcknowledgeAndDelete(group, references, ids))
+    }),
     row("xadd", -5, Grows, PerItem, Scripts, one(UPDATE), STREAM | FAST,
         |args| on_key(args.next()?, add(args)?)),
     row("xautoclaim", -6, Writes, Constant, Scripts, one(DELETE), STREAM | FAST,
@@ -124,6 +128,31 @@ fn zero_is_all(count: u64) -> u64 {
 
 fn all_ids(args: &mut Args<'_>) -> Result<Vec<StreamId>, ErrorMessage> {
     args.rest().iter().map(|word| ids::exact(word)).collect()
+}
+
+/// Parses `[KEEPREF | DELREF | ACKED] IDS count id…`, whose two parts may come in any order.
+fn deletion(args: &mut Args<'_>) -> Result<(References, Vec<StreamId>), ErrorMessage> {
+    let choices =
+        [("keepref", References::Keep), ("delref", References::Delete), ("acked", References::Wait)];
+    let (mut references, mut words) = (None, None);
+    while args.left() > 0 {
+        if references.is_none()
+            && let Some(choice) = args.takes_choice(choices)
+        {
+            references = Some(choice);
+        } else if take_option(args, "ids") {
+            let count = args.integer().ok().filter(|count| *count > 0);
+            let count = count.ok_or("ERR Number of IDs must be a positive integer")?;
+            if count as u64 > args.left() as u64 {
+                return Err("ERR The `numids` parameter must match the number of arguments".into());
+            }
+            words = Some((0..count).map(|_| args.next()).collect::<Result<Vec<_>, _>>()?);
+        } else {
+            return Err(SYNTAX.into());
+        }
+    }
+    let ids = words.ok_or(SYNTAX)?.iter().map(|word| ids::exact(word)).collect::<Result<_, _>>()?;
+    Ok((references.unwrap_or(References::Keep), ids))
 }
 
 /// Parses the options of `XADD` and `XTRIM`. Returns the trimming options and whether `NOMKSTREAM` was given.

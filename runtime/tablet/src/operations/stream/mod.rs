@@ -6,6 +6,7 @@ mod consumers;
 mod entries;
 mod groups;
 mod info;
+mod references;
 mod rows;
 mod transfer;
 

@@ -8,7 +8,7 @@ use proptest::sample::select;
 use proptest::{prop_oneof, proptest};
 
 use super::*;
-use crate::rows::STATE_ROW;
+use crate::rows::{STATE_ROW, marker_rows};
 
 /// The commands that give the key `@` each kind of value.
 const VALUES: &[&str] = &[
@@ -76,7 +76,11 @@ fn check_abort(start: &Group, part: &Operations) {
     assert_eq!(group.tablet.counted(), start.tablet.counted(), "{part:?}");
     // The clock and the version counter have moved.
     group.rows.insert(STATE_ROW.to_vec(), start.rows[STATE_ROW].clone());
-    assert_eq!(group.rows, start.rows, "{part:?}");
+    // A part with an added action has started that action's format.
+    let mut want = start.rows.clone();
+    let needed = part.all.iter().map(|operation| operation.act.capability()).max().unwrap_or_default();
+    write_changes(&mut want, marker_rows(start.tablet.capability(), needed).collect());
+    assert_eq!(group.rows, want, "{part:?}");
 }
 
 #[test]
