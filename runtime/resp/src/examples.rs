@@ -104,7 +104,7 @@ pub const EXAMPLES: &[&str] = &[
     "georadiusbymember key1 a 5 km storedist key2", "georadiusbymember_ro key1 a 5 km withdist",
     "geosearch key1 frommember a bybox 1 2 km", "geosearchstore key1 key2 fromlonlat 13 38 byradius 5 km",
 
-    "xackdel key1 g acked ids 2 1-1 2-1",
+    "xackdel key1 g acked ids 2 1-1 2-1", "xdelex key1 delref ids 1 1-1",
     "xack key1 g 1-1", "xadd key1 maxlen ~ 5 limit 9 * f v", "xautoclaim key1 g c 10 0 count 2",
     "xclaim key1 g c 10 1-1 idle 5 retrycount 2", "xdel key1 1-1", "xlen key1", "xpending key1 g",
     "xpending key1 g idle 5 - + 9 c", "xrange key1 - + count 2",

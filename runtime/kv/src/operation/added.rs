@@ -18,12 +18,16 @@ use crate::Capability;
 pub enum AddedAct {
     /// `XACKDEL`, with its consumer group.
     AcknowledgeAndDelete(Bytes, References, Vec<StreamId>),
+    /// `XDELEX`
+    DeleteEntries(References, Vec<StreamId>),
 }
 
 impl AddedAct {
     pub(crate) fn usage(&self) -> Usage<'_> {
         match self {
-            AddedAct::AcknowledgeAndDelete(..) => Usage::write(Capability::ConditionalDeletes),
+            AddedAct::AcknowledgeAndDelete(..) | AddedAct::DeleteEntries(..) => {
+                Usage::write(Capability::ConditionalDeletes)
+            }
         }
     }
 }

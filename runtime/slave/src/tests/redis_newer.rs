@@ -32,6 +32,7 @@ const FORMS: &[&str] = &[
     "zadd <key> <count> <field>",
     "xadd <key> <count>-* f v",
     "xackdel <key> g <references> <ids>",
+    "xdelex <key> <references> <ids>",
     "del <key>",
     "del <key> <key>",
 ];
@@ -124,6 +125,9 @@ async fn compare_consumer_groups([ours, redis, _]: &mut [Answers; 3], random: &m
         "xackdel # g acked ids 3 1-N 1-1 1-4",
         "xackdel # h acked ids 3 1-N 1-1 1-4",
         "xackdel # h delref ids 2 1-0 1-N",
+        "xdelex # ids 1 1-N",
+        "xdelex # acked ids 3 1-N 1-1 1-4",
+        "xdelex # delref ids 2 1-N 1-N",
     ];
     for _ in 0..60 {
         let start = ["del #", "xgroup create # g 0 mkstream", "xgroup create # h 0", "xinfo consumers # g"];

@@ -13,6 +13,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             AddedAct::AcknowledgeAndDelete(group, references, ids) => {
                 self.delete_referenced(key, Some(&group), references, &ids)
             }
+            AddedAct::DeleteEntries(references, ids) => self.delete_referenced(key, None, references, &ids),
             _ => misrouted_error(),
         }
     }

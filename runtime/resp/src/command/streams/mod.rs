@@ -27,6 +27,8 @@ pub const ROWS: &[CommandInfo] = &group("stream", [
         |args| on_group(args, groups::claim)),
     row("xdel", -3, Writes, PerItem, Scripts, one(DELETE), STREAM | FAST,
         |args| on_key(args.next()?, StreamAct::Delete(all_ids(args)?))),
+    row("xdelex", -5, Writes, PerItem, ConditionalDeletes, one(DELETE), STREAM | FAST,
+        |args| on_key(args.next()?, deletion(args).map(|(how, ids)| AddedAct::DeleteEntries(how, ids))?)),
     container("xgroup", second(UPDATE), XGROUP),
     container("xinfo", second(READ), XINFO),
     row("xlen", 2, Reads, Constant, Scripts, one(INSPECT), STREAM | FAST,
@@ -148,7 +150,7 @@ fn deletion(args: &mut Args<'_>) -> Result<(References, Vec<StreamId>), ErrorMes
             }
             words = Some((0..count).map(|_| args.next()).collect::<Result<Vec<_>, _>>()?);
         } else {
-            return Err(SYNTAX.into());
+            return Err(SYNTAX);
         }
     }
     let ids = words.ok_or(SYNTAX)?.iter().map(|word| ids::exact(word)).collect::<Result<_, _>>()?;
