@@ -72,6 +72,18 @@ fn the_fixture_has_the_results_of_its_added_actions() {
 }
 
 #[test]
+fn a_script_starts_the_format_in_a_tablet_that_has_the_previous_one() {
+    let lab = Lab::bootstrapped(1, 1, |_| {});
+    lab.wait_for_leaders();
+    let (_slave, mut application) = redis(&lab);
+    fill(&mut application);
+    application.check(&format!("RPUSH jobs {}\r\n", "j".repeat(2000)), ":1\r\n");
+    assert_eq!(formats_of(&lab.servers[0]).state, Capability::LargeElements.state_format());
+    application.check(SCRIPT, DELETED);
+    assert_eq!(formats_of(&lab.servers[0]).state, CAPABILITY.state_format());
+}
+
+#[test]
 fn added_actions_change_nothing_until_the_last_server_is_upgraded() {
     // With two servers, every leader has connected to the other one and knows its version.
     let mut lab = Lab::new(2, 4, |_| {});
@@ -97,4 +109,18 @@ fn added_actions_change_nothing_until_the_last_server_is_upgraded() {
     delete_three_entries(&mut application);
     let has_format = |server: &Server| formats_of(server).state == CAPABILITY.state_format();
     wait_for("the new format", || lab.servers.iter().all(has_format));
+}
+
+#[test]
+fn a_composed_action_starts_the_format_only_in_a_transaction_across_slots() {
+    let lab = Lab::bootstrapped(1, 4, |_| {});
+    lab.wait_for_leaders();
+    let (_slave, mut application) = redis(&lab);
+    let script = "EVAL \"return redis.call('delex', 's', 'ifne', 'w')\" 1 s\r\n";
+    application.check("SET s v\r\nDELEX s IFEQ w\r\nDELEX s IFEQ v\r\n", "+OK\r\n:0\r\n:1\r\n");
+    application.check(&format!("SET s v\r\n{script}SET s v\r\n"), "+OK\r\n:1\r\n+OK\r\n");
+    assert!(formats_of(&lab.servers[0]).state < Capability::LargeElements.state_format());
+    application.check("MULTI\r\nINCR n\r\nDELEX s IFEQ v\r\n", "+OK\r\n+QUEUED\r\n+QUEUED\r\n");
+    application.check("EXEC\r\nEXISTS s\r\n", "*2\r\n:1\r\n:1\r\n:0\r\n");
+    assert_eq!(formats_of(&lab.servers[0]).state, CAPABILITY.state_format());
 }

@@ -112,7 +112,9 @@ pub fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
             };
             parse_as_operation("SET", &[&[key.clone(), value.clone()], &options]).map(|step| vec![step])
         }
-        ("DELIFEQ", [_, _]) => parse_as_operation("DEL", &[&arguments[..1]]).map(|step| vec![step]),
+        ("DELIFEQ", [_, _]) | ("DELEX", [_, _, _]) => {
+            parse_as_operation("DEL", &[&arguments[..1]]).map(|step| vec![step])
+        }
         ("HSETEX", [key, rest @ ..]) => set_fields(key, rest),
         ("HGETDEL", [_, _, _, fields @ ..]) => {
             parse_as_operation("HDEL", &[&arguments[..1], fields]).map(|step| vec![step])

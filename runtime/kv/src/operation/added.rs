@@ -20,6 +20,15 @@ pub enum AddedAct {
     AcknowledgeAndDelete(Bytes, References, Vec<StreamId>),
     /// `XDELEX`
     DeleteEntries(References, Vec<StreamId>),
+    /// `DELEX` with a condition.
+    DeleteIf {
+        /// The value, or its digest in hexadecimal.
+        expected: Bytes,
+        /// Whether `expected` is the XXH3 digest of the value.
+        is_digest: bool,
+        /// Whether the key is deleted if it matches, or if it differs.
+        must_match: bool,
+    },
 }
 
 impl AddedAct {
@@ -28,6 +37,7 @@ impl AddedAct {
             AddedAct::AcknowledgeAndDelete(..) | AddedAct::DeleteEntries(..) => {
                 Usage::write(Capability::ConditionalDeletes)
             }
+            AddedAct::DeleteIf { .. } => Usage::write(Capability::ConditionalDeletes).composed(),
         }
     }
 }

@@ -17,6 +17,7 @@ pub mod evaluated;
 pub mod geo;
 mod hash;
 mod key;
+pub(crate) mod kind;
 mod list;
 mod long_names;
 mod namespace;
@@ -39,6 +40,7 @@ use dkc_base::ids::Namespace;
 pub use geo::GeoAct;
 pub use hash::{FieldAct, HashAct};
 pub use key::{Content, ExpireCondition, KeyAct};
+use kind::ActKind;
 pub use list::{End, ListAct};
 pub use namespace::NamespaceAct;
 pub use per_key::{ReplyAggregation, gathered};
@@ -52,7 +54,6 @@ pub use string::{BitField, BitFieldAct, BitOperator, HyperLogLogAct, Overflow, S
 use usage::Usage;
 
 use crate::channels::Message;
-use crate::kind::ActKind;
 use crate::reader::{BadBytes, Reader};
 use crate::writer::put_packed;
 use crate::{Capability, KEY_MAX_BYTES, Key, OverLimit};
@@ -202,6 +203,12 @@ impl Act {
         self.usage().capability
     }
 
+    /// Like [`Act::capability`], for an action that the leader evaluates.
+    pub fn capability_of_effects(&self) -> Capability {
+        let usage = self.usage();
+        if usage.is_composed { Capability::Scripts } else { usage.capability }
+    }
+
     /// Returns whether this is a list, hash, set, sorted set or stream action.
     pub fn is_for_collection(&self) -> bool {
         matches!(self, Act::List(_) | Act::Hash(_) | Act::Set(_) | Act::SortedSet(_) | Act::Stream(_))
@@ -210,7 +217,8 @@ impl Act {
     /// Returns whether a tablet carries out the action as a sequence of simple ones.
     #[inline]
     pub fn is_composed(&self) -> bool {
-        matches!(self, Act::Compound(_)) && !matches!(self.kind(), ActKind::Added(_))
+        matches!(self, Act::Compound(_))
+            && (!matches!(self.kind(), ActKind::Added(_)) || self.usage().is_composed)
     }
 
     /// Returns whether the leader must evaluate a write that contains this action. Releases differ in their
@@ -299,7 +307,9 @@ impl Operations {
 
     /// Returns the newest capability that any of the operations needs.
     pub fn capability(&self) -> Capability {
-        self.all.iter().map(|operation| operation.act.capability()).max().unwrap_or_default()
+        let is_part = self.step().is_some();
+        let of = |act: &Act| if is_part { act.capability() } else { act.capability_of_effects() };
+        self.all.iter().map(|operation| of(&operation.act)).max().unwrap_or_default()
     }
 
     /// Returns whether any operation's action satisfies the predicate.

@@ -13,13 +13,22 @@ pub(crate) struct Usage<'a> {
     pub may_grow: bool,
     /// The capability that every server must support before the action is sent.
     pub capability: Capability,
+    /// Whether an added action is a sequence of simple ones (see [`Usage::composed`]).
+    pub is_composed: bool,
     keys: &'a [Bytes],
     keys_with_values: &'a [(Bytes, Bytes)],
 }
 
 impl<'a> Usage<'a> {
     pub fn read(capability: Capability) -> Self {
-        Usage { is_write: false, may_grow: false, capability, keys: &[], keys_with_values: &[] }
+        Usage {
+            is_write: false,
+            may_grow: false,
+            capability,
+            is_composed: false,
+            keys: &[],
+            keys_with_values: &[],
+        }
     }
 
     /// A write that is accepted when a quota or a disk is full, such as one that drains a queue.
@@ -35,6 +44,12 @@ impl<'a> Usage<'a> {
     /// An action that may add data if `stores` is set, and otherwise only reads.
     pub fn grow_if(stores: bool, capability: Capability) -> Self {
         Usage { is_write: stores, may_grow: stores, ..Usage::read(capability) }
+    }
+
+    /// Marks a write that is a sequence of actions of release 0.4.0. The leader logs only those, so the write
+    /// needs its capability only in a transaction across slots, whose parts are logged as they are.
+    pub fn composed(self) -> Self {
+        Usage { is_composed: true, ..self }
     }
 
     pub fn with_key(self, key: &'a Bytes) -> Self {

@@ -28,6 +28,7 @@ const MARK: u64 = 1 << 63;
 const CAPABILITY: u64 = 0xff;
 const IS_WRITE: u64 = 1 << 8;
 const MAY_GROW: u64 = 1 << 9;
+const IS_COMPOSED: u64 = 1 << 10;
 
 /// An [`AddedAct`] inside an [`Act`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +53,7 @@ impl<'a> PackedAct<'a> {
     pub(super) fn usage(self) -> Usage<'a> {
         let mut usage = Usage::read(Capability::ALL[(self.bits & CAPABILITY) as usize]);
         (usage.is_write, usage.may_grow) = (self.bits & IS_WRITE != 0, self.bits & MAY_GROW != 0);
+        usage.is_composed = self.bits & IS_COMPOSED != 0;
         usage.with_keys(self.other_keys)
     }
 }
@@ -59,7 +61,8 @@ impl<'a> PackedAct<'a> {
 impl From<AddedAct> for Act {
     fn from(act: AddedAct) -> Act {
         let usage = act.usage();
-        let flags = [(usage.is_write, IS_WRITE), (usage.may_grow, MAY_GROW)];
+        let flags =
+            [(usage.is_write, IS_WRITE), (usage.may_grow, MAY_GROW), (usage.is_composed, IS_COMPOSED)];
         let flags: u64 = flags.into_iter().filter_map(|(is_set, bit)| is_set.then_some(bit)).sum();
         let count = MARK | flags | usage.capability as u64;
         let others = usage.other_keys().cloned().chain([pack(&act)]).collect();

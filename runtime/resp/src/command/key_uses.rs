@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use dkc_kv::kind::ActKind;
-use dkc_kv::operation::{Act, CompoundAct, GeoAct, SetAnswer, SortedSetAct, StringAct};
+use dkc_kv::operation::{Act, CompoundAct, GeoAct, KeyAct, SetAnswer, SortedSetAct, StringAct};
 
-use super::row::{KeyFlags, READ, READ_UPDATE};
+use super::row::{KeyFlags, READ, READ_UPDATE, REMOVE};
 use super::{Request, find_whole};
 
 /// Returns the keys of a request with their flags. A key appears as often as the command names it. `name`
@@ -38,7 +38,7 @@ pub fn key_uses<'r>(name: &str, request: &'r Request) -> Vec<(&'r Bytes, &'stati
 }
 
 /// Returns the key flags that the command's options select, or `None` if the command table's flags apply.
-/// As in Redis, the flags of `SET` and `BITFIELD` depend on their options.
+/// As in Redis, the flags of `SET`, `DELEX` and `BITFIELD` depend on their options.
 #[deny(clippy::wildcard_enum_match_arm)]
 #[rustfmt::skip]
 fn flags_from_options(act: &Act) -> Option<KeyFlags> {
@@ -59,6 +59,7 @@ fn flags_from_options(act: &Act) -> Option<KeyFlags> {
             | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } | TrackConsumers | IsConsumerUnseen { .. }
             | CompoundAct::SetMany { .. } => None,
         },
+        Act::Key(KeyAct::Delete { .. }) => Some(REMOVE),
         Act::Key(..) | Act::List(..) | Act::Hash(..) | Act::Set(..) | Act::SortedSet(..) | Act::Stream(..)
         | Act::Publish(..) | Act::Script(..) | Act::Geo(..) | Act::HyperLogLog(..) | Act::Sort(..)
         | Act::Fields(..) | Act::Namespace(..) | Act::Compound(..) => None,

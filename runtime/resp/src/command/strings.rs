@@ -3,11 +3,13 @@
 use bytes::Bytes;
 use dkc_kv::Expiry;
 use dkc_kv::operation::StringAct::*;
-use dkc_kv::operation::{Act, CompoundAct, Condition, OPERATIONS_MAX, SetAnswer, StringAct};
+use dkc_kv::operation::{
+    Act, AddedAct, CompoundAct, Condition, KeyAct, OPERATIONS_MAX, SetAnswer, StringAct,
+};
 
 use super::args::{Args, MILLISECONDS, SECONDS};
 use super::row::*;
-use super::{ErrorMessage, Parse, SYNTAX, on_key};
+use super::{ErrorMessage, Parse, SYNTAX, arity_error, on_key};
 use crate::parse::BULK_MAX_BYTES;
 
 #[rustfmt::skip]
@@ -17,6 +19,7 @@ pub const ROWS: &[CommandInfo] = &group("string", [
     row("decr", 2, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST,
         |args| on_key(args.next()?, Increment { by: -1 })),
     row("decrby", 3, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST, decrement_by),
+    row("delex", -2, Writes, Constant, ConditionalDeletes, one(DELETE), STRING | FAST, delete_if),
     row("delifeq", 3, Writes, Constant, Scripts, one(REMOVE), STRING | FAST,
         |args| on_key(args.next()?, CompoundAct::delete_if_equal(args.next()?))),
     row("get", 2, Reads, Constant, Basic, one(READ), STRING | FAST, |args| on_key(args.next()?, Get)),
@@ -54,6 +57,24 @@ pub const ROWS: &[CommandInfo] = &group("string", [
     row("strlen", 2, Reads, Constant, Basic, one(INSPECT), STRING | FAST, |args| on_key(args.next()?, Length)),
     row("substr", 4, Reads, PerItem, Basic, one(READ), STRING | SLOW, get_range),
 ]);
+
+fn delete_if(args: &mut Args<'_>) -> Parse {
+    let key = args.next()?;
+    match args.left() {
+        0 => return on_key(key, KeyAct::Delete { others: Vec::new() }),
+        2 => {}
+        _ => return Err(arity_error(args.name)),
+    }
+    let conditions = [
+        ("ifeq", (false, true)),
+        ("ifne", (false, false)),
+        ("ifdeq", (true, true)),
+        ("ifdne", (true, false)),
+    ];
+    let (is_digest, must_match) =
+        args.takes_choice(conditions).ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?;
+    on_key(key, AddedAct::DeleteIf { expected: args.next()?, is_digest, must_match })
+}
 
 fn decrement_by(args: &mut Args<'_>) -> Parse {
     let key = args.next()?;

@@ -116,7 +116,9 @@ fn the_command_table_declares_the_keys_that_each_parser_finds() {
 /// A row that was copied with its neighbour's parser would run as that command.
 #[test]
 fn only_synonyms_produce_the_same_operation() {
-    const SYNONYMS: [[&str; 2]; 8] = [
+    const SYNONYMS: [[&str; 2]; 10] = [
+        ["del", "delex"],
+        ["delex", "unlink"],
         ["del", "unlink"],
         ["exists", "touch"],
         ["georadius", "georadius_ro"],

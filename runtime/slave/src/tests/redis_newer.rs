@@ -33,6 +33,7 @@ const FORMS: &[&str] = &[
     "xadd <key> <count>-* f v",
     "xackdel <key> g <references> <ids>",
     "xdelex <key> <references> <ids>",
+    "delex <key> <comparison>",
     "del <key>",
     "del <key> <key>",
 ];
@@ -51,6 +52,10 @@ fn choices(word: &str) -> Option<&'static [&'static str]> {
         "<expiry>" => &["", "", "keepttl", "exat 9000000000", "pxat 8000000000001", "exat 1", "ex x"],
         "<field-expiry>" => &["", "persist", "exat 9000000000", "pxat 8000000000001", "exat 1", "px -1"],
         "<fields>" => &["fields 1 f", "fields 2 f g", "fields 3 h g h", "fields 2 f", "fields 0"],
+        // The digest is that of `1`.
+        "<comparison>" => {
+            &["", "ifeq 1", "ifne 1", "ifeq", "ifdeq 1", "ifdeq 65CD25028F98F158", "ifdne 65cd25028f98f158"]
+        }
         "<references>" => &["", "", "keepref", "delref", "acked", "acked delref"],
         "<ids>" => &["ids 1 1-0", "ids 2 2-0 1-1", "ids 1 2-1 acked", "ids 2 1-0", "ids 0 1", "ids 1 1 1"],
         _ => return None,

@@ -244,6 +244,8 @@ impl<E: Executor> RunningScript<'_, E> {
         }
         self.spread_check.note(&operation);
         let is_here = operation.keys().all(|key| self.executor.reaches(key));
+        let needed =
+            if E::SPANS_SLOTS { operation.act.capability() } else { operation.act.capability_of_effects() };
         match &operation.act {
             Act::Publish(message) if E::SPANS_SLOTS || !is_here => {
                 self.executor.count_message(&operation)?;
@@ -255,7 +257,7 @@ impl<E: Executor> RunningScript<'_, E> {
             _ if operation.keys().any(|key| key.len() > KEY_MAX_BYTES) => {
                 self.refuse(format!("ERR a key has at most {KEY_MAX_BYTES} bytes"))
             }
-            act if act.capability() > Capability::Scripts && !self.leader.supports(act.capability()) => {
+            _ if needed > Capability::Scripts && !self.leader.supports(needed) => {
                 self.refuse(format!("ERR {NOT_EVERYWHERE}"))
             }
             act if self.script.caller.has_upstream

@@ -8,8 +8,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use dkc_kv::kind::ActKind;
 use dkc_kv::model::expire_fields;
-use dkc_kv::operation::{Act, CompoundAct, Condition, FieldAct, HashAct, KeyAct, SetAnswer, StringAct};
-use dkc_kv::{Expiry, Operation, Value};
+use dkc_kv::operation::{
+    Act, AddedAct, CompoundAct, Condition, FieldAct, HashAct, KeyAct, SetAnswer, StringAct,
+};
+use dkc_kv::{Expiry, Fault, Operation, Value};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The executor of the simple actions.
 pub trait SimpleActs {
@@ -39,8 +42,36 @@ pub fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation) -> Answer<A
             Value::Text(_) | Value::Nil => Ok(Value::Integer(0)),
             error => Ok(error),
         },
+        ActKind::Added(act) if let AddedAct::DeleteIf { expected, is_digest, must_match } = act.unpack() => {
+            delete_if(acts, key, &expected, is_digest, must_match)
+        }
         _ => acts.run(operation.clone()),
     }
+}
+
+fn delete_if<A: SimpleActs>(
+    acts: &mut A,
+    key: &Bytes,
+    expected: &[u8],
+    is_digest: bool,
+    must_match: bool,
+) -> Answer<A> {
+    let matches = match acts.run(on_key(key, StringAct::Get))? {
+        Value::Nil => return Ok(Value::Integer(0)),
+        Value::Fault(Fault::WrongType) => {
+            return Ok(Value::error("ERR Key should be of string type if conditions are specified"));
+        }
+        Value::Text(value) if !is_digest => value == expected,
+        Value::Text(_) if expected.len() != 16 => {
+            return Ok(Value::error("ERR must be exactly 16 hexadecimal characters"));
+        }
+        Value::Text(value) => expected.eq_ignore_ascii_case(format!("{:016x}", xxh3_64(&value)).as_bytes()),
+        error => return Ok(error),
+    };
+    if matches != must_match {
+        return Ok(Value::Integer(0));
+    }
+    acts.run(on_key(key, KeyAct::Delete { others: Vec::new() }))
 }
 
 fn carry_out_compound<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &CompoundAct) -> Answer<A> {
