@@ -1,19 +1,17 @@
-//! Reports the compaction debt of servers, and the servers that slow their writers. Both come from the
-//! metrics, which a server of an earlier release lacks.
+//! Reports the compaction debt of servers, and the servers that slow their writers.
 
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{HostAddress, MemberNo};
 use dkc_base::ordering::Order;
-use dkc_cluster::control::{ControlReply, ControlRequest};
-use dkc_cluster::metrics::{COMPACTION_DEBT, COMPACTION_SLOWING, Metric, TABLETS_SLOWED};
+use dkc_cluster::call::Figures;
 use dkc_inventory::check::{Finding, Grade};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::status::ClusterReport;
 use dkc_inventory::troubles::{HealthProblem, Severity};
 
-use crate::execution::operation::ask_running;
+use crate::execution::operation::figures_of;
 use crate::hosts::world::World;
 use crate::ui::numbers;
 
@@ -38,13 +36,13 @@ pub async fn add_problems(
     let names = inventory.clusters.keys().filter(|name| clusters.iter().any(|it| it.name == name.as_str()));
     let servers = names.flat_map(|name| inventory.servers_of(name)).filter(is_logged_in).collect();
     let mut debts = BTreeMap::new();
-    for (node, reply) in ask_running(world, inventory, observed, servers, &ControlRequest::Metrics).await {
-        let (NodeName::Server(name, number), ControlReply::Text(metrics)) = (&node, reply) else { continue };
+    for (node, figures) in figures_of(world, inventory, observed, servers).await {
+        let NodeName::Server(name, number) = &node else { continue };
         if let Some(cluster) = clusters.iter_mut().find(|cluster| cluster.name == name.as_str()) {
-            cluster.troubles.extend(problems(*number, &metrics));
+            cluster.troubles.extend(problems(*number, &figures));
             cluster.troubles.order_by_key(|problem| problem.severity);
         }
-        debts.extend(sample(&metrics, &COMPACTION_DEBT).map(|bytes| (node, bytes)));
+        debts.extend(figures.compaction_debt_bytes.map(|bytes| (node, bytes)));
     }
     debts
 }
@@ -65,15 +63,15 @@ pub async fn findings(
     servers: Vec<NodeName>,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (node, reply) in ask_running(world, inventory, observed, servers, &ControlRequest::Metrics).await {
-        if let (Some(host), ControlReply::Text(metrics)) = (inventory.host_of(&node), reply) {
-            findings.extend(warnings(&host, &node, &metrics));
+    for (node, figures) in figures_of(world, inventory, observed, servers).await {
+        if let Some(host) = inventory.host_of(&node) {
+            findings.extend(warnings(&host, &node, &figures));
         }
     }
     findings
 }
 
-fn warnings(host: &HostAddress, node: &NodeName, metrics: &str) -> Vec<Finding> {
+fn warnings(host: &HostAddress, node: &NodeName, figures: &Figures) -> Vec<Finding> {
     let NodeName::Server(_, number) = node else { return Vec::new() };
     let warning = |problem: HealthProblem| Finding {
         host: host.clone(),
@@ -82,14 +80,10 @@ fn warnings(host: &HostAddress, node: &NodeName, metrics: &str) -> Vec<Finding> 
         what: format!("{node}: {}", problem.what),
         advice: problem.advice,
     };
-    problems(*number, metrics).into_iter().map(warning).collect()
+    problems(*number, figures).into_iter().map(warning).collect()
 }
 
-fn sample(metrics: &str, metric: &Metric) -> Option<u64> {
-    metrics.lines().find_map(|line| line.strip_prefix(metric.name)?.strip_prefix(' ')?.parse().ok())
-}
-
-fn problems(number: MemberNo, metrics: &str) -> Vec<HealthProblem> {
+fn problems(number: MemberNo, figures: &Figures) -> Vec<HealthProblem> {
     let problem = |what: String, advice: &str| HealthProblem {
         severity: Severity::Slow,
         subject: format!("No.{number}"),
@@ -97,13 +91,12 @@ fn problems(number: MemberNo, metrics: &str) -> Vec<HealthProblem> {
         since_s: None,
         advice: Some(advice.to_owned()),
     };
-    let positive = |metric: &Metric| sample(metrics, metric).filter(|value| *value > 0);
-    let compaction = positive(&COMPACTION_SLOWING).map(|_| {
-        let debt = numbers::bytes(sample(metrics, &COMPACTION_DEBT).unwrap_or(0));
+    let compaction = figures.is_slowed_by_compaction.then(|| {
+        let debt = numbers::bytes(figures.compaction_debt_bytes.unwrap_or(0));
         let advice = "if it lasts, give the server a faster disk or more cores, or add servers";
         problem(format!("slows writes, because compaction is {debt} behind"), advice)
     });
-    let catch_up = positive(&TABLETS_SLOWED).map(|tablets| {
+    let catch_up = Some(figures.slowed_tablets).filter(|tablets| *tablets > 0).map(|tablets| {
         let what =
             format!("slows writes to {}, so that a replica catches up", numbers::count(tablets, "tablet"));
         problem(what, "if it recurs, check the disk and the network of the server that is behind")
@@ -115,10 +108,14 @@ fn problems(number: MemberNo, metrics: &str) -> Vec<HealthProblem> {
 mod tests {
     use super::*;
 
+    fn figures(fields: &str) -> Figures {
+        serde_json::from_str(&format!(r#"{{"compaction_debt_bytes": 314572800, {fields}}}"#)).unwrap()
+    }
+
     #[test]
     fn check_warns_of_a_server_that_slows_writes() {
         let node = NodeName::Server("c0".parse().unwrap(), MemberNo(1));
-        let found = warnings(&"10.0.0.11".parse().unwrap(), &node, "dkc_tablets_slowed 2");
+        let found = warnings(&"10.0.0.11".parse().unwrap(), &node, &figures(r#""slowed_tablets": 2"#));
         let found: Vec<_> = found.iter().map(|finding| (finding.grade, finding.what.as_str())).collect();
         assert_eq!(found, [(Grade::Warn, "c0-1: slows writes to 2 tablets, so that a replica catches up")]);
     }
@@ -137,16 +134,15 @@ mod tests {
     #[test]
     fn a_debt_is_a_problem_only_while_writes_are_slowed() {
         let found = |more: &str| -> Vec<String> {
-            let metrics = format!("dkc_compaction_debt_bytes 314572800\n{more}\n");
-            problems(MemberNo(1), &metrics).into_iter().map(|problem| problem.what).collect()
+            problems(MemberNo(1), &figures(more)).into_iter().map(|problem| problem.what).collect()
         };
-        assert!(found("dkc_compaction_slowing_writes 0\ndkc_tablets_slowed 0").is_empty());
+        assert!(found(r#""slowed_tablets": 0"#).is_empty());
         assert_eq!(
-            found("dkc_compaction_slowing_writes 1"),
+            found(r#""is_slowed_by_compaction": true"#),
             ["slows writes, because compaction is 300 MiB behind"]
         );
         assert_eq!(
-            found("dkc_tablets_slowed 2"),
+            found(r#""slowed_tablets": 2"#),
             ["slows writes to 2 tablets, so that a replica catches up"]
         );
     }

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::call::{self, Call};
 use dkc_cluster::control::{ControlReply, ControlRequest};
-use dkc_cluster::layout::{LayoutRecord, LayoutRequest, reply_of_control};
+use dkc_cluster::layout::{LayoutRecord, LayoutRequest};
 use dkc_inventory::model::Inventory;
 
 use crate::errors::CommandError;
@@ -57,9 +58,9 @@ pub async fn layout_record(
     for node in inventory.servers_of(cluster) {
         if let Ok((host, dir)) = observe::home_of(&session.world, inventory, &node).await
             && let Ok(mut client) = host.control(&dir).await
-            && let Ok(reply) = client.ask(&LayoutRequest::Status.to_control(), session.timeout()).await
+            && let Ok(reply) = client.call(&Call::Layout(LayoutRequest::Status), session.timeout()).await
         {
-            return reply_of_control(reply).ok();
+            return call::layout_record(reply.into_layout()).ok();
         }
     }
     None

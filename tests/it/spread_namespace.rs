@@ -1,6 +1,8 @@
 //! Spreads a namespace under a checked load while a leader, a slave and the shell are killed, grows the
 //! cluster, and brings the namespace back into one slot. `DKC_SPREAD_KEYS` sets the number of keys.
 
+#![expect(deprecated, reason = "these tests ask about layouts as a shell of release 0.4.0 does")]
+
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::process::Stdio;

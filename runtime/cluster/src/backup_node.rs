@@ -10,6 +10,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+#[doc(hidden)]
+pub use crate::released::words::{FIRST_START_WORD, REPORT_WORD, START_OVER_WORD};
+
 /// The file with the [`Settings`], in YAML.
 pub const SETTINGS_FILE: &str = "backup.yaml";
 /// The file with the [`Secrets`], in YAML. It is protected like the node's private key.
@@ -23,15 +26,8 @@ pub const NODE_DIR_VARIABLE: &str = "DKC_BACKUP_NODE";
 /// The start of the name under which servers know a continuous backup. Its place follows.
 pub const CONSUMER_PREFIX: &str = "backup to ";
 const CONSUMER_NAME_MAX_CHARS: usize = 120;
-/// The control word that asks an initial member when it first started, in milliseconds since the Unix epoch.
-/// Other servers and earlier releases refuse it.
-pub const FIRST_START_WORD: &str = "FIRSTSTART";
 /// The argument after `dkc daemon` that runs the service.
 pub const SERVICE_ARGUMENT: &str = "backup-service";
-/// The control word that returns the [`Report`] in JSON, or `null` from a slave without settings.
-pub const REPORT_WORD: &str = "BACKUPREPORT";
-/// The control word that changes the [`START_OVER_FILE`], and then returns the report.
-pub const START_OVER_WORD: &str = "BACKUPSTARTOVER";
 /// A change of this file has the same effect as new settings.
 pub const START_OVER_FILE: &str = "data/backup/start-over";
 /// The files whose change restarts the service and empties its report.

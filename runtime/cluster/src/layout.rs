@@ -10,10 +10,9 @@ use dkc_base::ids::Namespace;
 use dkc_kv::Key;
 use serde::{Deserialize, Serialize};
 
-use crate::control::{ControlReply, ControlRequest};
+#[doc(hidden)]
+pub use crate::released::words::{reply_of_control, reply_to_control};
 
-/// The start of the control word for a [`LayoutRequest`], which follows in JSON.
-const WORD: &str = "LAYOUT ";
 const PAUSE_ROUND_TRIPS: u32 = 24;
 const EXTRA_PAUSE_MAX: Duration = Duration::from_secs(4);
 
@@ -167,49 +166,3 @@ pub enum LayoutError {
 
 /// The record after a request.
 pub type LayoutReply = Result<LayoutRecord, LayoutError>;
-
-impl LayoutRequest {
-    /// Wraps the request for a control socket.
-    pub fn to_control(&self) -> ControlRequest {
-        ControlRequest::Word { line: format!("{WORD}{}", serde_json::to_string(self).unwrap_or_default()) }
-    }
-
-    /// Parses a control word. Returns `None` for other words.
-    pub fn of_word(line: &str) -> Option<LayoutRequest> {
-        serde_json::from_str(line.strip_prefix(WORD)?).ok()
-    }
-}
-
-/// Wraps a reply for a control socket.
-pub fn reply_to_control(reply: &LayoutReply) -> ControlReply {
-    ControlReply::Text(serde_json::to_string(reply).unwrap_or_default())
-}
-
-/// Unwraps a reply from a control socket.
-pub fn reply_of_control(reply: ControlReply) -> LayoutReply {
-    let refused = |reason: &str| Err(LayoutError::Refused(reason.into()));
-    let unreadable = || refused("the server's reply is unreadable");
-    match reply {
-        ControlReply::Text(text) => serde_json::from_str(&text).unwrap_or_else(|_| unreadable()),
-        // An earlier release quotes the unknown word.
-        ControlReply::Error { message, .. } if message.contains(WORD.trim_end()) => {
-            refused(dkc_kv::NOT_EVERYWHERE)
-        }
-        ControlReply::Error { message, .. } => Err(LayoutError::Unavailable(message)),
-        _ => unreadable(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::member::ControlWord;
-
-    #[test]
-    fn a_server_without_layout_changes_gives_a_final_refusal() {
-        let ControlRequest::Word { line } = LayoutRequest::Status.to_control() else { panic!() };
-        assert_eq!(LayoutRequest::of_word(&line), Some(LayoutRequest::Status));
-        let unknown = ControlReply::refusal(ControlWord::parse(&line).unwrap_err().to_string());
-        assert_eq!(reply_of_control(unknown), Err(LayoutError::Refused(dkc_kv::NOT_EVERYWHERE.into())));
-    }
-}

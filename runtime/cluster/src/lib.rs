@@ -58,6 +58,7 @@
 #![warn(missing_docs)]
 
 pub mod backup_node;
+pub mod call;
 pub mod certificate;
 pub mod config;
 pub mod control;

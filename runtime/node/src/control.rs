@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::control::{CONTROL_LINE_MAX_BYTES, ControlReply, ControlRequest};
 use dkc_platform::durable_file::create_private_directory;
 use dkc_platform::{accept, unix_socket};
@@ -26,6 +27,10 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 /// Answers control requests. Implemented by the server role and by the slave role.
 pub trait Handler: Send + Sync + 'static {
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply>;
+
+    fn call(&self, _call: Call) -> BoxFuture<'_, CallReply> {
+        Box::pin(async { CallReply::Unknown })
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -129,11 +134,22 @@ async fn answer_control_word(line: &str, handler: &dyn Handler) -> String {
 }
 
 async fn answer_json(line: &str, handler: &dyn Handler) -> Vec<u8> {
+    match Call::of_line(line) {
+        Some(Ok(call)) => return handler.call(call).await.to_line().into_bytes(),
+        Some(Err(unknown)) => return unknown.to_line().into_bytes(),
+        None => {}
+    }
     let reply = match ControlRequest::from_json(line) {
         Ok(request) => handler.handle(request).await,
         Err(e) => ControlReply::refusal(format!("invalid request: {e}")),
     };
     reply.to_json().unwrap_or_else(|e| format!("{{\"error\":{{\"message\":\"{e}\"}}}}")).into_bytes()
+}
+
+/// Answers a request of an earlier shell if it is the text command of a call that the handler knows.
+pub async fn answer_as_call(handler: &dyn Handler, request: &ControlRequest) -> Option<ControlReply> {
+    let ControlRequest::Word { line } = request else { return None };
+    handler.call(Call::of_word(line)?).await.to_text()
 }
 
 /// Builds the reply to a request to reload the certificates.

@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use dkc_cluster::call::CallReply;
 use dkc_cluster::config::layout;
-use dkc_cluster::control::ControlReply;
 use dkc_platform::durable_file::{self, PUBLIC_MODE};
 
 fn path_in(directory: &Path) -> PathBuf {
@@ -21,11 +21,11 @@ pub fn record(directory: &Path) {
     }
 }
 
-/// Answers [`dkc_cluster::backup_node::FIRST_START_WORD`].
-pub async fn reply(directory: &Path) -> ControlReply {
+/// Answers [`dkc_cluster::call::Call::FirstStart`].
+pub async fn reply(directory: &Path) -> CallReply {
     let path = path_in(directory);
     match dkc_platform::task::spawn_blocking(move || std::fs::read_to_string(path)).await {
-        Ok(Ok(text)) => ControlReply::Text(text),
-        _ => ControlReply::refusal("this server has no record of the cluster's first start"),
+        Ok(Ok(text)) if let Ok(at_ms) = text.trim().parse() => CallReply::FirstStart(at_ms),
+        _ => CallReply::Failed("this server has no record of the cluster's first start".into()),
     }
 }

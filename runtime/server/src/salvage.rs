@@ -13,16 +13,16 @@ use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_base::ordering::Gather;
-use dkc_base::text::join;
+use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::config::{NodeConfig, Role, ServerRole, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::ring::{ALL_SLOTS, founding_slots};
-use dkc_cluster::salvage::{COMMITS_COMMAND, RESOLVE_COMMAND, SalvagedReplica, SalvagedServer, SlotRange};
+use dkc_cluster::salvage::{SalvagedReplica, SalvagedServer, SlotRange};
 use dkc_kv::operation::transaction::AttemptId;
 use dkc_log::SharedLog;
 use dkc_node::config::ConfigError;
 use dkc_node::control;
-use dkc_node::control::{ControlError, Handler};
+use dkc_node::control::{ControlError, Handler, answer_as_call};
 use dkc_node::directory_lock::{DirectoryLock, LockError};
 use dkc_platform::retry::Retry;
 use dkc_raft::read::consistent_snapshot::{FrozenTablet, FrozenTabletReader};
@@ -125,24 +125,22 @@ impl Salvager {
         Ok(snapshot)
     }
 
-    /// Answers a text command, or returns `None` if it is unknown.
-    fn answer_text(&self, line: &str) -> Option<ControlReply> {
-        let mut words = line.split_whitespace();
-        match words.next()? {
-            COMMITS_COMMAND => Some(ControlReply::Text(self.commits(&words.gather()))),
-            RESOLVE_COMMAND => Some(ControlReply::Text(join(self.resolve(&words.gather()), " "))),
-            _ => None,
-        }
+    fn note_request(&self) {
+        self.activity.send_modify(|activity| {
+            if let SalvageActivity::Times(times) = activity {
+                *times += 1;
+            }
+        });
     }
 
-    fn commits(&self, tablets: &BTreeSet<&str>) -> String {
+    fn commits(&self, tablets: &[TabletId]) -> Vec<String> {
         let mut names: Vec<String> = Vec::new();
         for (tablet, machine) in &self.unfinished {
-            if tablets.contains(tablet.to_string().as_str()) {
+            if tablets.contains(tablet) {
                 machine.with_transactions(|all| names.extend(all.commits().map(|(id, _)| attempt_name(id))));
             }
         }
-        names.join(" ")
+        names
     }
 
     /// Applies the committed parts, and returns the tablets in which that has failed. Such a tablet is still
@@ -181,7 +179,7 @@ impl Salvager {
     }
 }
 
-/// Returns the name of an attempt in the text commands. Servers of different releases must agree on it.
+/// Returns the name of an attempt in a call. Servers of different releases must agree on it.
 fn attempt_name(AttemptId { began_ms, nonce, number, generation }: AttemptId) -> String {
     format!("{began_ms}-{nonce}-{number}-{generation}")
 }
@@ -258,16 +256,23 @@ fn read(
 }
 
 impl Handler for Salvager {
+    fn call(&self, call: Call) -> BoxFuture<'_, CallReply> {
+        Box::pin(async move {
+            self.note_request();
+            match call {
+                Call::SalvageCommits(tablets) => CallReply::Commits(self.commits(&tablets)),
+                Call::SalvageResolve(names) => {
+                    CallReply::Unresolved(self.resolve(&names.iter().map(String::as_str).gather()))
+                }
+                _ => CallReply::Unknown,
+            }
+        })
+    }
+
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
-            self.activity.send_modify(|activity| {
-                if let SalvageActivity::Times(times) = activity {
-                    *times += 1;
-                }
-            });
-            if let ControlRequest::Word { line } = &request
-                && let Some(reply) = self.answer_text(line)
-            {
+            self.note_request();
+            if let Some(reply) = answer_as_call(self, &request).await {
                 return reply;
             }
             match request {

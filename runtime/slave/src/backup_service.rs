@@ -15,7 +15,7 @@ use dkc_cluster::backup_node::{
     INPUT_FILES, NODE_DIR_VARIABLE, REPORT_FILE, Report, SERVICE_ARGUMENT, SETTINGS_FILE, START_OVER_FILE,
     inputs_digest,
 };
-use dkc_cluster::control::ControlReply;
+use dkc_cluster::call::CallReply;
 use dkc_platform::durable_file::if_exists;
 use dkc_platform::retry::backoff;
 use dkc_platform::worker;
@@ -202,19 +202,18 @@ impl BackupService {
         Some(Report { service_error, ..self.saved_report(&digest).await.unwrap_or_default() })
     }
 
-    /// Answers the control word for the report.
-    pub async fn answer_report(&self) -> ControlReply {
+    /// Answers the call for the report.
+    pub async fn answer_report(&self) -> CallReply {
         self.must_poll.notify_one();
-        let report = self.report().await;
-        ControlReply::Text(serde_json::to_string(&report).expect("a report is plain data") + "\n")
+        CallReply::BackupReport(self.report().await.map(Box::new))
     }
 
     /// Makes the service begin as it does with new settings. A service that has never run does so anyway.
-    pub async fn start_over(&self) -> ControlReply {
+    pub async fn start_over(&self) -> CallReply {
         let mark = dkc_platform::clock::now_ms().to_string();
         match if_exists(tokio::fs::write(self.directory.join(START_OVER_FILE), mark).await) {
             Ok(_) => self.answer_report().await,
-            Err(error) => ControlReply::refusal(format!("cannot write {START_OVER_FILE}: {error}")),
+            Err(error) => CallReply::Failed(format!("cannot write {START_OVER_FILE}: {error}")),
         }
     }
 }

@@ -4,15 +4,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::RingVersion;
-use dkc_cluster::backup_node::{REPORT_WORD, START_OVER_WORD};
+use dkc_cluster::call::{Call, CallReply, Figures};
 use dkc_cluster::config::{ConfigChange, Parameters};
-use dkc_cluster::control::crossings::CROSSINGS_WORD;
-use dkc_cluster::control::{
-    ControlReply, ControlRequest, NodeStatus, RestartProgress, RoleStatus, SlaveStatus,
-};
+use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus, SlaveStatus};
 use dkc_node::config;
 use dkc_node::config::ReloadError;
-use dkc_node::control::{Handler, reloaded};
+use dkc_node::control::{Handler, answer_as_call, reloaded};
 use dkc_platform::resident::resident_bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -26,8 +23,33 @@ use crate::timeouts::Limits;
 const IN_FLIGHT_MARGIN: Duration = Duration::from_secs(1);
 
 impl Handler for Slave {
+    fn call(&self, call: Call) -> BoxFuture<'_, CallReply> {
+        Box::pin(async move {
+            match call {
+                Call::Figures => {
+                    let mut figures = Figures::default();
+                    figures.refusals = self.shared.traffic.refusals.by_reason();
+                    CallReply::Figures(figures)
+                }
+                Call::Crossings => CallReply::Crossings(self.pairs.crossings()),
+                Call::Restart => {
+                    self.shared.handover.request();
+                    // The restart may have failed or been declined already.
+                    CallReply::Restart(self.shared.handover.progress())
+                }
+                Call::RestartProgress => CallReply::Restart(self.shared.handover.progress()),
+                Call::BackupReport => self.backup_service.answer_report().await,
+                Call::BackupStartOver => self.backup_service.start_over().await,
+                _ => CallReply::Unknown,
+            }
+        })
+    }
+
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
+            if let Some(reply) = answer_as_call(self, &request).await {
+                return reply;
+            }
             match request {
                 ControlRequest::Status { .. } => ControlReply::Status(Box::new(self.status())),
                 ControlRequest::Ring => ControlReply::Ring(self.ring().map(|ring| (*ring).clone())),
@@ -59,7 +81,7 @@ impl Handler for Slave {
                         .await
                         .unwrap_or_else(ControlReply::refusal)
                 }
-                ControlRequest::Word { line } => self.answer_control_word(&line).await,
+                ControlRequest::Word { line } => self.answer_control_word(&line),
                 ControlRequest::Found => {
                     ControlReply::refusal("a slave cannot found a cluster; ask a server")
                 }
@@ -190,22 +212,10 @@ impl Slave {
         }
     }
 
-    async fn answer_control_word(&self, line: &str) -> ControlReply {
+    fn answer_control_word(&self, line: &str) -> ControlReply {
         match line.split_whitespace().next().unwrap_or_default() {
             "VERSION" => ControlReply::Text(format!("dkcd {}\n", env!("CARGO_PKG_VERSION"))),
             "SELFSTATUS" => ControlReply::Text(self.self_status()),
-            RestartProgress::BEGIN => {
-                self.shared.handover.request();
-                // The restart may have failed or been declined already.
-                ControlReply::Text(format!("{}\n", self.shared.handover.progress()))
-            }
-            RestartProgress::QUERY => ControlReply::Text(format!("{}\n", self.shared.handover.progress())),
-            CROSSINGS_WORD => {
-                let report = serde_json::to_string(&self.pairs.crossings()).expect("it is plain data");
-                ControlReply::Text(report + "\n")
-            }
-            REPORT_WORD => self.backup_service.answer_report().await,
-            START_OVER_WORD => self.backup_service.start_over().await,
             word => ControlReply::refusal(format!(
                 "ERROR: a slave does not know {word}; it knows VERSION, SELFSTATUS, RESTART and RESTARTSTATUS"
             )),

@@ -1,8 +1,10 @@
 //! Defines the protocol-independent counters of a slave, for `stats`, `INFO`, metrics and status. They count
 //! from the slave's start. `reported_counters.rs` applies `stats reset` and `CONFIG RESETSTAT`.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
+use dkc_cluster::call;
 use dkc_cluster::metrics::{SLAVE_LAST_REFUSAL, SLAVE_REFUSALS};
 use dkc_net::Handshakes;
 use dkc_node::prometheus::Text;
@@ -82,6 +84,16 @@ impl Refusals {
     pub fn count(&self, reason: Reason) {
         add(&self.counts[reason as usize], 1);
         self.latest_s[reason as usize].store(clock::now_ms() / 1000, Ordering::Relaxed);
+    }
+
+    pub fn by_reason(&self) -> BTreeMap<String, call::Refusals> {
+        let mut all = BTreeMap::<_, call::Refusals>::new();
+        for reason in Reason::ALL {
+            let refusals = all.entry(reason.label().to_owned()).or_default();
+            refusals.count = self.counts[reason as usize].load(Ordering::Relaxed);
+            refusals.latest_s = self.latest_s[reason as usize].load(Ordering::Relaxed);
+        }
+        all
     }
 
     pub fn write_metrics(&self, text: &mut Text) {

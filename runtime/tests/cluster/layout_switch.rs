@@ -1,5 +1,7 @@
 //! Tests that applications keep their connections while their namespace is spread and brought back.
 
+#![expect(deprecated, reason = "these tests ask about layouts as a shell of release 0.4.0 does")]
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
 //! Moves a namespace between its layouts on real servers, while a client writes to it.
 
+#![expect(deprecated, reason = "these tests ask about layouts as a shell of release 0.4.0 does")]
+
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::Role;
 use dkc_cluster::control::{ControlReply, DataRequest};

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use dkc_archive::{self as archive, BackupEntry, BackupLocation};
 use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_base::ordering::Gather;
 use dkc_cluster::control::{ControlReply, ControlRequest};
@@ -12,11 +13,10 @@ use dkc_platform::clock::now_ms;
 
 use super::{is_left_by_restore, location};
 use crate::errors::CommandError;
-use crate::execution::operation::host_record::backups::{RecordHosts, backup_time_s};
+use crate::execution::operation::host_record::backups::RecordHosts;
 use crate::execution::operation::{self, ask_running};
 use crate::execution::session::Session;
 use crate::hosts::observe::{DOWN_TIMEOUT, Scope};
-use dkc_archive::{self as archive, BackupEntry, BackupLocation};
 
 /// The time of each cluster's newest backup in a place.
 pub(super) type NewestTimes = BTreeMap<(ClusterName, ClusterId), u64>;
@@ -99,10 +99,8 @@ async fn correct(
     // A later time is from a backup that an earlier release has made without recording its place.
     let deleted_s = (taken_at_ms / 1000 + 1)..=(deleted_ms / 1000);
     let (world, mut unaware, mut outdated) = (&session.world, servers.len(), Vec::new());
-    for (server, reply) in ask_running(world, &inventory, &observed, servers, &ControlRequest::Metrics).await
-    {
-        let ControlReply::Text(metrics) = reply else { continue };
-        if backup_time_s(&metrics).is_some_and(|time_s| deleted_s.contains(&time_s)) {
+    for (server, figures) in operation::figures_of(world, &inventory, &observed, servers).await {
+        if figures.last_backup_s.is_some_and(|time_s| deleted_s.contains(&time_s)) {
             outdated.push(server);
         } else {
             unaware -= 1;

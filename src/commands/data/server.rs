@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dkc_archive::twins::Moves;
 use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::call::{self, Call};
 use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, VERSION_WORD};
 use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutRequest, reply_of_control};
 use dkc_inventory::model::{Inventory, NodeName};
@@ -20,7 +22,6 @@ use crate::execution::session::Session;
 use crate::hosts::observe;
 use crate::hosts::world::{ControlClient, WorldError};
 pub(super) use crate::ui::word;
-use dkc_archive::twins::Moves;
 
 /// Time to wait for a reply. It exceeds the server's request deadline, so that the server's own timeout error
 /// arrives first.
@@ -105,14 +106,10 @@ impl Server {
 
     /// Returns the cluster's twins. Servers of earlier releases have none.
     pub(crate) async fn layout_record(&mut self) -> Result<LayoutRecord, CommandError> {
-        let reply = self.request_unchecked(&LayoutRequest::Status.to_control(), DATA_TIMEOUT).await;
-        let reason = match reply.map(reply_of_control) {
-            Ok(Ok(record)) => return Ok(record),
-            Ok(Err(LayoutError::Refused(_))) => return Ok(LayoutRecord::default()),
-            Ok(Err(LayoutError::Unavailable(reason))) => reason,
-            Err(error) => error.to_string(),
-        };
-        Err(unknown_outcome(&self.cluster, reason).now_unchanged())
+        let reply = self.client.call(&Call::Layout(LayoutRequest::Status), DATA_TIMEOUT).await;
+        let record =
+            reply.map_err(|error| error.to_string()).and_then(|it| call::layout_record(it.into_layout()));
+        record.map_err(|reason| unknown_outcome(&self.cluster, reason).now_unchanged())
     }
 
     /// Returns the namespace, or its twin if that has the data. Snapshots and the feed do not forward.

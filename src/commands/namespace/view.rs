@@ -1,8 +1,8 @@
 //! Collects the facts for the plans of `modify namespace`.
 
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::control::crossings::CROSSINGS_WORD;
-use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
+use dkc_cluster::call::{Call, CallReply};
+use dkc_cluster::control::DataRequest;
 use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutRequest};
 use dkc_inventory::enrolled;
 use dkc_inventory::model::{Inventory, NodeName};
@@ -10,7 +10,7 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::planning::layout::{self, MoveSurvey, NamespaceMove};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::twins::MovedNamespace;
-use dkc_kv::Reply;
+use dkc_kv::{Refusal, Reply};
 
 use crate::commands::data::Server;
 use crate::commands::deploy::authorities_of;
@@ -49,7 +49,7 @@ impl ClusterView {
         self.record = match self.ask(session, LayoutRequest::Status).await? {
             Ok(record) => record,
             // The plan names the servers of earlier releases.
-            Err(reason) if reason == dkc_kv::NOT_EVERYWHERE => LayoutRecord::default(),
+            Err(reason) if Refusal::of(&reason) == Refusal::NotEverywhere => LayoutRecord::default(),
             Err(reason) => return Err(self.no_answer(reason)),
         };
         Ok(())
@@ -127,11 +127,10 @@ impl ClusterView {
         // After a promotion, the application still uses the slaves of the former primary.
         let ids = std::iter::once(cluster).chain(&self.partner).flat_map(|name| inventory.proxies_of(name));
         let slaves = ids.filter_map(|id| inventory.slave_node(id)).collect();
-        let request = ControlRequest::Word { line: CROSSINGS_WORD.into() };
-        for answer in operation::ask_running(&session.world, inventory, observed, slaves, &request).await {
-            if let (NodeName::Slave(_, id), ControlReply::Text(text)) = answer
-                && let Ok(pairs) = serde_json::from_str(&text)
-            {
+        for answer in
+            operation::call_running(&session.world, inventory, observed, slaves, &Call::Crossings).await
+        {
+            if let (NodeName::Slave(_, id), CallReply::Crossings(pairs)) = answer {
                 survey.crossings.insert(id, pairs);
             }
         }

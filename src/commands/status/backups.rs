@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Gather;
 use dkc_cluster::backup_node::Report;
-use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::ClusterRole;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::status::{ClusterReport, SlaveReport, State};
 use dkc_inventory::troubles::troubles_of_backup_node;
 
-use crate::execution::operation::ask_running;
-use crate::execution::operation::host_record::backups::backup_time_s;
+use crate::execution::operation::figures_of;
 use crate::hosts::observe::home_of;
 use crate::hosts::world::World;
 use crate::ui::numbers;
@@ -22,7 +20,7 @@ use crate::ui::numbers;
 const ASKED_SERVERS_MAX: usize = 5;
 
 /// Returns the age in seconds of each cluster's last backup, or `None` if its servers know of no backup. A
-/// cluster is left out if no server reports the metric.
+/// cluster is left out if no server reports that time.
 pub(super) async fn ages_s(
     world: &World,
     inventory: &Inventory,
@@ -37,10 +35,8 @@ pub(super) async fn ages_s(
     });
     let asked = asked.collect();
     let mut times_s: BTreeMap<String, u64> = BTreeMap::new();
-    for (node, reply) in ask_running(world, inventory, observed, asked, &ControlRequest::Metrics).await {
-        if let ControlReply::Text(metrics) = reply
-            && let Some(taken_s) = backup_time_s(&metrics)
-        {
+    for (node, figures) in figures_of(world, inventory, observed, asked).await {
+        if let Some(taken_s) = figures.last_backup_s {
             let newest_s = times_s.entry(node.cluster().to_string()).or_default();
             *newest_s = taken_s.max(*newest_s);
         }
@@ -101,14 +97,10 @@ pub(super) fn line(age_s: Option<u64>, continuous: Vec<String>) -> Option<String
 
 #[cfg(test)]
 mod tests {
-    use dkc_cluster::metrics::BACKUP_TIME;
-
     use super::*;
 
     #[test]
     fn the_line_names_only_backups_that_exist() {
-        let time = |value: u64| backup_time_s(&format!("# TYPE {0} gauge\n{0} {value}\n", BACKUP_TIME.name));
-        assert_eq!([time(0), time(17), backup_time_s("")], [Some(0), Some(17), None]);
         assert_eq!(line(None, Vec::new()), None);
         let both = line(Some(7_300), vec!["continuous, 5 s behind".into()]);
         assert_eq!(both.unwrap(), "Backups: 2 h ago; continuous, 5 s behind");

@@ -1,7 +1,8 @@
 //! Asks each cluster whether a namespace is changing its layout.
 
+use dkc_cluster::call::Call;
 use dkc_cluster::feed::ClusterRole;
-use dkc_cluster::layout::{LayoutRecord, LayoutRequest, reply_of_control};
+use dkc_cluster::layout::{LayoutRecord, LayoutRequest};
 use dkc_cluster::ring::slot_of;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
@@ -9,7 +10,7 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::status::ClusterReport;
 use dkc_inventory::troubles::{layout_notices, unlinked_notices};
 
-use crate::execution::operation::ask_running;
+use crate::execution::operation::call_running;
 use crate::hosts::world::World;
 
 /// Adds the notices to the reports. The states stay unchanged.
@@ -19,7 +20,7 @@ pub async fn add_notices(
     observed: &ObservedState,
     clusters: &mut [ClusterReport],
 ) {
-    let (key, request) = (LayoutRecord::key(), LayoutRequest::LocalStatus.to_control());
+    let (key, call) = (LayoutRecord::key(), Call::Layout(LayoutRequest::LocalStatus));
     let slot = slot_of(&key.namespace, &key.bytes);
     for name in inventory.clusters.keys() {
         let Some(report) = clusters.iter_mut().find(|report| report.name == name.as_str()) else { continue };
@@ -31,8 +32,8 @@ pub async fn add_notices(
         let places = ring.tablets.iter().filter(|place| (place.first_slot..=place.last_slot).contains(&slot));
         let voters = places.flat_map(|place| &place.voters).filter_map(|voter| ring.node(*voter));
         let servers = voters.map(|node| NodeName::Server(name.clone(), node.number)).collect();
-        let replies = ask_running(world, inventory, observed, servers, &request).await;
-        if let Some(record) = replies.into_iter().find_map(|(_, reply)| reply_of_control(reply).ok()) {
+        let replies = call_running(world, inventory, observed, servers, &call).await;
+        if let Some(record) = replies.into_iter().find_map(|(_, reply)| reply.into_layout().ok()) {
             report.troubles.extend(layout_notices(inventory, name, &record));
             if owns_record {
                 report.troubles.extend(unlinked_notices(inventory, name, &record));

@@ -2,8 +2,7 @@
 //! these errors, so the operator may see them nowhere else.
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::control::{ControlReply, ControlRequest};
-use dkc_cluster::metrics::{Metric, SLAVE_LAST_REFUSAL, SLAVE_REFUSALS};
+use dkc_cluster::call::Figures;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::status::SlaveReport;
@@ -47,27 +46,30 @@ pub async fn add_notices(
     slaves: &mut [SlaveReport],
 ) {
     let nodes = slaves.iter().filter_map(|slave| inventory.slave_node(slave.id)).collect();
-    let replies = operation::ask_running(world, inventory, observed, nodes, &ControlRequest::Metrics).await;
+    let replies = operation::figures_of(world, inventory, observed, nodes).await;
     let now_s = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     for answer in replies {
-        let (NodeName::Slave(cluster, id), ControlReply::Text(metrics)) = answer else { continue };
+        let (NodeName::Slave(cluster, id), figures) = answer else { continue };
         let Some(slave) = slaves.iter_mut().find(|slave| slave.id == id) else { continue };
         // The slave's row already names the pairs with such errors, unless only scripts have caused them.
         let status = slave.long.as_ref().and_then(|status| status.slave());
         let names_pairs = status.is_some_and(|status| !status.cross_slot.is_empty());
         let reasons = Reason::ALL.into_iter().filter(|reason| *reason != Reason::CrossSlot || !names_pairs);
         let (subject, limits) = (format!("slave {id}"), Limits::of(inventory, &cluster));
-        slave.troubles.extend(reasons.filter_map(|reason| notice(&subject, &metrics, reason, limits, now_s)));
+        slave.troubles.extend(reasons.filter_map(|reason| notice(&subject, &figures, reason, limits, now_s)));
     }
 }
 
-/// Returns the notice for one reason. A slave of an earlier release lacks the metrics, and so gets none.
-fn notice(subject: &str, metrics: &str, reason: Reason, limits: Limits, now_s: u64) -> Option<HealthProblem> {
-    let sample = |metric: &Metric| -> Option<u64> {
-        let start = format!("{}{{reason=\"{}\"}} ", metric.name, reason.label());
-        metrics.lines().find_map(|line| line.strip_prefix(start.as_str()))?.parse().ok()
-    };
-    let age_s = now_s.saturating_sub(sample(&SLAVE_LAST_REFUSAL)?);
+/// Returns the notice for one reason. A slave of an earlier release lacks the figures, and so gets none.
+fn notice(
+    subject: &str,
+    figures: &Figures,
+    reason: Reason,
+    limits: Limits,
+    now_s: u64,
+) -> Option<HealthProblem> {
+    let refusals = figures.refusals.get(reason.label())?;
+    let age_s = now_s.saturating_sub(refusals.latest_s);
     if age_s >= REPORTED_S {
         return None;
     }
@@ -89,7 +91,7 @@ fn notice(subject: &str, metrics: &str, reason: Reason, limits: Limits, now_s: u
             ("with CROSSSLOT", "make scripts declare their keys, or use modify namespace --one-slot")
         }
     };
-    let commands = numbers::count(sample(&SLAVE_REFUSALS)?, "command");
+    let commands = numbers::count(refusals.count, "command");
     Some(HealthProblem {
         severity: Severity::Notice,
         subject: subject.to_owned(),
@@ -105,12 +107,10 @@ mod tests {
 
     #[test]
     fn a_refusal_is_reported_for_a_day() {
-        let metrics = "dkc_slave_refusals_total{reason=\"value\"} 3\n\
-            dkc_slave_refusals_total{reason=\"name\"} 0\n\
-            dkc_slave_refusal_timestamp_seconds{reason=\"value\"} 1000000\n\
-            dkc_slave_refusal_timestamp_seconds{reason=\"name\"} 0\n";
+        let refusals = r#"{"refusals": {"value": {"count": 3, "latest_s": 1000000}, "name": {}}}"#;
+        let figures = &serde_json::from_str(refusals).unwrap();
         let what = |reason, age_s: u64| {
-            notice("slave 0", metrics, reason, Limits::default(), 1_000_000 + age_s).map(|it| it.what)
+            notice("slave 0", figures, reason, Limits::default(), 1_000_000 + age_s).map(|it| it.what)
         };
         let want = "refused 3 commands for too large a value, the latest 2 min ago";
         assert_eq!(what(Reason::Value, 120).as_deref(), Some(want));
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(what(Reason::Work, 120), None);
 
         let limits = Limits { has_largest_values: true, holds_formats: true };
-        let advice = |reason| notice("slave 0", metrics, reason, limits, 0).unwrap().advice.unwrap();
+        let advice = |reason| notice("slave 0", figures, reason, limits, 0).unwrap().advice.unwrap();
         assert!(!advice(Reason::Value).contains("raise") && advice(Reason::Name).contains("hold_formats"));
     }
 }

@@ -1,13 +1,14 @@
 //! Asks running nodes for details that their status lacks, such as the slow commands of slaves.
 
 use dkc_base::ids::ClusterName;
+use dkc_cluster::call::{Call, CallReply, Figures};
 use dkc_cluster::control::{Activity, ControlReply, ControlRequest};
 use dkc_inventory::model::{Inventory, NodeName, node_dir};
 use dkc_inventory::observed::ObservedState;
 use futures::StreamExt;
 
 use crate::hosts::observe::{DOWN_TIMEOUT, WIDTH, home_of, open};
-use crate::hosts::world::World;
+use crate::hosts::world::{ControlClient, World, WorldError};
 
 /// Sends `request` to those of `nodes` that have just reported their status. A node that does not reply is
 /// left out, because the same screen already shows its state.
@@ -15,9 +16,43 @@ pub(crate) async fn ask_running(
     world: &World,
     inventory: &Inventory,
     observed: &ObservedState,
-    mut nodes: Vec<NodeName>,
+    nodes: Vec<NodeName>,
     request: &ControlRequest,
 ) -> Vec<(NodeName, ControlReply)> {
+    let ask = |mut client: ControlClient| async move { client.ask(request, DOWN_TIMEOUT).await };
+    on_running(world, inventory, observed, nodes, ask).await
+}
+
+/// Like [`ask_running`], for a call.
+pub(crate) async fn call_running(
+    world: &World,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    nodes: Vec<NodeName>,
+    call: &Call,
+) -> Vec<(NodeName, CallReply)> {
+    let ask = |mut client: ControlClient| async move { client.call(call, DOWN_TIMEOUT).await };
+    on_running(world, inventory, observed, nodes, ask).await
+}
+
+/// Returns the figures of those of `nodes` that run and answer.
+pub(crate) async fn figures_of(
+    world: &World,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    nodes: Vec<NodeName>,
+) -> Vec<(NodeName, Figures)> {
+    let replies = call_running(world, inventory, observed, nodes, &Call::Figures).await;
+    replies.into_iter().filter_map(|(node, reply)| Some((node, reply.into_figures()?))).collect()
+}
+
+async fn on_running<T, F: Future<Output = Result<T, WorldError>>>(
+    world: &World,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    mut nodes: Vec<NodeName>,
+    ask: impl Fn(ControlClient) -> F,
+) -> Vec<(NodeName, T)> {
     nodes.retain(|node| observed.node(node).is_some_and(|item| item.status.is_some()));
     let query = async |node: NodeName| {
         let address = inventory.host_of(&node)?;
@@ -26,7 +61,7 @@ pub(crate) async fn ask_running(
             Some(facts) => (open(world, inventory, &address).await.ok()?, node_dir(&facts.root, &node)),
             None => home_of(world, inventory, &node).await.ok()?,
         };
-        Some((node, host.ask(&dir, request, DOWN_TIMEOUT).await.ok()?))
+        Some((node, ask(host.control(&dir).await.ok()?).await.ok()?))
     };
     let replies: Vec<_> = futures::stream::iter(nodes).map(query).buffered(WIDTH).collect().await;
     replies.into_iter().flatten().collect()

@@ -32,15 +32,14 @@ mod steps;
 
 use std::collections::BTreeSet;
 
+pub use activity::activity;
+pub(crate) use activity::{ask_running, call_running, figures_of};
+pub(crate) use carry_out::{approve, carry_out_approved, carry_out_with};
+pub use carry_out::{carry_out, resume};
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::planning::{Operation, PlanRefusals, Target};
-
-pub use activity::activity;
-pub(crate) use activity::ask_running;
-pub(crate) use carry_out::{approve, carry_out_approved, carry_out_with};
-pub use carry_out::{carry_out, resume};
 pub use each_host::{HostResults, on_each_host};
 pub(crate) use host_facts::complete_inventory;
 pub use journal::{JournalContent, past};

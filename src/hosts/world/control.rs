@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
+use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus};
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
@@ -101,17 +102,45 @@ impl ControlClient {
         if is_write {
             changes::note(Change::Write);
         }
-        let answer = match &mut self.transport {
-            Transport::Program(host) => host.ask_there(&self.dir, &line, limit).await?,
-            Transport::Stream(stream) => {
-                exchange(stream, &line, limit, meanwhile).await.map_err(|reason| self.error(&reason))?
-            }
-        };
+        let answer = self.exchange(&line, limit, meanwhile).await?;
         let reply = decode(&answer).map_err(|reason| self.error(&reason))?;
         if is_write && writes::had_no_effect(request, &reply) {
             changes::retract(Change::Write);
         }
         Ok(reply)
+    }
+
+    /// Makes a call. A daemon of a release up to 0.4.0 gets the request that it knows instead.
+    pub(crate) async fn call(&mut self, call: &Call, limit: Duration) -> Result<CallReply, WorldError> {
+        if call.is_write() {
+            changes::note(Change::Write);
+        }
+        let answer = self.exchange(&(call.to_line() + "\n"), limit, || ()).await?;
+        let reply = match CallReply::of_line(&answer) {
+            Some(reply) => reply,
+            None => match decode(&answer).map(|_| call.to_request()).map_err(|reason| self.error(&reason))? {
+                Some(request) => call.read_reply(self.ask(&request, limit).await?),
+                None => CallReply::Unknown,
+            },
+        };
+        if call.is_write() && reply == CallReply::Unknown {
+            changes::retract(Change::Write);
+        }
+        Ok(reply)
+    }
+
+    async fn exchange(
+        &mut self,
+        line: &str,
+        limit: Duration,
+        meanwhile: impl FnOnce(),
+    ) -> Result<String, WorldError> {
+        match &mut self.transport {
+            Transport::Program(host) => host.ask_there(&self.dir, line, limit).await,
+            Transport::Stream(stream) => {
+                exchange(stream, line, limit, meanwhile).await.map_err(|reason| self.error(&reason))
+            }
+        }
     }
 
     /// Returns the daemon's status, or `None` if it gives none within `limit`.
@@ -165,6 +194,30 @@ mod tests {
         assert_eq!(changes::track_changes(connect("")).await, [Change::Write]);
         let refusal = "{\"error\":{\"message\":\"no\",\"is_outcome_unknown\":false}}\n";
         assert_eq!(changes::track_changes(connect(refusal)).await, []);
+    }
+
+    #[tokio::test]
+    async fn a_daemon_that_knows_no_calls_gets_the_word_of_its_release() {
+        let (client_end, server_end) = UnixStream::pair().unwrap();
+        tokio::spawn(async move {
+            let (read, mut write) = server_end.into_split();
+            let mut lines = BufReader::new(read).lines();
+            while let Some(line) = lines.next_line().await.unwrap() {
+                let reply = match ControlRequest::from_json(&line) {
+                    Ok(ControlRequest::Word { line }) if line == "FIRSTSTART" => {
+                        ControlReply::Text("7\n".into())
+                    }
+                    other => ControlReply::refusal(format!("invalid request: {other:?}")),
+                };
+                write.write_all((reply.to_json().unwrap() + "\n").as_bytes()).await.unwrap();
+            }
+        });
+        let mut client = ControlClient::on_stream("h1".parse().unwrap(), "dir", client_end);
+        for (call, want) in
+            [(Call::FirstStart, CallReply::FirstStart(7)), (Call::Crossings, CallReply::Unknown)]
+        {
+            assert_eq!(client.call(&call, Duration::from_secs(60)).await.unwrap(), want);
+        }
     }
 
     #[tokio::test]

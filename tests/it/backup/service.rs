@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use dkc_cluster::backup_node::{NODE_DIR_VARIABLE, REPORT_WORD, Report, SERVICE_ARGUMENT, SETTINGS_FILE};
-use dkc_cluster::control::{ControlRequest, RestartProgress};
+use dkc_cluster::control::ControlRequest;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -75,7 +75,7 @@ fn a_backup_service_runs_once_across_crashes_and_replaces_a_bad_backup() {
     let running = successors(running);
     loopback.crash("c0-slave0");
     let running = successors(running);
-    ask(&node, RestartProgress::BEGIN);
+    ask(&node, "RESTART");
     successors(running);
     assert_eq!(report(&node).expect("a report").backup.backup.as_ref(), Some(&first));
 

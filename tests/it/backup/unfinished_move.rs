@@ -1,5 +1,7 @@
 //! Restores backups from the middle of a change of layout. Only a debug build can hold a change.
 
+#![expect(deprecated, reason = "these tests ask about layouts as a shell of release 0.4.0 does")]
+
 use std::fs;
 
 use dkc::archive::{Backup, BackupLocation};

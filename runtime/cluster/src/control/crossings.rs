@@ -3,8 +3,8 @@
 use dkc_base::ids::Namespace;
 use serde::{Deserialize, Serialize};
 
-/// The text command that a slave answers with a JSON array of [`PairCrossings`]. Slaves of 0.3.0 refuse it.
-pub const CROSSINGS_WORD: &str = "CROSSINGS";
+#[doc(hidden)]
+pub use crate::released::words::CROSSINGS_WORD;
 
 /// The counts of one Redis pair, for all its databases together. They grow only while it uses one slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,8 @@
 //!
 //! A line that starts with `{` is a [`ControlRequest`], and the reply is one line with a [`ControlReply`].
 //! Any other line is a text command such as `VERSION` or `SELFSTATUS` (see [`crate::member`]). Its reply is
-//! text, after which the node closes the connection.
+//! text, after which the node closes the connection. The list of requests is closed, and [`crate::call`]
+//! continues it.
 
 use std::collections::BTreeMap;
 

@@ -18,14 +18,9 @@ use dkc_base::ids::{ClusterId, NodeId, NodeUuid, TabletId};
 use dkc_base::ordering::{Gather, Order};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::released::words::{COMMITS_COMMAND, RESOLVE_COMMAND};
 use crate::ring::{SLOTS, SlotId};
-
-/// A text command of `dkcd salvage`, followed by tablet ids. The reply names the attempts for which these
-/// replicas have commit records, separated by spaces. Releases up to 0.2.0 have none, and refuse it.
-pub const COMMITS_COMMAND: &str = "COMMITS";
-/// A text command of `dkcd salvage`, followed by names from [`COMMITS_COMMAND`]. Later pages include the
-/// prepared parts of these attempts. The reply lists the tablets in which that has failed. It is idempotent.
-pub const RESOLVE_COMMAND: &str = "RESOLVE";
 
 /// The last entry of a log. The derived order is Raft's order, in which the greater log is more up to date.
 #[derive(

@@ -11,14 +11,13 @@ mod snapshot;
 
 use std::sync::Arc;
 
-use dkc_cluster::backup_node::FIRST_START_WORD;
+use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest};
 use dkc_cluster::feed::{FeedReply, FeedRequest};
-use dkc_cluster::layout::{LayoutRequest, reply_to_control};
 use dkc_cluster::member::{ControlWord, status_text};
 use dkc_cluster::meta::{MemberChange, MetaRefusal};
 use dkc_node::config;
-use dkc_node::control::{Handler, reloaded};
+use dkc_node::control::{Handler, answer_as_call, reloaded};
 use dkc_router::Router;
 use futures::future::BoxFuture;
 pub use snapshot::page_of_salvaged;
@@ -40,8 +39,24 @@ impl ServerControl {
 }
 
 impl Handler for ServerControl {
+    fn call(&self, call: Call) -> BoxFuture<'_, CallReply> {
+        Box::pin(async move {
+            match call {
+                Call::Figures => CallReply::Figures(self.server.figures()),
+                Call::FirstStart => crate::first_start::reply(self.server.directory()).await,
+                Call::Layout(request) => {
+                    CallReply::Layout(Box::new(self.server.layouts().serve(request).await))
+                }
+                _ => CallReply::Unknown,
+            }
+        })
+    }
+
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
+            if let Some(reply) = answer_as_call(self, &request).await {
+                return reply;
+            }
             match request {
                 ControlRequest::Status { is_brief } => {
                     ControlReply::Status(Box::new(self.server.status_as(is_brief)))
@@ -93,9 +108,6 @@ impl Handler for ServerControl {
                 ControlRequest::Console { .. } => ControlReply::refusal("a server has no pairs; ask a slave"),
                 ControlRequest::Workers => ControlReply::Workers(self.server.workers().statuses()),
                 ControlRequest::Metrics => ControlReply::Text(self.server.metrics_text()),
-                ControlRequest::Word { line } if line == FIRST_START_WORD => {
-                    crate::first_start::reply(self.server.directory()).await
-                }
                 ControlRequest::Word { line } => self.answer_control_word(&line).await,
                 ControlRequest::Meta => self.server.meta().view(),
                 ControlRequest::BeginOperation { id, holder, what } => {
@@ -171,9 +183,6 @@ impl ServerControl {
     }
 
     async fn answer_control_word(&self, line: &str) -> ControlReply {
-        if let Some(request) = LayoutRequest::of_word(line) {
-            return reply_to_control(&self.server.layouts().serve(request).await);
-        }
         let word = match ControlWord::parse(line) {
             Ok(word) => word,
             Err(error) => return ControlReply::refusal(error.to_string()),

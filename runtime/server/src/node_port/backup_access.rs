@@ -6,7 +6,8 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
-use dkc_cluster::backup_node::{CONSUMER_PREFIX, FIRST_START_WORD};
+use dkc_cluster::backup_node::CONSUMER_PREFIX;
+use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::{ConsumerKind, FeedRequest};
 use dkc_cluster::wire::{Frame, Kind};
@@ -60,17 +61,29 @@ impl BackupAccess {
         if let Some(part) = next {
             return part;
         }
-        let line = self.reply_to(body).await.to_json().unwrap_or_default();
+        let line = match std::str::from_utf8(body).ok().and_then(Call::of_line) {
+            Some(Ok(call)) => self.reply_to_call(call).await.to_line(),
+            Some(Err(unknown)) => unknown.to_line(),
+            None => self.reply_to(body).await.to_json().unwrap_or_default(),
+        };
         self.remainders.lock().first_part(Bytes::from(line))
+    }
+
+    async fn reply_to_call(&self, call: Call) -> CallReply {
+        match self.handler.get().and_then(Weak::upgrade) {
+            _ if !is_allowed_call(&call) => CallReply::Failed(NOT_ALLOWED.into()),
+            Some(handler) => handler.call(call).await,
+            None => CallReply::Failed(NOT_RUNNING.into()),
+        }
     }
 
     async fn reply_to(&self, body: &[u8]) -> ControlReply {
         let request = std::str::from_utf8(body).ok().and_then(|line| ControlRequest::from_json(line).ok());
         let Some(request) = request.filter(is_allowed) else {
-            return ControlReply::refusal("a backup node may not make this request");
+            return ControlReply::refusal(NOT_ALLOWED);
         };
         let Some(handler) = self.handler.get().and_then(Weak::upgrade) else {
-            return ControlReply::refusal("this server is starting or stopping");
+            return ControlReply::refusal(NOT_RUNNING);
         };
         let mut reply = handler.handle(request).await;
         if let ControlReply::Status(status) = &mut reply {
@@ -78,6 +91,13 @@ impl BackupAccess {
         }
         reply
     }
+}
+
+const NOT_ALLOWED: &str = "a backup node may not make this request";
+const NOT_RUNNING: &str = "this server is starting or stopping";
+
+fn is_allowed_call(call: &Call) -> bool {
+    matches!(call, Call::Figures | Call::FirstStart)
 }
 
 fn is_allowed(request: &ControlRequest) -> bool {
@@ -91,7 +111,7 @@ fn is_allowed(request: &ControlRequest) -> bool {
         | ControlRequest::CutPage { .. }
         | ControlRequest::EndCut { .. }
         | ControlRequest::BackupDone { .. } => true,
-        ControlRequest::Word { line } => line == FIRST_START_WORD,
+        ControlRequest::Word { line } => Call::of_word(line).is_some_and(|call| is_allowed_call(&call)),
         ControlRequest::Feed { request } => {
             FeedRequest::of_control_with_history(request).is_some_and(|(feed, _)| is_allowed_in_feed(&feed))
         }

@@ -1,6 +1,7 @@
 //! Formats a server's metrics for Prometheus. The metric names are defined in `dkc_cluster::metrics`.
 
 use dkc_base::ids::NodeId;
+use dkc_cluster::call::Figures;
 use dkc_cluster::control::{PeerHealth, QuotaStatus};
 use dkc_cluster::metrics;
 use dkc_cluster::metrics::Metric;
@@ -69,14 +70,27 @@ impl Server {
             .await?
     }
 
+    /// Returns the figures that the shell's `status` and `check` need.
+    pub(crate) fn figures(&self) -> Figures {
+        let (store, mut figures) = (self.disk.store(), Figures::default());
+        figures.last_backup_s = Some(directory_metrics::last_backup_ms(&self.home.directory) / 1000);
+        figures.compaction_debt_bytes = Some(store.compaction_debt_bytes());
+        figures.is_slowed_by_compaction = store.is_slowing_writes();
+        figures.slowed_tablets = self.slowed_tablets();
+        figures
+    }
+
+    fn slowed_tablets(&self) -> u64 {
+        self.replicas.tablets().iter().filter(|group| group.is_slowing_writes()).count() as u64
+    }
+
     /// Adds the reasons for which the server slows writes.
     fn slowdown_metrics(&self, text: &mut Text) {
-        let (store, tablets) = (self.disk.store(), self.replicas.tablets());
+        let store = self.disk.store();
         text.sample(&metrics::COMPACTION_DEBT, "", store.compaction_debt_bytes());
         text.sample(&metrics::COMPACTION_SLOWING, "", u64::from(store.is_slowing_writes()));
         text.seconds(&metrics::COMPACTION_DELAY, store.write_delay().as_millis() as u64);
-        let slowed = tablets.iter().filter(|group| group.is_slowing_writes()).count();
-        text.sample(&metrics::TABLETS_SLOWED, "", slowed as u64);
+        text.sample(&metrics::TABLETS_SLOWED, "", self.slowed_tablets());
     }
 
     /// Adds the disk space, the redundancy of the tablets, the time of the last backup and the expiry of

@@ -9,9 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use dkc_archive::{BackupLocation, Manifest};
 use dkc_base::ids::{ClusterId, ClusterName, HostAddress};
 use dkc_base::ordering::Gather;
-use dkc_cluster::metrics::BACKUP_TIME;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::{ClusterAction, Plan};
 use dkc_platform::clock::now_ms;
@@ -24,7 +24,6 @@ use crate::execution::session::Session;
 use crate::hosts::observe::{self, WIDTH};
 use crate::hosts::world::WorldError;
 use crate::local::store::{BackupRecord, RECIPIENTS_FILE};
-use dkc_archive::{BackupLocation, Manifest};
 
 const KIND: &str = "backups";
 
@@ -131,12 +130,6 @@ impl<'a> RecordHosts<'a> {
         self.exchange_with_all(Some(&copy)).await;
         Some(copy.record)
     }
-}
-
-/// Returns the time of the last backup in a server's metrics. It is 0 if the server knows of no backup.
-pub(crate) fn backup_time_s(metrics: &str) -> Option<u64> {
-    let value = metrics.lines().find_map(|line| line.strip_prefix(BACKUP_TIME.name))?;
-    value.trim().parse().ok()
 }
 
 /// Returns the place that contains the backup in `directory`, and the backup's manifest.

@@ -1,24 +1,23 @@
 //! Finds out when a cluster was created, for the manifest of a backup.
 
+use dkc_archive::Bootstrap;
 use dkc_base::ids::ClusterName;
-use dkc_cluster::backup_node::FIRST_START_WORD;
-use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::call::{Call, CallReply};
 use dkc_platform::concurrent::join_all;
 
 use super::servers::{ANSWER_TIMEOUT, Servers};
 use crate::execution::operation::journal;
 use crate::local::store;
-use dkc_archive::Bootstrap;
 
 impl Servers<'_> {
     /// Prefers the servers' record, which all operators and the backup node share. Without an initial member
     /// that first started with release 0.4.0 or later, only this inventory's journals can know.
     pub(super) async fn last_bootstrap(&self, cluster: &ClusterName) -> Option<Bootstrap> {
-        let request = ControlRequest::Word { line: FIRST_START_WORD.into() };
-        let queries = self.endpoints.iter().map(|endpoint| self.request(endpoint, &request, ANSWER_TIMEOUT));
+        let queries =
+            self.endpoints.iter().map(|endpoint| self.call(endpoint, &Call::FirstStart, ANSWER_TIMEOUT));
         let replies = join_all(queries).await;
         let times_ms = replies.into_iter().filter_map(|reply| match reply {
-            Ok(ControlReply::Text(text)) => text.trim().parse::<u64>().ok(),
+            Ok(CallReply::FirstStart(at_ms)) => Some(at_ms),
             _ => None,
         });
         match times_ms.min() {

@@ -4,32 +4,35 @@
 
 use std::time::Duration;
 
-use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutRequest, Link, reply_of_control};
+use dkc_archive::Selection;
+use dkc_archive::twins::{BackupTwins, Moves};
+use dkc_cluster::call::{Call, layout_record};
+use dkc_cluster::layout::{LayoutRecord, LayoutRequest, Link};
 use dkc_inventory::twins::MovedNamespace;
 use dkc_platform::retry::Retry;
 
 use super::StepError;
 use super::servers::Servers;
-use dkc_archive::Selection;
-use dkc_archive::twins::{BackupTwins, Moves};
 
 const ATTEMPTS_MAX: u32 = 6;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Servers<'_> {
-    /// Servers of earlier releases refuse the question, and have no twins.
     async fn present_record(&self) -> Result<LayoutRecord, StepError> {
-        let request = LayoutRequest::Status.to_control();
-        let mut retry = Retry::times(ATTEMPTS_MAX, RETRY_PAUSE);
+        let (call, mut retry) =
+            (Call::Layout(LayoutRequest::Status), Retry::times(ATTEMPTS_MAX, RETRY_PAUSE));
         let mut last = "none of its servers is reachable".to_owned();
         loop {
             for endpoint in self.endpoints {
                 self.stop_if_requested()?;
-                match self.request(endpoint, &request, REQUEST_TIMEOUT).await.map(reply_of_control) {
+                match self
+                    .call(endpoint, &call, REQUEST_TIMEOUT)
+                    .await
+                    .map(|it| layout_record(it.into_layout()))
+                {
                     Ok(Ok(record)) => return Ok(record),
-                    Ok(Err(LayoutError::Refused(_))) => return Ok(LayoutRecord::default()),
-                    Ok(Err(LayoutError::Unavailable(reason))) => {
+                    Ok(Err(reason)) => {
                         last = reason;
                         break;
                     }

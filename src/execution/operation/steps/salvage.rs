@@ -11,10 +11,14 @@
 
 use std::path::{Path, PathBuf};
 
+use dkc_archive::seal::{self, Identities};
+use dkc_archive::{
+    Backup, BackupProgress, ChunkOptions, Manifest, Selection, TabletWriter, UnfinishedBackup,
+};
 use dkc_base::ids::RingVersion;
-use dkc_base::text::join;
+use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::control::{ControlReply, ControlRequest, SnapshotPart};
-use dkc_cluster::salvage::{COMMITS_COMMAND, RESOLVE_COMMAND, SalvagePart};
+use dkc_cluster::salvage::SalvagePart;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::{Action, ClusterAction, Endpoint, SalvageSource};
 
@@ -22,10 +26,6 @@ use super::backup::{PAGE_TIMEOUT, parse_location, unexpected_reply};
 use super::servers::Servers;
 use super::{Execution, StepError};
 use crate::hosts::world::salvage::Salvager;
-use dkc_archive::seal::{self, Identities};
-use dkc_archive::{
-    Backup, BackupProgress, ChunkOptions, Manifest, Selection, TabletWriter, UnfinishedBackup,
-};
 
 /// The start of the line that a manifest gets for a tablet whose prepared parts could not be applied.
 const UNRESOLVED: &str = "committed transactions may lack their writes to tablet";
@@ -152,13 +152,17 @@ impl Servers<'_> {
         unfinished: &UnfinishedBackup,
         progress: &mut BackupProgress,
     ) -> Result<(), StepError> {
-        let failed = match commits.trim() {
-            "" => String::new(),
-            names => ask_text(salvager, RESOLVE_COMMAND, names).await?,
-        };
+        let names = Vec::from_iter(commits.split_whitespace().map(str::to_owned));
+        let mut failed = Vec::new();
+        if !names.is_empty()
+            && let CallReply::Unresolved(tablets) =
+                salvager.client.call(&Call::SalvageResolve(names), PAGE_TIMEOUT).await?
+        {
+            failed = tablets;
+        }
         for part in parts {
-            let tablet = part.tablet.to_string();
-            if failed.split(' ').any(|word| word == tablet) {
+            let tablet = part.tablet;
+            if failed.contains(&tablet) {
                 progress
                     .manifest
                     .recovered
@@ -261,19 +265,12 @@ async fn append_commits(
     commits: &mut String,
 ) -> Result<(), StepError> {
     parts.iter().try_for_each(|part| check_unchanged(salvager, part))?;
-    let tablets = join(parts.iter().map(|part| part.tablet), " ");
-    commits.push_str(&ask_text(salvager, COMMITS_COMMAND, &tablets).await?);
-    commits.push(' ');
-    Ok(())
-}
-
-/// Sends a text command. A release without transactions across slots refuses it, which counts as no text.
-async fn ask_text(salvager: &mut Salvager, command: &str, arguments: &str) -> Result<String, StepError> {
-    let line = format!("{command} {arguments}");
-    match salvager.client.ask(&ControlRequest::Word { line }, PAGE_TIMEOUT).await? {
-        ControlReply::Text(text) => Ok(text),
-        _ => Ok(String::new()),
+    let call = Call::SalvageCommits(parts.iter().map(|part| part.tablet).collect());
+    // A release without transactions across slots does not know the call.
+    if let CallReply::Commits(names) = salvager.client.call(&call, PAGE_TIMEOUT).await? {
+        commits.extend(names.iter().flat_map(|name| [name, " "]));
     }
+    Ok(())
 }
 
 fn check_unchanged(salvager: &Salvager, part: &SalvagePart) -> Result<(), StepError> {

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, DataRequest, ReplicaRequest};
 use dkc_cluster::feed::{FeedRequest, Order};
-use dkc_cluster::layout::LayoutRequest;
 use dkc_kv::codec::decode_command;
 use dkc_kv::{Command, Reply, Value};
 
@@ -43,11 +42,8 @@ pub fn is_write(request: &ControlRequest) -> bool {
         | RevokeToken { .. }
         | Change { .. }
         | BackupDone { .. } => true,
-        // No other `Word` of the shell changes a node. A `ring` subcommand that changes the ring is a plan.
-        Word { line } => matches!(
-            LayoutRequest::of_word(line),
-            Some(LayoutRequest::Start(..) | LayoutRequest::Abort(_) | LayoutRequest::Adopt(_))
-        ),
+        // A `ring` subcommand that changes the ring is a plan, and a call notes a write itself.
+        Word { .. } => false,
         Data(DataRequest::Keys { .. } | DataRequest::Count { .. })
         | Status { .. }
         | Ring

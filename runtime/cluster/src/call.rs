@@ -1,0 +1,187 @@
+//! Defines the *calls* of the control socket, which are typed requests with typed replies.
+//!
+//! [`ControlRequest`](crate::control::ControlRequest) is released and cannot grow, so every new request is a
+//! [`Call`], and every new fact about a node is a field of [`Figures`]. Each message is one line of JSON:
+//!
+//! ```text
+//! {"call":"first_start"}
+//! {"reply":{"first_start":1798761600000}}
+//! ```
+//!
+//! *Invariant:* a variant or field never changes its name or its meaning, and a new field has a default.
+
+use std::collections::BTreeMap;
+
+use dkc_base::ids::TabletId;
+use serde::{Deserialize, Serialize};
+
+use crate::backup_node::Report;
+use crate::control::RestartProgress;
+use crate::control::crossings::PairCrossings;
+use crate::layout::{LayoutError, LayoutRecord, LayoutReply, LayoutRequest};
+
+pub(crate) const UNREADABLE: &str = "the server's reply is unreadable";
+const CALL_START: &str = r#"{"call":"#;
+const REPLY_START: &str = r#"{"reply":"#;
+
+/// A request to one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Call {
+    /// Returns the node's [`Figures`].
+    Figures,
+    /// Asks an initial member when it first started.
+    FirstStart,
+    /// Asks a server about layouts, or changes one.
+    Layout(LayoutRequest),
+    /// Asks a slave which commands would cross slots if their namespace were spread.
+    Crossings,
+    /// Makes a slave begin a restart in place. It does not wait for the result.
+    Restart,
+    /// Asks a slave about that restart. Nothing answers at the moment when the program is replaced.
+    RestartProgress,
+    /// Returns the report of a backup node.
+    BackupReport,
+    /// Makes a backup node begin as it does with new settings, and returns its report.
+    BackupStartOver,
+    /// Asks `dkcd salvage` for the attempts of which these tablets have commit records.
+    SalvageCommits(Vec<TabletId>),
+    /// Makes later pages of `dkcd salvage` include the prepared parts of these attempts. Idempotent.
+    SalvageResolve(Vec<String>),
+}
+
+/// The reply to a [`Call`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum CallReply {
+    /// The reply to [`Call::Figures`].
+    Figures(Figures),
+    /// The time of the first start, in milliseconds since the Unix epoch.
+    FirstStart(u64),
+    /// The reply to [`Call::Layout`].
+    Layout(Box<LayoutReply>),
+    /// The counts of each Redis pair.
+    Crossings(Vec<PairCrossings>),
+    /// The reply to [`Call::Restart`] and [`Call::RestartProgress`].
+    Restart(RestartProgress),
+    /// The report, or `None` from a slave that is no backup node.
+    BackupReport(Option<Box<Report>>),
+    /// The names of committed attempts.
+    Commits(Vec<String>),
+    /// The tablets in which [`Call::SalvageResolve`] has failed.
+    Unresolved(Vec<TabletId>),
+    /// The node does not know the call, because of its role or its release. Nothing has changed.
+    Unknown,
+    /// The call has failed. The text is only for people.
+    Failed(String),
+}
+
+/// The facts about a node that its status lacks. Each role fills its own fields.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Figures {
+    /// The time of the cluster's last backup in seconds since the Unix epoch, or 0 if a server knows of none.
+    pub last_backup_s: Option<u64>,
+    /// The bytes that a server's compaction has yet to rewrite.
+    pub compaction_debt_bytes: Option<u64>,
+    /// Whether the server slows writes because of that debt.
+    pub is_slowed_by_compaction: bool,
+    /// The number of tablets whose writes the server slows, so that a replica catches up.
+    pub slowed_tablets: u64,
+    /// A slave's refusals of commands that Redis would accept, by the label of their reason.
+    pub refusals: BTreeMap<String, Refusals>,
+}
+
+/// The refusals for one reason since a slave has started.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Refusals {
+    /// Their number.
+    pub count: u64,
+    /// The time of the latest, in seconds since the Unix epoch.
+    pub latest_s: u64,
+}
+
+impl Call {
+    /// Returns the call as one line, without a line break.
+    pub fn to_line(&self) -> String {
+        format!("{CALL_START}{}}}", serde_json::to_string(self).expect("a call is plain data"))
+    }
+
+    /// Parses a line. Returns `None` if it is no call, and the reply if this program does not know the call.
+    pub fn of_line(line: &str) -> Option<Result<Call, CallReply>> {
+        let call = line.trim().strip_prefix(CALL_START)?.strip_suffix('}')?;
+        Some(serde_json::from_str(call).map_err(|_| CallReply::Unknown))
+    }
+
+    /// Returns whether the call can change the cluster's data.
+    pub fn is_write(&self) -> bool {
+        use LayoutRequest::{Abort, Adopt, Start};
+        matches!(self, Call::Layout(Start(..) | Abort(_) | Adopt(_)))
+    }
+}
+
+impl CallReply {
+    /// Returns the reply as one line, without a line break.
+    pub fn to_line(&self) -> String {
+        format!("{REPLY_START}{}}}", serde_json::to_string(self).expect("a reply is plain data"))
+    }
+
+    /// Parses a line. Returns `None` for any other line, such as the error with which a release up to 0.4.0
+    /// answers every call.
+    pub fn of_line(line: &str) -> Option<CallReply> {
+        let reply = line.trim().strip_prefix(REPLY_START)?.strip_suffix('}')?;
+        serde_json::from_str(reply).ok()
+    }
+
+    /// Returns the figures, if the node has sent them.
+    pub fn into_figures(self) -> Option<Figures> {
+        if let CallReply::Figures(figures) = self { Some(figures) } else { None }
+    }
+
+    /// Returns the outcome of a [`Call::Layout`].
+    pub fn into_layout(self) -> LayoutReply {
+        match self {
+            CallReply::Layout(reply) => *reply,
+            CallReply::Unknown => Err(LayoutError::Refused(dkc_kv::NOT_EVERYWHERE.into())),
+            CallReply::Failed(reason) => Err(LayoutError::Unavailable(reason)),
+            _ => Err(LayoutError::Refused(UNREADABLE.into())),
+        }
+    }
+}
+
+/// Returns the record in a reply to [`LayoutRequest::Status`], or the reason why it is unavailable. Only
+/// servers of earlier releases refuse that request, and they have no twins.
+pub fn layout_record(reply: LayoutReply) -> Result<LayoutRecord, String> {
+    match reply {
+        Ok(record) => Ok(record),
+        Err(LayoutError::Refused(_)) => Ok(LayoutRecord::default()),
+        Err(LayoutError::Unavailable(reason)) => Err(reason),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_and_replies_are_single_lines_of_json() {
+        let call = Call::SalvageCommits(vec![TabletId(3)]);
+        assert_eq!(call.to_line(), r#"{"call":{"salvage_commits":[3]}}"#);
+        assert_eq!(Call::of_line(&(call.to_line() + "\n")), Some(Ok(call)));
+        assert_eq!(CallReply::FirstStart(5).to_line(), r#"{"reply":{"first_start":5}}"#);
+        assert_eq!(Call::of_line(r#"{"do":"ring"}"#), None);
+        assert_eq!(CallReply::of_line(r#"{"error":{"message":"invalid request"}}"#), None);
+    }
+
+    #[test]
+    fn a_later_release_may_add_calls_and_figures() {
+        assert_eq!(Call::of_line(r#"{"call":{"later":1}}"#), Some(Err(CallReply::Unknown)));
+        let reply = CallReply::of_line(r#"{"reply":{"figures":{"slowed_tablets":2,"later":1}}}"#);
+        assert_eq!(reply, Some(CallReply::Figures(Figures { slowed_tablets: 2, ..Figures::default() })));
+    }
+}
