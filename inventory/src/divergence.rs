@@ -18,12 +18,13 @@ use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::{NodeConfig, NodeFile, Parameter, Role, layout};
 use dkc_cluster::ring::Node;
 
+use crate::lock_purpose::LockPurpose;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::{Author, NodeView, ObservedState};
 use crate::pair_changes::pair_changes;
 use crate::render;
-use crate::ring_facts::{RingFacts, is_replica_change};
-use crate::zones::{describe_zone, is_zone_change};
+use crate::ring_facts::RingFacts;
+use crate::zones::describe_zone;
 
 /// One difference between a cluster and the inventory.
 #[derive(Debug, Clone, PartialEq)]
@@ -157,7 +158,7 @@ pub(crate) fn divergences<'a>(
     let ring = RingFacts::of(inventory, observed, name);
     let mut found = Vec::new();
     let running = ring.as_ref().and_then(|ring| ring.view.operation.as_ref());
-    if running.is_none_or(|running| is_replica_change(&running.what) || is_zone_change(&running.what)) {
+    if running.is_none_or(|running| !matches!(LockPurpose::of(&running.what), LockPurpose::Members(_))) {
         let added = ring.iter().flat_map(|ring| unlisted_members(inventory, name, ring));
         found.extend(added.map(Divergence::ServerAdded));
         let removed = cluster.servers.iter().filter(|server| has_left(observed, name, ring.as_ref(), server));

@@ -80,6 +80,7 @@ mod hidden;
 mod listeners;
 pub mod live;
 pub mod liveness;
+mod lock_purpose;
 pub mod model;
 pub mod names;
 pub mod observed;

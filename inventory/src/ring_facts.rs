@@ -24,19 +24,6 @@ use crate::tolerance::{Quorums, spare_voters};
 /// The most progress that a new replica shows before it has caught up.
 const UNFINISHED_MAX_PERCENT: u64 = 99;
 
-/// The start of the text that the ring's lock stores for a change of the number of replicas.
-const SET_REPLICAS: &str = "set the replicas of ";
-
-/// Returns the lock's text for a change of the number of replicas.
-pub(crate) fn replica_change_description(cluster: &ClusterName, replicas: u32) -> String {
-    format!("{SET_REPLICAS}{cluster} to {replicas}")
-}
-
-/// Returns whether the operation with this text changes the number of replicas, and thus no members.
-pub(crate) fn is_replica_change(text: &str) -> bool {
-    text.starts_with(SET_REPLICAS)
-}
-
 /// The combined answers of a cluster's reachable servers. The newest view of the ring wins.
 #[derive(Debug, Clone)]
 pub struct RingFacts<'a> {

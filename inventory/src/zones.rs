@@ -11,20 +11,8 @@ use dkc_cluster::wire::WIRE_VERSION_ZONES;
 use crate::model::Inventory;
 use crate::observed::NodeView;
 
-/// The start of the text that the ring's lock stores for a change of zones.
-const SET_ZONES: &str = "set the zones of ";
 /// The number of servers that a message names. It only counts the others.
 const SERVERS_NAMED_MAX: usize = 4;
-
-/// Returns the lock's text for a change of zones.
-pub(crate) fn zone_change_lock_text(cluster: &ClusterName) -> String {
-    format!("{SET_ZONES}{cluster}")
-}
-
-/// Returns whether the operation with this text changes zones, and thus no members.
-pub(crate) fn is_zone_change(text: &str) -> bool {
-    text.starts_with(SET_ZONES)
-}
 
 /// Returns whether the server runs a program that supports a change of zones.
 pub(crate) fn can_change_zones(view: &NodeView) -> bool {

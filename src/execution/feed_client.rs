@@ -8,7 +8,7 @@ use dkc_cluster::feed::{
     ChangeCursor, ChangesRequest, ConsumerReport, EntryChanges, FeedPosition, FeedReply, FeedRequest, Marker,
     marker_interval,
 };
-use dkc_kv::NOT_EVERYWHERE;
+use dkc_kv::Refusal;
 use dkc_kv::change::ChangeForm;
 use dkc_platform::retry::Retry;
 
@@ -165,7 +165,8 @@ impl<'s> FeedClient<'s> {
                     return Ok(reply);
                 }
             };
-            if let Some(earlier) = earlier.take_if(|_| reason.contains(NOT_EVERYWHERE)) {
+            if let Some(earlier) = earlier.take_if(|_| Refusal::quoted_in(&reason) == Refusal::NotEverywhere)
+            {
                 request = wrap(&earlier);
                 continue;
             }

@@ -2,53 +2,16 @@
 //!
 //! All shell messages about another operator's operation are built from this module.
 
-use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
+use dkc_base::ids::ClusterName;
 use dkc_base::text::join;
 use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation};
 
+use crate::lock_purpose::LockPurpose;
+pub use crate::lock_purpose::MembershipChange;
 use crate::remedy::{Advice, Remedy};
-use crate::ring_facts::{RingFacts, is_replica_change};
-use crate::zones::is_zone_change;
-
-/// A membership change, as described by the text that the ring's lock stores.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct MembershipChange {
-    /// The addresses of the joining members.
-    pub come: Vec<NodeAddress>,
-    /// The leaving members.
-    pub leave: Vec<MemberNo>,
-    /// Whether the leaving members keep running as members without data (`detach`).
-    pub is_detached: bool,
-}
+use crate::ring_facts::RingFacts;
 
 impl MembershipChange {
-    /// Returns the text for the lock, such as `grow c0 by 10.0.0.14:8020` or `replace No.2 of c0 by
-    /// 10.0.0.14:8020`. Other releases parse and compare this text, so its format must not change.
-    pub fn words(&self, cluster: &ClusterName) -> String {
-        let numbers = join(self.leave.iter().map(|number| format!("No.{number}")), " ");
-        let addresses = join(&self.come, " ");
-        match (self.come.is_empty(), self.leave.is_empty()) {
-            (_, true) => format!("grow {cluster} by {addresses}"),
-            (true, false) if self.is_detached => format!("detach {numbers} of {cluster}"),
-            (true, false) => format!("shrink {cluster} by {numbers}"),
-            (false, false) => format!("replace {numbers} of {cluster} by {addresses}"),
-        }
-    }
-
-    /// Parses a text that [`MembershipChange::words`] produced.
-    pub fn parse(text: &str) -> MembershipChange {
-        let number = |word: &str| word.strip_prefix("No.")?.parse().ok().map(MemberNo);
-        let after_by = text.split(' ').skip_while(|word| *word != "by").skip(1);
-        MembershipChange {
-            come: after_by
-                .filter(|word| number(word).is_none())
-                .filter_map(|word| word.parse().ok())
-                .collect(),
-            leave: text.split(' ').filter_map(number).collect(),
-            is_detached: text.starts_with("detach "),
-        }
-    }
-
     /// Returns the command that makes this change. Running it continues an interrupted operation.
     fn command(&self, cluster: &ClusterName) -> String {
         let numbers: String = self.leave.iter().map(|number| format!(" --no {number}")).collect();
@@ -64,10 +27,9 @@ impl MembershipChange {
 
 /// Returns the command that starts or continues the operation with this text.
 pub(super) fn command_for(text: &str, cluster: &ClusterName) -> String {
-    if is_replica_change(text) || is_zone_change(text) {
-        format!("apply config -c {cluster}")
-    } else {
-        MembershipChange::parse(text).command(cluster)
+    match LockPurpose::of(text) {
+        LockPurpose::Members(change) => change.command(cluster),
+        LockPurpose::Replicas(_) | LockPurpose::Zones => format!("apply config -c {cluster}"),
     }
 }
 

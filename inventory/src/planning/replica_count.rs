@@ -20,9 +20,10 @@ use super::{ClusterAction, Danger, Endpoint, Lock, Operation, Plan, PlanRefusals
 use crate::config_drift::can_change_replicas;
 use crate::edit::counted;
 use crate::error_ids;
+use crate::lock_purpose::LockPurpose;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
-use crate::ring_facts::{RingFacts, amount, replica_change_description};
+use crate::ring_facts::{RingFacts, amount};
 
 /// The failures that the meta group survives in every release. Up to 0.2.0 it always had three voters.
 const META_FAULT_TOLERANCE: u32 = 1;
@@ -62,7 +63,7 @@ impl ReplicaChange<'_> {
         else {
             return Ok(None);
         };
-        let (wanted, text) = (cluster.replicas, replica_change_description(name, cluster.replicas));
+        let (wanted, text) = (cluster.replicas, LockPurpose::Replicas(cluster.replicas).text(name));
         // An earlier stage that changes the members also finishes their operation.
         let running = facts.view.operation.as_ref().filter(|_| self.members.is_none());
         let started = running.filter(|running| running.what == text);

@@ -2,6 +2,7 @@
 //! uses only `journals`, so it can change its own types freely.
 
 pub(crate) mod journals;
+mod lock_texts;
 pub mod plan;
 
 pub use crate::{cross_check as sides, liveness as hearing};

@@ -61,8 +61,7 @@ impl Ring {
             up.iter().copied().filter(|node| !facts.takes_writes(node.node_id)).collect();
         let is_stuck = |node: &&&Node| {
             let status = facts.statuses.iter().find(|status| status.node_id == node.node_id);
-            let is_full = status
-                .is_some_and(|status| status.trouble.as_ref().is_some_and(|reason| reason.contains("space")));
+            let is_full = status.is_some_and(|status| status.is_disk_full());
             let wanted = servers.get(&node.node_id).map_or(&node.address, |server| &server.address);
             let has_moved = *wanted != node.address || status.is_some_and(|status| status.address != *wanted);
             is_full || (facts.unheard_ms(node.node_id).is_some() && !has_moved)

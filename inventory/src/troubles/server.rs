@@ -114,7 +114,7 @@ fn write_problem(
         ));
     }
     if let Some(reason) = &status.trouble {
-        return Some(if reason.contains("space") {
+        return Some(if status.is_disk_full() {
             let free = status.disk_free_bytes >> 20;
             let message = format!("refuses writes: its disk is full ({free} MiB free)");
             let root = if facts.root.is_empty() { "the data directory" } else { facts.root.as_str() };

@@ -20,6 +20,8 @@ pub enum Refusal {
     QuotaUsed,
     /// The server cannot decode the command, because it runs an earlier release.
     Undecodable,
+    /// The server cannot decode a request about the change feed or a standby.
+    UnknownRequest,
     /// Some server runs a release that does not know the command.
     NotEverywhere,
     /// A flush cannot be atomic yet, because state format 12 cannot start.

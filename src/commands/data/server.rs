@@ -9,8 +9,8 @@ use bytes::Bytes;
 use dkc_archive::twins::Moves;
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::call::{self, Call};
-use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, VERSION_WORD};
-use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutRequest, reply_of_control};
+use dkc_cluster::control::{Cause, ControlReply, ControlRequest, DataRequest, VERSION_WORD};
+use dkc_cluster::layout::{LayoutRecord, LayoutRequest};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
 use dkc_platform::concurrent::join_all;
@@ -26,10 +26,6 @@ pub(super) use crate::ui::word;
 /// Time to wait for a reply. It exceeds the server's request deadline, so that the server's own timeout error
 /// arrives first.
 const DATA_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Text that every release puts in its error for a request that it does not know, and therefore has not
-/// executed.
-const UNKNOWN_REQUEST: &str = "unknown variant";
 
 /// A connection to a running server. That server routes each request to the key's leader.
 pub struct Server {
@@ -245,7 +241,7 @@ pub fn check_reply(cluster: &ClusterName, reply: ControlReply) -> Result<Control
             Err(unknown_outcome(cluster, message))
         }
         ControlReply::Error { message, is_unreachable: true, .. } => Err(refused(message).next(status)),
-        ControlReply::Error { message, .. } if message.contains(UNKNOWN_REQUEST) => {
+        _ if reply.cause() == Some(Cause::UnknownRequest) => {
             let text = format!("the servers of {cluster} run an earlier release, which cannot do this");
             Err(CommandError::unchanged(&codes::PROGRAM_TOO_OLD, text).next(format!("upgrade -n {cluster}")))
         }

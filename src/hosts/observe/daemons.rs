@@ -8,7 +8,6 @@ use dkc_base::ids::{ClusterId, RingVersion};
 use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus};
 use dkc_inventory::model::node_dir;
 use dkc_inventory::observed::{HostFacts, NodeView};
-use dkc_inventory::planning::forecast::names_leave;
 use dkc_platform::concurrent::join_all;
 use tokio::sync::Mutex;
 
@@ -61,7 +60,7 @@ impl Daemons {
             view.meta = meta;
             // A leave to stop servers changes no members, so planners ignore it. Their steps wait for it.
             if let Some(meta) = &mut view.meta {
-                meta.operation.take_if(|lock| names_leave(&lock.what));
+                meta.operation.take_if(|lock| lock.is_leave());
             }
         }
         // The voters of the meta group always give the full reply. A server of the first release does not

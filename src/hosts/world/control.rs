@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
 use dkc_cluster::call::{Call, CallReply};
-use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus};
+use dkc_cluster::control::{Cause, ControlReply, ControlRequest, NodeStatus};
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
 
@@ -18,8 +18,6 @@ use super::local::LocalHost;
 use super::ssh::SshHost;
 use crate::errors::changes::{self, Change};
 
-/// Part of the error with which a server up to release 0.2.0 refuses a guarded import without running it.
-const GUARDED_IMPORT_UNKNOWN_ERROR: &str = "unknown variant `import_guarded`";
 /// A page of a backup has megabytes, and each read of the socket runs unoptimised code.
 const READ_BUFFER_BYTES: usize = 64 * 1024;
 
@@ -81,8 +79,9 @@ impl ControlClient {
         loop {
             let unguarded = if self.lacks_guards { request.to_unguarded_import() } else { None };
             let reply = self.ask_once(unguarded.as_ref().unwrap_or(request), limit, meanwhile.take()).await?;
+            // A server up to release 0.2.0 refuses a guarded import without running it.
             let is_refused = matches!(request, ControlRequest::ImportGuarded { .. })
-                && matches!(&reply, ControlReply::Error { message, .. } if message.contains(GUARDED_IMPORT_UNKNOWN_ERROR));
+                && reply.cause() == Some(Cause::UnknownRequest);
             if self.lacks_guards || !is_refused {
                 return Ok(reply);
             }

@@ -24,11 +24,6 @@ use crate::planning::{Endpoint, Plan, Refusal};
 use crate::problem::ProblemKind;
 use crate::ring_facts::RingFacts;
 
-/// Returns whether a lock's text, or a server's refusal that quotes it, describes a leave.
-pub fn names_leave(text: &str) -> bool {
-    text.contains(LEAVE_TEXT)
-}
-
 /// A request for leave to stop some servers of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -91,8 +86,7 @@ impl<'a> RingFacts<'a> {
         let full = self.statuses.iter().copied().filter(|status| !status.is_brief);
         let locks: Vec<_> = full.map(|status| status.operation.as_ref()).collect();
         locks.iter().copied().flatten().find(|lock| {
-            names_leave(&lock.what)
-                && 2 * locks.iter().filter(|other| **other == Some(*lock)).count() > locks.len()
+            lock.is_leave() && 2 * locks.iter().filter(|other| **other == Some(*lock)).count() > locks.len()
         })
     }
 

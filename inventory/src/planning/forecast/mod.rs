@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Gather;
 use dkc_cluster::versions::ProgramVersions;
-pub use leave::{Leave, names_leave};
+pub use leave::Leave;
 pub use recheck::Recheck;
 pub use rules::Rule;
 #[cfg(feature = "testing")]

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_base::ordering::Gather;
 
-use super::leave::{Leave, names_leave};
+use super::leave::Leave;
 use super::timeline::{Timeline, predict};
 use super::turns::{Turn, deleted_server, started_server, stopped_server, turns_of};
 use super::{AcceptedRisks, Inputs, Rule, rules};
@@ -164,7 +164,7 @@ impl<'a> Recheck<'a> {
             (!status.is_some_and(|status| ring.takes_writes(status.node_id)), turn.stopped.contains(node))
         });
         let endpoints = endpoints_among(inventory, observed, servers.iter(), 0);
-        let takes_lock = ring.view.operation.as_ref().is_none_or(|lock| names_leave(&lock.what));
+        let takes_lock = ring.view.operation.as_ref().is_none_or(|lock| lock.is_leave());
         // A resumed plan must withdraw its notice from a host whose server has already stopped.
         let stopping = stopped.iter().filter_map(|node| inventory.host_of(node));
         let notice_roots = stopping

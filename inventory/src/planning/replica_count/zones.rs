@@ -14,12 +14,13 @@ use dkc_cluster::ring::ActionProgress;
 use super::{ReplicaChange, merge_steps, wait_healthy};
 use crate::edit::counted;
 use crate::error_ids;
+use crate::lock_purpose::LockPurpose;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, ObservedState};
 use crate::planning::forecast::Draft;
 use crate::planning::{ClusterAction, Danger, Lock, PlanRefusals, Refusal, take_over};
-use crate::ring_facts::{RingFacts, amount, is_replica_change};
-use crate::zones::{self, ZoneDifference, can_change_zones, zone_change_lock_text, zone_differences};
+use crate::ring_facts::{RingFacts, amount};
+use crate::zones::{self, ZoneDifference, can_change_zones, zone_differences};
 
 impl ReplicaChange<'_> {
     /// Plans the change of zones and the change of the number of replicas, each with its own merge. Returns
@@ -36,7 +37,9 @@ impl ReplicaChange<'_> {
         };
         let running = facts.view.operation.as_ref();
         // An interrupted stage still holds the ring's lock, so it must come first.
-        let (first, second) = if running.is_some_and(|running| is_replica_change(&running.what)) {
+        let (first, second) = if running
+            .is_some_and(|running| matches!(LockPurpose::of(&running.what), LockPurpose::Replicas(_)))
+        {
             (Stage::Replicas, Stage::Zones { replicas: cluster.replicas })
         } else {
             (Stage::Zones { replicas: facts.view.ring.replicas }, Stage::Replicas)
@@ -82,7 +85,7 @@ impl ReplicaChange<'_> {
     ) -> Result<Option<Draft>, PlanRefusals> {
         let name = self.cluster;
         let Some(facts) = RingFacts::of(inventory, observed, name) else { return Ok(None) };
-        let (ring, text) = (&facts.view.ring, zone_change_lock_text(name));
+        let (ring, text) = (&facts.view.ring, LockPurpose::Zones.text(name));
         let mut differences = zone_differences(inventory, name, ring);
         differences.retain(|difference| !self.leaving().contains(&difference.node.number));
         // An earlier stage that changes the members also finishes their operation.

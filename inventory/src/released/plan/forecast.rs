@@ -11,7 +11,7 @@ use crate::observed::ObservedState;
 #[cfg(feature = "testing")]
 pub use crate::planning::forecast::without_rule;
 pub use crate::planning::forecast::{
-    Assessment, Cause, DiskSpace, Domain, Excess, Growth, Leave, Rule, Turn, assess, names_leave,
+    Assessment, Cause, DiskSpace, Domain, Excess, Growth, Leave, Rule, Turn, assess,
 };
 use crate::planning::{PlanRefusals, forecast as live};
 
@@ -68,4 +68,9 @@ impl Growth {
     ) -> Result<Plan, PlanRefusals> {
         self.plan_as_restore(inventory, observed, cluster).map(Plan::from)
     }
+}
+
+/// Returns whether a lock's text, or a server's refusal that quotes it, describes a leave.
+pub fn names_leave(text: &str) -> bool {
+    text.contains(dkc_cluster::meta::LEAVE_TEXT)
 }

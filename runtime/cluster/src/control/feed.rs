@@ -81,7 +81,7 @@ impl FeedReply {
                 Some(unpacked) => return unpacked,
                 None => unreadable(),
             },
-            ControlReply::Error { message, .. } if message.contains("unknown variant") => {
+            _ if reply.cause() == Some(super::Cause::UnknownRequest) => {
                 FeedReply::Refused("a server runs a release without the change feed; upgrade it".into())
             }
             ControlReply::Error { message, .. } => FeedReply::Unavailable(message),

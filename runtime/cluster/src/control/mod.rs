@@ -26,6 +26,7 @@ use crate::versions::{DiskFormats, ProgramVersions};
 mod activity;
 mod answer;
 mod blob;
+mod cause;
 #[doc(hidden)]
 pub mod crossings;
 mod data;
@@ -46,6 +47,7 @@ mod workers;
 
 pub use activity::{ACTIVITY_ROWS_MAX, Activity, BigKey, BusyClient, HotKey, SlowCommand};
 pub use blob::BadBase64;
+pub use cause::Cause;
 pub use data::DataRequest;
 pub use exported::{ExportedContent, ExportedRecord, is_inside_collection};
 #[doc(hidden)]
@@ -63,8 +65,8 @@ pub use workers::WorkerStatus;
 
 pub use crate::meta::MetaView;
 
-/// The start of the error with which a server refuses a second [`ControlRequest::Cut`]. Released servers have
-/// no code for this refusal, so the shell recognises the text. It must not change.
+/// The start of the error with which a server refuses a second [`ControlRequest::Cut`]. It identifies
+/// [`Cause::SnapshotInUse`], so it must not change.
 #[doc(hidden)]
 pub const SNAPSHOT_IN_USE: &str = "another backup of this cluster runs";
 /// The maximum length of a request line.

@@ -95,13 +95,6 @@ pub struct StoppedReplica {
 /// The start of [`StoppedReplica::failure`] if the replica has lost rows.
 pub const UNREADABLE: &str = "its data cannot be read";
 
-impl StoppedReplica {
-    /// Returns whether the replica has stopped because it has lost rows, and not because of a log entry.
-    pub fn is_unreadable(&self) -> bool {
-        self.failure.as_deref().is_some_and(|failure| failure.starts_with(UNREADABLE))
-    }
-}
-
 /// A log entry that could not be applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedEntry {

@@ -1,5 +1,6 @@
 //! Keeps the formats and the public items of earlier releases working.
 
+mod texts;
 pub(crate) mod words;
 
 /// Returns the first wire version that supports the writes of this feature.

@@ -8,9 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_cluster::meta::{
-    HOLDER_SILENT_MS, HOLDER_SPEAKS_MS, LEAVE_TEXT, MetaCommand, MetaState, OperationId,
-};
+use dkc_cluster::meta::{HOLDER_SILENT_MS, HOLDER_SPEAKS_MS, MetaCommand, MetaState, OperationId};
 use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
 use dkc_raft::Transport;
@@ -71,6 +69,6 @@ impl LeaveWatcher {
 }
 
 fn abandoned_leave(state: &MetaState, heartbeats: &LockHeartbeats, uptime: Duration) -> Option<OperationId> {
-    let leave = state.operation().filter(|lock| lock.what.starts_with(LEAVE_TEXT))?;
+    let leave = state.operation().filter(|lock| lock.is_leave())?;
     (heartbeats.silent_for(leave.id, uptime)? >= SILENCE_MAX).then_some(leave.id)
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use dkc_base::mutant::{self, Mutant};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, RoleView};
 use dkc_cluster::promotion::{PAUSE_MAX, PROMOTION_MAX};
-use dkc_kv::NOT_EVERYWHERE;
+use dkc_kv::Refusal;
 use dkc_kv::standby::Mode;
 use dkc_platform::random;
 use dkc_platform::retry::Retry;
@@ -36,8 +36,6 @@ const ROUND_DURATION_MAX: Duration = Duration::from_millis(1_500);
 /// The standby refuses the promotion after this many slow rounds.
 const ROUNDS_MAX: u32 = 10;
 
-/// How a server of release 0.2.0 ends its refusal of a request that it cannot decode.
-const UNKNOWN_REQUEST: &str = "not of this release";
 const MUST_COMPARE: &str = "the standby must compare its keys with the primary's first";
 const REDUCE_WRITES: &str = "reduce the writes to the primary, and promote again";
 
@@ -114,7 +112,7 @@ impl Session<'_> {
             match with_retries(|| self.ask_partner(&request)).await? {
                 FeedReply::Done => {}
                 FeedReply::Refused(reason)
-                    if reason == NOT_EVERYWHERE || reason.ends_with(UNKNOWN_REQUEST) =>
+                    if let Refusal::NotEverywhere | Refusal::UnknownRequest = Refusal::of(&reason) =>
                 {
                     return Ok(false);
                 }

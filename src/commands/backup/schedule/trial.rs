@@ -8,8 +8,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use dkc_archive::BackupLocation;
 use dkc_base::ids::ClusterName;
-use dkc_cluster::control::{ControlRequest, SNAPSHOT_IN_USE};
+use dkc_cluster::control::{Cause, ControlRequest};
 use dkc_platform::clock::now_ms;
 use dkc_platform::retry::Retry;
 use serde::Deserialize;
@@ -20,7 +21,6 @@ use crate::commands::backup::systemd::{Units, file_error};
 use crate::errors::{CommandError, codes, remedy};
 use crate::execution::feed_client::FeedClient;
 use crate::execution::session::Session;
-use dkc_archive::BackupLocation;
 
 const SCRIPT: &str = include_str!("trial.sh");
 /// The last line of the log of a successful trial.
@@ -62,7 +62,7 @@ impl Trial<'_> {
             Retry::within(BUSY_LIMIT, BUSY_PAUSE).with_backoff(|pause| (pause * 2).min(BUSY_PAUSE_MAX));
         while let Err(error) = self.attempt(session, units).await {
             // The other backup may be the base of a continuous backup that was just installed.
-            if !error.cause.iter().any(|cause| cause.contains(SNAPSHOT_IN_USE)) {
+            if !error.cause.iter().any(|cause| Cause::quoted_in(cause) == Cause::SnapshotInUse) {
                 let Some(step) = self.later_step(session, units, &error).await else { return Err(error) };
                 session.ui.warn(&format!("{}: {}", error.what, error.cause.join("; ")));
                 session.ui.warn(&step);

@@ -9,8 +9,7 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
 use dkc_cluster::ring::{RingMap, slot_of};
 use dkc_inventory::planning::Endpoint;
-use dkc_kv::standby::{FENCED, LOADING, READ_ONLY};
-use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
+use dkc_kv::{Command, Expiry, Key, Read, Refusal, Reply, StoreMode, Write};
 use dkc_platform::retry::Retry;
 
 use super::host::{StepError, pause};
@@ -97,7 +96,7 @@ impl Servers<'_> {
 
 /// Returns whether this is the refusal of a standby or a fenced cluster.
 fn is_refused_by_role(message: &str) -> bool {
-    [READ_ONLY, LOADING, FENCED].iter().any(|refusal| message.contains(refusal))
+    matches!(Refusal::quoted_in(message), Refusal::ReadOnly | Refusal::Loading | Refusal::Fenced)
 }
 
 /// Returns one key for each tablet, or for at most [`KEYS_MAX`] evenly spaced tablets.

@@ -8,19 +8,18 @@
 use std::time::Duration;
 
 use dkc_base::ids::{NodeId, NodeUuid, TabletId};
-use dkc_cluster::control::{ControlReply, ControlRequest, MetaView, NodeStatus};
+use dkc_cluster::control::{Cause, ControlReply, ControlRequest, MetaView, NodeStatus};
 use dkc_cluster::feed::Order;
 use dkc_cluster::meta::{MemberChange, OperationId};
 use dkc_cluster::ring::{MemberAction, ServiceState};
 use dkc_inventory::planning::ClusterAction;
-use dkc_inventory::planning::forecast::names_leave;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 
 use super::catch_up_wait::CatchUpWait;
 use super::host::{StepError, pause};
-use super::leave::{ENDPOINTS_MAX, found_no_leader};
+use super::leave::ENDPOINTS_MAX;
 use super::servers::{CHANGE_ANSWER_TIMEOUT, Servers};
 use crate::interrupt::Interrupt;
 
@@ -133,13 +132,14 @@ impl Servers<'_> {
         let mut tries_left = self.endpoints.len().min(ENDPOINTS_MAX);
         loop {
             for endpoint in self.endpoints {
-                match self.request(endpoint, request, CHANGE_ANSWER_TIMEOUT).await {
-                    Ok(reply) if tries_left > 1 && found_no_leader(&reply) => {
+                let reply = self.request(endpoint, request, CHANGE_ANSWER_TIMEOUT).await;
+                let cause = reply.as_ref().ok().and_then(ControlReply::cause);
+                match reply {
+                    _ if tries_left > 1 && cause == Some(Cause::NoLeader) => {
                         tries_left -= 1;
                         last = format!("{} reaches no leader of the meta group", endpoint.host);
                     }
-                    // A leave to stop servers holds the ring's lock only briefly.
-                    Ok(ControlReply::Error { message, .. }) if names_leave(&message) => {
+                    Ok(ControlReply::Error { message, .. }) if cause == Some(Cause::LeaveHeld) => {
                         self.end_abandoned_leave().await;
                         last = message;
                         break;

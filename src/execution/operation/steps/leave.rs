@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::control::{Cause, ControlReply, ControlRequest};
 use dkc_cluster::meta::{HOLDER_SILENT_MS, OperationId};
 use dkc_inventory::planning::forecast::Leave;
 use dkc_platform::concurrent::join_all;
@@ -17,13 +17,6 @@ pub(super) const ENDPOINTS_MAX: usize = 3;
 /// Two plans that have seen each other's notices wait for a random part of this time.
 const BACK_OFF_MAX_MS: u64 = 1000;
 const NOTICE: &str = include_str!("scripts/stop_notice.sh");
-
-/// Returns whether a server could not pass a change to the meta group's leader. Another server may succeed.
-pub(super) fn found_no_leader(reply: &ControlReply) -> bool {
-    let ControlReply::Error { message, is_unreachable, .. } = reply else { return false };
-    // Servers before 0.4.0 say so only in the message.
-    *is_unreachable || message.starts_with("the meta group has had no leader for ")
-}
 
 /// The answer to a request that begins or ends a leave.
 #[derive(Debug, PartialEq, Eq)]
@@ -40,7 +33,7 @@ impl LeaveAnswer {
     /// Returns the meta group's decision, if a server's reply contains one.
     fn decided_in(reply: ControlReply) -> Option<LeaveAnswer> {
         match reply {
-            _ if found_no_leader(&reply) => None,
+            _ if reply.cause() == Some(Cause::NoLeader) => None,
             ControlReply::Error { is_outcome_unknown: true, .. } => None,
             ControlReply::Error { message, .. } => Some(LeaveAnswer::Denied(message)),
             _ => Some(LeaveAnswer::Granted),

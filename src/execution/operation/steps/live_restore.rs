@@ -4,17 +4,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dkc_archive::live::{Batches, delete_request, quota_bytes, size_in, size_request, tombstone};
+use dkc_archive::{Backup, Manifest, TabletWriter, UnfinishedBackup};
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::text::{count, quoted};
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, SnapshotPage};
 use dkc_inventory::planning::LiveRestoration;
-use dkc_kv::quota::{DISKS_FULL, NO_SPACE};
+use dkc_kv::Refusal;
 
 use super::StepError;
 use super::backup::{BatchImporter, PAGE_TIMEOUT, parse_location, planned_backup, unexpected_reply};
 use super::servers::Servers;
-use dkc_archive::live::{Batches, delete_request, quota_bytes, size_in, size_request, tombstone};
-use dkc_archive::{Backup, Manifest, TabletWriter, UnfinishedBackup};
 
 /// The number of deleted keys that an error names.
 const DELETED_SHOWN: usize = 10;
@@ -149,7 +149,7 @@ impl Servers<'_> {
         let backup = planned_backup(&wanted.from)?;
         match self.store_all(&backup, wanted, Keys::All).await {
             Err(StepError::Refused(reason))
-                if backup.manifest.is_undo && reason.contains(NO_SPACE) && !reason.contains(DISKS_FULL) =>
+                if backup.manifest.is_undo && Refusal::quoted_in(&reason) == Refusal::QuotaUsed =>
             {
                 let mut deleted = DeletedKeys::default();
                 let second_pass = async {

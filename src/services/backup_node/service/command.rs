@@ -4,6 +4,7 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
+use dkc_cluster::control::Cause;
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::Command;
@@ -32,8 +33,8 @@ impl Failure {
         self.id == code.to_string()
     }
 
-    pub fn has_cause(&self, text: &str) -> bool {
-        self.cause.iter().any(|cause| cause.contains(text))
+    pub fn has_cause(&self, wanted: &Cause) -> bool {
+        self.cause.iter().any(|cause| Cause::quoted_in(cause) == *wanted)
     }
 
     /// Returns the error as one short line.

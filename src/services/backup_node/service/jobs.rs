@@ -3,8 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
+use dkc_archive::seal;
 use dkc_cluster::backup_node::NODE_DIR_VARIABLE;
-use dkc_cluster::control::SNAPSHOT_IN_USE;
+use dkc_cluster::control::Cause;
 use dkc_inventory::calendar;
 use dkc_platform::clock::now_ms;
 use dkc_platform::durable_file::create_private_directory;
@@ -18,7 +19,6 @@ use super::schedule::{Outcome, Task};
 use crate::errors::codes;
 use crate::local::store::Store;
 use crate::services::backup_node::{NODE_DESCRIPTION, place};
-use dkc_archive::seal;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A job that takes longer is killed, because it blocks the other jobs.
@@ -105,7 +105,7 @@ async fn back_up(node: &Node, is_full: bool) -> Result<Outcome, Failure> {
     command.args((!is_full).then_some("--incremental"));
     let outcome = match command::run(node, command, Some("backup create"), JOB_TIMEOUT).await {
         Ok(_) => Outcome::Done(Some(name)),
-        Err(failure) if failure.has_cause(SNAPSHOT_IN_USE) => return Ok(Outcome::Postponed),
+        Err(failure) if failure.has_cause(&Cause::SnapshotInUse) => return Ok(Outcome::Postponed),
         // The last attempt has finished just before a crash.
         Err(failure) if failure.is(&codes::BACKUP_EXISTS) => Outcome::Postponed,
         Err(failure) => return Err(failure),
