@@ -287,6 +287,7 @@ impl Session {
             is_in_transaction: self.console.is_in_transaction,
             is_script: !self.is_interactive && !self.ui.is_remote(),
             is_strict: self.ui.is_strict(),
+            is_suggestion: false,
         }
     }
 

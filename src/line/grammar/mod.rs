@@ -34,8 +34,6 @@ mod strict;
 mod tests;
 mod tree;
 
-use std::cell::Cell;
-
 pub use self::fill::is_final;
 pub use self::tree::root;
 use crate::errors::{CommandError, codes};
@@ -153,13 +151,11 @@ pub fn is_full_form(words: &[String]) -> bool {
 /// Reads a line that an error wants to offer. The errors of such a line offer nothing in turn, because that
 /// search would not end.
 fn read_suggested_line(words: &[String], context: &Context) -> Option<Vec<Words>> {
-    thread_local!(static IS_IN_TRIAL: Cell<bool> = const { Cell::new(false) });
-    if IS_IN_TRIAL.replace(true) {
+    if context.is_suggestion {
         return None;
     }
-    let lines = read_literally(without_decoration(words), context).ok().map(|reading| reading.lines);
-    IS_IN_TRIAL.set(false);
-    lines
+    let context = Context { is_suggestion: true, ..context.clone() };
+    read_literally(without_decoration(words), &context).ok().map(|reading| reading.lines)
 }
 
 fn rewrite(words: &[String], context: &Context) -> Result<Reading, CommandError> {

@@ -19,6 +19,8 @@ pub struct Context {
     pub is_script: bool,
     /// Whether a change needs its target and its full form.
     pub is_strict: bool,
+    /// Whether the line is one that an error wants to offer. Its own errors then offer nothing.
+    pub is_suggestion: bool,
 }
 
 impl Context {
