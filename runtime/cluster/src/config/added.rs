@@ -16,13 +16,31 @@ use serde_yaml::Value;
 use super::NodeConfig;
 use super::change::ConfigChange;
 use super::hold::FormatHold;
-use super::parameters::{ADDED_PARAMETERS, Parameter, Parameters};
+use super::parameters::{ADDED_PARAMETERS, AddedValues, Parameter, Parameters};
 use super::parse::BadConfig;
 use super::setting::Setting;
 
-/// The added parameters that differ from their defaults. All values are valid.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct AddedParameters(BTreeMap<&'static str, Setting>);
+/// The added parameters, all with valid values. It dereferences to their typed [`AddedValues`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AddedParameters {
+    /// The values that differ from their defaults.
+    changed: BTreeMap<&'static str, Setting>,
+    values: AddedValues,
+}
+
+impl Default for AddedParameters {
+    fn default() -> AddedParameters {
+        AddedParameters::pick(|_| None)
+    }
+}
+
+impl Deref for AddedParameters {
+    type Target = AddedValues;
+
+    fn deref(&self) -> &AddedValues {
+        &self.values
+    }
+}
 
 impl AddedParameters {
     /// The name of the parameter that limits the values of memcached pairs.
@@ -67,19 +85,20 @@ impl AddedParameters {
             let value = row.normalized(find(row.name)?);
             (row.check(&value).is_ok() && value != row.default_value()).then_some((row.name, value))
         });
-        AddedParameters(picked.gather())
+        let changed = picked.gather();
+        AddedParameters { values: AddedValues::with(&changed), changed }
     }
 
     /// Returns the names and values of the parameters that differ from their defaults.
     pub fn overrides(&self) -> impl Iterator<Item = (String, Setting)> {
-        self.0.iter().map(|(name, value)| ((*name).to_owned(), value.clone()))
+        self.changed.iter().map(|(name, value)| ((*name).to_owned(), value.clone()))
     }
 
     /// Returns the lines to append to [`Parameters::for_joining_slave`]. They have only what a slave uses,
     /// because the `join` of an earlier release refuses an added parameter.
     pub fn for_joining_slave(&self) -> String {
         let name = AddedParameters::MEMCACHED_VALUE_MAX;
-        self.0.get(name).map(|value| format!("{name}: {value}\n")).unwrap_or_default()
+        self.changed.get(name).map(|value| format!("{name}: {value}\n")).unwrap_or_default()
     }
 
     /// Adds the parameters to the content of a `node.yaml`.
@@ -96,30 +115,24 @@ impl AddedParameters {
 
     /// Returns the disk formats that `hold_formats` holds, unless it is `off`.
     pub fn format_hold(&self) -> Option<FormatHold> {
-        let Setting::Text(release) = self.0.get(FormatHold::PARAMETER)? else { return None };
-        FormatHold::named(release)
+        FormatHold::named(&self.hold_formats)
     }
 
     /// Returns the number of a server's worker threads, if it is set.
     pub fn worker_threads(&self) -> Option<usize> {
-        self.count(AddedParameters::WORKER_THREADS)
+        (self.worker_threads > 0).then_some(self.worker_threads as usize)
     }
 
     /// Returns the number of a slave's worker threads, if it is set.
     pub fn slave_worker_threads(&self) -> Option<usize> {
-        self.count(AddedParameters::SLAVE_WORKER_THREADS)
-    }
-
-    fn count(&self, name: &str) -> Option<usize> {
-        let Setting::Number(count) = self.0.get(name)? else { return None };
-        Some(*count as usize)
+        (self.slave_worker_threads > 0).then_some(self.slave_worker_threads as usize)
     }
 
     /// Returns the size of the largest value that memcached pairs accept.
     pub fn memcached_value_max_bytes(&self, parameters: &Parameters) -> usize {
         let of_cluster = parameters.value_max_bytes as usize;
-        match self.0.get(AddedParameters::MEMCACHED_VALUE_MAX) {
-            Some(Setting::Number(bytes)) => of_cluster.min(*bytes as usize),
+        match self.memcached_value_max_bytes {
+            bytes @ 1.. => of_cluster.min(bytes as usize),
             _ if of_cluster == VALUE_MAX_BYTES_LIMIT => VALUE_MAX_BYTES_DEFAULT,
             _ => of_cluster,
         }
@@ -171,7 +184,7 @@ impl NodeFile {
 
     /// Returns the value of any parameter.
     pub fn value_of(&self, parameter: &Parameter) -> Setting {
-        let added = self.added.0.get(parameter.name).cloned();
+        let added = self.added.changed.get(parameter.name).cloned();
         added.unwrap_or_else(|| parameter.value_in(&self.config.parameters))
     }
 
@@ -214,6 +227,7 @@ parameters:
         assert_eq!(plain.to_yaml(), plain.config.to_yaml(), "a default is not written");
         let set = with("  hold_formats: 0.3.0\n  memcached_value_max_bytes: 2KiB\n").unwrap();
         assert_eq!(set.added.format_hold().map(FormatHold::release), Some("0.3.0"));
+        assert_eq!((plain.added.memcached_value_max_bytes, set.added.memcached_value_max_bytes), (0, 2048));
         assert_eq!(NodeFile::parse(&set.to_yaml(), "node.yaml").unwrap(), set);
         let change = plain.change_to(&set);
         assert_eq!(change.dynamic, ["hold_formats"]);

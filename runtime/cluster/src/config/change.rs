@@ -66,7 +66,7 @@ impl ConfigChange {
 
     /// Lists a changed parameter of a node with this role.
     pub(super) fn add(&mut self, parameter: &Parameter, role: &Role) {
-        if needs_restart(parameter, role) {
+        if parameter.needs_restart(matches!(role, Role::Server(_))) {
             self.restart_needed.push(parameter.name);
         } else {
             self.dynamic.push(parameter.name);
@@ -144,24 +144,6 @@ impl NodeConfig {
         }
         change
     }
-}
-
-/// Returns whether a node with this role reads the parameter only at its start. The other role still reloads
-/// it, because nodes report their values, and servers pass them on to joining slaves.
-fn needs_restart(parameter: &Parameter, role: &Role) -> bool {
-    let is_used = match parameter.name {
-        "heartbeat_ms"
-        | "election_timeout_min_ms"
-        | "election_timeout_max_ms"
-        | "round_trip_ms"
-        | "memory_bytes"
-        | "worker_threads" => matches!(role, Role::Server(_)),
-        "memcached_value_max_bytes" | "slave_worker_threads" | "backup_node" => {
-            matches!(role, Role::Slave(_))
-        }
-        _ => true,
-    };
-    is_used && parameter.change == Change::RestartNeeded
 }
 
 /// Compares two roles, except for the settings that a running node can reload.

@@ -31,8 +31,8 @@ pub use emulation::Emulation;
 pub use hold::FormatHold;
 pub use pair::{DATABASES, Pair, PairCache, Upstream, UpstreamAccess, UpstreamWrites};
 pub use parameters::{
-    ADDED_PARAMETERS, Change, LogFormat, MetricsAccess, PARAMETERS, Parameter, Parameters, RETIRED, Range,
-    ReadPolicy, RetiredParameter, SERVICEOUT_AFTER_MIN_MS, Switch, THREADS_MAX,
+    ADDED_PARAMETERS, AddedValues, Change, LogFormat, MetricsAccess, PARAMETERS, Parameter, Parameters,
+    RETIRED, Range, ReadPolicy, RetiredParameter, SERVICEOUT_AFTER_MIN_MS, Switch, THREADS_MAX,
 };
 pub use parse::BadConfig;
 pub use password::{PasswordHash, password_text};

@@ -3,8 +3,8 @@
 //! The [`Parameters`] struct, its defaults, the output of `show config`, the validation of input and the
 //! reload logic are all derived from this table.
 //!
-//! Release 0.3.0 has fixed the fields of [`Parameters`]. Later parameters are in the second part of the
-//! table, and their values are in [`AddedParameters`](super::AddedParameters).
+//! A new parameter is a row in the second part of the table, and becomes a field of [`AddedValues`]. The
+//! first part is closed, because release 0.3.0 has fixed the fields of [`Parameters`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -45,8 +45,17 @@ pub struct Parameter {
     pub change: Change,
     /// One or two sentences for `show config`.
     pub explanation: &'static str,
+    readers: Readers,
     get: fn(&Parameters) -> Setting,
     set: fn(&mut Parameters, &Setting) -> bool,
+}
+
+/// The roles that use a parameter.
+#[derive(Clone, Copy)]
+enum Readers {
+    All,
+    Servers,
+    Slaves,
 }
 
 /// The values that a parameter accepts.
@@ -167,9 +176,20 @@ fn check_next_value<'de, M: MapAccess<'de>>(map: &mut M, name: &str) -> Result<(
     Parameter::named(name).map_or(Ok(()), |parameter| parameter.check(&value)).map_err(de::Error::custom)
 }
 
+/// The values of the table's column that says when a change takes effect.
+#[expect(non_upper_case_globals, reason = "the table uses them like variants")]
+mod effect {
+    use super::{Change, Readers};
+
+    pub const Dynamic: (Change, Readers) = (Change::Dynamic, Readers::All);
+    pub const RestartNeeded: (Change, Readers) = (Change::RestartNeeded, Readers::All);
+    pub const ServerRestart: (Change, Readers) = (Change::RestartNeeded, Readers::Servers);
+    pub const SlaveRestart: (Change, Readers) = (Change::RestartNeeded, Readers::Slaves);
+}
+
 macro_rules! parameters {
     ($($name:ident: $type:ty = $default:expr, $unit:literal, $range:expr, $change:ident, $explanation:literal;)+
-     [$($added:ident = $added_default:expr, $added_unit:literal, $added_range:expr, $added_change:ident, $added_explanation:literal;)+]) => {
+     [$($added:ident: $added_type:ty = $added_default:expr, $added_unit:literal, $added_range:expr, $added_change:ident, $added_explanation:literal;)+]) => {
         /// The values of all parameters of a node. The names of sizes and times end with their unit.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
         pub struct Parameters {
@@ -222,14 +242,31 @@ macro_rules! parameters {
             }
         }
 
+        /// The values of the parameters that were added after 0.3.0.
+        #[derive(Debug, Clone, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub struct AddedValues {
+            $(#[doc = $added_explanation] pub $added: $added_type,)+
+        }
+
+        impl AddedValues {
+            /// Applies valid overrides to the defaults.
+            pub(super) fn with(overrides: &BTreeMap<&str, Setting>) -> AddedValues {
+                AddedValues {
+                    $($added: overrides.get(stringify!($added)).and_then(ValueKind::from_setting).unwrap_or($added_default),)+
+                }
+            }
+        }
+
         /// The parameters that were added after 0.3.0.
         pub static ADDED_PARAMETERS: &[Parameter] = &[$(Parameter {
             name: stringify!($added),
             unit: $added_unit,
             range: $added_range,
-            change: Change::$added_change,
+            change: effect::$added_change.0,
+            readers: effect::$added_change.1,
             explanation: $added_explanation,
-            get: |_| $added_default,
+            get: |_| <$added_type>::to_setting(&$added_default),
             set: |_, _| true,
         },)+];
 
@@ -239,7 +276,8 @@ macro_rules! parameters {
             name: stringify!($name),
             unit: $unit,
             range: $range,
-            change: Change::$change,
+            change: effect::$change.0,
+            readers: effect::$change.1,
             explanation: $explanation,
             get: |parameters| parameters.$name.to_setting(),
             set: |parameters, setting| {
@@ -250,16 +288,16 @@ macro_rules! parameters {
 }
 
 parameters! {
-    heartbeat_ms: u64 = 75, "ms", number(10, 5_000), RestartNeeded,
+    heartbeat_ms: u64 = 75, "ms", number(10, 5_000), ServerRestart,
         "Time between a leader's heartbeats. Followers notice a dead leader after missing several.";
-    election_timeout_min_ms: u64 = 250, "ms", number(50, 60_000), RestartNeeded,
+    election_timeout_min_ms: u64 = 250, "ms", number(50, 60_000), ServerRestart,
         "Shortest time that a follower waits for a silent leader before it starts an election. Must be at \
          least 3 heartbeats.";
-    election_timeout_max_ms: u64 = 450, "ms", number(50, 60_000), RestartNeeded,
+    election_timeout_max_ms: u64 = 450, "ms", number(50, 60_000), ServerRestart,
         "Longest time that a follower waits for a silent leader. Must be above election_timeout_min_ms, so \
          that followers do not all start an election at once. A rolling restart is refused if this is below \
          90 % of the election_timeout_min_ms of a running server.";
-    round_trip_ms: u64 = 0, "ms", number(0, 2_000), RestartNeeded,
+    round_trip_ms: u64 = 0, "ms", number(0, 2_000), ServerRestart,
         "Usual round-trip time between servers in different regions. Set it if that exceeds 100 ms, to \
          lengthen election timeouts and leases. `status` suggests a value.";
     leader_zone: String = NONE.to_owned(), "", Range::Text { max_bytes: 64 }, Dynamic,
@@ -296,7 +334,7 @@ parameters! {
     log_segment_bytes: u64 = 64 * MIB, "bytes", number(2 * MIB, 1024 * MIB), Dynamic,
         "Size of one file of the Raft log, capped at 1/16 of the disk. Must be at least 1 MiB more than \
          value_max_bytes.";
-    memory_bytes: u64 = 256 * MIB, "bytes", number(64 * MIB, 1024 * 1024 * MIB), RestartNeeded,
+    memory_bytes: u64 = 256 * MIB, "bytes", number(64 * MIB, 1024 * 1024 * MIB), ServerRestart,
         "Memory budget of one server: 6/16 for recent writes that are not yet in table files, 2/16 for the \
          block cache, 1/16 for the row cache, 1/16 for the newest log entries, 2/16 for writes that are not \
          yet durable, and the rest for everything else. While there are few recent writes, the row cache \
@@ -363,24 +401,24 @@ parameters! {
     log_format: LogFormat = LogFormat::Text, "", Range::Words(LogFormat::WORDS), Dynamic,
         "Log each event as a line of text or as a JSON object.";
     [
-        memcached_value_max_bytes = Setting::Number(0), "bytes", number(0, VALUE_MAX_BYTES_LIMIT as u64), RestartNeeded,
+        memcached_value_max_bytes: u64 = 0, "bytes", number(0, VALUE_MAX_BYTES_LIMIT as u64), SlaveRestart,
             "Size of the largest value that memcached pairs accept, up to value_max_bytes. 0 means \
              value_max_bytes, or 1MiB if that is 64MiB, as in a new cluster.";
-        hold_formats = Setting::Text(FormatHold::OFF.to_owned()), "", Range::Words(FormatHold::WORDS), Dynamic,
+        hold_formats: String = FormatHold::OFF.to_owned(), "", Range::Words(FormatHold::WORDS), Dynamic,
             "Keep the data readable for this release, so that a rollback stays possible. Commands that need a \
              newer disk format are refused. `upgrade --hold-formats` sets it.";
-        worker_threads = Setting::Number(0), "threads", number(0, THREADS_MAX as u64), RestartNeeded,
+        worker_threads: u64 = 0, "threads", number(0, THREADS_MAX as u64), ServerRestart,
             "Threads on which a server handles requests. 0 means the variable DKC_WORKER_THREADS, \
              or else all cores but one, or one thread with fewer than four cores.";
-        slave_worker_threads = Setting::Number(0), "threads", number(0, THREADS_MAX as u64), RestartNeeded,
+        slave_worker_threads: u64 = 0, "threads", number(0, THREADS_MAX as u64), SlaveRestart,
             "Threads on which a registered slave handles requests. 0 means the variable DKC_WORKER_THREADS, \
              or else half of the cores.";
-        fitted_parameters = Setting::Text(NONE.to_owned()), "", Range::Text { max_bytes: 256 }, Dynamic,
+        fitted_parameters: String = NONE.to_owned(), "", Range::Text { max_bytes: 256 }, Dynamic,
             "The parameters that dkc has fitted to the hosts. dkc maintains this list. Reset it to keep \
              their values as your own.";
-        backup_node = Setting::Text(NONE.to_owned()), "", Range::Text { max_bytes: 16384 }, RestartNeeded,
+        backup_node: String = NONE.to_owned(), "", Range::Text { max_bytes: 16384 }, SlaveRestart,
             "The backup node and its settings. Use `backup enable` to change them. Only that node restarts.";
-        moved_namespaces = Setting::Text(NONE.to_owned()), "", Range::Text { max_bytes: 65536 }, Dynamic,
+        moved_namespaces: String = NONE.to_owned(), "", Range::Text { max_bytes: 65536 }, Dynamic,
             "The old and the present name of each namespace that has changed its layout. \
              `modify namespace` maintains this list.";
     ]
@@ -395,6 +433,17 @@ impl Parameter {
     /// Returns the parameter with this name.
     pub fn named(name: &str) -> Option<&'static Parameter> {
         Parameter::all().find(|parameter| parameter.name == name)
+    }
+
+    /// Returns whether a server or a slave reads the parameter only at its start. The other role still
+    /// reloads it, because nodes report their values, and servers pass them on to joining slaves.
+    pub(super) fn needs_restart(&self, is_server: bool) -> bool {
+        let is_used = match self.readers {
+            Readers::All => true,
+            Readers::Servers => is_server,
+            Readers::Slaves => !is_server,
+        };
+        is_used && self.change == Change::RestartNeeded
     }
 
     /// Returns the parameter's default value.
