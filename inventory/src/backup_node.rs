@@ -1,8 +1,5 @@
 //! Records which slave is a cluster's backup node, and what it does.
 //!
-//! The record is an added parameter of the cluster. So it reaches the files of the servers, where `fetch`
-//! finds it, and a change makes the node's file outdated like any other change.
-//!
 //! *Invariant:* only servers tell `fetch` which slave has the role, because that slave can read all data.
 
 use std::time::Duration;
@@ -10,12 +7,12 @@ use std::time::Duration;
 use dkc_base::ids::{ClusterName, HostAddress, NodeUuid, SlaveId};
 use dkc_base::units::{self, Unit};
 use dkc_cluster::backup_node::Settings;
-use dkc_cluster::config::{AddedParameters, Setting};
 use serde::{Deserialize, Serialize};
 
 use crate::model::{Inventory, NodeName};
+use crate::record::Record;
 
-pub(crate) const RECORD: &str = AddedParameters::BACKUP_NODE;
+pub(crate) const RECORD: &str = Option::<BackupNode>::NAME;
 
 const HOUR_S: u64 = 3600;
 const DAY_S: u64 = 24 * HOUR_S;
@@ -116,8 +113,7 @@ impl BackupNode {
     /// Stores the record in the inventory.
     pub fn record_in(&self, inventory: &mut Inventory) {
         if let Some(cluster) = inventory.clusters.get_mut(&self.cluster) {
-            let text = serde_json::to_string(self).expect("a record is plain data");
-            cluster.parameters.insert(RECORD.to_owned(), Setting::Text(text));
+            Some(self.clone()).store(&mut cluster.parameters);
         }
     }
 }
@@ -129,14 +125,14 @@ impl Inventory {
 
     pub(crate) fn remove_backup_record(&mut self, cluster: &ClusterName) {
         if let Some(cluster) = self.clusters.get_mut(cluster) {
-            cluster.parameters.remove(RECORD);
+            None::<BackupNode>.store(&mut cluster.parameters);
         }
     }
 
     /// Returns a cluster's record, even if the slave is not registered because `fetch` missed its host.
     pub fn recorded_backup_node(&self, cluster: &ClusterName) -> Option<BackupNode> {
-        let Setting::Text(text) = self.clusters.get(cluster)?.parameters.get(RECORD)? else { return None };
-        serde_json::from_str::<BackupNode>(text).ok().filter(|record| record.cluster == *cluster)
+        Option::<BackupNode>::read(&self.clusters.get(cluster)?.parameters)
+            .filter(|record| record.cluster == *cluster)
     }
 
     /// Returns a cluster's backup node, if it is a registered slave.

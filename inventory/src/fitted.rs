@@ -1,23 +1,22 @@
 //! Records which of a cluster's own parameters dkc has fitted to its hosts.
-//!
-//! The record is an added parameter that lists their names. So it reaches the nodes' files, where `fetch`
-//! finds it, and a rollback to 0.3.0 removes it and keeps the values.
-//!
-//! *Invariant:* an empty record is not stored, because 0.3.0 cannot read an inventory that has a record.
+//! A rollback to 0.3.0 removes the record and keeps the values.
 
 use dkc_base::ordering::Gather;
-use dkc_base::text::join;
 use dkc_cluster::config::sizing::FITTABLE;
-use dkc_cluster::config::{Parameter, Setting};
 
 use crate::model::Overrides;
+use crate::record::Record;
 
-pub(crate) const RECORD: &str = "fitted_parameters";
+pub(crate) const RECORD: &str = FittedNames::NAME;
+
+/// The names of the fitted parameters.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct FittedNames(pub Vec<String>);
 
 /// Returns the fitted values among a cluster's own parameters.
 pub(crate) fn values(own: &Overrides) -> Overrides {
-    let Some(Setting::Text(names)) = own.get(RECORD) else { return Overrides::new() };
-    names.split(',').filter_map(|name| Some((name.to_owned(), own.get(name)?.clone()))).gather()
+    let fitted = |name: String| own.get(&name).map(|value| (name, value.clone()));
+    FittedNames::read(own).0.into_iter().filter_map(fitted).gather()
 }
 
 /// Returns the parameters without the fitted values and dkc's own records.
@@ -30,10 +29,7 @@ pub fn chosen(own: &Overrides) -> Overrides {
 
 /// Sets the `fitted` values, and records exactly their names.
 pub(crate) fn record(own: &mut Overrides, fitted: Overrides) {
-    own.remove(RECORD);
-    if !fitted.is_empty() {
-        own.insert(RECORD.to_owned(), Setting::Text(join(fitted.keys(), ",")));
-    }
+    FittedNames(fitted.keys().cloned().collect()).store(own);
     own.extend(fitted);
 }
 
@@ -46,11 +42,9 @@ pub(crate) fn unmark(own: &mut Overrides, assigned: &Overrides) {
 
 /// Refuses a record with a parameter that dkc never fits.
 pub(crate) fn check(set: &Overrides) -> Result<(), String> {
-    let default = Parameter::named(RECORD).map(Parameter::default_value);
-    match set.get(RECORD).filter(|names| Some(*names) != default.as_ref()) {
-        Some(Setting::Text(names)) if !names.split(',').all(|name| FITTABLE.contains(&name)) => {
-            Err(format!("{RECORD} is none or a list from {}, not {names}", FITTABLE.join(",")))
-        }
-        _ => Ok(()),
+    let FittedNames(names) = FittedNames::read(set);
+    if names.iter().all(|name| FITTABLE.contains(&name.as_str())) {
+        return Ok(());
     }
+    Err(format!("{RECORD} is none or a list from {}, not {}", FITTABLE.join(","), names.join(",")))
 }

@@ -89,6 +89,7 @@ pub mod parameters;
 pub mod planning;
 mod plural;
 pub mod problem;
+mod record;
 mod released;
 pub mod remedy;
 pub mod render;

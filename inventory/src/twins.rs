@@ -1,8 +1,5 @@
 //! Remembers the namespaces that have changed their layout, so that their old names keep working.
 //!
-//! The record is an added parameter of the cluster. It is therefore written to the servers' configuration
-//! files, where `fetch` finds it.
-//!
 //! *Invariant:* the record is written only after the servers have switched. It may lag behind them, which is
 //! harmless because they forward requests for either name.
 
@@ -12,15 +9,16 @@ use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::ordering::{Gather, Order};
 use dkc_base::text::join;
 use dkc_base::units::Unit;
-use dkc_cluster::config::{AddedParameters, Pair, Protocol, Setting};
+use dkc_cluster::config::{Pair, Protocol, Setting};
 use dkc_cluster::layout::{LayoutChange, Link, Phase};
 use dkc_kv::layout::{Serving, Twins};
 use dkc_kv::quota::Quota;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{Inventory, Overrides};
+use crate::record::Record;
 
-pub(crate) const RECORD: &str = AddedParameters::MOVED_NAMESPACES;
+pub(crate) const RECORD: &str = Vec::<MovedNamespace>::NAME;
 
 pub(crate) type Quotas = BTreeMap<Namespace, Quota>;
 
@@ -119,13 +117,7 @@ pub(crate) fn spell_quotas(quotas: &Quotas) -> String {
 
 /// Returns the moves that a cluster's parameters record.
 pub fn recorded_moves(parameters: &Overrides) -> Vec<MovedNamespace> {
-    let Some(Setting::Text(text)) = parameters.get(RECORD) else { return Vec::new() };
-    let parse = |entry: &str| {
-        let (from, to) = entry.split_once(':')?;
-        let moved = MovedNamespace { from: from.parse().ok()?, to: to.parse().ok()? };
-        (moved.from.tag().is_some() == moved.spreads()).then_some(moved)
-    };
-    text.split(',').filter_map(parse).collect()
+    Record::read(parameters)
 }
 
 impl Inventory {
@@ -146,9 +138,8 @@ impl Inventory {
         all.retain(|other| !other.twins().overlaps(&moved.twins()));
         all.push(moved.clone());
         all.order_by_key(MovedNamespace::twins);
-        let text = join(all.iter().map(|moved| format!("{}:{}", moved.from, moved.to)), ",");
         if let Some(entry) = self.clusters.get_mut(cluster) {
-            entry.parameters.insert(RECORD.to_owned(), Setting::Text(text));
+            all.store(&mut entry.parameters);
         }
         self.follow_moves();
         self.change_quotas(cluster, |quotas| quotas.retain(|name, _| moved.rename(name).is_none()));

@@ -26,6 +26,7 @@ macro_rules! forward_fallible {
 
 mod arguments;
 pub mod error;
+pub(crate) mod local_host;
 pub mod operation;
 pub mod session;
 pub mod store;

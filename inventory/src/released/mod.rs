@@ -4,5 +4,6 @@
 pub(crate) mod journals;
 mod lock_texts;
 pub mod plan;
+mod records;
 
 pub use crate::{cross_check as sides, liveness as hearing};

@@ -108,7 +108,9 @@ impl Pairs {
         let mut own = endpoint.pair.clone();
         if own.namespace != pair.namespace && own.follower_staleness_ms() == pair.follower_staleness_ms() {
             // The option `atomic` may change together with the layout.
-            (own.namespace, own.staleness_max_ms) = (pair.namespace.clone(), pair.staleness_max_ms);
+            own.namespace = pair.namespace.clone();
+            own.set_consistency(pair.follower_staleness_ms(), pair.is_atomic())
+                .expect("a pair has these options");
         }
         own.stays_open_as(pair)
             && self.shared.router.in_family_of(&endpoint.opened_as, &pair.namespace) == endpoint.opened_as

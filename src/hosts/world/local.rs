@@ -23,7 +23,7 @@ impl LocalHost {
     }
 
     fn check_login(&self, what: &'static str) -> Result<(), WorldError> {
-        if self.root_access.node_ports.is_none() {
+        if self.node_ports().is_none() {
             return Ok(());
         }
         let source = std::io::Error::other("a backup node cannot log in to hosts");
@@ -59,7 +59,7 @@ impl LocalHost {
 
     /// Connects to the control socket of the daemon in `dir`.
     pub async fn control_stream(&self, dir: &str) -> std::io::Result<UnixStream> {
-        if let Some(ports) = &self.root_access.node_ports {
+        if let Some(ports) = self.node_ports() {
             return Box::pin(ports.control_stream(dir)).await;
         }
         UnixStream::connect(PathBuf::from(dir).join(dkc_cluster::config::layout::CONTROL_SOCKET)).await

@@ -354,8 +354,7 @@ impl World {
         may_ask_password: bool,
     ) -> Result<Host, WorldError> {
         if host.local || self.node_ports().is_some() {
-            let mut local = local::LocalHost::new(address.clone());
-            local.root_access.node_ports = self.node_ports();
+            let local = local::LocalHost::new(address.clone()).with_node_ports(self.node_ports());
             return Ok(Host::Local(Arc::new(local)));
         }
         let place = self.new_connection_files()?;

@@ -4,14 +4,12 @@
 //! *Invariant:* the cached result ends with the connection and also expires, because sudo may have been
 //! granted in the meantime.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 use super::login::Secret;
-use super::node_ports::NodePorts;
 
 pub const WITH_PASSWORD: &str = include_str!("scripts/sudo_password.sh");
 pub const TRY_PASSWORD: &str = include_str!("scripts/try_password.sh");
@@ -26,9 +24,8 @@ pub struct RootAccess {
     pub(super) takes_password: AtomicBool,
     /// The sudo password, once this host has accepted it.
     pub(super) password: tokio::sync::OnceCell<Secret>,
-    /// Set if the shell has no login at all, and reaches only the node ports. The released types `Host` and
-    /// `LocalHost` cannot say so themselves.
-    pub(super) node_ports: Option<Arc<NodePorts>>,
+    /// The fields that the released type `LocalHost` cannot gain.
+    pub(crate) added: crate::released::local_host::AddedFields,
 }
 
 impl RootAccess {

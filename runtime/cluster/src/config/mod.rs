@@ -14,7 +14,7 @@ mod added;
 mod change;
 mod emulation;
 mod hold;
-mod pair;
+pub(crate) mod pair;
 mod parameters;
 mod parse;
 mod password;

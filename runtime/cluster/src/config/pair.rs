@@ -25,9 +25,8 @@ pub struct Pair {
     pub upstream: Option<Upstream>,
     /// The settings for reaching the upstream, if its address is not enough.
     pub upstream_access: Option<Box<UpstreamAccess>>,
-    /// If set, any replica may answer reads, which are then at most this far out of date. Otherwise the
-    /// leader answers, and reads are always current. The value 0 marks an atomic pair, so use
-    /// [`Pair::follower_staleness_ms`] and [`Pair::set_consistency`].
+    /// The released form of [`Pair::follower_staleness_ms`] and [`Pair::is_atomic`]. Change it only with
+    /// [`Pair::set_consistency`].
     pub staleness_max_ms: Option<u32>,
     /// If set, the slave caches the values that it reads.
     pub cache: Option<PairCache>,
@@ -41,10 +40,6 @@ pub struct Pair {
     /// deploy derives them from the inventory. If the list is empty, the pair reports `listen`.
     pub announce: Vec<NodeAddress>,
 }
-
-/// The value of [`Pair::staleness_max_ms`] that marks an atomic pair. It never appears in files. `Pair`
-/// cannot gain a field, because programs for earlier releases build it with a literal.
-const ATOMIC: Option<u32> = Some(0);
 
 /// The form of a [`Pair`] in the inventory and in a node's configuration.
 #[derive(Serialize, Deserialize)]
@@ -151,7 +146,7 @@ const STALENESS_LIMIT_MS: u32 = 3_600_000;
 const CACHE_MIN_BYTES: u64 = 64 * 1024;
 const CACHE_LIMIT_BYTES: u64 = 64 * 1024 * 1024 * 1024;
 
-fn staleness_problem(ms: u32) -> (String, String) {
+pub(crate) fn staleness_problem(ms: u32) -> (String, String) {
     (format!("staleness limit {ms} ms"), format!("from {STALENESS_MIN_MS} ms to an hour"))
 }
 
@@ -171,31 +166,6 @@ impl Pair {
             emulate: None,
             announce: Vec::new(),
         }
-    }
-
-    /// Returns whether commands such as `MSET` run as a transaction if their keys are in different slots.
-    pub fn is_atomic(&self) -> bool {
-        self.staleness_max_ms == ATOMIC
-    }
-
-    /// Returns how far out of date a follower's answer may be, or `None` if only leaders answer reads.
-    pub fn follower_staleness_ms(&self) -> Option<u32> {
-        self.staleness_max_ms.filter(|_| !self.is_atomic())
-    }
-
-    /// Chooses follower reads, atomic commands or neither. An error has the form of [`Pair::fault`].
-    pub fn set_consistency(
-        &mut self,
-        staleness_ms: Option<u32>,
-        is_atomic: bool,
-    ) -> Result<(), (String, String)> {
-        self.staleness_max_ms = match (staleness_ms, is_atomic) {
-            (Some(_), true) => return Err(("atomic pair".into(), "it needs --read leader".into())),
-            (ATOMIC, false) => return Err(staleness_problem(0)),
-            (None, true) => ATOMIC,
-            (_, false) => staleness_ms,
-        };
-        Ok(())
     }
 
     /// Returns the namespaces of the databases 1 to 15. A memcached pair has none.

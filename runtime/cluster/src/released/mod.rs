@@ -1,5 +1,6 @@
 //! Keeps the formats and the public items of earlier releases working.
 
+mod atomic_pair;
 mod texts;
 pub(crate) mod words;
 
