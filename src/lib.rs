@@ -65,4 +65,5 @@ pub mod ui;
 mod words;
 
 pub use line::program::main;
+#[doc(hidden)]
 pub use released::{archive, cli, error, moment, observe, operation, session, store, world};

@@ -222,4 +222,4 @@ fn changed_rows(
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::ConfigAction as Way;
+pub use crate::released::aliases::config_drift::Way;

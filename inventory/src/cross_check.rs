@@ -117,4 +117,4 @@ pub fn brief_text(name: &ClusterName, sides: &[ServerCrossCheck]) -> String {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::ServerCrossCheck as Side;
+pub use crate::released::aliases::cross_check::Side;

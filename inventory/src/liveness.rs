@@ -82,4 +82,4 @@ impl ClusterLiveness {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::ClusterLiveness as Hearing;
+pub use crate::released::aliases::liveness::Hearing;

@@ -545,4 +545,4 @@ impl NodeView {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::{CronProblem as CronLack, ObservedState as Observed};
+pub use crate::released::aliases::observed::{CronLack, Observed};

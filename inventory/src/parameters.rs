@@ -108,4 +108,4 @@ fn resolve_all(resolve: impl Fn(&'static Parameter) -> (Setting, Origin)) -> Vec
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::ResolvedParameter as Resolved;
+pub use crate::released::aliases::parameters::Resolved;

@@ -503,4 +503,4 @@ pub fn leaderless(tablets: usize) -> String {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::RebalanceEstimate as Reshape;
+pub use crate::released::aliases::ring_facts::Reshape;

@@ -24,6 +24,7 @@ macro_rules! forward_fallible {
     )*};
 }
 
+pub(crate) mod aliases;
 mod arguments;
 pub mod error;
 pub(crate) mod local_host;

@@ -1,7 +1,7 @@
 //! Checks the fence around the modules `released`, and uses the shell's one as a program written for 0.4.0
 //! would.
 
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 use std::pin::Pin;
 
 use dkc::error::{CommandError, Exit, codes};
@@ -13,61 +13,133 @@ use dkc::ui::Ui;
 use dkc_inventory::edit::{RegisterHosts, register_hosts};
 use dkc_inventory::plan::{self, Danger};
 
-use crate::import_cycles::{paths, spread, without_comments, without_tests};
+use crate::import_cycles::{paths, roots, spread, without_comments, without_tests};
 use crate::readers::sources;
 
-/// The crates with a fence, and their folders.
-const FENCED: [(&str, &str); 2] = [("dkc", "src"), ("dkc_inventory", "inventory/src")];
-/// The live files that read or write old data, and the module that each may use.
-const EDGES: [(&str, &str); 2] = [
+/// The live files that meet old data or old signatures, and the path that each may use.
+const EDGES: [(&str, &str); 5] = [
     ("inventory/src/planning/action.rs", "crate::released::journals"),
     ("inventory/src/planning/forecast/turns.rs", "crate::released::journals"),
+    ("runtime/resp/src/command/row.rs", "dkc_kv::Feature"),
+    ("runtime/tablet/src/evaluation/mod.rs", "dkc_kv::Feature"),
+    ("src/hosts/world/root_access.rs", "crate::released::local_host::AddedFields"),
 ];
 
-/// Returns the names in a crate's root that lead behind its fence.
-fn fenced_names(folder: &str) -> Vec<String> {
-    let root = std::fs::read_to_string(Path::new(folder).join("lib.rs")).unwrap();
-    let (_, export) = root.split_once("pub use released::").expect("the root exports the released modules");
-    let names = spread(export.split_once(';').unwrap().0.trim());
-    names.into_iter().chain(["released".to_owned()]).collect()
+/// A crate, and the paths in it that lead behind its fence.
+struct Fence {
+    name: String,
+    folder: PathBuf,
+    paths: Vec<Vec<String>>,
 }
 
-/// Returns the paths of a live file that lead behind a fence.
-fn crossings(file: &Path, text: &str) -> Vec<String> {
-    let text = without_tests(&without_comments(text));
-    let mut found = Vec::new();
-    for (name, folder) in FENCED {
-        let (root, text) = if file.starts_with(folder) {
-            ("crate", text.clone())
-        } else {
-            (name, text.replace("crate::", "own::").replace(&format!("{name}::"), "crate::"))
-        };
-        let names = fenced_names(folder);
-        let behind = paths(&text).into_iter().filter(|path| path[0] == "crate" && names.contains(&path[1]));
-        found.extend(behind.map(|path| format!("{root}::{}", path[1..].join("::"))));
+fn is_live(file: &Path) -> bool {
+    !file.with_extension("").iter().any(|part| part == "released")
+}
+
+/// Separates a file's code from its exports of `released`. Returns the code, and the hidden exported names.
+/// An export that is not hidden is a constant or a view of a stored format, which live code needs.
+fn without_exports(text: &str) -> (String, Vec<String>) {
+    let (mut code, mut names) = (String::new(), Vec::new());
+    for statement in without_tests(&without_comments(text)).split_inclusive(';') {
+        let export = statement.split_once("pub use ").filter(|(_, path)| path.contains("released::"));
+        match export {
+            Some((before, path)) if before.contains("#[doc(hidden)]") => {
+                let exported = spread(path.trim_end_matches(';'));
+                names.extend(exported.iter().filter_map(|path| path.rsplit("::").next()).map(str::to_owned));
+            }
+            Some(_) => {}
+            None => code += statement,
+        }
     }
+    (code, names)
+}
+
+fn fence_of(root: &Path) -> Fence {
+    let folder = root.parent().unwrap();
+    let manifest = std::fs::read_to_string(folder.with_file_name("Cargo.toml")).unwrap();
+    let package = manifest.split_once("[package]").unwrap().1.split('"').nth(1).unwrap();
+    let mut paths = vec![vec!["released".to_owned()]];
+    for (file, text) in sources(folder).iter().filter(|(file, _)| is_live(file)) {
+        let module = file.strip_prefix(folder).unwrap().with_extension("");
+        let module = module.iter().map(|part| part.to_str().unwrap().to_owned());
+        let module = Vec::from_iter(module.filter(|part| part != "lib" && part != "mod"));
+        let mut names = without_exports(text).1;
+        if names == ["*"] {
+            let all = std::fs::read_to_string(folder.join("released.rs")).unwrap();
+            let modules = all.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(" {"));
+            names = modules.map(str::to_owned).collect();
+        }
+        for name in names {
+            // A crate's root may also export the last module directly.
+            paths.extend(module.last().map(|last| vec![last.clone(), name.clone()]));
+            paths.push([&module[..], &[name]].concat());
+        }
+    }
+    let folder = folder.components().filter(|part| *part != Component::CurDir).collect();
+    Fence { name: package.replace('-', "_"), folder, paths }
+}
+
+fn fences() -> Vec<Fence> {
+    roots(Path::new(".")).iter().map(|root| fence_of(root)).collect()
+}
+
+/// Returns the ways in which a live file reaches behind a fence.
+fn crossings(fences: &[Fence], file: &Path, text: &str) -> Vec<String> {
+    let (code, _) = without_exports(text);
+    let mut found = Vec::new();
+    for Fence { name, folder, paths: fenced } in fences {
+        let (root, code) = match format!("{name}::") {
+            _ if file.starts_with(folder) => ("crate", code.clone()),
+            prefix if code.contains(&prefix) => {
+                (&name[..], code.replace("crate::", "own::").replace(&prefix, "crate::"))
+            }
+            _ => continue,
+        };
+        let is_behind =
+            |path: &Vec<String>| path[0] == "crate" && fenced.iter().any(|it| path[1..].starts_with(it));
+        found.extend(
+            paths(&code)
+                .into_iter()
+                .filter(is_behind)
+                .map(|path| format!("{root}::{}", path[1..].join("::"))),
+        );
+    }
+    // Released methods are deprecated, so the compiler finds their callers unless a file silences it.
+    found.extend(code.contains("(deprecated").then(|| "a deprecated item".to_owned()));
     found.retain(|path| !EDGES.iter().any(|(edge, allowed)| file == Path::new(edge) && path == allowed));
     found
 }
 
 #[test]
 fn live_code_does_not_use_released_items() {
-    let files: Vec<_> =
-        ["src", "inventory/src", "runtime"].into_iter().flat_map(|it| sources(it.as_ref())).collect();
+    let fences = fences();
+    let files =
+        fences.iter().filter(|fence| fence.name != "dkc_core").flat_map(|fence| sources(&fence.folder));
+    let files = Vec::from_iter(files.filter(|(file, _)| is_live(file)));
     assert!(files.len() > 500, "{}", files.len());
-    let live = files.iter().filter(|(file, _)| !file.iter().any(|part| part == "released"));
-    let faults = live.flat_map(|(file, text)| {
-        crossings(file, text).into_iter().map(|path| format!("{} uses {path}", file.display()))
+    let faults = files.iter().flat_map(|(file, text)| {
+        crossings(&fences, file, text).into_iter().map(|path| format!("{} uses {path}", file.display()))
     });
-    assert_eq!(Vec::from_iter(faults), [""; 0], "use the live item of the same name");
+    assert_eq!(Vec::from_iter(faults), [""; 0], "use the live item instead");
 }
 
 #[test]
 fn the_fence_notices_own_and_foreign_paths() {
+    let fences = fences();
+    let found = |file: &str, text: &str| {
+        let mut found = crossings(&fences, Path::new(file), text);
+        found.sort();
+        found
+    };
     let text = "use crate::{error::Exit, errors::Code};\nuse dkc_inventory::{plan::Plan, planning::Step};";
-    assert_eq!(crossings(Path::new("src/a.rs"), text), ["crate::error::Exit", "dkc_inventory::plan::Plan"]);
+    assert_eq!(found("src/a.rs", text), ["crate::error::Exit", "dkc_inventory::plan::Plan"]);
     let text = "fn f() { crate::released::journals::g() }\nuse crate::released::journals;";
-    assert_eq!(crossings(Path::new(EDGES[0].0), text), ["crate::released::journals::g"]);
+    assert_eq!(found(EDGES[0].0, text), ["crate::released::journals::g"]);
+    let text = "use dkc_kv::{Capability, Feature}; use dkc_inventory::observed::{Observed, ObservedState};\n\
+        use dkcd::clock::now_ms; use dkc_kv::operation::terms::OUTDATED; #[expect(deprecated)]";
+    let want =
+        ["a deprecated item", "dkc_inventory::observed::Observed", "dkc_kv::Feature", "dkcd::clock::now_ms"];
+    assert_eq!(found("src/a.rs", text), want);
 }
 
 fn session_in(dir: &Path) -> Session {

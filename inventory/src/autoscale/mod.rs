@@ -187,4 +187,4 @@ fn remaining_ms(since_ms: Option<u64>, now_ms: u64, period_ms: u64) -> Option<u6
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::{ServerUsage as ServerLook, UsageSample as Look};
+pub use crate::released::aliases::autoscale::{Look, ServerLook};

@@ -155,4 +155,4 @@ impl<T: Clone> Change<T> {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::{EditOutcome as Edited, UuidSource as Fresh};
+pub use crate::released::aliases::edit::{Edited, Fresh};

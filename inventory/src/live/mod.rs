@@ -72,7 +72,4 @@ fn push_bounded<T>(kept: &mut VecDeque<T>, one: T, most: usize) {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::{
-    ClusterHistory as Past, ClusterMonitor as Live, ClusterSample as Look, Dashboard as Picture,
-    NodeHistory as NodePast,
-};
+pub use crate::released::aliases::live::{Live, Look, NodePast, Past, Picture};

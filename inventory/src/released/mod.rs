@@ -1,6 +1,7 @@
-//! Keeps the public items of earlier releases working, and knows how their journals store plans. Live code
-//! uses only `journals`, so it can change its own types freely.
+//! Keeps the public items of earlier releases working, and knows the forms in which they store plans, records
+//! and locks.
 
+pub(crate) mod aliases;
 pub(crate) mod journals;
 mod lock_texts;
 pub mod plan;

@@ -53,4 +53,4 @@ fn flow_list(items: &[String]) -> Document {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::ShowOutput as Shown;
+pub use crate::released::aliases::show::Shown;

@@ -222,4 +222,4 @@ pub fn troubles_of(
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::HealthProblem as Trouble;
+pub use crate::released::aliases::troubles::Trouble;

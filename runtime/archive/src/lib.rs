@@ -60,6 +60,7 @@ pub mod owners;
 pub mod parallel;
 mod pieces;
 pub mod rdb_export;
+mod released;
 pub mod retention;
 mod reused_records;
 pub mod seal;
@@ -196,10 +197,7 @@ pub fn remove(place: &BackupLocation) -> Result<(), ArchiveError> {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::{
-    BackupEntry as Found, BackupLocation as Place, BackupProgress as Progress, ChunkOptions as Form,
-    RecordCounts as Counted, UnfinishedBackup as Unfinished,
-};
+pub use crate::released::aliases::root::{Counted, Form, Found, Place, Progress, Unfinished};
 
 #[cfg(test)]
 mod tests {

@@ -183,7 +183,7 @@ pub fn open(
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::{EncryptingWriter as Sealed, PlaintextReader as Opened};
+pub use crate::released::aliases::seal::{Opened, Sealed};
 
 #[cfg(test)]
 mod tests {

@@ -114,22 +114,12 @@ impl Hibernation {
         true
     }
 
-    #[doc(hidden)]
-    pub fn rest(&self, under: LeaderProcess) -> bool {
-        self.hibernate(under)
-    }
-
     /// Returns the process whose beats keep this replica in hibernation, or `None` if the replica is awake.
     pub fn hibernating_under(&self) -> Option<LeaderProcess> {
         if self.is_awake.load(Ordering::SeqCst) {
             return None;
         }
         *self.hibernating_under.lock()
-    }
-
-    #[doc(hidden)]
-    pub fn keeper(&self) -> Option<LeaderProcess> {
-        self.hibernating_under()
     }
 
     /// Returns whether the group was unused since the last call, and starts a new period of observation.

@@ -107,7 +107,7 @@ pub struct Upload<'a> {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::ExpectedContent as Replaces;
+pub use crate::released::aliases::files::Replaces;
 
 #[cfg(test)]
 mod tests {

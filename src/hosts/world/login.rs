@@ -817,7 +817,7 @@ fn is_our_password_prompt(prompt: &str) -> bool {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::LoginStage as Met;
+pub use crate::released::aliases::login::Met;
 
 #[cfg(test)]
 mod tests {

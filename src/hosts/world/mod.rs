@@ -482,7 +482,7 @@ impl Drop for World {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::SshPortState as Door;
+pub use crate::released::aliases::world::Door;
 
 #[cfg(test)]
 mod tests {

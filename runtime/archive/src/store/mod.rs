@@ -252,7 +252,7 @@ fn join_path(path: &Path, file: &str) -> PathBuf {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::BackupLocation as Place;
+pub use crate::released::aliases::store::Place;
 
 /// Parses `[USER@]HOST:/DIR`. Earlier releases made a local directory of that name, which keeps its meaning.
 fn parse_like_scp(word: &str) -> Option<BackupLocation> {

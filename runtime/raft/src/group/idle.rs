@@ -40,9 +40,4 @@ impl Group {
         let is_caught_up = progress.last_index == last.index && self.machine.applied() == Some(last);
         is_follower && progress.term == term && is_caught_up && self.hibernation.hibernate(process)
     }
-
-    #[doc(hidden)]
-    pub fn rest_under(&self, process: LeaderProcess, term: u64, last: LogId) -> bool {
-        self.agree_to_hibernate(process, term, last)
-    }
 }

@@ -45,9 +45,4 @@ impl Group {
             let _ = self.raft.trigger().elect(true).await;
         }
     }
-
-    #[doc(hidden)]
-    pub async fn succeed(&self, leader: NodeId) {
-        self.campaign_after_disconnect(leader).await;
-    }
 }

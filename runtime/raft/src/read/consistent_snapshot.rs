@@ -103,11 +103,6 @@ impl Group {
         may_have_locks && snapshot.open().and_then(check).unwrap_or(true)
     }
 
-    #[doc(hidden)]
-    pub async fn is_still(&self, snapshot: &FrozenTablet) -> bool {
-        self.confirm_and_resume(snapshot).await
-    }
-
     /// Returns whether this node is the confirmed leader and has applied an entry of its own term. A new
     /// leader gets up to [`HOLD_MAX`] to reach that point.
     async fn is_confirmed_leader(&self) -> bool {

@@ -121,29 +121,14 @@ impl Transport {
         self.peer_set.borrow().clone()
     }
 
-    #[doc(hidden)]
-    pub fn circle(&self) -> Arc<PeerSet> {
-        self.peer_set()
-    }
-
     pub fn peer_set_changes(&self) -> watch::Receiver<Arc<PeerSet>> {
         self.peer_set.subscribe()
-    }
-
-    #[doc(hidden)]
-    pub fn circle_changes(&self) -> watch::Receiver<Arc<PeerSet>> {
-        self.peer_set_changes()
     }
 
     pub fn set_peer_set(&self, peer_set: PeerSet) {
         if *self.peer_set() != peer_set {
             self.peer_set.send_replace(Arc::new(peer_set));
         }
-    }
-
-    #[doc(hidden)]
-    pub fn set_circle(&self, peer_set: PeerSet) {
-        self.set_peer_set(peer_set);
     }
 
     /// Closes the connections to servers outside the peer set that were not used since the last call.

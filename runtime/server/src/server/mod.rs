@@ -456,11 +456,6 @@ impl Server {
         &self.lock_heartbeats
     }
 
-    #[doc(hidden)]
-    pub fn holders(&self) -> &LockHeartbeats {
-        self.lock_heartbeats()
-    }
-
     pub fn replicas(&self) -> &Replicas {
         &self.replicas
     }
@@ -491,11 +486,6 @@ impl Server {
 
     pub fn bootstrapper(&self) -> &Bootstrapper {
         &self.bootstrapper
-    }
-
-    #[doc(hidden)]
-    pub fn founding(&self) -> &Bootstrapper {
-        self.bootstrapper()
     }
 
     pub fn connections(&self) -> &PortConnections {

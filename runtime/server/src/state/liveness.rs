@@ -114,11 +114,6 @@ impl Liveness {
         }
     }
 
-    #[doc(hidden)]
-    pub fn by_hearsay<T>(&self, read: impl FnOnce(&GossipSummary) -> T) -> Option<T> {
-        self.with_gossip(read)
-    }
-
     /// Stores a voter's gossip. `None` means that the voter runs a release without gossip.
     pub fn hear(&self, gossip: Option<GossipSummary>) {
         *self.gossip.lock() =

@@ -1,0 +1,3 @@
+//! Keeps the public items of earlier releases working.
+
+pub(crate) mod aliases;
