@@ -12,7 +12,7 @@
 //!  inventory file                         hosts and daemons
 //!     ↑ │ yaml                                    │ queried by the shell
 //!     │ ↓                                         ↓
-//!  model::Inventory ⟲ edit               observed::Observed
+//!  model::Inventory ⟲ edit               observed::ObservedState
 //!  (wanted state)                         (observed state)
 //!       │                                         │
 //!       └────────────────────┬────────────────────┘
@@ -37,10 +37,25 @@
 //! - **A plan is bound to its inputs.** [`planning::Plan::check_fresh`] refuses a plan if the inventory's
 //!   generation or the ring version has changed since the plan was made.
 //! - **Every plan passes one check.** It predicts the state after each phase, and judges it by the assessment
-//!   that `status` applies to the observed state. See `planning/forecast` and `situation`.
+//!   that `status` applies to the observed state. See `planning/forecast` and `facts/situation`.
 //! - **States are never guessed.** A node whose host does not answer is `unknown`, never `stopped`.
 //! - **There is one diagnosis.** `status`, `check` and `top` all get their problems from [`troubles`], so
 //!   they agree on whether a node is healthy.
+//!
+//! # Folders
+//!
+//! Each folder uses only the ones before it. Other crates name its modules directly, as in [`model`].
+//!
+//! | folder | content |
+//! |---|---|
+//! | `words` | times, plurals, error ids and remedies |
+//! | `wanted` | the inventory and its records |
+//! | `facts` | the observed state, and what follows from it |
+//! | `deployment` | the files of nodes, and their differences from the inventory |
+//! | `edit` | changes of the inventory |
+//! | `files` | the inventory's YAML, and the descriptions that `apply` reads |
+//! | `planning` | the plans of commands |
+//! | `reports` | `status`, `check`, `show`, `top` and `autoscale` |
 //!
 //! # Where to start reading
 //!
@@ -58,61 +73,24 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
 
-pub mod autoscale;
-pub mod backup_node;
-pub mod calendar;
-mod certificate_expiry;
-pub mod certificates;
-pub mod check;
-mod comments;
-mod condition;
-pub mod config_drift;
-pub mod cross_check;
-mod divergence;
-pub mod document;
-mod duration;
+mod deployment;
 pub mod edit;
-pub mod enrolled;
-pub mod error_ids;
-pub mod fitted;
-pub mod generation;
-mod hidden;
-mod listeners;
-pub mod live;
-pub mod liveness;
-mod lock_purpose;
-pub mod model;
-pub mod names;
-pub mod observed;
-mod pair_changes;
-pub mod parameters;
+mod facts;
+mod files;
 pub mod planning;
-mod plural;
-pub mod problem;
-mod record;
 mod released;
-pub mod remedy;
-pub mod render;
-pub mod replicas;
-pub mod ring_facts;
-pub mod rollback;
-pub mod scrape_config;
-pub mod secrets;
-pub mod show;
-mod siblings;
-mod situation;
-pub mod sizing;
-pub mod spec;
-pub mod status;
-pub mod system_user;
-mod tolerance;
-pub mod troubles;
-#[doc(hidden)]
-pub mod twins;
-mod undeployed;
-pub mod yaml;
-mod yaml_limits;
-mod zones;
+mod reports;
+mod wanted;
+mod words;
+
+pub use deployment::{config_drift, render, scrape_config};
+pub use facts::{enrolled, liveness, observed, replicas, ring_facts, system_user};
+pub use files::{spec, yaml};
+pub use reports::{
+    autoscale, certificates, check, cross_check, live, rollback, show, sizing, status, troubles,
+};
+pub use wanted::{backup_node, fitted, generation, model, names, parameters, twins};
+pub use words::{calendar, document, error_ids, problem, remedy, secrets};
 
 /// The longest list of hosts, servers or slaves that a terminal shows in full. For longer lists it shows the
 /// unusual entries and counts the rest.

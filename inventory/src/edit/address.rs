@@ -8,7 +8,7 @@ use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
 
 use super::{EditError, EditOutcome, check_hosts_known};
-use crate::model::{Inventory, Slave};
+use crate::wanted::model::{Inventory, Slave};
 
 /// Gives each of `hosts` the address at the same index in `addresses`. All changes apply at once, so two
 /// hosts can swap addresses.

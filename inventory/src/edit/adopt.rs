@@ -7,7 +7,7 @@ use dkc_cluster::config::Pair;
 use super::pair::check_free;
 use super::slave::{check_cluster_and_host, check_same};
 use super::{EditError, EditOutcome, RegisterSlave};
-use crate::model::{Inventory, Slave};
+use crate::wanted::model::{Inventory, Slave};
 
 /// The request of `adopt slave`, including the facts read from the slave's host.
 #[derive(Debug, Clone, PartialEq, Eq)]

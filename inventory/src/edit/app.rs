@@ -15,9 +15,9 @@ use super::pair::{
 };
 use super::slave::{RegisterSlave, register_slave};
 use super::{Change, EditError, EditOutcome, UuidSource, check_listen};
-use crate::listeners::listeners;
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
+use crate::deployment::listeners::listeners;
+use crate::facts::observed::ObservedState;
+use crate::wanted::model::{Inventory, NodeName};
 
 /// The lowest port that an application gets by default. 6379 is left to the default Redis pair.
 const PORT_FIRST: u16 = 6380;
@@ -225,7 +225,7 @@ mod tests {
 
     use super::*;
     use crate::edit::{RegisterCluster, register_cluster};
-    use crate::observed::{HostFacts, HostView};
+    use crate::facts::observed::{HostFacts, HostView};
 
     fn cluster() -> Inventory {
         let request = RegisterCluster {

@@ -6,8 +6,8 @@ use dkc_cluster::backup_node::Settings;
 
 use super::slave::{check_cluster_and_host, smallest_free_id};
 use super::{EditError, EditOutcome, UuidSource};
-use crate::backup_node::{BackupNode, summary};
-use crate::model::{Inventory, NodeName, Slave};
+use crate::wanted::backup_node::{BackupNode, summary};
+use crate::wanted::model::{Inventory, NodeName, Slave};
 
 /// Gives the cluster a backup node on `host`. An earlier node stays registered until a plan removes it.
 pub fn set_backup_node(

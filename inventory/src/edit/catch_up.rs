@@ -1,5 +1,5 @@
 //! Adopts the changes that other operators have made to a registered cluster. This is the part of `fetch`
-//! that overwrites inventory entries. It overwrites an entry only if [`crate::divergence`] reports it.
+//! that overwrites inventory entries. It overwrites an entry only if [`crate::deployment::divergence`] reports it.
 
 use dkc_base::ids::{ClusterName, NodeAddress, NodeUuid};
 use dkc_cluster::config::{Parameter, Setting, layout};
@@ -7,11 +7,11 @@ use dkc_cluster::control::MetaView;
 
 use super::record::set_deployed;
 use super::remove_members;
-use crate::divergence::{self, Divergence, ForeignSettings, divergences, foreign_author};
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
-use crate::render;
-use crate::ring_facts::RingFacts;
+use crate::deployment::divergence::{self, Divergence, ForeignSettings, divergences, foreign_author};
+use crate::deployment::render;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::{Inventory, NodeName};
 
 /// Makes `inventory` agree with the cluster, and adds a message for each change to `lines`. New members must
 /// already be in the inventory.

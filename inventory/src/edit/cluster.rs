@@ -16,8 +16,8 @@ use super::value_limits::{
     remove_initial_limits,
 };
 use super::{Change, EditError, EditOutcome, UuidSource, counted, known_cluster};
-use crate::fitted;
-use crate::model::{Cluster, Host, Inventory, Overrides, Server};
+use crate::wanted::fitted;
+use crate::wanted::model::{Cluster, Host, Inventory, Overrides, Server};
 
 /// The default number of replicas, which tolerates the failure of one server.
 pub const DEFAULT_REPLICAS: u32 = 3;
@@ -218,8 +218,8 @@ pub(super) fn register_unknown_hosts(
     let hosts: BTreeSet<_> = addresses.iter().map(|address| address.host.clone()).gather();
     for address in hosts {
         let host = after.hosts.entry(address.clone()).or_insert_with(|| {
-            lines.push(new_host_line(&address, crate::model::DEFAULT_USER));
-            Host { local: address.as_str() == crate::model::THIS_MACHINE, ..Host::with_defaults() }
+            lines.push(new_host_line(&address, crate::wanted::model::DEFAULT_USER));
+            Host { local: address.as_str() == crate::wanted::model::THIS_MACHINE, ..Host::with_defaults() }
         });
         if !host.group.iter().any(|group| group == cluster.as_str()) {
             host.group.push(cluster.to_string());

@@ -10,7 +10,7 @@ use super::parameters::{apply_hint, change, check_cluster, check_new, check_para
 use super::unknown::unknown_config;
 use super::value_limits::{follow_group, keep_initial_limits, keep_memcached_limit};
 use super::{EditError, EditOutcome};
-use crate::model::{Inventory, Overrides};
+use crate::wanted::model::{Inventory, Overrides};
 
 /// `register config -n NAME [KEY=VALUE]…`
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,10 +2,10 @@
 
 use dkc_base::ids::{ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress, SlaveId};
 
-use crate::error_ids;
-use crate::names::unknown_name_advice;
-use crate::problem::{Problem, ProblemKind};
-use crate::remedy::{Advice, Remedy};
+use crate::wanted::names::unknown_name_advice;
+use crate::words::error_ids;
+use crate::words::problem::{Problem, ProblemKind};
+use crate::words::remedy::{Advice, Remedy};
 
 fn unknown_pair(id: SlaveId, listen: Option<&str>, known: &[String]) -> String {
     match listen {

@@ -15,10 +15,10 @@ use dkc_cluster::control::{MetaView, RoleStatus};
 
 use super::catch_up::{catch_up, joining_addresses};
 use super::{EditError, EditOutcome, counted};
-use crate::model::{
+use crate::facts::observed::{HostView, NodeView, ObservedState};
+use crate::wanted::model::{
     CONTACTS_MAX, Cluster, DEPLOYED_UNSEEN, Host, Inventory, NodeName, Overrides, Server, Slave,
 };
-use crate::observed::{HostView, NodeView, ObservedState};
 
 /// The request of `fetch HOST…`, including the hosts' answers.
 #[derive(Debug, Clone, PartialEq)]

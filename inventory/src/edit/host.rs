@@ -9,7 +9,7 @@ use super::unknown::unknown_host;
 use super::{
     Change, EditError, EditOutcome, check_data_dir, check_group, check_hosts_known, check_pin, check_user,
 };
-use crate::model::{DEFAULT_SSH_PORT, DEFAULT_USER, Host, Inventory, NodeName};
+use crate::wanted::model::{DEFAULT_SSH_PORT, DEFAULT_USER, Host, Inventory, NodeName};
 
 /// The data directory of a login that cannot write to `/var/lib/dkc`, below its home directory.
 const DATA_DIR_IN_HOME: &str = "/.local/share/dkc";

@@ -14,7 +14,7 @@ use super::cluster::{RegisterCluster, register_cluster};
 use super::pair::{RegisterPair, register_pair};
 use super::slave::{RegisterSlave, register_slave};
 use super::{EditError, EditOutcome, UuidSource};
-use crate::model::{Inventory, Overrides};
+use crate::wanted::model::{Inventory, Overrides};
 
 /// `launch cluster -n NAME --servers COUNT --from HOST|@GROUP … [--slaves HOST|@GROUP …]`
 #[derive(Debug, Clone, PartialEq)]

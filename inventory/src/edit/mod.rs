@@ -70,8 +70,8 @@ pub(crate) use validation::{check_data_dir, check_group, check_listen, check_pin
 pub(crate) use value_limits::remove_initial_limits;
 pub use value_limits::with_initial_limits;
 
-pub use crate::model::DEPLOYED_UNSEEN;
-use crate::model::Inventory;
+pub use crate::wanted::model::DEPLOYED_UNSEEN;
+use crate::wanted::model::Inventory;
 
 /// The source of new UUIDs, passed in to keep this crate pure.
 pub type UuidSource<'a> = &'a mut dyn FnMut() -> Uuid;

@@ -2,7 +2,7 @@
 
 use dkc_base::ids::{ClusterName, SlaveId};
 
-use crate::model::{Inventory, Slave};
+use crate::wanted::model::{Inventory, Slave};
 
 pub(super) struct NextCommand {
     subject: String,

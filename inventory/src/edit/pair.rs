@@ -10,8 +10,8 @@ use dkc_cluster::config::{
 
 use super::next_command::NextCommand;
 use super::{Change, EditError, EditOutcome, check_listen, known_slave};
-use crate::model::{Inventory, Slave};
-use crate::siblings::{adopt_password, share_password, siblings};
+use crate::wanted::model::{Inventory, Slave};
+use crate::wanted::siblings::{adopt_password, share_password, siblings};
 
 /// `register pair --id N [--listen ADDRESS:PORT] [--password] [--protocol memcache|redis] [--namespace NS]
 /// [--upstream HOST:PORT]`.

@@ -5,8 +5,8 @@ use dkc_cluster::config::{Parameter, Parameters};
 
 use super::EditError;
 use super::next_command::NextCommand;
-use crate::model::{Inventory, Overrides};
-use crate::{backup_node, fitted, twins};
+use crate::wanted::model::{Inventory, Overrides};
+use crate::wanted::{backup_node, fitted, twins};
 
 /// Validates the parameters' names, their values and their combination.
 pub(crate) fn check_parameters(parameters: &Overrides) -> Result<(), EditError> {

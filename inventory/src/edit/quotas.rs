@@ -7,7 +7,7 @@ use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::ordering::Gather;
 use dkc_base::units::Unit;
 
-use crate::model::Inventory;
+use crate::wanted::model::Inventory;
 
 /// Starts the description of a misnamed quota, and so identifies its note among the lines of an edit.
 const SUBJECT: &str = "the quota for";

@@ -4,8 +4,9 @@
 use dkc_base::ids::ClusterName;
 
 use super::EditOutcome;
-use crate::model::{Inventory, NodeName};
-use crate::{render, twins};
+use crate::deployment::render;
+use crate::wanted::model::{Inventory, NodeName};
+use crate::wanted::twins;
 
 /// Records that the configurations of these nodes, rendered from this inventory, are deployed.
 pub fn record_deployed(inventory: &Inventory, nodes: &[NodeName]) -> EditOutcome {

@@ -7,7 +7,7 @@ use dkc_base::ids::{ClusterId, ClusterName, NodeAddress, NodeId, NodeUuid};
 use super::cluster::deduplicate;
 use super::unknown::unknown_cluster;
 use super::{EditError, EditOutcome, UuidSource};
-use crate::model::{Inventory, Server};
+use crate::wanted::model::{Inventory, Server};
 
 /// `recover -n NAME [HOST:PORT…]`
 #[derive(Debug, Clone, PartialEq, Eq)]

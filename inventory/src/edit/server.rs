@@ -10,7 +10,7 @@ use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId, NodeUuid};
 
 use super::cluster::{check_addresses_free, deduplicate, register_unknown_hosts};
 use super::{EditError, EditOutcome, UuidSource, known_cluster};
-use crate::model::{CONTACTS_MAX, Cluster, Inventory, Server};
+use crate::wanted::model::{CONTACTS_MAX, Cluster, Inventory, Server};
 
 /// Adds a server for each new address, and registers unknown hosts with default settings. Existing members
 /// are unchanged.

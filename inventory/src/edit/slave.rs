@@ -4,7 +4,7 @@ use dkc_base::ids::{ClusterName, HostAddress, NodeUuid, SlaveId};
 
 use super::unknown::unknown_host;
 use super::{Change, EditError, EditOutcome, UuidSource, known_cluster, known_slave};
-use crate::model::{Inventory, Slave};
+use crate::wanted::model::{Inventory, Slave};
 
 /// `register slave --cluster NAME [--id N] [--host HOST]`.
 #[derive(Debug, Clone, PartialEq, Eq)]

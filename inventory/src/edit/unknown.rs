@@ -4,7 +4,7 @@
 use dkc_base::ids::{ClusterName, ConfigName, HostAddress, SlaveId};
 
 use super::EditError;
-use crate::model::{Cluster, Inventory, Slave};
+use crate::wanted::model::{Cluster, Inventory, Slave};
 
 pub(crate) fn known_cluster<'a>(
     inventory: &'a Inventory,

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use dkc_cluster::config::Pair;
 
 use super::EditError;
-use crate::render::SOCKET_PATH_MAX_BYTES;
+use crate::deployment::render::SOCKET_PATH_MAX_BYTES;
 
 /// The maximum length of a login user, host group or zone name.
 const WORD_MAX_BYTES: usize = 64;

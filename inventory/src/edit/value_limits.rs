@@ -9,7 +9,7 @@ use dkc_cluster::config::{AddedParameters, Parameters, Setting};
 use dkc_kv::{VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT};
 
 use super::EditOutcome;
-use crate::model::{Inventory, Overrides};
+use crate::wanted::model::{Inventory, Overrides};
 
 pub(super) const VALUE_MAX: &str = "value_max_bytes";
 const SEGMENT: &str = "log_segment_bytes";

@@ -19,9 +19,9 @@ use super::LiveRestoration;
 use super::cluster_state::failure_count_text;
 use super::restoration::Restoration;
 use crate::edit::counted;
-use crate::observed::ServiceManager;
+use crate::facts::observed::ServiceManager;
 use crate::released::journals;
-use crate::twins::MovedNamespace;
+use crate::wanted::twins::MovedNamespace;
 
 /// The placeholder id of a slave that is known only by its UUID.
 pub const UNREGISTERED: SlaveId = SlaveId(u32::MAX);

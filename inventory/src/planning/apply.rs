@@ -20,11 +20,11 @@ use super::revoke_access::revocation_steps;
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::timeouts::{timeouts_refusal, wanted_timeouts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, grants};
-use crate::config_drift::{ConfigAction, closed_by_reload};
+use crate::deployment::config_drift::{ConfigAction, closed_by_reload};
+use crate::deployment::render;
 use crate::edit::record_deployed;
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
-use crate::render;
+use crate::facts::observed::ObservedState;
+use crate::wanted::model::{Inventory, NodeName};
 
 /// The arguments of `apply config`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -14,10 +14,10 @@ use dkc_cluster::config::{Pair, layout};
 use super::grants::{namespaces, pairs};
 use super::steps::{ObservedNode, Phase, Steps};
 use super::{HostAction, Refusal};
-use crate::error_ids;
-use crate::model::{Inventory, NodeName};
-use crate::observed::{CertificateView, NodeView, ObservedState};
-use crate::remedy::Remedy;
+use crate::facts::observed::{CertificateView, NodeView, ObservedState};
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
+use crate::words::remedy::Remedy;
 
 /// A deploy reissues a certificate that expires in fewer than this many days. Certificates are valid for at
 /// most 90 days, so two missed deploys do no harm.

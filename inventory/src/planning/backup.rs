@@ -8,10 +8,10 @@ use super::header::endpoints;
 use super::ring_rules::require_ring;
 use super::steps::{Phase, Steps};
 use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal, Target};
-use crate::error_ids;
-use crate::model::Inventory;
-use crate::observed::ObservedState;
-use crate::ring_facts::{RingFacts, amount};
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::{RingFacts, amount};
+use crate::wanted::model::Inventory;
+use crate::words::error_ids;
 
 /// The arguments of `backup create`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -20,19 +20,22 @@ use super::membership_lock::{MembershipChange, describe_abandoned};
 use super::ring_rules::require_ring;
 use super::splitting::SplitPlan;
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
-use super::take_over::{self, Continuation};
+use super::take_over::{
+    Continuation, {self},
+};
 use super::value_limit::value_limit_refusal;
 use super::{
     ClusterAction, Danger, Endpoint, HostAction, Operation, Plan, PlanRefusals, Program, RecordedFact,
     Refusal, Target,
 };
-use crate::divergence::{Divergence, divergences};
+use crate::deployment::divergence::{Divergence, divergences};
+use crate::deployment::render;
 use crate::edit::{counted, remove_members};
-use crate::generation::Generation;
-use crate::model::{Inventory, NodeName, Server};
-use crate::observed::ObservedState;
-use crate::ring_facts::{RebalanceEstimate, RingFacts, amount};
-use crate::{error_ids, render};
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::{RebalanceEstimate, RingFacts, amount};
+use crate::wanted::generation::Generation;
+use crate::wanted::model::{Inventory, NodeName, Server};
+use crate::words::error_ids;
 
 /// The id and holder with which a plan acquires the ring's lock for membership operations.
 #[derive(Debug, Clone, PartialEq, Eq)]

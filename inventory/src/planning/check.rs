@@ -25,10 +25,10 @@ use super::ownership::ownership_refusal;
 use super::revoke_access::revocation_steps;
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program};
+use crate::deployment::render;
 use crate::edit::record_deployed;
-use crate::model::{Inventory, NodeName};
-use crate::observed::{EXPOSED_BY_MODE, NodeView, ObservedState};
-use crate::render;
+use crate::facts::observed::{EXPOSED_BY_MODE, NodeView, ObservedState};
+use crate::wanted::model::{Inventory, NodeName};
 
 /// The arguments of `check --fix`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, MemberNo};
 
 use crate::edit::counted;
-use crate::model::{Inventory, NodeName};
-use crate::observed::{NodeView, ObservedState, RunState};
+use crate::facts::observed::{NodeView, ObservedState, RunState};
+use crate::wanted::model::{Inventory, NodeName};
 
 /// Returns whether the cluster is bootstrapped. It also asks the servers, because the inventory may not have
 /// recorded it yet.

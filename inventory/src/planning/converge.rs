@@ -39,11 +39,11 @@ use super::{
     ClusterAction, Danger, DeployRequest, HostAction, Lock, MembersRequest, MembershipChange, Operation,
     Plan, PlanRefusals, Program, RecordedFact,
 };
-use crate::generation::Generation;
-use crate::model::{Inventory, NodeName, Server};
-use crate::observed::{HostView, ObservedState};
-use crate::render;
-use crate::ring_facts::RingFacts;
+use crate::deployment::render;
+use crate::facts::observed::{HostView, ObservedState};
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::generation::Generation;
+use crate::wanted::model::{Inventory, NodeName, Server};
 
 /// The maximum number of servers that a revocation step may contact. One reachable server is enough. The
 /// first step lists all servers, so that the shell can ask each one whether it has applied the revocations.
@@ -56,7 +56,7 @@ pub struct ConvergeRequest {
     pub operation: Operation,
     /// The ring's lock, which is acquired only if the members change.
     pub lock: Lock,
-    /// The cluster. The inventory passed to the planner is the result of [`crate::spec::match_spec`].
+    /// The cluster. The inventory passed to the planner is the result of [`crate::files::spec::match_spec`].
     pub cluster: ClusterName,
     /// The addresses of the servers that the description lists. All other members leave.
     pub servers: Vec<NodeAddress>,

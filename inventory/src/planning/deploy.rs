@@ -23,11 +23,13 @@ use super::timeouts::{timeouts_refusal, wanted_timeouts};
 use super::{
     Danger, HostAction, Operation, PastPlan, Plan, PlanRefusals, Program, Refusal, Selection, grants, unified,
 };
-use crate::config_drift::{closed_by_reload, file_change_in_use};
+use crate::deployment::config_drift::{closed_by_reload, file_change_in_use};
+use crate::deployment::render;
 use crate::edit::record_deployed;
-use crate::model::{Inventory, NodeName};
-use crate::observed::{HostFacts, NodeView, ObservedState, ServiceManager, UNIT_FILE};
-use crate::{error_ids, render, system_user};
+use crate::facts::observed::{HostFacts, NodeView, ObservedState, ServiceManager, UNIT_FILE};
+use crate::facts::system_user;
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
 
 /// The largest allowed offset of a host's clock, in milliseconds. A larger offset would make new certificates
 /// invalid and expiry times wrong.

@@ -14,9 +14,10 @@ use super::ownership::ownership_refusal;
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, RecordedFact, Refusal};
 use crate::edit::forget_deployed;
-use crate::model::{Inventory, NodeName};
-use crate::observed::{HostFacts, ObservedState};
-use crate::{enrolled, error_ids};
+use crate::facts::enrolled;
+use crate::facts::observed::{HostFacts, ObservedState};
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
 
 /// The cluster or slave that `destroy` removes.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,9 +8,9 @@ use dkc_base::ids::ClusterName;
 use super::header::endpoints_among;
 use super::steps::{ObservedNode, Phase, Steps};
 use super::{ClusterAction, Endpoint};
-use crate::model::Inventory;
-use crate::observed::ObservedState;
-use crate::ring_facts::RingFacts;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::Inventory;
 
 /// The most endpoints listed in a canary step. The canary uses only the first, and listing all servers after
 /// every node would make the plan's size quadratic.

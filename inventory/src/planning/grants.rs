@@ -12,8 +12,8 @@ use dkc_cluster::config::{Pair, Protocol};
 use dkc_cluster::meta::{TokenEnd, TokenView};
 
 use super::steps::ObservedNode;
-use crate::enrolled::views;
-use crate::model::{Inventory, NodeName};
+use crate::facts::enrolled::views;
+use crate::wanted::model::{Inventory, NodeName};
 
 pub(super) fn pairs<'a>(inventory: &'a Inventory, node: &NodeName) -> &'a [Pair] {
     match node {

@@ -14,7 +14,7 @@ use super::deploy::{host_steps, install_refusals, node_steps, parameter_refusals
 use super::start::{is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{DeployRequest, HostAction, Refusal};
-use crate::model::{NodeName, Server};
+use crate::wanted::model::{NodeName, Server};
 
 impl<'a> Membership<'a> {
     pub(super) fn grow_undo(&self) -> String {

@@ -7,8 +7,8 @@ use dkc_base::ordering::Gather;
 use serde::{Deserialize, Serialize};
 
 use super::{Action, Endpoint, Plan};
-use crate::model::{Inventory, NodeName, node_dir};
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
+use crate::wanted::model::{Inventory, NodeName, node_dir};
 
 /// The id and command line of an operation. Every planner's request carries one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

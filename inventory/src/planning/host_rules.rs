@@ -3,10 +3,10 @@
 use dkc_base::ids::HostAddress;
 
 use super::Refusal;
-use crate::error_ids;
-use crate::model::NodeName;
-use crate::remedy::Remedy;
-use crate::render::SOCKET_PATH_MAX_BYTES;
+use crate::deployment::render::SOCKET_PATH_MAX_BYTES;
+use crate::wanted::model::NodeName;
+use crate::words::error_ids;
+use crate::words::remedy::Remedy;
 
 impl Refusal {
     pub(crate) fn clock(host: &HostAddress, offset_ms: i64) -> Refusal {

@@ -11,9 +11,9 @@ use super::forecast::Draft;
 use super::start::{has_started, is_kept, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, DeployRequest, HostAction, Operation, Plan, PlanRefusals, Program};
-use crate::generation::Generation;
-use crate::model::{Cluster, Inventory, NodeName, Server, Slave};
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
+use crate::wanted::generation::Generation;
+use crate::wanted::model::{Cluster, Inventory, NodeName, Server, Slave};
 
 /// The arguments of `join`.
 #[derive(Debug, Clone, PartialEq, Eq)]

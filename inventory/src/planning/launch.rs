@@ -23,9 +23,9 @@ use super::{
     ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, PastPlan, Plan, PlanRefusals,
     Program, Restoration, Target,
 };
-use crate::generation::Generation;
-use crate::model::Inventory;
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
+use crate::wanted::generation::Generation;
+use crate::wanted::model::Inventory;
 
 /// The arguments of `launch cluster`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,10 +21,10 @@ use super::restart::{gate_of, stop_action};
 use super::start::{is_kept, is_running, start_action, start_refusals};
 use super::steps::{ObservedNode, Phase, Steps, facts, leave_out_silent, nodes_with_facts};
 use super::{ClusterAction, Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
-use crate::error_ids;
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
-use crate::ring_facts::RingFacts;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
 
 /// The most servers with a brief status through which a step may record the maintenance.
 const ENDPOINTS_BRIEF_MAX: usize = 4;

@@ -13,9 +13,9 @@ use super::cluster_state::is_up;
 use super::membership_lock::MembershipChange;
 use super::ring_changes::RingChangeBuilder;
 use super::steps::{ObservedNode, Phase};
-use crate::model::{Inventory, NodeName, Server};
-use crate::observed::ObservedState;
-use crate::ring_facts::RingFacts;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::{Inventory, NodeName, Server};
 
 /// The joining members of an aborted operation.
 ///

@@ -6,10 +6,10 @@ use dkc_base::ids::ClusterName;
 use dkc_base::text::join;
 use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation};
 
-use crate::lock_purpose::LockPurpose;
-pub use crate::lock_purpose::MembershipChange;
-use crate::remedy::{Advice, Remedy};
-use crate::ring_facts::RingFacts;
+use crate::facts::lock_purpose::LockPurpose;
+pub use crate::facts::lock_purpose::MembershipChange;
+use crate::facts::ring_facts::RingFacts;
+use crate::words::remedy::{Advice, Remedy};
 
 impl MembershipChange {
     /// Returns the command that makes this change. Running it continues an interrupted operation.

@@ -11,11 +11,11 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::config::Role;
 
 use super::membership_lock::MembershipChange;
-use crate::divergence::has_left;
+use crate::deployment::divergence::has_left;
 use crate::edit::{UuidSource, add_members, remove_members};
-use crate::model::{Inventory, NodeName, Server};
-use crate::observed::ObservedState;
-use crate::ring_facts::RingFacts;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::{Inventory, NodeName, Server};
 
 /// The identifiers of a member.
 struct Identity {

@@ -161,8 +161,8 @@ pub use token::{IssueTokenRequest, RevokeTokenRequest, issue_token, revoke_token
 pub use trial::upgrade_with_parameters;
 pub use upgrade::{PROGRAMS_KEPT, UpgradeRequest, UpgradeTarget, upgrade};
 
-use crate::generation::Generation;
-use crate::model::NodeName;
+use crate::wanted::generation::Generation;
+use crate::wanted::model::NodeName;
 
 /// The risk class of a plan, which decides the confirmation that it requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -8,8 +8,8 @@
 use super::ownership::{has_lost_data, ownership_refusal};
 use super::steps::{ObservedNode, nodes_with_facts};
 use super::{Plan, PlanRefusals, Refusal};
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
+use crate::wanted::model::{Inventory, NodeName};
 
 /// The start of an impact line about a node that the claim does not cover.
 const UNVERIFIED: &str = "not verified: ";

@@ -12,7 +12,7 @@ use dkc_base::text::join;
 use dkc_cluster::meta::MemberChange;
 
 use super::{Action, ClusterAction, HostAction, Plan, Step};
-use crate::model::NodeName;
+use crate::wanted::model::NodeName;
 
 /// Hosts with the same tasks share a line if there are at least this many.
 const GROUPED_HOSTS_MIN: usize = 6;

@@ -5,11 +5,11 @@ use dkc_base::ids::{HostAddress, NodeUuid};
 
 use super::Refusal;
 use super::steps::ObservedNode;
-use crate::error_ids;
-use crate::hidden::{BlankDirectory, HiddenNode};
-use crate::model::{Inventory, NodeName};
-use crate::observed::{NodeView, ObservedState};
-use crate::remedy::{Advice, Remedy};
+use crate::facts::hidden::{BlankDirectory, HiddenNode};
+use crate::facts::observed::{NodeView, ObservedState};
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
+use crate::words::remedy::{Advice, Remedy};
 
 /// Refuses a directory that is unreadable, was not created by dkc, or belongs to another node.
 pub(crate) fn ownership_refusal(

@@ -30,12 +30,12 @@ use super::{
     Program, Refusal, SalvageSource,
 };
 use crate::edit::counted;
-use crate::error_ids;
-use crate::generation::Generation;
-use crate::hidden::BlankDirectory;
-use crate::model::{Cluster, Inventory, NodeName, node_dir};
-use crate::observed::ObservedState;
-use crate::plural::plural;
+use crate::facts::hidden::BlankDirectory;
+use crate::facts::observed::ObservedState;
+use crate::wanted::generation::Generation;
+use crate::wanted::model::{Cluster, Inventory, NodeName, node_dir};
+use crate::words::error_ids;
+use crate::words::plural::plural;
 
 /// The line that marks a recovery without losses. Manifests store it, so it must not change.
 #[doc(hidden)]

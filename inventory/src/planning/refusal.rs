@@ -7,10 +7,10 @@ use dkc_base::ids::HostAddress;
 use dkc_base::text::join;
 
 use super::Operation;
-use crate::error_ids;
-use crate::observed::Silence;
-use crate::problem::{Problem, ProblemKind};
-use crate::remedy::Advice;
+use crate::facts::observed::Silence;
+use crate::words::error_ids;
+use crate::words::problem::{Problem, ProblemKind};
+use crate::words::remedy::Advice;
 
 /// One reason not to make or carry out a plan. A refusal means that nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -15,15 +15,17 @@ use super::apply::{ApplyRequest, draft_apply};
 use super::cluster_state::tolerated_failures;
 use super::forecast::Draft;
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
-use super::take_over::{self, Continuation};
+use super::take_over::{
+    Continuation, {self},
+};
 use super::{ClusterAction, Danger, Endpoint, Lock, Operation, Plan, PlanRefusals, Refusal, Step};
-use crate::config_drift::can_change_replicas;
+use crate::deployment::config_drift::can_change_replicas;
 use crate::edit::counted;
-use crate::error_ids;
-use crate::lock_purpose::LockPurpose;
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
-use crate::ring_facts::{RingFacts, amount};
+use crate::facts::lock_purpose::LockPurpose;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::{RingFacts, amount};
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
 
 /// The failures that the meta group survives in every release. Up to 0.2.0 it always had three voters.
 const META_FAULT_TOLERANCE: u32 = 1;

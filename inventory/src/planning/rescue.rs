@@ -13,13 +13,13 @@ use super::membership_lock::MembershipChange;
 use super::ownership::has_lost_data;
 use super::steps::{ObservedNode, nodes_with_facts};
 use super::{PlanRefusals, Refusal, Target, take_over};
-use crate::error_ids;
-use crate::hidden::BlankDirectory;
-use crate::listeners::listeners;
-use crate::model::{Inventory, NodeName, Server};
-use crate::observed::{NodeView, ObservedState};
-use crate::remedy::Remedy;
-use crate::ring_facts::RingFacts;
+use crate::deployment::listeners::listeners;
+use crate::facts::hidden::BlankDirectory;
+use crate::facts::observed::{NodeView, ObservedState};
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::{Inventory, NodeName, Server};
+use crate::words::error_ids;
+use crate::words::remedy::Remedy;
 
 /// The number of ports after the damaged server's port that are searched for a free one.
 const PORTS_TRIED: u16 = 200;

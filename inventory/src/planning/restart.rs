@@ -15,9 +15,9 @@ use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::timeouts::{timeouts, timeouts_refusal};
 use super::waves::{Wave, waves};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Target};
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
-use crate::ring_facts::RingFacts;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::{Inventory, NodeName};
 
 /// The meta group has at least this many voters in every release, and no more in some.
 const META_VOTERS_MIN: usize = 3;

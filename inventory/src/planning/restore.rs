@@ -17,11 +17,11 @@ use super::{
     Refusal, Restoration, Step,
 };
 use crate::edit::counted;
-use crate::error_ids;
-use crate::model::Inventory;
-use crate::observed::ObservedState;
-use crate::remedy::Remedy;
-use crate::ring_facts::RingFacts;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::Inventory;
+use crate::words::error_ids;
+use crate::words::remedy::Remedy;
 
 const NOT_ATOMIC_IMPACT: &str = "applications see the keys change one by one";
 

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use dkc_cluster::meta::MemberChange;
 
 use super::{Action, ClusterAction, HostAction, Plan, PlanRefusals, Refusal, Step};
-use crate::generation::Generation;
-use crate::model::NodeName;
+use crate::wanted::generation::Generation;
+use crate::wanted::model::NodeName;
 
 impl Plan {
     /// Refuses if the inventory is no longer at the generation from which the plan's files were rendered.
@@ -102,7 +102,7 @@ mod tests {
 
     use super::super::Danger;
     use super::*;
-    use crate::observed::ServiceManager;
+    use crate::facts::observed::ServiceManager;
 
     fn plan(actions: Vec<Action>) -> Plan {
         let node = NodeName::Server("c0".parse().unwrap(), MemberNo(0));

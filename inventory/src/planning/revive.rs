@@ -15,11 +15,11 @@ use super::restart::{restart_steps, stop_action};
 use super::start::{command_for_nodes, start_action};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, DeployRequest, HostAction, Plan};
-use crate::config_drift::in_use;
-use crate::model::{Inventory, NodeName};
-use crate::observed::{NodeView, ObservedState, RunState};
-use crate::render;
-use crate::ring_facts::RingFacts;
+use crate::deployment::config_drift::in_use;
+use crate::deployment::render;
+use crate::facts::observed::{NodeView, ObservedState, RunState};
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::{Inventory, NodeName};
 
 /// Adds the steps that start failed nodes, servers before slaves. A server that listens at an outdated
 /// address and no longer serves there is restarted without a health check. A running node whose certificate

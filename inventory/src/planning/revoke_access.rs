@@ -8,9 +8,9 @@ use super::grants::namespaces;
 use super::header::endpoints;
 use super::steps::{ObservedNode, Phase, Steps};
 use super::{ClusterAction, DeployRequest, Operation};
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
-use crate::ring_facts::RingFacts;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::{Inventory, NodeName};
 
 /// Adds a step that revokes the slave's current certificate and its renewals, if the slave loses a namespace.
 /// Otherwise, anyone with a copy could still access that namespace and renew the certificate forever. `phase`

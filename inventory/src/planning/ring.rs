@@ -17,13 +17,15 @@ use super::membership_resume::gone_servers;
 use super::ring_changes::RingChangeBuilder;
 use super::ring_rules::require_ring;
 use super::steps::{Phase, Steps};
-use super::take_over::{self, Continuation};
+use super::take_over::{
+    Continuation, {self},
+};
 use super::{ClusterAction, Danger, Lock, Operation, Plan, PlanRefusals, Refusal, Target, splitting};
-use crate::error_ids;
-use crate::generation::Generation;
-use crate::model::Inventory;
-use crate::observed::ObservedState;
-use crate::ring_facts::RingFacts;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::generation::Generation;
+use crate::wanted::model::Inventory;
+use crate::words::error_ids;
 
 /// A subcommand of `ring`. All except `split` are named after CHMPX commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

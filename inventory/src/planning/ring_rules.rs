@@ -3,10 +3,10 @@
 use dkc_base::ids::ClusterName;
 
 use super::Refusal;
-use crate::error_ids;
-use crate::model::{Inventory, NodeName};
-use crate::observed::{HostView, ObservedState};
-use crate::ring_facts::RingFacts;
+use crate::facts::observed::{HostView, ObservedState};
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
 
 /// Returns the facts of a cluster's ring, or refuses because no server reported it. The message names the
 /// first unreachable host, since the servers may well be running.

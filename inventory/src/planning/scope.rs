@@ -6,10 +6,10 @@ use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
 use dkc_base::ordering::Gather;
 
 use super::{PlanRefusals, Refusal};
-use crate::error_ids;
-use crate::model::{Inventory, NodeName};
-use crate::names::unknown_name_advice;
-use crate::problem::ProblemKind;
+use crate::wanted::model::{Inventory, NodeName};
+use crate::wanted::names::unknown_name_advice;
+use crate::words::error_ids;
+use crate::words::problem::ProblemKind;
 
 /// The targets of a deploy: the union of the three lists. If all are empty, every node is selected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

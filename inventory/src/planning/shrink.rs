@@ -10,8 +10,8 @@ use super::change_members::Membership;
 use super::cluster_state::is_up;
 use super::restart::stop_action;
 use super::steps::{ObservedNode, Phase, Steps};
-use crate::model::Server;
-use crate::observed::HostView;
+use crate::facts::observed::HostView;
+use crate::wanted::model::Server;
 
 impl<'a> Membership<'a> {
     pub(super) fn leaving_numbers(&self) -> String {

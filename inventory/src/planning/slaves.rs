@@ -19,11 +19,11 @@ use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{
     Danger, DeployRequest, HostAction, Operation, Plan, PlanRefusals, Program, RecordedFact, Refusal,
 };
+use crate::deployment::listeners::listeners;
 use crate::edit::record_deployed;
-use crate::generation::Generation;
-use crate::listeners::listeners;
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
+use crate::wanted::generation::Generation;
+use crate::wanted::model::{Inventory, NodeName};
 
 /// Tells [`update_slaves`] whether to start the slaves that are stopped or not installed.
 #[derive(Debug, Clone, PartialEq, Eq)]

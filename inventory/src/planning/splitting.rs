@@ -13,7 +13,7 @@ use dkc_base::ordering::Order;
 use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, MetaState, Split};
 use dkc_cluster::ring::{RingMap, TabletPlace};
 
-use crate::ring_facts::RingFacts;
+use crate::facts::ring_facts::RingFacts;
 
 /// The tablet splits that precede a membership change, and their predicted result.
 #[derive(Debug, Clone)]

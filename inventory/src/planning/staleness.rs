@@ -12,13 +12,16 @@ use serde::{Deserialize, Serialize};
 
 use super::value_limit::value_limit_refusal;
 use super::{Plan, PlanRefusals, Refusal};
-use crate::divergence::{self, Divergence, divergences};
-use crate::generation::Generation;
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
-use crate::problem::ProblemKind;
-use crate::remedy::Remedy;
-use crate::{error_ids, render};
+use crate::deployment::divergence::{
+    Divergence, divergences, {self},
+};
+use crate::deployment::render;
+use crate::facts::observed::ObservedState;
+use crate::wanted::generation::Generation;
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
+use crate::words::problem::ProblemKind;
+use crate::words::remedy::Remedy;
 
 /// A digest of an inventory's content. It excludes host keys, because pinning a key does not affect a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,7 +137,9 @@ fn refuse_stale_ring(planned: u64, now: u64) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::edit::{self, RegisterHosts};
+    use crate::edit::{
+        RegisterHosts, {self},
+    };
 
     fn with_host(inventory: &Inventory, host: &str) -> Inventory {
         let request = RegisterHosts { hosts: vec![host.parse().unwrap()], ..RegisterHosts::default() };

@@ -17,12 +17,13 @@ use super::header::{endpoints, ring_version};
 use super::ownership::{has_lost_data, ownership_refusal};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{ClusterAction, Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
+use crate::deployment::listeners::listeners;
+use crate::deployment::render;
 use crate::edit::record_founded;
-use crate::listeners::listeners;
-use crate::model::{Inventory, NodeName};
-use crate::observed::{NodeView, ObservedState};
-use crate::ring_facts::RingFacts;
-use crate::{error_ids, render};
+use crate::facts::observed::{NodeView, ObservedState};
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
 
 /// The arguments of `start`.
 #[derive(Debug, Clone, PartialEq, Eq)]

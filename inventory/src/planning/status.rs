@@ -18,12 +18,12 @@ use super::diff::unified;
 use super::ownership::ownership_refusal;
 use super::steps::{ObservedNode, nodes_with_facts};
 use super::{HostAction, Program, Refusal};
-use crate::config_drift::ConfigAction;
-use crate::divergence::{fetch_command, foreign_author};
+use crate::deployment::config_drift::ConfigAction;
+use crate::deployment::divergence::{fetch_command, foreign_author};
+use crate::deployment::render;
 use crate::edit::{DEPLOYED_UNSEEN, counted};
-use crate::model::{Inventory, NodeName};
-use crate::observed::{NodeView, ObservedState, UNIT_FILE};
-use crate::render;
+use crate::facts::observed::{NodeView, ObservedState, UNIT_FILE};
+use crate::wanted::model::{Inventory, NodeName};
 
 /// The arguments of `status --drift`.
 #[derive(Debug, Clone)]

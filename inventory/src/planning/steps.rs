@@ -5,10 +5,10 @@ use dkc_base::ids::{HostAddress, MemberNo};
 use dkc_base::ordering::Order;
 
 use super::{Action, ClusterAction, Endpoint, HostAction, Refusal, Step};
-use crate::error_ids;
-use crate::model::{Inventory, NodeName};
-use crate::observed::{HostFacts, HostView, NodeView, ObservedState};
-use crate::problem::ProblemKind;
+use crate::facts::observed::{HostFacts, HostView, NodeView, ObservedState};
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
+use crate::words::problem::ProblemKind;
 
 /// The phases of a plan, in execution order. A phase starts when the previous one is complete on all hosts. A
 /// plan contains only the phases that have steps.
@@ -140,7 +140,7 @@ impl ObservedNode<'_> {
     }
 
     pub fn dir(&self) -> String {
-        crate::model::node_dir(&self.facts.root, &self.node)
+        crate::wanted::model::node_dir(&self.facts.root, &self.node)
     }
 }
 

@@ -10,9 +10,9 @@ use super::restart::stop_action;
 use super::start::{command_for_nodes, ring_version_of};
 use super::steps::{ObservedNode, Phase, Steps, facts, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
-use crate::error_ids;
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
 
 /// The arguments of `stop`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -128,7 +128,7 @@ fn joined_slaves_warning(
     observed: &ObservedState,
     cluster: &ClusterName,
 ) -> Option<String> {
-    let view = crate::enrolled::tokens(inventory, observed, cluster)?;
+    let view = crate::facts::enrolled::tokens(inventory, observed, cluster)?;
     let connected = view.enrolled.iter().filter(|(uuid, _)| view.connected.contains_key(uuid));
     let ids: Vec<_> = connected.map(|(_, slave)| slave.id.to_string()).collect();
     (!ids.is_empty())

@@ -15,10 +15,10 @@ use super::start::command_for_nodes;
 use super::steps::{ObservedNode, Phase, Steps, facts};
 use super::{Danger, Endpoint, Operation, Plan, PlanRefusals};
 use crate::edit::counted;
-use crate::model::{Cluster, Inventory, NodeName, Server, node_dir};
-use crate::observed::{NodeView, ObservedState};
-use crate::remedy::Remedy;
-use crate::ring_facts::RingFacts;
+use crate::facts::observed::{NodeView, ObservedState};
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::{Cluster, Inventory, NodeName, Server, node_dir};
+use crate::words::remedy::Remedy;
 
 /// The remaining servers of a cluster that has lost its majority.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

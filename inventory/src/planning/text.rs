@@ -7,8 +7,8 @@ use dkc_base::text::join;
 
 use super::in_place::InPlaceSteps;
 use super::{Action, ClusterAction, Danger, HostAction, Plan, Step};
-use crate::observed::ServiceManager;
-use crate::render;
+use crate::deployment::render;
+use crate::facts::observed::ServiceManager;
 
 impl Danger {
     /// Returns the general name of the risk class. A plan prints a more exact one if its steps allow that.

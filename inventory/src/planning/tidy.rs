@@ -9,8 +9,8 @@ use dkc_base::ids::HostAddress;
 use super::forecast::Draft;
 use super::steps::{Phase, Steps, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan};
-use crate::model::Inventory;
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
+use crate::wanted::model::Inventory;
 
 /// Plans to delete the directories of removed servers on `hosts`. It skips a server that is running or whose
 /// directory lacks its marker.

@@ -5,9 +5,10 @@ use dkc_cluster::config::Parameters;
 
 use super::Refusal;
 use super::steps::ObservedNode;
-use crate::config_drift::in_use;
-use crate::model::Inventory;
-use crate::{error_ids, render};
+use crate::deployment::config_drift::in_use;
+use crate::deployment::render;
+use crate::wanted::model::Inventory;
+use crate::words::error_ids;
 
 /// Refuses timeouts that would break lease reads during a rolling restart, while some servers use the old
 /// values and others the new ones.

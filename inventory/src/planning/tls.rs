@@ -25,10 +25,10 @@ use super::{
     UNREGISTERED,
 };
 use crate::edit::counted;
-use crate::enrolled::tokens;
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
-use crate::ring_facts::RingFacts;
+use crate::facts::enrolled::tokens;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::{Inventory, NodeName};
 
 /// The arguments of `tls rotate`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -12,10 +12,10 @@ use super::backup::{serving_ring, set_only_step};
 use super::forecast::Draft;
 use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal};
 use crate::edit::counted;
-use crate::enrolled::tokens;
-use crate::model::Inventory;
-use crate::observed::ObservedState;
-use crate::plural::plural;
+use crate::facts::enrolled::tokens;
+use crate::facts::observed::ObservedState;
+use crate::wanted::model::Inventory;
+use crate::words::plural::plural;
 
 /// The arguments of `token issue`.
 #[derive(Debug, Clone, PartialEq, Eq)]

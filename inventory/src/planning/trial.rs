@@ -8,9 +8,9 @@ use dkc_kv::VALUE_MAX_BYTES_LIMIT;
 use super::upgrade::{UpgradeRequest, UpgradeTarget, upgrade};
 use super::{Plan, PlanRefusals, Refusal};
 use crate::edit::{EditOutcome, ModifyCluster, modify_cluster};
-use crate::error_ids;
-use crate::model::{Inventory, NodeName, Overrides};
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
+use crate::wanted::model::{Inventory, NodeName, Overrides};
+use crate::words::error_ids;
 
 /// Like [`upgrade`], and also returns the edit to save before the first step. With `holds_formats`, each
 /// server starts the new program with `hold_formats` set. A rollback removes that parameter, and

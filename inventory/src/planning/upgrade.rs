@@ -30,10 +30,10 @@ use super::start::{is_running, start_action, start_refusals};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::timeouts::{timeouts, timeouts_refusal};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program, Refusal, Target};
-use crate::hidden::BlankDirectory;
-use crate::model::Inventory;
-use crate::observed::ObservedState;
-use crate::render;
+use crate::deployment::render;
+use crate::facts::hidden::BlankDirectory;
+use crate::facts::observed::ObservedState;
+use crate::wanted::model::Inventory;
 
 /// The number of unused programs that a host keeps after an upgrade. The newest ones are kept.
 pub const PROGRAMS_KEPT: u32 = 2;

@@ -11,9 +11,9 @@ use dkc_cluster::versions::ProgramVersions;
 use dkc_cluster::wire::WIRE_VERSION_PLANS;
 
 use super::Refusal;
-use crate::error_ids;
-use crate::model::{Inventory, NodeName};
-use crate::observed::{NodeView, ObservedState};
+use crate::facts::observed::{NodeView, ObservedState};
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
 
 /// The wire version of the first release whose log entries carry the limit.
 const WIRE_VERSION_WITH_LIMIT: u8 = WIRE_VERSION_PLANS;

@@ -1,15 +1,15 @@
 //! Keeps the earlier names of renamed items. Each module here is exported from the module of the same name.
 
 pub mod autoscale {
-    pub use crate::autoscale::{ServerUsage as ServerLook, UsageSample as Look};
+    pub use crate::reports::autoscale::{ServerUsage as ServerLook, UsageSample as Look};
 }
 
 pub mod config_drift {
-    pub use crate::config_drift::ConfigAction as Way;
+    pub use crate::deployment::config_drift::ConfigAction as Way;
 }
 
 pub mod cross_check {
-    pub use crate::cross_check::ServerCrossCheck as Side;
+    pub use crate::reports::cross_check::ServerCrossCheck as Side;
 }
 
 pub mod edit {
@@ -17,32 +17,32 @@ pub mod edit {
 }
 
 pub mod live {
-    pub use crate::live::{
+    pub use crate::reports::live::{
         ClusterHistory as Past, ClusterMonitor as Live, ClusterSample as Look, Dashboard as Picture,
         NodeHistory as NodePast,
     };
 }
 
 pub mod liveness {
-    pub use crate::liveness::ClusterLiveness as Hearing;
+    pub use crate::facts::liveness::ClusterLiveness as Hearing;
 }
 
 pub mod observed {
-    pub use crate::observed::{CronProblem as CronLack, ObservedState as Observed};
+    pub use crate::facts::observed::{CronProblem as CronLack, ObservedState as Observed};
 }
 
 pub mod parameters {
-    pub use crate::parameters::ResolvedParameter as Resolved;
+    pub use crate::wanted::parameters::ResolvedParameter as Resolved;
 }
 
 pub mod ring_facts {
-    pub use crate::ring_facts::RebalanceEstimate as Reshape;
+    pub use crate::facts::ring_facts::RebalanceEstimate as Reshape;
 }
 
 pub mod show {
-    pub use crate::show::ShowOutput as Shown;
+    pub use crate::reports::show::ShowOutput as Shown;
 }
 
 pub mod troubles {
-    pub use crate::troubles::HealthProblem as Trouble;
+    pub use crate::reports::troubles::HealthProblem as Trouble;
 }

@@ -5,7 +5,7 @@
 use dkc_base::ids::{ClusterName, MemberNo};
 use dkc_base::text::join;
 
-use crate::lock_purpose::{LockPurpose, MembershipChange};
+use crate::facts::lock_purpose::{LockPurpose, MembershipChange};
 
 const SET_REPLICAS: &str = "set the replicas of ";
 const SET_ZONES: &str = "set the zones of ";

@@ -7,4 +7,5 @@ mod lock_texts;
 pub mod plan;
 mod records;
 
-pub use crate::{cross_check as sides, liveness as hearing};
+pub use crate::facts::liveness as hearing;
+pub use crate::reports::cross_check as sides;

@@ -3,11 +3,11 @@
 use dkc_base::text::join;
 use dkc_cluster::config::{AddedParameters, Setting};
 
-use crate::backup_node::BackupNode;
-use crate::fitted::FittedNames;
-use crate::model::Overrides;
-use crate::record::Record;
-use crate::twins::MovedNamespace;
+use crate::wanted::backup_node::BackupNode;
+use crate::wanted::fitted::FittedNames;
+use crate::wanted::model::Overrides;
+use crate::wanted::record::Record;
+use crate::wanted::twins::MovedNamespace;
 
 fn text<'a>(own: &'a Overrides, name: &str) -> Option<&'a str> {
     if let Setting::Text(text) = own.get(name)? { Some(text) } else { None }

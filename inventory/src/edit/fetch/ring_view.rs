@@ -6,8 +6,8 @@ use dkc_cluster::config::{NodeFile, Role, ServerEntry};
 
 use super::non_default_parameters;
 use crate::edit::cluster::default_tablets;
-use crate::generation::Generation;
-use crate::model::{Cluster, DEPLOYED_UNSEEN, Host, Inventory, Server, Slave};
+use crate::wanted::generation::Generation;
+use crate::wanted::model::{Cluster, DEPLOYED_UNSEEN, Host, Inventory, Server, Slave};
 
 /// The group that marks the hosts of a ring view.
 const GROUP: &str = "dkc:ring-view";

@@ -5,19 +5,19 @@ use dkc_base::ids::{NodeUuid, SlaveId};
 use dkc_cluster::config::Vocabulary;
 
 use super::{ConvergeRequest, Stages};
-use crate::backup_node::BackupNode;
-use crate::config_drift::ConfigAction;
+use crate::deployment::config_drift::ConfigAction;
 use crate::edit::{forget_backup_node, record_deployed};
-use crate::error_ids;
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
 use crate::planning::forecast::Draft;
 use crate::planning::header::endpoints;
 use crate::planning::ring_rules::require_ring;
 use crate::planning::slaves::{draft_starts, is_new_slave};
 use crate::planning::steps::{Phase, Steps, nodes_with_facts};
 use crate::planning::{ClusterAction, Danger, Plan, PlanRefusals, RecordedFact, Refusal};
-use crate::ring_facts::RingFacts;
+use crate::wanted::backup_node::BackupNode;
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
 
 /// Plans the steps after which the node of `record` runs with its settings, and earlier nodes are gone.
 pub fn enable_backup_node(

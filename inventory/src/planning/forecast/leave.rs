@@ -18,11 +18,11 @@ use dkc_base::text::join;
 use dkc_cluster::meta::{HOLDER_SILENT_MS, LEAVE_TEXT, MembershipOperation, OperationId};
 use uuid::Uuid;
 
-use crate::error_ids;
-use crate::model::NodeName;
+use crate::facts::ring_facts::RingFacts;
 use crate::planning::{Endpoint, Plan, Refusal};
-use crate::problem::ProblemKind;
-use crate::ring_facts::RingFacts;
+use crate::wanted::model::NodeName;
+use crate::words::error_ids;
+use crate::words::problem::ProblemKind;
 
 /// A request for leave to stop some servers of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]

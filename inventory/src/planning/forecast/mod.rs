@@ -27,11 +27,11 @@ pub use rules::without_rule;
 pub use turns::Turn;
 
 use super::{Danger, HostAction, InventoryDigest, Operation, Plan, PlanRefusals, Refusal};
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
-use crate::ring_facts::RingFacts;
-use crate::situation::Situation;
-pub use crate::situation::{Assessment, Cause, DiskSpace, Domain, Excess, Growth};
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::facts::situation::Situation;
+pub use crate::facts::situation::{Assessment, Cause, DiskSpace, Domain, Excess, Growth};
+use crate::wanted::model::{Inventory, NodeName};
 
 /// A plan that has not been checked yet.
 #[derive(derive_more::Deref, derive_more::DerefMut)]

@@ -14,15 +14,15 @@ use super::leave::Leave;
 use super::timeline::{Timeline, predict};
 use super::turns::{Turn, deleted_server, started_server, stopped_server, turns_of};
 use super::{AcceptedRisks, Inputs, Rule, rules};
-use crate::error_ids;
-use crate::model::{Inventory, NodeName};
-use crate::observed::{NodeView, ObservedState};
+use crate::facts::observed::{NodeView, ObservedState};
+use crate::facts::ring_facts::RingFacts;
 use crate::planning::cluster_state::is_up;
 use crate::planning::header::endpoints_among;
 use crate::planning::steps::facts;
 use crate::planning::{Plan, PlanRefusals, Refusal, Step};
-use crate::problem::ProblemKind;
-use crate::ring_facts::RingFacts;
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
+use crate::words::problem::ProblemKind;
 
 pub(super) const REPEATED_RULES: [Rule; 2] = [Rule::Identity, Rule::Availability];
 

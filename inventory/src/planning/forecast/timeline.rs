@@ -15,12 +15,12 @@ use dkc_cluster::versions::{DiskFormats, ProgramVersions};
 
 use super::Inputs;
 use super::effect::Effect;
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::facts::situation::{Assessment, Formats, NodeState, Ring, Situation};
 use crate::planning::cluster_state::{is_bootstrapped, members_up};
 use crate::planning::{Action, Plan, Step};
-use crate::ring_facts::RingFacts;
-use crate::situation::{Assessment, Formats, NodeState, Ring, Situation};
+use crate::wanted::model::{Inventory, NodeName};
 
 /// The disk space that a slave needs for its configuration, certificates and logs.
 const SLAVE_BYTES: u64 = 16 * 1024 * 1024;

@@ -9,9 +9,9 @@ use dkc_cluster::meta::MemberChange;
 
 use super::timeline::node_of;
 use super::{AcceptedRisks, rules};
-use crate::model::NodeName;
 use crate::planning::{ClusterAction, HostAction, Plan, Step};
 use crate::released::journals;
+use crate::wanted::model::NodeName;
 
 /// The servers that one phase stops or deletes. They are checked together.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,11 +7,12 @@ use dkc_base::text::{count, join};
 use dkc_cluster::control::crossings::{CrossingEffect, PairCrossings};
 
 use super::{MoveSurvey, NamespaceMove};
-use crate::duration::duration;
-use crate::model::NodeName;
+use crate::facts::enrolled;
+use crate::facts::ring_facts::RingFacts;
 use crate::planning::Refusal;
-use crate::ring_facts::RingFacts;
-use crate::{enrolled, error_ids};
+use crate::wanted::model::NodeName;
+use crate::words::duration::duration;
+use crate::words::error_ids;
 
 /// Returns the plan's lines about the application's commands, and adds the reasons to refuse.
 pub(super) fn judge(

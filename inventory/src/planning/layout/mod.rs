@@ -25,12 +25,12 @@ use super::header::endpoints;
 use super::ring_rules::require_ring;
 use super::steps::{Phase, Steps};
 use super::{ClusterAction, Danger, Endpoint, Operation, Plan, PlanRefusals};
-use crate::config_drift::ConfigAction;
+use crate::deployment::config_drift::ConfigAction;
 use crate::edit::EditOutcome;
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
-use crate::ring_facts::amount;
-use crate::twins::MovedNamespace;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::amount;
+use crate::wanted::model::{Inventory, NodeName};
+use crate::wanted::twins::MovedNamespace;
 
 /// One move in one cluster, with the state from which its plans are made.
 pub struct NamespaceMove<'a> {

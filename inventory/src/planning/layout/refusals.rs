@@ -9,14 +9,15 @@ use dkc_cluster::ring::{SLOTS, TabletPlace, slot_of};
 use dkc_kv::layout::{Serving, Twins};
 
 use super::{MoveSurvey, NamespaceMove};
-use crate::model::NodeName;
+use crate::facts::enrolled;
+use crate::facts::ring_facts::RingFacts;
+use crate::facts::situation::{DiskSpace, KEY_OVERHEAD_BYTES};
 use crate::planning::Refusal;
 use crate::planning::grants::may_have_slaves;
-use crate::remedy::{Advice, Remedy};
-use crate::ring_facts::RingFacts;
-use crate::situation::{DiskSpace, KEY_OVERHEAD_BYTES};
-use crate::twins::MovedNamespace;
-use crate::{enrolled, error_ids};
+use crate::wanted::model::NodeName;
+use crate::wanted::twins::MovedNamespace;
+use crate::words::error_ids;
+use crate::words::remedy::{Advice, Remedy};
 
 /// The wire version of the first programs that follow a namespace to its twin.
 const WIRE_VERSION_LAYOUTS: u32 = 20;

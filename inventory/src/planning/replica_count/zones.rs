@@ -13,14 +13,16 @@ use dkc_cluster::ring::ActionProgress;
 
 use super::{ReplicaChange, merge_steps, wait_healthy};
 use crate::edit::counted;
-use crate::error_ids;
-use crate::lock_purpose::LockPurpose;
-use crate::model::{Inventory, NodeName};
-use crate::observed::{HostView, ObservedState};
+use crate::facts::lock_purpose::LockPurpose;
+use crate::facts::observed::{HostView, ObservedState};
+use crate::facts::ring_facts::{RingFacts, amount};
+use crate::facts::zones::{
+    ZoneDifference, can_change_zones, zone_differences, {self},
+};
 use crate::planning::forecast::Draft;
 use crate::planning::{ClusterAction, Danger, Lock, PlanRefusals, Refusal, take_over};
-use crate::ring_facts::{RingFacts, amount};
-use crate::zones::{self, ZoneDifference, can_change_zones, zone_differences};
+use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
 
 impl ReplicaChange<'_> {
     /// Plans the change of zones and the change of the number of replicas, each with its own merge. Returns

@@ -7,9 +7,9 @@ use dkc_base::ids::ClusterName;
 use dkc_cluster::feed::{ClusterRole, LAG_WARNING_MS, StandbyStatus};
 use dkc_cluster::promotion::OrderStage;
 
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
-use crate::ring_facts::RingFacts;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::wanted::model::{Inventory, NodeName};
 
 /// A cluster that has reported its role.
 #[derive(Clone, Copy)]

@@ -8,10 +8,10 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::versions::ProgramVersions;
 
 use super::UpgradeTarget;
-use crate::error_ids;
-use crate::observed::HostFacts;
+use crate::facts::observed::HostFacts;
 use crate::planning::steps::ObservedNode;
 use crate::planning::{PlanRefusals, Refusal};
+use crate::words::error_ids;
 
 /// The program that a node should run after the upgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,12 +3,12 @@
 use dkc_cluster::versions::ProgramVersions;
 
 use super::{NodeUpgrade, UpgradeRequest, UpgradeTarget};
-use crate::error_ids;
-use crate::model::Inventory;
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
 use crate::planning::Refusal;
 use crate::planning::value_limit::earlier_release_refusal;
-use crate::ring_facts::RingFacts;
+use crate::wanted::model::Inventory;
+use crate::words::error_ids;
 
 pub(super) fn all_refusals(
     inventory: &Inventory,

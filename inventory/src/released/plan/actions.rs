@@ -6,11 +6,11 @@ use dkc_cluster::meta::{MemberChange, MemberZones, NewToken, OperationId};
 use dkc_cluster::token::TokenId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::observed::ServiceManager;
+use crate::facts::observed::ServiceManager;
 use crate::planning::action::parent_directory;
 use crate::planning::{self as live, AuthorityStep, Endpoint, LiveRestoration, Restoration, SalvageSource};
 use crate::released::journals::{carried_by, carrier_of, read_action, write_action};
-use crate::twins::MovedNamespace;
+use crate::wanted::twins::MovedNamespace;
 
 /// Defines an enum, and conversions for the variants that the live enum has in the same form.
 macro_rules! released_enum {

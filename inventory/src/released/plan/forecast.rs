@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, HostAddress};
 
 use super::{Plan, Step};
-use crate::model::Inventory;
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
 #[cfg(feature = "testing")]
 pub use crate::planning::forecast::without_rule;
 pub use crate::planning::forecast::{
     Assessment, Cause, DiskSpace, Domain, Excess, Growth, Leave, Rule, Turn, assess,
 };
 use crate::planning::{PlanRefusals, forecast as live};
+use crate::wanted::model::Inventory;
 
 pub struct Recheck<'a>(live::Recheck<'a>);
 

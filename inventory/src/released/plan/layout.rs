@@ -6,7 +6,7 @@ use super::Plan;
 use crate::edit::EditOutcome;
 pub use crate::planning::layout::{MoveSurvey, NamespaceMove, servers};
 use crate::planning::{PlanRefusals, layout as live};
-use crate::twins::MovedNamespace;
+use crate::wanted::twins::MovedNamespace;
 
 pub fn move_of(plan: &Plan) -> Option<(ClusterName, MovedNamespace)> {
     live::move_of(&plan.live())

@@ -7,18 +7,18 @@ use dkc_cluster::config::AddedParameters;
 use dkc_cluster::meta::RevokedSlave;
 
 use super::{DeployRequest, LaunchRequest, LiveRestoreRequest, Plan, RestoreRequest, StandbyRequest};
-use crate::backup_node::BackupNode;
 use crate::edit::EditOutcome;
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RebalanceEstimate;
 use crate::planning::forecast::Growth;
 use crate::planning::{
-    self as live, ApplyRequest, BackupRequest, ConvergeRequest, DestroyRequest, IssueTokenRequest,
-    JoinRequest, Lock, MaintenanceRequest, MembersRequest, Operation, PlanRefusals, RecoverRequest,
-    RepairRequest, RestartRequest, RevokeRequest, RevokeTokenRequest, RingRequest, RotateRequest,
-    SlavesRequest, StartRequest, StopRequest, Survivors, UpgradeRequest,
+    ApplyRequest, BackupRequest, ConvergeRequest, DestroyRequest, IssueTokenRequest, JoinRequest, Lock,
+    MaintenanceRequest, MembersRequest, Operation, PlanRefusals, RecoverRequest, RepairRequest,
+    RestartRequest, RevokeRequest, RevokeTokenRequest, RingRequest, RotateRequest, SlavesRequest,
+    StartRequest, StopRequest, Survivors, UpgradeRequest, {self as live},
 };
-use crate::ring_facts::RebalanceEstimate;
+use crate::wanted::backup_node::BackupNode;
+use crate::wanted::model::{Inventory, NodeName};
 
 type Revocations = BTreeMap<NodeUuid, RevokedSlave>;
 

@@ -6,12 +6,12 @@ use dkc_base::ids::{ClusterName, HostAddress, RingVersion};
 use dkc_base::ordering::Gather;
 
 use super::Action;
-use crate::generation::Generation;
-use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
 use crate::planning::{
     self as live, Danger, Detail, Endpoint, Evidence, InventoryDigest, PlanRefusals, RecordedFact, Screen,
 };
+use crate::wanted::generation::Generation;
+use crate::wanted::model::{Inventory, NodeName};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {

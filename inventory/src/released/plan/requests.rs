@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use dkc_base::ids::{ClusterName, Namespace};
 
 use super::{ClusterAction, PastPlan};
-use crate::generation::Generation;
 use crate::planning::{
-    self as live, AuthorityView, KeyCounts, LiveRestoration, Operation, Program, Restoration, Selection,
+    AuthorityView, KeyCounts, LiveRestoration, Operation, Program, Restoration, Selection, {self as live},
 };
+use crate::wanted::generation::Generation;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeployRequest {

@@ -6,12 +6,12 @@
 use dkc_base::ids::ClusterName;
 
 use super::{RuleInputs, Verdict, planned_absence};
-use crate::error_ids;
-use crate::model::Inventory;
+use crate::facts::replicas::listed;
 use crate::planning::Refusal;
 use crate::planning::cluster_state::failure_count_text;
 use crate::planning::forecast::timeline::Moment;
-use crate::replicas::listed;
+use crate::wanted::model::Inventory;
+use crate::words::error_ids;
 
 /// The effect of a plan on a cluster's service. A number counts the failures that it still tolerates.
 #[derive(Clone, Copy)]

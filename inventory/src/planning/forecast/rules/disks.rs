@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use dkc_base::ids::HostAddress;
 
 use super::{RuleInputs, Verdict};
+use crate::facts::ring_facts::amount;
+use crate::facts::situation::DiskSpace;
 use crate::planning::Refusal;
-use crate::ring_facts::amount;
-use crate::situation::DiskSpace;
 
 pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let mut too_small: BTreeMap<HostAddress, DiskSpace> = BTreeMap::new();

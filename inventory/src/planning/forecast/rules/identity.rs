@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use dkc_base::ids::HostAddress;
 
 use super::{RuleInputs, Verdict};
-use crate::model::NodeName;
 use crate::planning::Action;
 use crate::planning::ownership::refuse_foreign_node;
+use crate::wanted::model::NodeName;
 
 pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let Some(cluster) = case.inventory.clusters.get(&case.timeline.cluster) else { return };

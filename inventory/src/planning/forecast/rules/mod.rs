@@ -19,9 +19,9 @@ pub(super) use planned_absence::is_maintenance;
 
 use super::AcceptedRisks;
 use super::timeline::Timeline;
-use crate::model::Inventory;
-use crate::observed::ObservedState;
+use crate::facts::observed::ObservedState;
 use crate::planning::{Plan, Refusal};
+use crate::wanted::model::Inventory;
 
 /// A rule that every plan must pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,9 +8,9 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::meta::MemberChange;
 
 use super::{RuleInputs, Verdict};
-use crate::model::NodeName;
+use crate::facts::ring_facts::RingFacts;
 use crate::planning::{ClusterAction, HostAction, Plan};
-use crate::ring_facts::RingFacts;
+use crate::wanted::model::NodeName;
 
 /// Returns whether the plan begins or ends a maintenance.
 pub fn is_maintenance(plan: &Plan) -> bool {

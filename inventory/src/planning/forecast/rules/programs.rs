@@ -1,8 +1,8 @@
 //! Judges the programs that a plan links and starts.
 
 use super::{RuleInputs, Verdict};
-use crate::error_ids;
 use crate::planning::Refusal;
+use crate::words::error_ids;
 
 /// Refuses a program that could not read its server's disk, or communicate with the other programs.
 pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {

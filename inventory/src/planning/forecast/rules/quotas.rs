@@ -8,10 +8,10 @@ use dkc_cluster::config::Protocol;
 use dkc_kv::quota::Policy;
 
 use super::{RuleInputs, Verdict};
-use crate::error_ids;
+use crate::facts::ring_facts::amount;
+use crate::facts::situation::{Cause, Excess, raised_quotas};
 use crate::planning::Refusal;
-use crate::ring_facts::amount;
-use crate::situation::{Cause, Excess, raised_quotas};
+use crate::words::error_ids;
 
 const SORTED_SETS_CAVEAT: &str =
     "if it holds sorted sets, which count about twice after their conversion to trees";

@@ -4,12 +4,12 @@ use dkc_base::ids::MemberNo;
 
 use super::{RuleInputs, Verdict, planned_absence};
 use crate::edit::counted;
-use crate::error_ids;
+use crate::facts::replicas::listed;
+use crate::facts::situation::{Assessment, Domain};
 use crate::planning::Refusal;
 use crate::planning::cluster_state::failure_count_text;
 use crate::planning::forecast::timeline::Merge;
-use crate::replicas::listed;
-use crate::situation::{Assessment, Domain};
+use crate::words::error_ids;
 
 pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, before, after) =

@@ -1,0 +1,81 @@
+//! Chooses the system user that runs a cluster's nodes on a host where dkc has root access. Each cluster gets
+//! its own user, so a node cannot read the files of another cluster's node on the same host.
+//!
+//! *Invariant:* two clusters never get the same user, because the name ends with part of the cluster's id.
+//!
+//! The user's directories belong to the login user's group. That group may inspect them and use the control
+//! socket, so only changes need `sudo`. Keys and data are accessible only to the system user.
+//!
+//! The login user runs the node instead if any of the following is true:
+//!
+//! - The node is a slave with a Unix socket, whose directory belongs to the operator.
+//! - The login user's group has other members.
+//! - Other users cannot traverse the directories above the root.
+//!
+//! An installed node keeps its owner, because its running daemon would otherwise lose access to its files.
+//! Destroying a node does not delete the user, because a later user with the same uid would own any remaining
+//! files.
+
+use dkc_base::ids::{ClusterId, ClusterName};
+
+use crate::facts::observed::{HostFacts, SYSTEM_USER_PREFIX, ServiceManager};
+use crate::wanted::model::{Inventory, NodeName};
+
+/// The longest user name that Linux accepts.
+const NAME_MAX_BYTES: usize = 32;
+/// The number of hex digits taken from the cluster's id. 48 bits are enough to distinguish the clusters on
+/// one host.
+const ID_DIGITS: usize = 12;
+
+/// Returns a cluster's system user name, such as `dkc-c0-0f1e2d3c4b5a`. The cluster name makes it readable
+/// and the id makes it unique. The cluster name is converted to lower case and truncated if necessary.
+pub fn system_user(name: &ClusterName, id: ClusterId) -> String {
+    let id: String = id.to_string().chars().filter(char::is_ascii_hexdigit).take(ID_DIGITS).collect();
+    let available = NAME_MAX_BYTES - SYSTEM_USER_PREFIX.len() - ID_DIGITS - 1;
+    let name: String = name.as_str().chars().take(available).map(|c| c.to_ascii_lowercase()).collect();
+    format!("{SYSTEM_USER_PREFIX}{name}-{id}")
+}
+
+/// Returns the system user that runs a node, or `None` for the login user.
+///
+/// An installed node keeps running as the owner of its directory, because no other user could access its
+/// files. A slave with a Unix socket runs as the login user, who owns the socket's directory.
+pub fn runs_as(inventory: &Inventory, facts: &HostFacts, node: &NodeName) -> Option<String> {
+    let view = facts.node(node);
+    if view.exists {
+        return view.system_owner().map(str::to_owned);
+    }
+    let may = facts.service == ServiceManager::SystemdSystem
+        && facts.login_user_only.is_none()
+        && !has_unix_socket(inventory, node);
+    let id = inventory.clusters.get(node.cluster())?.id;
+    may.then(|| system_user(node.cluster(), id))
+}
+
+fn has_unix_socket(inventory: &Inventory, node: &NodeName) -> bool {
+    let NodeName::Slave(_, id) = node else { return false };
+    let slave = inventory.slaves.get(id);
+    slave.is_some_and(|slave| slave.pairs.iter().any(|pair| pair.listen.starts_with('/')))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn system_user_names_fit_the_length_limit_and_differ_by_cluster() {
+        let id = |word: &str| word.parse::<ClusterId>().unwrap();
+        let one = id("0f1e2d3c-4b5a-4678-8abc-def012345678");
+        let other = id("1f1e2d3c-4b5a-4678-8abc-def012345678");
+        let check = |name: &str, id: ClusterId, want: &str| {
+            let actual = system_user(&name.parse().unwrap(), id);
+            assert_eq!(actual, want);
+            assert!(actual.len() <= NAME_MAX_BYTES, "{actual}");
+        };
+        check("c0", one, "dkc-c0-0f1e2d3c4b5a");
+        check("c0", other, "dkc-c0-1f1e2d3c4b5a");
+        check("Shop_EU-1", one, "dkc-shop_eu-1-0f1e2d3c4b5a");
+        check("a-cluster-with-a-long-name-1", one, "dkc-a-cluster-with--0f1e2d3c4b5a");
+        check("a-cluster-with-a-long-name-2", other, "dkc-a-cluster-with--1f1e2d3c4b5a");
+    }
+}

@@ -1,0 +1,91 @@
+//! Formats findings as text, as a table or as documents.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use dkc_base::ordering::Gather;
+
+use super::{Finding, Grade};
+use crate::LISTED_MAX;
+use crate::words::document::Document;
+
+/// Formats one line per finding, grouped by host, with totals at the end.
+pub fn text(findings: &[Finding]) -> String {
+    let mut out = String::new();
+    let mut host = None;
+    for found in findings {
+        if host != Some(&found.host) {
+            out.push_str(&format!("{}\n", found.host));
+            host = Some(&found.host);
+        }
+        out.push_str(&finding_lines(found));
+    }
+    out + &totals_line(findings)
+}
+
+/// Formats findings for a terminal. With more than [`LISTED_MAX`] hosts, it omits `ok` findings and prints a
+/// finding that several hosts share only once.
+pub fn brief_text(findings: &[Finding]) -> String {
+    let hosts = findings.iter().map(|found| &found.host).gather::<BTreeSet<_>>().len();
+    if hosts <= LISTED_MAX {
+        return text(findings);
+    }
+    let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for found in findings.iter().filter(|found| found.grade != Grade::Ok) {
+        let message = finding_lines(found).replace(&format!(" {} ", found.host), " <host> ");
+        groups.entry((Reverse(found.grade), message)).or_default().push(found.host.as_str());
+    }
+    let mut out = String::new();
+    for ((_, message), hosts) in groups {
+        match hosts[..] {
+            [host] => out.push_str(&format!("{host}\n{}", message.replace("<host>", host))),
+            [first, second, _, _, ..] => {
+                out.push_str(&format!("{first}, {second} and {} more\n{message}", hosts.len() - 2));
+            }
+            _ => out.push_str(&format!("{}\n{message}", hosts.join(", "))),
+        }
+    }
+    format!("{out}{hosts} hosts (--long lists all): {}", totals_line(findings))
+}
+
+/// Formats the checklist for production. Its totals also count the findings about the hosts.
+pub fn checklist_text(checklist: &[Finding], of_hosts: &[Finding]) -> String {
+    let lines: String = checklist.iter().map(finding_lines).collect();
+    format!("production\n{lines}with the hosts: {}", totals_line(&[checklist, of_hosts].concat()))
+}
+
+fn finding_lines(found: &Finding) -> String {
+    let grade = match found.grade {
+        Grade::Ok => "ok  ",
+        Grade::Warn => "warn",
+        Grade::Fail => "FAIL",
+    };
+    let advice = found.advice.as_ref().map(|advice| format!("       {:<12} → {advice}\n", ""));
+    format!("  {grade} {:<12} {}\n{}", found.topic, found.what, advice.unwrap_or_default())
+}
+
+fn totals_line(findings: &[Finding]) -> String {
+    let count = |grade| findings.iter().filter(|finding| finding.grade == grade).count();
+    format!("{} ok, {} warn, {} fail\n", count(Grade::Ok), count(Grade::Warn), count(Grade::Fail))
+}
+
+/// Returns the header and rows of a table of findings.
+pub fn table(findings: &[Finding]) -> (Vec<&'static str>, Vec<Vec<String>>) {
+    let grade = |grade| match grade {
+        Grade::Ok => "ok",
+        Grade::Warn => "warn",
+        Grade::Fail => "fail",
+    };
+    let row = |found: &Finding| {
+        let Finding { host, topic, what, advice, .. } = found.clone();
+        vec![host.to_string(), grade(found.grade).into(), topic.into(), what, advice.unwrap_or_default()]
+    };
+    (vec!["HOST", "GRADE", "TOPIC", "WHAT", "ADVICE"], findings.iter().map(row).collect())
+}
+
+/// Returns one document per finding.
+pub fn documents(findings: &[Finding]) -> Vec<Document> {
+    let document =
+        |found: &Finding| serde_yaml::to_value(found).map(Document::from).unwrap_or(Document::Nothing);
+    findings.iter().map(document).collect()
+}

@@ -1,0 +1,12 @@
+//! Defines the inventory, which is the wanted state, and the queries on it.
+
+pub mod backup_node;
+pub mod fitted;
+pub mod generation;
+pub mod model;
+pub mod names;
+pub mod parameters;
+pub(crate) mod record;
+pub(crate) mod siblings;
+#[doc(hidden)]
+pub mod twins;
