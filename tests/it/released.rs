@@ -29,6 +29,7 @@ const EDGES: [(&str, &str); 5] = [
 struct Fence {
     name: String,
     folder: PathBuf,
+    manifest: String,
     paths: Vec<Vec<String>>,
 }
 
@@ -41,7 +42,9 @@ fn is_live(file: &Path) -> bool {
 fn without_exports(text: &str) -> (String, Vec<String>) {
     let (mut code, mut names) = (String::new(), Vec::new());
     for statement in without_tests(&without_comments(text)).split_inclusive(';') {
-        let export = statement.split_once("pub use ").filter(|(_, path)| path.contains("released::"));
+        let export = statement.split_once(" use ").filter(|(before, path)| {
+            (before.ends_with("pub") || before.ends_with("pub(crate)")) && path.contains("released::")
+        });
         match export {
             Some((before, path)) if before.contains("#[doc(hidden)]") => {
                 let exported = spread(path.trim_end_matches(';'));
@@ -76,7 +79,7 @@ fn fence_of(root: &Path) -> Fence {
         }
     }
     let folder = folder.components().filter(|part| *part != Component::CurDir).collect();
-    Fence { name: package.replace('-', "_"), folder, paths }
+    Fence { name: package.replace('-', "_"), folder, manifest, paths }
 }
 
 fn fences() -> Vec<Fence> {
@@ -87,10 +90,13 @@ fn fences() -> Vec<Fence> {
 fn crossings(fences: &[Fence], file: &Path, text: &str) -> Vec<String> {
     let (code, _) = without_exports(text);
     let mut found = Vec::new();
-    for Fence { name, folder, paths: fenced } in fences {
+    let own = fences.iter().find(|fence| file.starts_with(&fence.folder)).unwrap();
+    for Fence { name, folder, paths: fenced, .. } in fences {
+        // Other mentions of a crate are text, such as the targets of log filters.
+        let is_dependency = own.manifest.contains(&format!("\n{}", name.replace('_', "-")));
         let (root, code) = match format!("{name}::") {
             _ if file.starts_with(folder) => ("crate", code.clone()),
-            prefix if code.contains(&prefix) => {
+            prefix if is_dependency && code.contains(&prefix) => {
                 (&name[..], code.replace("crate::", "own::").replace(&prefix, "crate::"))
             }
             _ => continue,

@@ -204,10 +204,17 @@ pub enum ServiceManager {
     Supervise,
 }
 
+/// The facts about a node that fails. `Failure::of` reads them from [`RunState::Failing`].
+pub(crate) struct Failure {
+    /// The daemon's own error, or else the supervisor's text.
+    pub cause: String,
+    pub keeps_crashing: bool,
+    /// Whether the node's disk format is too new for its program.
+    pub needs_newer_program: bool,
+}
+
 /// The prefix of the [`RunState::Failing`] message for a node that is in a crash loop.
 pub const KEEPS_CRASHING: &str = "it keeps crashing";
-/// The prefix of the error message that a daemon prints when it exits.
-pub(crate) const DAEMON_ERROR_PREFIX: &str = "dkcd: ";
 /// A daemon in a crash loop exits at least once in this many seconds.
 const CRASH_LOOP_S: u64 = 60;
 /// The prefix of an exposure's reason if the directory's mode lets other users write. Any other reason means
@@ -460,9 +467,7 @@ impl NodeView {
     pub(crate) fn reported_run(&self) -> RunState {
         let is_starting = self.status.is_none() && self.waits_for.is_none() && self.has_ended_recently();
         match (&self.run, &self.last_end) {
-            (RunState::Running { .. }, Some(reason))
-                if is_starting && reason.contains(DAEMON_ERROR_PREFIX) =>
-            {
+            (RunState::Running { .. }, Some(reason)) if is_starting && self.has_exited_with_error() => {
                 RunState::Failing { message: format!("{KEEPS_CRASHING}: {reason}") }
             }
             (run, _) => run.clone(),

@@ -27,7 +27,7 @@ use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program};
 use crate::deployment::render;
 use crate::edit::record_deployed;
-use crate::facts::observed::{EXPOSED_BY_MODE, NodeView, ObservedState};
+use crate::facts::observed::{NodeView, ObservedState};
 use crate::wanted::model::{Inventory, NodeName};
 
 /// The arguments of `check --fix`.
@@ -98,7 +98,7 @@ fn repair_roots(steps: &mut Steps, observed: &ObservedState, request: &RepairReq
             let action = HostAction::RemoveLeftover { root: facts.root.clone(), path: path.clone() };
             steps.host(Phase::PrepareHosts, host, action);
         }
-        if facts.root_exposure.as_ref().is_some_and(|reason| reason.starts_with(EXPOSED_BY_MODE)) {
+        if facts.is_root_exposed_by_mode() {
             steps.host(Phase::PrepareHosts, host, HostAction::CloseRoot { root: facts.root.clone() });
         }
     }

@@ -11,9 +11,6 @@ use super::{Plan, PlanRefusals, Refusal};
 use crate::facts::observed::ObservedState;
 use crate::wanted::model::{Inventory, NodeName};
 
-/// The start of an impact line about a node that the claim does not cover.
-const UNVERIFIED: &str = "not verified: ";
-
 /// The facts that a command needs about each of its nodes before it has nothing to do.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,20 +50,19 @@ impl Plan {
         if is_strict {
             refused.append(&mut left_out);
         }
-        self.impact.extend(left_out.iter().map(|refusal| format!("{UNVERIFIED}{refusal}")));
+        left_out.iter().for_each(|refusal| self.add_unverified(refusal));
         PlanRefusals::unless_empty(refused)
     }
 
     /// Returns the impact lines that the text of an empty plan does not show.
     #[doc(hidden)]
     pub fn notes_if_empty(&self) -> Vec<String> {
-        self.impact.iter().filter(|line| self.is_empty() && !line.starts_with(UNVERIFIED)).cloned().collect()
+        self.impact_lines(false).filter(|_| self.is_empty()).cloned().collect()
     }
 
     /// Returns the text of a plan that changes nothing.
     pub(super) fn nothing_to_do_text(&self) -> String {
-        let unverified = self.impact.iter().filter(|line| line.starts_with(UNVERIFIED));
-        let unverified: String = unverified.map(|line| format!("  {line}\n")).collect();
+        let unverified: String = self.impact_lines(true).map(|line| format!("  {line}\n")).collect();
         let limit = if unverified.is_empty() { "" } else { " on the nodes that were verified" };
         format!("{}: nothing to do{limit}\n{unverified}", self.command)
     }

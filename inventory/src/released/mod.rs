@@ -6,6 +6,7 @@ pub(crate) mod journals;
 mod lock_texts;
 pub mod plan;
 mod records;
+mod texts;
 
 pub use crate::facts::liveness as hearing;
 pub use crate::reports::cross_check as sides;

@@ -76,6 +76,7 @@ mod progress;
 pub mod quality;
 #[doc(hidden)]
 pub mod redis_client;
+mod released;
 #[doc(hidden)]
 pub mod remote_control;
 mod script_sources;
@@ -100,7 +101,6 @@ use std::sync::Arc;
 pub use client::{Client, PushReceiver, Receive};
 pub use connection::{BulkPermit, Connection, FrameReader, Sender};
 pub use connection_slots::ConnectedSlaves;
-use dkc_base::ids::SlaveId;
 use dkc_cluster::wire::Refusal;
 pub use download::Download;
 pub use handshakes::{Eviction, HandshakeSlot, Handshakes, MemberSources};
@@ -111,11 +111,10 @@ pub use peers::{ALL_CONNECTED_MAX, Link, LinkState, Peers, is_large};
 pub use private_address::is_private;
 pub use progress::ExtensionLimits;
 pub use quality::LinkMeasurements;
+pub(crate) use released::is_revocation;
+pub use released::revocation;
 pub use target::Target;
 pub use tls::{Alpn, Tls, TlsError};
-
-const REVOKED_PREFIX: &str = "the identity of slave ";
-const REVOKED_BY: &str = " was revoked by ";
 
 /// The reason why a request got no reply or a connection is not open. Every affected request gets a clone.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -142,17 +141,6 @@ impl NetError {
     pub fn is_never_sent(&self) -> bool {
         matches!(self, NetError::NotSent(_) | NetError::Refused(_))
     }
-}
-
-/// Builds the refusal for a slave whose identity was revoked. Slaves recognise it by its text, so the text
-/// must stay the same as in earlier releases.
-pub fn revocation(slave: SlaveId, revoked_by: &str) -> Refusal {
-    Refusal::Other(format!("{REVOKED_PREFIX}{slave}{REVOKED_BY}{revoked_by}"))
-}
-
-/// Returns true if the refusal is permanent because this node's identity was revoked.
-fn is_revocation(refusal: &Refusal) -> bool {
-    matches!(refusal, Refusal::Other(why) if why.starts_with(REVOKED_PREFIX) && why.contains(REVOKED_BY))
 }
 
 /// Describes a refusal for logs and error messages.

@@ -95,6 +95,7 @@ mod examples;
 pub mod inline;
 mod parse;
 pub mod refusal;
+mod released;
 pub mod reply;
 pub mod settings;
 #[cfg(any(test, feature = "testing"))]

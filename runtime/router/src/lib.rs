@@ -63,6 +63,7 @@ mod partner;
 mod placement;
 mod read_batch;
 mod relay;
+mod released;
 mod rename;
 mod retry;
 pub mod ring_answers;
@@ -156,12 +157,6 @@ fn within(after_ms: u64) -> String {
 impl RouteError {
     pub fn is_outcome_unknown(&self) -> bool {
         matches!(self, RouteError::Unknown { .. })
-    }
-
-    /// Returns true if the command was not executed because its leader was slow or busy, not because a server
-    /// failed.
-    pub fn is_too_slow(&self) -> bool {
-        matches!(self, RouteError::Unreachable { why, .. } if why.starts_with(TOO_SLOW))
     }
 
     /// Returns true if the command has had no effect and never will.

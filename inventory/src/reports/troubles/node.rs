@@ -8,9 +8,7 @@ use crate::deployment::render;
 use crate::edit::DEPLOYED_UNSEEN;
 use crate::facts::certificate_expiry::describe_certificate;
 use crate::facts::hidden::{BlankDirectory, HiddenNode};
-use crate::facts::observed::{
-    DAEMON_ERROR_PREFIX, HostFacts, KEEPS_CRASHING, NodeView, ObservedState, RunState,
-};
+use crate::facts::observed::{Failure, HostFacts, NodeView, ObservedState, RunState};
 use crate::planning::{CERTIFICATE_RENEW_DAYS, startable_majority};
 use crate::wanted::model::NodeName;
 use crate::words::duration::duration;
@@ -20,8 +18,6 @@ pub const RESTARTED_LATELY_S: u64 = 120;
 
 /// The seconds that a node needs after its start to connect to its peers, even on busy hosts.
 const CONNECTED_WITHIN_S: u64 = 15;
-/// The daemon's errors about a disk format that is too new for it contain one of these phrases.
-const UNKNOWN_FORMAT: [&str; 2] = [", this program knows ", ", which this program cannot read"];
 
 /// A node's problem and its advice, before a subject and a severity are attached.
 pub(super) struct NodeProblem {
@@ -82,7 +78,7 @@ pub(crate) fn renew_command(node: &NodeName, view: &NodeView) -> String {
 
 /// Returns the advice to upgrade if the daemon's `message` is about a disk format that it does not know.
 fn newer_program_command(node: &NodeName, message: &str) -> Option<String> {
-    let is_too_old = UNKNOWN_FORMAT.iter().any(|phrase| message.contains(phrase));
+    let is_too_old = Failure::of(message, node).needs_newer_program;
     is_too_old.then(|| format!("with the newest dkc: upgrade -n {}", node.cluster()))
 }
 
@@ -224,44 +220,16 @@ fn crash_problem(
     if let Some(problem) = unusable_files(node, view) {
         return problem;
     }
-    let text = format!("does not run: {}", exit_cause(message, node));
+    let Failure { cause, keeps_crashing, .. } = Failure::of(message, node);
+    let text = format!("does not run: {cause}");
     if let Some(command) = newer_program_command(node, message) {
         return NodeProblem::new(text, command);
     }
-    match (is_written, message.starts_with(KEEPS_CRASHING)) {
+    match (is_written, keeps_crashing) {
         (false, _) => NodeProblem::new(text, rewrite_command(node)),
         (true, true) => NodeProblem::new(text, logs_command(node)),
         (true, false) => NodeProblem::new(text, node_command("start", node)),
     }
-}
-
-/// Extracts the daemon's own exit message from the supervisor's `message`, and shortens paths in the node's
-/// directory. If the daemon printed no exit message, it returns the supervisor's text.
-fn exit_cause(message: &str, node: &NodeName) -> String {
-    let daemon_error = message.split_once(DAEMON_ERROR_PREFIX).map(|(_, daemon_error)| daemon_error);
-    let daemon_error =
-        daemon_error.or_else(|| message.split_once("exit-code: ").map(|(_, daemon_error)| daemon_error));
-    let Some(daemon_error) = daemon_error else { return without_log_line(message).to_owned() };
-    // These two messages have the daemon's text in parentheses.
-    let daemon_error = if message.starts_with("systemd") {
-        daemon_error.strip_suffix(')').unwrap_or(daemon_error)
-    } else {
-        daemon_error.rsplit_once("), restarted ").map_or(daemon_error, |(text, _)| text)
-    };
-    let directory = format!("/{node}/");
-    let text = daemon_error.split(' ').map(|word| word.split_once(&directory).map_or(word, |(_, file)| file));
-    text.collect::<Vec<_>>().join(" ")
-}
-
-/// Removes a trailing log line from a message such as `signal: 9 (SIGKILL): 2026-12-24T03:59:41Z INFO
-/// connected …`. The last log line is not the cause of the exit.
-fn without_log_line(reason: &str) -> &str {
-    let is_logged = |rest: &str| {
-        let year = rest.split('-').next().unwrap_or_default();
-        rest.starts_with("{\"") || (year.len() == 4 && year.parse::<u16>().is_ok())
-    };
-    let mut ends = reason.match_indices(": ").map(|(at, _)| at);
-    ends.find(|at| is_logged(&reason[at + 2..])).map_or(reason, |at| &reason[..at])
 }
 
 /// Returns the problems of a server or slave whose daemon answers.
@@ -301,7 +269,7 @@ pub(super) fn running_problems(
 
 /// Describes recent restarts, for example as `was killed 3 times, the last time 12 s ago`.
 fn describe_restarts(view: &NodeView, up_s: u64) -> String {
-    let reason = view.last_end.as_deref().map(without_log_line);
+    let reason = view.last_end_reason();
     let times = match view.restarts {
         1 => "once".to_owned(),
         times => format!("{times} times, the last time"),
@@ -324,7 +292,7 @@ mod tests {
     #[test]
     fn the_failure_cause_is_the_daemons_error_message_and_never_its_last_log_line() {
         let node: NodeName = "c0-slave0".parse().unwrap();
-        let check = |message: &str, want: &str| assert_eq!(exit_cause(message, &node), want);
+        let check = |message: &str, want: &str| assert_eq!(Failure::of(message, &node).cause, want);
         check(
             "supervisor not restarting the daemon: exit status: 78: dkcd: /var/lib/dkc/c0-slave0/node.yaml:2:10: version: invalid",
             "node.yaml:2:10: version: invalid",

@@ -13,24 +13,6 @@ pub use crate::released::format_12::CHECKED;
 pub const NO_EVALUATION: &str =
     "a command can span slots only when all servers run dkc 0.4.0 or later, and hold_formats is off";
 
-/// The bit in the number of an attempt that marks its part in a second namespace.
-const OTHER_NAMESPACE: u32 = 1 << 31;
-
-impl AttemptId {
-    /// Returns the id of the attempt's part in a second namespace, which may share its tablet with a part in
-    /// the first.
-    #[doc(hidden)]
-    pub fn in_other_namespace(self) -> AttemptId {
-        AttemptId { number: self.number | OTHER_NAMESPACE, ..self }
-    }
-
-    /// Returns the attempt to which a part with this id belongs.
-    #[doc(hidden)]
-    pub fn whole(self) -> AttemptId {
-        AttemptId { number: self.number & !OTHER_NAMESPACE, ..self }
-    }
-}
-
 /// A hash of one answer or of a sequence of answers. It is stored in logs, so the function never changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest(u128);

@@ -11,6 +11,7 @@
 //! | write a whole value | the restore of a hash whose content is a string |
 //! | `DELIFEQ` | a conditional `SET` that expires at once |
 //! | a step's terms, check or draft | the key of the step's operation, which release 0.3.0 never reads |
+//! | an attempt's part in a second namespace | the highest bit of the attempt's number |
 //! | the outcomes of steps | memcached's replies |
 //!
 //! *Invariant:* these forms are in logs and sessions, so they never change. The list is closed, because
@@ -29,7 +30,7 @@ use crate::kind::{ActKind, PackedAct, ReadKind, ReplyKind, WriteKind};
 use crate::layout::{LayoutReply, LayoutWrite, Moved, Report, Serving, Twins, records};
 use crate::operation::evaluated::{Check, DraftCall};
 use crate::operation::terms::Terms;
-use crate::operation::transaction::TransactionStep;
+use crate::operation::transaction::{AttemptId, TransactionStep};
 use crate::operation::usage::Usage;
 use crate::operation::{Act, CompoundAct, Content, KeyAct, SetAnswer, StreamAct};
 use crate::standby::{StandbyAction, StandbyWrite};
@@ -56,13 +57,16 @@ pub const GENERIC_READ: &[u8] = &[0];
 
 /// Precedes the bytes of [`ActKind::ReadWhole`]. No cursor of a stream starts like this either.
 const WHOLE_READ: &[u8] = &[1];
-/// The version that the load of a table watches. It is below those that `watches.rs` in `dkc-tablet` reserves.
+/// The version that the load of a table watches. It is below those that `watches.rs` in `dkc-tablet`
+/// reserves.
 const TABLE_VERSION: u64 = (1 << 62) - 2;
 const LAYOUT_EPOCH: u64 = u64::MAX;
 /// The first byte of a packed [`LayoutWrite`] that applies changes.
 const LAYOUT_APPLY: u8 = 0;
 /// The cursor of the scan that asks for a [`Report`]. It comes after all rows.
 const REPORT_CURSOR: &[u8] = b"\xffreport";
+/// The bit in the number of an attempt that marks its part in a second namespace.
+const OTHER_NAMESPACE: u32 = 1 << 31;
 const TWIN_KEY: &[u8] = b"twin";
 const MOVED_START: &str = "namespace ";
 const MOVED_MIDDLE: &str = " has moved to ";
@@ -74,11 +78,15 @@ impl Write {
     pub fn kind(&self) -> WriteKind<'_> {
         match self {
             Write::Operations(all) => match (all.watched.as_deref(), &all.all[..]) {
-                (Some([(_, TABLE_VERSION)]), [Operation { act: Act::Key(act), .. }])
-                    if let KeyAct::Restore { content: Content::String(table), .. } = act =>
-                {
-                    WriteKind::LoadTable { table, instead: all }
-                }
+                (
+                    Some([(_, TABLE_VERSION)]),
+                    [
+                        Operation {
+                            act: Act::Key(KeyAct::Restore { content: Content::String(table), .. }),
+                            ..
+                        },
+                    ],
+                ) => WriteKind::LoadTable { table, instead: all },
                 _ => WriteKind::Operations(all),
             },
             Write::Effects(effects) => WriteKind::Effects(effects),
@@ -422,5 +430,20 @@ impl Operations {
     fn attachment<T: DeserializeOwned>(&self) -> Option<T> {
         let step = self.step().and(self.all.last()).filter(|step| step.key != self.key.bytes)?;
         unpack(&step.key, "terms of a step").ok().map(|(_, attachment): (bool, T)| attachment)
+    }
+}
+
+impl AttemptId {
+    /// Returns the id of the attempt's part in a second namespace, which may share its tablet with a part in
+    /// the first.
+    #[doc(hidden)]
+    pub fn in_other_namespace(self) -> AttemptId {
+        AttemptId { number: self.number | OTHER_NAMESPACE, ..self }
+    }
+
+    /// Returns the attempt to which a part with this id belongs.
+    #[doc(hidden)]
+    pub fn whole(self) -> AttemptId {
+        AttemptId { number: self.number & !OTHER_NAMESPACE, ..self }
     }
 }
