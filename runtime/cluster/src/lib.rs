@@ -9,7 +9,7 @@
 //! the meta state, `dkc-net` carries the frames, and the drivers in `dkc-server` carry out merges and splits.
 //!
 //! ```text
-//! admin shell ── control (JSON lines), member (text commands) ──► server
+//! admin shell ── control, call (JSON), member (text commands) ──► server
 //!      │                                                            │ proposes a MetaCommand
 //!      │ writes node.yaml                                           ▼
 //!      ▼                                               meta: MetaState::apply
