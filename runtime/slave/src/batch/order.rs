@@ -13,7 +13,10 @@
 use std::hash::BuildHasher;
 
 use dkc_cluster::ring::slot_of;
-use dkc_kv::operation::{Act, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct};
+use dkc_kv::kind::ActKind;
+use dkc_kv::operation::{
+    Act, AddedAct, CompoundAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct,
+};
 use dkc_kv::{Command, Expiry, Key, Operations, StoreMode, Write, channels};
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
@@ -190,6 +193,14 @@ fn is_push(act: &Act) -> bool {
 }
 
 fn is_delete(act: &Act) -> bool {
+    match act.kind() {
+        ActKind::DeleteIfEqual(_) | ActKind::Compound(CompoundAct::TakeFields(_)) => true,
+        ActKind::Added(act) => matches!(act.unpack(), AddedAct::DeleteIf { .. }),
+        _ => is_plain_delete(act),
+    }
+}
+
+fn is_plain_delete(act: &Act) -> bool {
     matches!(
         act,
         Act::Key(KeyAct::Delete { .. } | KeyAct::Expire { expiry: Expiry::After(0) | Expiry::At(1), .. })
@@ -204,6 +215,16 @@ fn is_delete(act: &Act) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_command_that_releases_a_lock_waits_for_earlier_writes() {
+        for line in ["del k", "getdel k", "delifeq k v", "delex k", "delex k ifeq v", "hgetdel k fields 1 f"]
+        {
+            let request = dkc_resp::request(&dkc_resp::testing::words_of(line), 0).unwrap();
+            let all = dkc_kv::Operations::one(Default::default(), request.operation().unwrap().clone());
+            assert_eq!(WriteKind::classify(&all.into_command()), WriteKind::Delete, "{line}");
+        }
+    }
 
     #[test]
     fn a_summary_misses_no_dependency_and_is_exact_for_a_new_key() {
