@@ -1,5 +1,6 @@
 //! Adopts the changes that other operators have made to a registered cluster. This is the part of `fetch`
-//! that overwrites inventory entries. It overwrites an entry only if [`crate::deployment::divergence`] reports it.
+//! that overwrites inventory entries. It overwrites an entry only if [`crate::deployment::divergence`]
+//! reports it.
 
 use dkc_base::ids::{ClusterName, NodeAddress, NodeUuid};
 use dkc_cluster::config::{Parameter, Setting, layout};
@@ -9,6 +10,7 @@ use super::record::set_deployed;
 use super::remove_members;
 use crate::deployment::divergence::{self, Divergence, ForeignSettings, divergences, foreign_author};
 use crate::deployment::render;
+use crate::facts::lock_purpose::LockPurpose;
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RingFacts;
 use crate::wanted::model::{Inventory, NodeName};
@@ -88,10 +90,10 @@ fn set_parameter(inventory: &mut Inventory, name: &ClusterName, row: &Parameter,
 /// Returns the addresses of the servers that a running membership operation adds.
 pub(super) fn joining_addresses(ring: Option<&MetaView>) -> Vec<NodeAddress> {
     let running = ring.and_then(|ring| ring.operation.as_ref());
-    // The lock's text ends with these addresses (`MembershipChange::words` in `planning/membership_lock.rs`).
-    let words =
-        running.into_iter().flat_map(|running| running.what.split(' ').skip_while(|item| *item != "by"));
-    words.filter(|word| word.contains(':')).filter_map(|word| word.parse().ok()).collect()
+    match running.map(|running| LockPurpose::of(&running.what)) {
+        Some(LockPurpose::Members(change)) => change.come,
+        _ => Vec::new(),
+    }
 }
 
 /// Records the digests of the files that the inventory now accounts for, so that a later change of this

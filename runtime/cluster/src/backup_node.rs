@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use crate::feed::ConsumerStatus;
 #[doc(hidden)]
 pub use crate::released::words::{FIRST_START_WORD, REPORT_WORD, START_OVER_WORD};
 
@@ -116,6 +117,13 @@ pub struct Job {
 /// Returns the name under which servers report the continuous backup to this place.
 pub fn consumer_name(place: impl std::fmt::Display) -> String {
     safe_consumer_name(&format!("{CONSUMER_PREFIX}{place}"))
+}
+
+impl ConsumerStatus {
+    /// Returns whether this consumer is the continuous backup to a place.
+    pub fn is_backup_to(&self, place: impl std::fmt::Display) -> bool {
+        self.name == consumer_name(place)
+    }
 }
 
 /// Makes the name of a feed's consumer safe for a metric label and a terminal. It shortens a long name, and

@@ -8,6 +8,7 @@ mod upload;
 
 use std::time::{Duration, Instant};
 
+use dkc_archive::BackupLocation;
 use dkc_base::ids::ClusterName;
 use dkc_cluster::backup_node::consumer_name;
 use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
@@ -70,13 +71,12 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     let command = |verb: &str| -> Result<Vec<String>, CommandError> {
         Ok([backup_command_line(verb, &cluster)?, vec!["--yes".into()], how.as_options(session)?].concat())
     };
-    let consumer = consumer_name(&place);
     if args.install {
         let units = Units::from_arg(session, &args.units)?;
         let text = units::follow_service(&cluster, &inventory, &command("follow")?, units.is_of_system);
         let create = [command("create")?, vec!["--incremental".into()]].concat();
         let trial = Trial { cluster: &cluster, place: &place, service: &service, text: &text, create };
-        return install(session, &units, &trial, &consumer).await;
+        return install(session, &units, &trial).await;
     }
     if session.ui.is_remote() {
         let message = "backup follow runs until Ctrl-C, so it needs a terminal or --install";
@@ -91,6 +91,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
         session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
     }
     let base = base::BaseBackup::new(command("create")?, inventory, cluster.clone(), place.clone());
+    let consumer = consumer_name(&place);
     let stream = stream::Stream { session, cluster: &cluster, place: &place, options: &args.how, consumer };
     stream.run(cluster_id, recipients, base).await.or_else(CommandError::ignore_interruption)
 }
@@ -105,12 +106,7 @@ fn check_owner(session: &Session, installed: &str, service: &str) -> Result<(), 
     Err(CommandError::unchanged(&codes::SCHEDULE, message).next("uninstall it with that inventory"))
 }
 
-async fn install(
-    session: &Session,
-    units: &Units,
-    trial: &Trial<'_>,
-    consumer: &str,
-) -> Result<(), CommandError> {
+async fn install(session: &Session, units: &Units, trial: &Trial<'_>) -> Result<(), CommandError> {
     let (service, text) = (trial.service, trial.text);
     units.read(service)?.map_or(Ok(()), |installed| check_owner(session, &installed, service))?;
     session.ui.say(&format!("{}:\n{text}", units.path(service).display()));
@@ -129,7 +125,7 @@ async fn install(
         session.ui.say(&format!("{service} is installed, but has made no backup"));
         return Ok(());
     }
-    if !session.interrupt.until_ctrl_c(starts_reading(session, trial.cluster, consumer)).await?? {
+    if !session.interrupt.until_ctrl_c(starts_reading(session, trial.cluster, trial.place)).await?? {
         let message = format!("{service} has not begun to read the changes of {}", trial.cluster);
         let option = if units.is_of_system { "-u" } else { "--user-unit" };
         return Err(CommandError::new(&codes::SCHEDULE, message)
@@ -140,18 +136,19 @@ async fn install(
     Ok(())
 }
 
-/// Waits until a server gets a new request from this consumer. Returns false after [`START_LIMIT`].
+/// Waits until a server gets a new request from the backup to `place`. Returns false after [`START_LIMIT`].
 async fn starts_reading(
     session: &Session,
     cluster: &ClusterName,
-    consumer: &str,
+    place: &BackupLocation,
 ) -> Result<bool, CommandError> {
     let (mut feed, started) = (FeedClient::new(session, cluster), Instant::now());
     let mut retry = Retry::within(START_LIMIT, START_PAUSE);
     while retry.pause().await {
         let waited = started.elapsed();
-        let is_new =
-            |item: &ConsumerStatus| Duration::from_millis(item.silent_ms) < waited && item.name == consumer;
+        let is_new = |item: &ConsumerStatus| {
+            Duration::from_millis(item.silent_ms) < waited && item.is_backup_to(place)
+        };
         if followers(&mut feed).await?.iter().any(is_new) {
             return Ok(true);
         }

@@ -3,7 +3,6 @@
 //! An earlier hole is no problem, because no command can close it. The status line of the backup shows it.
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::backup_node::consumer_name;
 use dkc_cluster::feed::{ConsumerStatus, LAG_WARNING_MS};
 
 use super::{DiagnosisContext, HealthProblem, Severity};
@@ -23,7 +22,7 @@ pub(super) fn continuous_backups(context: &DiagnosisContext<'_>) -> Vec<HealthPr
 /// Returns the advice for a continuous backup that the cluster's backup node makes.
 pub(super) fn node_advice(context: &DiagnosisContext<'_>, consumer: &ConsumerStatus) -> Option<String> {
     let node = context.inventory.recorded_backup_node(context.cluster)?;
-    let is_of_node = consumer.name == consumer_name(&node.settings.to);
+    let is_of_node = consumer.is_backup_to(&node.settings.to);
     is_of_node.then(|| format!("read the log of the backup node: logs --id {}", node.id))
 }
 

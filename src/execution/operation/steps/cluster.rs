@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use dkc_base::ids::{NodeId, NodeUuid, TabletId};
-use dkc_cluster::control::{Cause, ControlReply, ControlRequest, MetaView, NodeStatus};
+use dkc_cluster::control::{ControlRequest, MetaView, NodeStatus};
 use dkc_cluster::feed::Order;
 use dkc_cluster::meta::{MemberChange, OperationId};
 use dkc_cluster::ring::{MemberAction, ServiceState};
@@ -20,7 +20,7 @@ use dkc_platform::retry::Retry;
 use super::catch_up_wait::CatchUpWait;
 use super::host::{StepError, pause};
 use super::leave::ENDPOINTS_MAX;
-use super::servers::{CHANGE_ANSWER_TIMEOUT, Servers};
+use super::servers::{CHANGE_ANSWER_TIMEOUT, Proposal, Servers};
 use crate::interrupt::Interrupt;
 
 /// The timeout for one change, including all retries. It allows for several elections and a host that times
@@ -132,24 +132,21 @@ impl Servers<'_> {
         let mut tries_left = self.endpoints.len().min(ENDPOINTS_MAX);
         loop {
             for endpoint in self.endpoints {
-                let reply = self.request(endpoint, request, CHANGE_ANSWER_TIMEOUT).await;
-                let cause = reply.as_ref().ok().and_then(ControlReply::cause);
-                match reply {
-                    _ if tries_left > 1 && cause == Some(Cause::NoLeader) => {
+                match Proposal::of(self.request(endpoint, request, CHANGE_ANSWER_TIMEOUT).await) {
+                    Proposal::Applied => return Ok(()),
+                    Proposal::NoLeader { .. } if tries_left > 1 => {
                         tries_left -= 1;
                         last = format!("{} reaches no leader of the meta group", endpoint.host);
                     }
-                    Ok(ControlReply::Error { message, .. }) if cause == Some(Cause::LeaveHeld) => {
+                    Proposal::LeaveHeld(message) => {
                         self.end_abandoned_leave().await;
                         last = message;
                         break;
                     }
-                    Ok(ControlReply::Error { message, is_outcome_unknown: false, .. }) => {
+                    Proposal::Refused(message) | Proposal::NoLeader { message, may_apply: false } => {
                         return Err(StepError::Illegal(message));
                     }
-                    Ok(ControlReply::Error { message, .. }) => last = message,
-                    Ok(_) => return Ok(()),
-                    Err(error) => last = error.to_string(),
+                    Proposal::Unknown(message) | Proposal::NoLeader { message, .. } => last = message,
                 }
                 if self.interrupt.count() > 1 {
                     return Err(StepError::Interrupted);

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use dkc_cluster::control::{Cause, ControlReply, ControlRequest};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::meta::{HOLDER_SILENT_MS, OperationId};
 use dkc_inventory::planning::forecast::Leave;
 use dkc_platform::concurrent::join_all;
 use dkc_platform::random;
 
-use super::servers::{ANSWER_TIMEOUT, CHANGE_ANSWER_TIMEOUT, Servers};
+use super::servers::{ANSWER_TIMEOUT, CHANGE_ANSWER_TIMEOUT, Proposal, Servers};
 use crate::hosts::world::Script;
 use crate::local::store::holder;
 
@@ -32,11 +32,10 @@ pub(super) enum LeaveAnswer {
 impl LeaveAnswer {
     /// Returns the meta group's decision, if a server's reply contains one.
     fn decided_in(reply: ControlReply) -> Option<LeaveAnswer> {
-        match reply {
-            _ if reply.cause() == Some(Cause::NoLeader) => None,
-            ControlReply::Error { is_outcome_unknown: true, .. } => None,
-            ControlReply::Error { message, .. } => Some(LeaveAnswer::Denied(message)),
-            _ => Some(LeaveAnswer::Granted),
+        match Proposal::of(Ok(reply)) {
+            Proposal::Applied => Some(LeaveAnswer::Granted),
+            Proposal::Refused(message) | Proposal::LeaveHeld(message) => Some(LeaveAnswer::Denied(message)),
+            Proposal::NoLeader { .. } | Proposal::Unknown(_) => None,
         }
     }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dkc_cluster::call::{Call, CallReply};
-use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus};
+use dkc_cluster::control::{Cause, ControlReply, ControlRequest, NodeStatus};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::Endpoint;
 
@@ -30,6 +30,37 @@ pub struct Servers<'a> {
     pub on_progress: &'a (dyn Fn(&str) + Send + Sync),
     /// Collects a warning, which the operator sees when the plan has ended.
     pub on_warning: &'a (dyn Fn(String) + Send + Sync),
+}
+
+/// The outcome of asking one server to change the meta state.
+pub(super) enum Proposal {
+    Applied,
+    Refused(String),
+    /// The change was refused because a leave to stop servers holds the ring's lock.
+    LeaveHeld(String),
+    /// The server has reached no leader. Another server may succeed.
+    NoLeader {
+        message: String,
+        may_apply: bool,
+    },
+    /// The change may still take effect.
+    Unknown(String),
+}
+
+impl Proposal {
+    pub fn of(reply: Result<ControlReply, WorldError>) -> Proposal {
+        let cause = reply.as_ref().ok().and_then(ControlReply::cause);
+        match reply {
+            Ok(ControlReply::Error { message, is_outcome_unknown: may_apply, .. }) => match cause {
+                Some(Cause::NoLeader) => Proposal::NoLeader { message, may_apply },
+                _ if may_apply => Proposal::Unknown(message),
+                Some(Cause::LeaveHeld) => Proposal::LeaveHeld(message),
+                _ => Proposal::Refused(message),
+            },
+            Ok(_) => Proposal::Applied,
+            Err(error) => Proposal::Unknown(error.to_string()),
+        }
+    }
 }
 
 impl Servers<'_> {

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use dkc_cluster::backup_node::{Job, Report, consumer_name};
+use dkc_archive::BackupLocation;
+use dkc_cluster::backup_node::{Job, Report};
 use dkc_cluster::feed::ConsumerStatus;
 use dkc_inventory::troubles::troubles_of_backup_node;
 use dkc_platform::clock::now_ms;
@@ -14,7 +15,6 @@ use tokio::time::{Instant, sleep};
 use super::command::{self, Failure};
 use super::node::Node;
 use crate::services::backup_node::watch::{Level, Problem, Receiver, request};
-use dkc_archive::BackupLocation;
 
 const CHECK_PAUSE: Duration = Duration::from_secs(5);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -99,8 +99,7 @@ fn recent_loss(consumer: &ConsumerStatus, now_ms: u64) -> Option<Problem> {
 /// Records a success if the running follower has told the servers that its changes can be restored.
 fn note_follower(job: &mut Job, to: &str, ring: &Ring, now_ms: u64) {
     let (Some(since_ms), Ok(place)) = (job.running_since_ms, BackupLocation::parse(to)) else { return };
-    let name = consumer_name(place);
-    let Some(own) = ring.consumers.iter().find(|consumer| consumer.name == name) else { return };
+    let Some(own) = ring.consumers.iter().find(|consumer| consumer.is_backup_to(&place)) else { return };
     let stored_ms = now_ms.saturating_sub(own.lag_ms);
     if !own.is_copying
         && stored_ms > since_ms
