@@ -195,7 +195,8 @@ async fn newer_commands_are_answered_as_by_redis_8_and_valkey_9() {
     let lines = "flushall; delifeq # 1; set # 1; delifeq # 2; delifeq # 1; hset # f 1; delifeq # 1; del #; \
         hsetex # xx fields 1 f 1; hsetex # nx fxx fields 1 f 1; hsetex # nx exat 9000000000 fields 1 f 1; \
         hsetex # nx fields 1 g 1; hsetex # xx keepttl fields 2 f 2 g 2; hsetex # xx fnx fields 1 g 3; \
-        hsetex # nx xx fields 1 h 1; set # 1; hsetex # nx fields 1 f 1";
+        hsetex # nx xx fields 1 h 1; set # 1; hsetex # nx fields 1 f 1; del #; hset # f 1; \
+        hgetex # exat 9000000000 fields 2 f f; hgetex # exat 1 fields 2 f f";
     for line in lines.split("; ") {
         let command = split(line);
         let ours = outcome(&mut sides[0], &command).await;

@@ -22,6 +22,10 @@ pub trait SimpleActs {
     fn run(&mut self, operation: Operation) -> Answer<Self>;
     /// Runs an operation, and aborts the command if it returns an error.
     fn must_run(&mut self, operation: Operation) -> Answer<Self>;
+    /// Whether the answer must be that of release 0.4.0, because its replicas may compute it too (R1).
+    fn needs_old_answers(&self) -> bool {
+        false
+    }
 }
 
 type Answer<A> = Result<Value, <A as SimpleActs>::Abort>;
@@ -102,22 +106,23 @@ fn carry_out_compound<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &
             Ok(Value::Integer(1))
         }
         CompoundAct::TakeFields(fields) => {
-            let mut values =
+            let values =
                 get_fields_then_change(acts, key, fields, HashAct::Delete { fields: fields.clone() }.into())?;
-            // A field that is named twice is gone the second time.
-            if let Value::Array(values) = &mut values {
-                let mut seen = BTreeSet::new();
-                let repeated = values.iter_mut().zip(fields).filter(|(_, field)| !seen.insert(*field));
-                repeated.for_each(|(value, _)| *value = Value::Nil);
-            }
-            Ok(values)
+            Ok(without_repeats(values, fields))
         }
         CompoundAct::GetFieldsAndExpire(fields, expiry) => {
             let change = match expiry {
                 Expiry::Never => FieldAct::Persist,
                 expiry => FieldAct::Expire(*expiry, None),
             };
-            get_fields_then_change(acts, key, fields, Act::Fields(fields.clone(), change))
+            let values = get_fields_then_change(acts, key, fields, Act::Fields(fields.clone(), change))?;
+            let mut seen = BTreeSet::new();
+            if acts.needs_old_answers() || fields.iter().all(|field| seen.insert(field)) {
+                return Ok(values);
+            }
+            // A time in the past has deleted all of the fields.
+            let left = acts.run(on_key(key, HashAct::GetMany { fields: fields.clone() }))?;
+            Ok(if left == values { values } else { without_repeats(values, fields) })
         }
         CompoundAct::SetFields { pairs, condition, expiry } => {
             set_fields(acts, key, pairs, *condition, *expiry)
@@ -149,6 +154,17 @@ fn carry_out_compound<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &
         | CompoundAct::IsConsumerUnseen { .. }
         | CompoundAct::Transaction(_) => acts.run(operation.clone()),
     }
+}
+
+/// Corrects the values of fields that the command has deleted. One that is named twice is gone the second
+/// time.
+fn without_repeats(mut values: Value, fields: &[Bytes]) -> Value {
+    if let Value::Array(values) = &mut values {
+        let mut seen = BTreeSet::new();
+        let repeated = values.iter_mut().zip(fields).filter(|(_, field)| !seen.insert(*field));
+        repeated.for_each(|(value, _)| *value = Value::Nil);
+    }
+    values
 }
 
 /// Returns the values of the fields, and applies `change` unless reading them has failed.

@@ -61,6 +61,10 @@ impl<R: Rows> SimpleActs for DirectActs<'_, '_, R> {
             answer => Ok(answer),
         }
     }
+
+    fn needs_old_answers(&self) -> bool {
+        !self.context.tablet.capability.is_added()
+    }
 }
 
 /// A copy of the in-memory state that a command can change, for a rollback. A command writes to only one
