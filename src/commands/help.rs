@@ -182,23 +182,21 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
         match page.find_subcommand(word).cloned() {
             Some(next) => page = next,
             None => {
+                let inventory = session.context().inventory;
                 let parameter =
                     Parameter::named(&word.to_lowercase()).filter(|_| at == 0).map(parameter_help);
                 shown = parameter.or_else(|| value_help(&args.topic[..at], &page, word));
                 shown = shown.or_else(|| topic_help(word).filter(|_| at == 0));
-                let foreign =
-                    crate::words::foreign_settings::explanation(word).filter(|_| at == 0 && shown.is_none());
+                let foreign = crate::words::foreign_settings::explanation(word, &inventory)
+                    .filter(|_| at == 0 && shown.is_none());
                 let is_below_data = at == 1 && page.get_name() == "data";
                 let redis = redis_help(&args.topic[at..]).filter(|_| at == 0 || is_below_data);
                 let found = search::results(&root, &args.topic).filter(|_| {
                     shown.is_none() && (!word.starts_with(char::is_uppercase) || redis.is_none())
                 });
                 shown = shown.or_else(|| {
-                    crate::words::legacy_commands::advice_for(
-                        &args.topic,
-                        crate::words::complete::inventory(),
-                    )
-                    .map(|legacy_advice| format!("here: {legacy_advice}\n"))
+                    crate::words::legacy_commands::advice_for(&args.topic, &inventory)
+                        .map(|legacy_advice| format!("here: {legacy_advice}\n"))
                 });
                 let parts: Vec<String> = [shown, foreign, redis, found].into_iter().flatten().collect();
                 shown = (!parts.is_empty()).then(|| parts.join("\n"));

@@ -5,6 +5,7 @@ pub(super) mod hosts;
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use dkc_archive::{self as archive, BackupLocation, Selection};
 use dkc_base::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, Namespace};
 use dkc_base::ordering::Gather;
 use dkc_cluster::config::Protocol;
@@ -27,7 +28,6 @@ use crate::words::arguments::{Added, NewCluster, NewClusterSettings};
 use crate::words::spellings::ADD_VERBS;
 use crate::words::syntax::{Mark, Shape, Syntax};
 use crate::words::target::{Resolver, SelectorMatches};
-use dkc_archive::{self as archive, BackupLocation, Selection};
 
 /// Launch a new cluster, from its hosts to its clients' addresses
 ///
@@ -331,7 +331,7 @@ fn launch_request(
     args: &ClusterArgs,
     hosts: &LaunchHosts,
 ) -> Result<LaunchCluster, CommandError> {
-    let (config, parameters) = parse_config(&args.shape.config)?;
+    let (config, parameters) = parse_config(&args.shape.config, &edited.inventory)?;
     let [from, slaves] = [&hosts.servers, &hosts.slaves]
         .map(|all| all.iter().map(|host| hosts.new.address(host)).gather::<BTreeSet<_>>());
     let is_used = |host: &&HostAddress| {

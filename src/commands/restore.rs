@@ -4,6 +4,8 @@
 mod at;
 mod live;
 
+use dkc_archive::twins::Moves;
+use dkc_archive::{self as archive, BackupLocation, Selection};
 use dkc_base::ids::{ClusterName, Namespace, NodeAddress};
 use dkc_inventory::edit::{self, RegisterCluster};
 use dkc_inventory::model::Inventory;
@@ -25,8 +27,6 @@ use crate::words::arguments::{Added, NamedCluster, NewClusterSettings};
 use crate::words::moment::{self, Moment};
 use crate::words::syntax::{Mark, Shape, Syntax};
 use crate::words::target::Kind;
-use dkc_archive::twins::Moves;
-use dkc_archive::{self as archive, BackupLocation, Selection};
 
 /// Stands for the backup that `--at` computes.
 const NO_BACKUP: &str = "none";
@@ -173,7 +173,7 @@ async fn restore(session: &mut Session, args: Args, added: &Added, moves: Moves)
         .open_following(session, moves)?;
     let cluster = of.name;
     if !servers.is_empty() {
-        let (config, parameters) = parse_config(&shape.config)?;
+        let (config, parameters) = parse_config(&shape.config, &session.context().inventory)?;
         let NewClusterSettings { replicas, tablets, .. } = shape;
         let request =
             RegisterCluster { name: cluster.clone(), servers, replicas, tablets, config, parameters };

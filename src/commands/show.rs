@@ -193,7 +193,7 @@ struct ParameterFilter {
 
 fn known_parameter(word: &str) -> Result<&'static str, String> {
     let unknown = || {
-        crate::words::foreign_settings::explanation(word)
+        crate::words::foreign_settings::explanation(word, &Inventory::empty())
             .unwrap_or_else(|| "not a parameter or a registered name".into())
     };
     Parameter::named(word).map(|parameter| parameter.name).ok_or_else(unknown)

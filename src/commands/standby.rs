@@ -216,7 +216,7 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         let has_own_parameters = !shape.config.is_empty();
         let (config, parameters) = match before.clusters.get(&primary) {
             Some(source) if shape.config.is_empty() => (source.config.clone(), source.parameters.clone()),
-            _ => parse_config(&shape.config)?,
+            _ => parse_config(&shape.config, &before)?,
         };
         let NewClusterSettings { replicas, tablets, .. } = shape;
         let replicas = replicas.or(before.clusters.get(&primary).map(|source| source.replicas));

@@ -15,7 +15,8 @@ use crate::execution::session::Session;
 use crate::hosts::world;
 use crate::interrupt::Interrupt;
 use crate::local::store::Store;
-use crate::services::backup_node::{self, access::NodeAccess};
+use crate::services::backup_node::access::NodeAccess;
+use crate::services::backup_node::{self};
 use crate::ui::Ui;
 use crate::words::complete;
 
@@ -65,7 +66,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         arguments[1..].iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let output = cli::asked_output(&args);
     let access = match NodeAccess::from_environment() {
-        Ok(access) => access.inspect(|access| complete::use_directory(access.store.dir().to_owned())),
+        Ok(access) => access,
         Err(error) => {
             ui.print_error(&error, output);
             return error.exit.number().into();
@@ -79,7 +80,8 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     }
     ui.set_strict(cli::asks_for_strict(&args) || cli::is_strict_by_variable());
     let is_final = !ui.is_strict() && grammar::is_final(&mut parser, &arguments);
-    let rewritten = if is_final { Ok(None) } else { rewrite_to_full_form(&args, &parsed, &ui) };
+    let rewritten =
+        if is_final { Ok(None) } else { rewrite_to_full_form(&args, &parsed, &ui, access.as_ref()) };
     match rewritten {
         Ok(None) => {}
         Ok(Some((first, others))) => {
@@ -123,6 +125,7 @@ fn rewrite_to_full_form(
     arguments: &[String],
     parsed: &Result<Invocation, clap::Error>,
     ui: &Ui,
+    access: Option<&NodeAccess>,
 ) -> Result<Option<(Words, Vec<Words>)>, CommandError> {
     let (own, line) = grammar::program_options(arguments);
     let is_settled = match parsed {
@@ -136,10 +139,9 @@ fn rewrite_to_full_form(
     if is_settled {
         return Ok(None);
     }
-    if let Some(dir) = cli::asked_inventory(arguments) {
-        complete::use_directory(dir.into());
-    }
-    let inventory = complete::inventory().unwrap_or_default();
+    let asked = cli::asked_inventory(arguments).map(Into::into);
+    let directory = asked.or_else(|| Some(access?.store.dir().to_owned()));
+    let inventory = complete::Sources { directory, keys: None }.inventory();
     let context = grammar::Context {
         inventory,
         is_terminal: ui.screen().is_some(),
@@ -169,7 +171,6 @@ fn start(
         Some(access) => access.store.clone(),
         None => Store::choose(program.inventory.clone())?,
     };
-    complete::use_directory(store.dir().to_owned());
     let mode = Mode::from_command_line(&program, command.as_ref())?;
     if matches!((&mode, &command), (Mode::Single, Some(AnyCommand::Released(Command::Set(_))))) {
         commands::set::check_lasts(&added)?;

@@ -8,7 +8,7 @@ use clap_complete::engine::{self, ArgValueCompleter, CompletionCandidate};
 
 use crate::line::cli;
 use crate::line::grammar::{self, Context, Words};
-use crate::words::complete::{self, COMPLETE_VARIABLE, Suggestion};
+use crate::words::complete::{COMPLETE_VARIABLE, Sources, Suggestion};
 
 /// The variable in which bash and zsh give the place of the cursor. fish leaves out the words after it.
 const INDEX_VARIABLE: &str = "_CLAP_COMPLETE_INDEX";
@@ -60,20 +60,21 @@ fn unquoted(word: &str) -> String {
 fn candidates(typed: Words) -> Vec<Suggestion> {
     let mut words = rejoined(&typed);
     let Some(last) = words.pop() else { return Vec::new() };
-    if let Some(dir) = cli::asked_inventory(&words) {
+    let directory = cli::asked_inventory(&words).map(|dir| {
         let in_home = dir.strip_prefix("~/").and_then(|rest| Some(std::env::home_dir()?.join(rest)));
-        complete::use_directory(in_home.unwrap_or_else(|| dir.into()));
-    }
-    let context = Context { inventory: complete::inventory().unwrap_or_default(), ..Context::default() };
+        in_home.unwrap_or_else(|| dir.into())
+    });
+    let sources = Sources { directory, keys: None };
+    let context = Context { inventory: sources.inventory(), ..Context::default() };
     let is_for_program = words.last().is_some_and(|word| word == "--inventory")
         || !words.is_empty()
             && grammar::has_no_verb(&[grammar::program_options(&words).1, vec!["…".into()]].concat());
     let (_, line) = grammar::program_options(&words);
     let mut found =
-        if is_for_program { Vec::new() } else { grammar::assist::complete(&line, &last, &context) };
+        if is_for_program { Vec::new() } else { grammar::assist::complete(&line, &last, &context, &sources) };
     // Only the program has options such as `--inventory`, and a directory for relative paths.
     let takes_all = found.is_empty() || last.starts_with('-');
-    for item in candidates_of_program(&words, &last) {
+    for item in candidates_of_program(&words, &last, &sources) {
         if (takes_all || Path::new(&item.word).exists()) && found.iter().all(|known| known.word != item.word)
         {
             found.push(item);
@@ -100,11 +101,12 @@ fn rejoined(typed: &[String]) -> Words {
     words
 }
 
-fn candidates_of_program(words: &[String], last: &str) -> Vec<Suggestion> {
+fn candidates_of_program(words: &[String], last: &str, sources: &Sources) -> Vec<Suggestion> {
     let all = ["dkc"].into_iter().chain(words.iter().map(String::as_str)).chain([last]);
     let (all, dir) = (all.map(OsString::from).collect(), std::env::current_dir().ok());
     let found =
-        engine::complete(&mut cli::program(), all, words.len() + 1, dir.as_deref()).unwrap_or_default();
+        engine::complete(&mut sources.attach_to(cli::program()), all, words.len() + 1, dir.as_deref())
+            .unwrap_or_default();
     let help = |item: &CompletionCandidate| item.get_help().map(ToString::to_string).unwrap_or_default();
     found.iter().map(|item| Suggestion::new(item.get_value().to_string_lossy(), &help(item))).collect()
 }

@@ -4,9 +4,9 @@
 //! the file is unreadable, it offers no candidates and prints no error. The one exception is the prompt,
 //! which asks the cluster for keys, with a short timeout.
 
-use std::cell::RefCell;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap_complete::engine::{ArgValueCandidates, ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::{Bash, EnvCompleter, Fish};
@@ -38,89 +38,106 @@ pub fn similar_subcommands(command: &clap::Command, word: &str) -> Vec<String> {
     dkc_inventory::names::nearest(word, subcommand_names(command).map(str::to_owned))
 }
 
-thread_local! {
-    /// The inventory directory to complete from on this thread. It is `None` when an OS shell asks for
-    /// completions, and then `DKC_INVENTORY` or the default directory applies.
-    static DIRECTORY: RefCell<Option<PathBuf>> = const { RefCell::new(None) };
-}
-
 /// A function that returns the keys with a given prefix.
-type KeySource = Box<dyn Fn(&str) -> Vec<String>>;
+pub type KeySource = Arc<dyn Fn(&str) -> Vec<String> + Send + Sync>;
 
-thread_local! {
-    /// The source of key completions. Only the line editor's thread has one.
-    static KEYS: RefCell<Option<KeySource>> = const { RefCell::new(None) };
+/// The places in which completion looks for names and keys.
+#[derive(Clone, Default)]
+pub struct Sources {
+    /// The inventory's directory. If it is `None`, `DKC_INVENTORY` or the default directory applies.
+    pub directory: Option<PathBuf>,
+    /// The cluster's keys, which only the prompt has.
+    pub keys: Option<KeySource>,
 }
 
-/// Sets the source of key completions for this thread.
-pub fn use_keys(source: impl Fn(&str) -> Vec<String> + 'static) {
-    KEYS.with(|slot| *slot.borrow_mut() = Some(Box::new(source)));
+impl Sources {
+    /// Loads the inventory. An unreadable one counts as empty.
+    pub fn inventory(&self) -> Inventory {
+        self.store().and_then(|store| store.load().ok()).unwrap_or_default()
+    }
+
+    fn store(&self) -> Option<Store> {
+        let variable = || std::env::var_os("DKC_INVENTORY").filter(|dir| !dir.is_empty()).map(PathBuf::from);
+        Store::choose(self.directory.clone().or_else(variable)).ok()
+    }
+
+    pub fn keys_with_prefix(&self, prefix: &str) -> Vec<String> {
+        self.keys.as_ref().map(|find| find(prefix)).unwrap_or_default()
+    }
+
+    /// Makes every argument that has a [`Lookup`] complete from these sources.
+    pub fn attach_to(&self, command: clap::Command) -> clap::Command {
+        command.mut_args(|argument| self.attach(argument)).mut_subcommands(|next| self.attach_to(next))
+    }
+
+    fn attach(&self, argument: clap::Arg) -> clap::Arg {
+        let Some(&lookup) = argument.get::<Lookup>() else { return argument };
+        let sources = self.clone();
+        argument.add(ArgValueCompleter::new(move |typed: &OsStr| {
+            lookup.candidates(&sources, &typed.to_string_lossy())
+        }))
+    }
 }
 
-/// Returns the cluster's keys that have a prefix. There are none outside the prompt.
-pub fn keys_with_prefix(prefix: &str) -> Vec<String> {
-    KEYS.with(|slot| slot.borrow().as_ref().map(|find| find(prefix)).unwrap_or_default())
+/// Says what an argument completes. `clap_complete` passes a completer only the typed word, so
+/// [`Sources::attach_to`] makes the completer from this mark.
+#[derive(Debug, Clone, Copy)]
+pub enum Lookup {
+    /// Names and their descriptions, which the function takes from the inventory.
+    Names(fn(&Inventory) -> Vec<(String, String)>),
+    /// The same, and `KEY=VALUE` for the parameters of a cluster.
+    NamesAndParameters(fn(&Inventory) -> Vec<(String, String)>),
+    /// The backups in the default directory.
+    Backups,
+    Keys,
 }
 
-pub fn keys() -> ArgValueCompleter {
-    ArgValueCompleter::new(|typed: &std::ffi::OsStr| {
-        let found = keys_with_prefix(&typed.to_string_lossy());
-        found.into_iter().map(CompletionCandidate::new).collect::<Vec<_>>()
-    })
-}
+impl clap::builder::ArgExt for Lookup {}
 
-/// Sets the inventory directory that completions on this thread read.
-pub fn use_directory(dir: PathBuf) {
-    DIRECTORY.with(|slot| *slot.borrow_mut() = Some(dir));
-}
-
-/// Loads the inventory to complete from. Returns `None` if it is unreadable.
-pub fn inventory() -> Option<Inventory> {
-    store()?.load().ok()
-}
-
-fn store() -> Option<Store> {
-    let given = DIRECTORY.with(|slot| slot.borrow().clone());
-    let given =
-        given.or_else(|| std::env::var_os("DKC_INVENTORY").filter(|dir| !dir.is_empty()).map(PathBuf::from));
-    Store::choose(given).ok()
-}
-
-/// Builds a completer from `list`, which extracts candidates and their descriptions from the inventory.
-fn from_inventory(list: fn(&Inventory) -> Vec<(String, String)>) -> ArgValueCandidates {
-    ArgValueCandidates::new(move || {
-        let found = inventory().map(|inventory| list(&inventory)).unwrap_or_default();
+impl Lookup {
+    fn candidates(self, sources: &Sources, typed: &str) -> Vec<CompletionCandidate> {
+        let names = |list: fn(&Inventory) -> Vec<(String, String)>| {
+            let names = list(&sources.inventory()).into_iter();
+            names.map(|(name, help)| CompletionCandidate::new(name).help(Some(help.into())))
+        };
+        let mut found: Vec<CompletionCandidate> = match self {
+            Lookup::Names(list) => names(list).collect(),
+            Lookup::NamesAndParameters(list) => {
+                parameter_values(typed).unwrap_or_else(|| names(list).chain(parameter_candidates()).collect())
+            }
+            Lookup::Backups => backup_candidates(sources),
+            Lookup::Keys => {
+                sources.keys_with_prefix(typed).into_iter().map(CompletionCandidate::new).collect()
+            }
+        };
+        found.retain(|candidate| candidate.get_value().to_string_lossy().starts_with(typed));
         found
-            .into_iter()
-            .map(|(value, help)| CompletionCandidate::new(value).help(Some(help.into())))
-            .collect()
-    })
+    }
 }
 
-pub fn hosts() -> ArgValueCandidates {
-    from_inventory(list_hosts)
+pub fn keys() -> Lookup {
+    Lookup::Keys
 }
 
-pub fn clusters() -> ArgValueCandidates {
-    from_inventory(list_clusters)
+pub fn hosts() -> Lookup {
+    Lookup::Names(list_hosts)
 }
 
-pub fn configs() -> ArgValueCandidates {
-    from_inventory(list_configs)
+pub fn clusters() -> Lookup {
+    Lookup::Names(list_clusters)
+}
+
+pub fn configs() -> Lookup {
+    Lookup::Names(list_configs)
 }
 
 /// Completes the value of a cluster's `--config`: a configuration group, or a parameter's `KEY=`.
-pub fn configs_and_parameters() -> ArgValueCompleter {
-    with_values(|| {
-        let configs = inventory().map(|inventory| list_configs(&inventory)).unwrap_or_default();
-        let configs =
-            configs.into_iter().map(|(name, help)| CompletionCandidate::new(name).help(Some(help.into())));
-        configs.chain(parameter_candidates()).collect()
-    })
+pub fn configs_and_parameters() -> Lookup {
+    Lookup::NamesAndParameters(list_configs)
 }
 
-pub fn slaves() -> ArgValueCandidates {
-    from_inventory(|inventory| {
+pub fn slaves() -> Lookup {
+    Lookup::Names(|inventory| {
         let text = |s: &dkc_inventory::model::Slave| {
             let host = s.host.as_ref().map_or_else(|| "this machine".to_owned(), |host| host.to_string());
             format!("slave of {} on {host}", s.cluster)
@@ -129,13 +146,13 @@ pub fn slaves() -> ArgValueCandidates {
     })
 }
 
-pub fn groups() -> ArgValueCandidates {
-    from_inventory(list_groups)
+pub fn groups() -> Lookup {
+    Lookup::Names(list_groups)
 }
 
 /// Completes the selectors `HOST`, `@GROUP`, `CLUSTER` and `CLUSTER/NO`.
-pub fn selectors() -> ArgValueCandidates {
-    from_inventory(|inventory| {
+pub fn selectors() -> Lookup {
+    Lookup::Names(|inventory| {
         let groups = list_groups(inventory).into_iter().map(|(group, help)| (format!("@{group}"), help));
         let members = inventory.clusters.iter().flat_map(|(name, cluster)| {
             cluster
@@ -152,38 +169,25 @@ pub fn selectors() -> ArgValueCandidates {
 }
 
 /// Completes `KEY=VALUE` for the parameters of a cluster.
-pub fn parameters() -> ArgValueCompleter {
-    with_values(|| parameter_candidates().collect())
+pub fn parameters() -> Lookup {
+    Lookup::NamesAndParameters(|_| Vec::new())
 }
 
-/// Builds a completer that offers `keys` first. After `KEY=` it offers the parameter's allowed words, or its
-/// default value.
-fn with_values(keys: fn() -> Vec<CompletionCandidate>) -> ArgValueCompleter {
-    ArgValueCompleter::new(move |typed: &std::ffi::OsStr| {
-        let typed = typed.to_string_lossy();
-        let parameter = typed.split_once('=').and_then(|(name, _)| Parameter::named(name));
-        let mut found = parameter.map_or_else(keys, |parameter| {
-            let values = match parameter.range {
-                Range::Words(words) => words.iter().map(ToString::to_string).collect(),
-                // `log_level` accepts any log filter. Offer the common ones.
-                _ if parameter.name == "log_level" => {
-                    ["error", "warn", "info", "debug"].map(String::from).into()
-                }
-                _ => vec![parameter.default_value().to_string()],
-            };
-            values
-                .iter()
-                .map(|value| CompletionCandidate::new(format!("{}={value}", parameter.name)))
-                .collect()
-        });
-        found.retain(|candidate| candidate.get_value().to_string_lossy().starts_with(&*typed));
-        found
-    })
+/// Returns the allowed words or the default value of a parameter, if `typed` begins with its `KEY=`.
+fn parameter_values(typed: &str) -> Option<Vec<CompletionCandidate>> {
+    let parameter = Parameter::named(typed.split_once('=')?.0)?;
+    let values = match parameter.range {
+        Range::Words(words) => words.iter().map(ToString::to_string).collect(),
+        // `log_level` accepts any log filter. Offer the common ones.
+        _ if parameter.name == "log_level" => ["error", "warn", "info", "debug"].map(String::from).into(),
+        _ => vec![parameter.default_value().to_string()],
+    };
+    Some(values.iter().map(|value| CompletionCandidate::new(format!("{}={value}", parameter.name))).collect())
 }
 
 /// Completes member numbers. The description lists the server with that number in each cluster.
-pub fn members() -> ArgValueCandidates {
-    from_inventory(|inventory| {
+pub fn members() -> Lookup {
+    Lookup::Names(|inventory| {
         let mut servers = std::collections::BTreeMap::<_, Vec<String>>::new();
         for (name, cluster) in &inventory.clusters {
             for server in &cluster.servers {
@@ -199,7 +203,8 @@ fn parameter_candidates() -> impl Iterator<Item = CompletionCandidate> {
     all.map(|p| CompletionCandidate::new(format!("{}=", p.name)).help(Some(p.explanation.into())))
 }
 
-/// Adds the completion of namespaces and backups to every argument that takes one.
+/// Adds the completion of namespaces and backups to every argument that takes one. All arguments then
+/// complete from the default sources.
 pub fn with_stored_names(command: clap::Command) -> clap::Command {
     let is_new_backup = command.get_name() == "create";
     let add = |argument: clap::Arg| match argument
@@ -207,13 +212,13 @@ pub fn with_stored_names(command: clap::Command) -> clap::Command {
         .and_then(<[_]>::first)
         .map(|item| item.as_str())
     {
-        Some("NS") => argument.add(from_inventory(list_namespaces)),
+        Some("NS") => argument.add(Lookup::Names(list_namespaces)),
         Some("BACKUP") if !(is_new_backup && argument.get_long() == Some("name")) => {
-            argument.add(backup_candidates())
+            argument.add(Lookup::Backups)
         }
         _ => argument,
     };
-    command.mut_args(add).mut_subcommands(with_stored_names)
+    command.mut_args(|argument| Sources::default().attach(add(argument))).mut_subcommands(with_stored_names)
 }
 
 fn list_namespaces(inventory: &Inventory) -> Vec<(String, String)> {
@@ -225,16 +230,14 @@ fn list_namespaces(inventory: &Inventory) -> Vec<(String, String)> {
     all.into_iter().collect()
 }
 
-/// Completes the backups in the default directory.
-fn backup_candidates() -> ArgValueCandidates {
-    ArgValueCandidates::new(|| {
-        let entries = store().and_then(|store| std::fs::read_dir(store.dir().join(BACKUPS_DIRECTORY)).ok());
-        let directories = entries.into_iter().flatten().flatten().filter(|entry| entry.path().is_dir());
-        let mut names: Vec<OsString> = directories.map(|entry| entry.file_name()).collect();
-        names.retain(|name| !name.as_encoded_bytes().starts_with(b"."));
-        names.order();
-        names.into_iter().map(CompletionCandidate::new).collect()
-    })
+fn backup_candidates(sources: &Sources) -> Vec<CompletionCandidate> {
+    let entries =
+        sources.store().and_then(|store| std::fs::read_dir(store.dir().join(BACKUPS_DIRECTORY)).ok());
+    let directories = entries.into_iter().flatten().flatten().filter(|entry| entry.path().is_dir());
+    let mut names: Vec<OsString> = directories.map(|entry| entry.file_name()).collect();
+    names.retain(|name| !name.as_encoded_bytes().starts_with(b"."));
+    names.order();
+    names.into_iter().map(CompletionCandidate::new).collect()
 }
 
 /// Completes error ids.

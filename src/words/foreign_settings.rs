@@ -60,9 +60,8 @@ impl Typed {
 }
 
 /// Returns the help for a setting of Redis or memcached, or `None` if the name is not one.
-pub(crate) fn explanation(name: &str) -> Option<String> {
+pub(crate) fn explanation(name: &str, inventory: &Inventory) -> Option<String> {
     let typed = [Typed::find(name, "")?];
-    let inventory = &crate::words::complete::inventory().unwrap_or_default();
     let only = inventory.clusters.keys().next().filter(|_| inventory.clusters.len() == 1);
     let target = only.cloned().map(ConfigTarget::Cluster);
     let line = Subject { inventory, target: target.as_ref(), namespace: None }.line(&typed[0], &typed);

@@ -72,10 +72,9 @@ const EXAMPLE_CLUSTER: &str = " c0";
 
 /// Like [`advice`], but names the operator's cluster. With several clusters it leaves a placeholder, because
 /// a guess could be the wrong one. A command that creates a cluster also gets the placeholder.
-pub fn advice_for(words: &[String], inventory: Option<Inventory>) -> Option<String> {
+pub fn advice_for(words: &[String], inventory: &Inventory) -> Option<String> {
     let advice = advice(words)?;
-    let names: Vec<String> =
-        inventory.iter().flat_map(|item| item.clusters.keys()).map(|item| item.to_string()).collect();
+    let names: Vec<String> = inventory.clusters.keys().map(|item| item.to_string()).collect();
     Some(match &names[..] {
         [] => advice.to_owned(),
         [only] if !advice.starts_with("launch") => advice.replace(EXAMPLE_CLUSTER, &format!(" {only}")),

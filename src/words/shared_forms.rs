@@ -94,7 +94,7 @@ pub fn with_login(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, Com
 /// Reads `log_level debug` as `log_level=debug`. A setting of Redis becomes the parameter that does the
 /// same. If there is none, the command names the closest equivalent.
 pub fn with_parameters(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
-    let is_foreign = |word: &str| super::foreign_settings::explanation(word).is_some();
+    let is_foreign = |word: &str| super::foreign_settings::explanation(word, &context.inventory).is_some();
     let takes_foreign = !outline.is(Mark::Registers);
     outline.join_settings(|word| {
         (is_parameter(&word.replace('-', "_")) || takes_foreign && is_foreign(word))

@@ -33,7 +33,7 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let parameters: Vec<String> = args.config.iter().filter(|word| word.contains('=')).cloned().collect();
     Subject { inventory: &session.inventory()?, target: target.as_ref(), namespace: None }
         .check_parameters(&parameters)?;
-    let (config, set) = parse_config(&args.config)?;
+    let (config, set) = parse_config(&args.config, &session.context().inventory)?;
     let (detach, unset): (Vec<String>, Vec<String>) = args.reset.into_iter().partition(|key| key == CONFIG);
     let request = ModifyCluster {
         name: session.cluster_name(args.of.name.as_ref())?,

@@ -25,6 +25,6 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let (inventory, target) = (&session.inventory()?, session.config_target(&args.of));
     Subject { inventory, target: target.as_ref().ok(), namespace: None }
         .check_parameters(&args.parameters)?;
-    let set = parse_parameters(&args.parameters)?;
+    let set = parse_parameters(&args.parameters, inventory)?;
     edit_parameters(session, target?, set, args.reset)
 }

@@ -6,19 +6,19 @@ use super::redis::{self, Call};
 use super::{Context, Words, fill, path, tree};
 use crate::commands::data;
 use crate::commands::help::TOPICS;
-use crate::words::complete::{self, Suggestion};
+use crate::words::complete::{self, Sources, Suggestion};
 use crate::words::syntax::flag::is_option;
 use crate::words::syntax::slots::{self, takes_hosts};
 use crate::words::syntax::{Mark, Outline, Owner, Positional, Shape};
 use crate::words::target::{Entity, Kind};
 
 /// Returns the candidates for `last`, the word being typed. `words` are the words before it.
-pub fn complete(words: &[String], last: &str, context: &Context) -> Vec<Suggestion> {
-    let engine = |words: &[String]| complete::line(crate::line::cli::line(), words, last);
+pub fn complete(words: &[String], last: &str, context: &Context, sources: &Sources) -> Vec<Suggestion> {
+    let engine = |words: &[String]| complete::line(sources.attach_to(crate::line::cli::line()), words, last);
     let mut found = if let Some(call) = redis_call(words, context) {
-        complete_redis(&call.words, last)
+        complete_redis(&call.words, last, sources)
     } else if let Some(outline) = path::recognise(words, context) {
-        complete_arguments(outline, last, context)
+        complete_arguments(outline, last, context, sources)
     } else {
         // A noun may come first, as in `cluster stop`.
         let is_start = words.iter().all(|word| Kind::from_noun(word).is_some());
@@ -29,7 +29,7 @@ pub fn complete(words: &[String], last: &str, context: &Context) -> Vec<Suggesti
         let synonyms = synonyms.flat_map(|(form, meaning)| {
             form.verbs.split(' ').map(move |word| Suggestion::new(word, meaning))
         });
-        found.extend(synonyms.chain(complete_redis(&[], last)));
+        found.extend(synonyms.chain(complete_redis(&[], last, sources)));
     }
     let mut seen = std::collections::BTreeSet::new();
     found.retain(|item| item.word.starts_with(last) && seen.insert(item.word.clone()));
@@ -49,7 +49,7 @@ fn redis_call(words: &[String], context: &Context) -> Option<Call> {
     (is_redis(0) || !is_own_operation && (1..=missing).any(is_redis)).then_some(call)
 }
 
-fn complete_redis(words: &[String], last: &str) -> Vec<Suggestion> {
+fn complete_redis(words: &[String], last: &str, sources: &Sources) -> Vec<Suggestion> {
     let cased = |word: &str| {
         if last.starts_with(char::is_uppercase) { word.to_uppercase() } else { word.to_lowercase() }
     };
@@ -65,15 +65,15 @@ fn complete_redis(words: &[String], last: &str) -> Vec<Suggestion> {
     }
     let rest = data::remaining_syntax(words).unwrap_or_default();
     if rest.trim_start_matches('[').starts_with("key") {
-        return complete::keys_with_prefix(last).into_iter().map(|key| Suggestion::new(key, "")).collect();
+        return sources.keys_with_prefix(last).into_iter().map(|key| Suggestion::new(key, "")).collect();
     }
     let keywords =
         rest.split(|c: char| !c.is_alphanumeric()).filter(|item| item.starts_with(char::is_uppercase));
     keywords.map(|word| Suggestion::new(cased(word), "")).collect()
 }
 
-fn complete_arguments(outline: Outline, last: &str, context: &Context) -> Vec<Suggestion> {
-    let engine = |words: Words| complete::line(crate::line::cli::line(), &words, last);
+fn complete_arguments(outline: Outline, last: &str, context: &Context, sources: &Sources) -> Vec<Suggestion> {
+    let engine = |words: Words| complete::line(sources.attach_to(crate::line::cli::line()), &words, last);
     let after =
         |arg: &Arg| [outline.path(), vec![format!("--{}", arg.get_long().unwrap_or_default())]].concat();
     if let Some(arg) = outline.awaited {

@@ -322,7 +322,7 @@ pub fn menu_label_error(line: &[String], context: &Context) -> Option<CommandErr
     if !is_label || super::redis::Call::parse(line).is_some() {
         return None;
     }
-    let advice = legacy_commands::advice_for(line, Some(context.inventory.clone()))?;
+    let advice = legacy_commands::advice_for(line, &context.inventory)?;
     Some(CommandError::new(&codes::UNKNOWN_COMMAND, format!("'{}' is not a command", line[0])).next(advice))
 }
 
@@ -338,7 +338,7 @@ pub fn with_legacy_advice(error: CommandError, line: &[String], context: &Contex
     });
     let is_one_word = legacy_commands::advice(&line[..line.len().min(1)]) == legacy_commands::advice(line);
     let is_known = line.first().is_some_and(|word| tree::is_any_verb(word)) && is_one_word;
-    match legacy_commands::advice_for(line, Some(context.inventory.clone())) {
+    match legacy_commands::advice_for(line, &context.inventory) {
         Some(advice) if !is_own && !is_known => {
             let word = line.iter().find(|word| !tree::is_any_verb(word)).unwrap_or(&line[0]);
             CommandError::new(&codes::UNKNOWN_COMMAND, format!("'{word}' is not a command")).next(advice)

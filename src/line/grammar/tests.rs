@@ -215,7 +215,7 @@ fn completion_offers_what_the_line_can_take_next() {
     let context = context(false);
     let check = |line: &str, want: &str| {
         let (before, last) = line.rsplit_once(' ').unwrap_or(("", line));
-        let found = assist::complete(&split_args(before), last, &context);
+        let found = assist::complete(&split_args(before), last, &context, &Default::default());
         assert_eq!(found.into_iter().map(|it| it.word).collect::<Words>().join(" "), want, "{line}");
     };
     check("stop ", "cluster slave c0 c0-0 c0-1 c0-2 c0-slave0 h1 h2 h3 h4 @rack2");

@@ -15,6 +15,7 @@ use crate::line::batch::{is_continued, last_word_begin, unquote, word_spans};
 use crate::line::grammar::assist::{self, Role};
 use crate::line::grammar::{self, Words};
 use crate::ui::is_printable;
+use crate::words::complete::Sources;
 
 /// Width of a candidate's name before its description, in columns.
 const CANDIDATE_WIDTH: usize = 24;
@@ -30,6 +31,7 @@ pub struct LineHelper {
     pub before: Words,
     /// The names as they were when the prompt was drawn.
     pub context: grammar::Context,
+    pub sources: Sources,
     /// The width of the prompt.
     pub indent: usize,
 }
@@ -109,7 +111,7 @@ impl Completer for LineHelper {
         let Some((words, last, begin)) = self.typed_words(&line[..position]) else {
             return Ok((0, Vec::new()));
         };
-        let mut found = assist::complete(&words, &last, &self.context);
+        let mut found = assist::complete(&words, &last, &self.context, &self.sources);
         // The editor prints its line without escaping.
         found.retain(|suggestion| is_printable(&suggestion.word));
         let is_single = found.len() == 1;
@@ -231,7 +233,7 @@ mod tests {
         let complete = |line: &str| {
             let helper = LineHelper::default();
             let (words, last, _) = helper.typed_words(line).unwrap();
-            let found = assist::complete(&words, &last, &helper.context);
+            let found = assist::complete(&words, &last, &helper.context, &helper.sources);
             found.into_iter().map(|s| s.word).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(complete("unreg"), "unregister");
@@ -244,11 +246,11 @@ mod tests {
     #[test]
     fn completion_quotes_keys_and_offers_none_with_control_characters() {
         let keys = ["k\x1b]0;title\x07", "k\nflushall", "k\u{202e}", "k\u{9b}", "k; flushall"];
-        crate::words::complete::use_keys(move |_| keys.map(str::to_owned).to_vec());
+        let mut helper = LineHelper::default();
+        helper.sources.keys = Some(std::sync::Arc::new(move |_| keys.map(str::to_owned).to_vec()));
         let history = rustyline::history::MemHistory::new();
         for line in ["GET k", "data print k"] {
-            let (_, pairs) =
-                LineHelper::default().complete(line, line.len(), &Context::new(&history)).unwrap();
+            let (_, pairs) = helper.complete(line, line.len(), &Context::new(&history)).unwrap();
             let offered: Vec<&str> = pairs.iter().map(|pair| pair.replacement.as_str()).collect();
             assert_eq!(offered, ["'k; flushall' "], "{line}");
         }

@@ -26,6 +26,7 @@ use crate::line::batch::{Statement, statements};
 use crate::line::grammar::{self, Context};
 use crate::line::runner::{redact, run_words};
 use crate::ui::{Answer, numbers};
+use crate::words::complete::Sources;
 
 /// Consecutive unreadable lines after which the terminal counts as broken.
 const BAD_LINES_MAX: u32 = 20;
@@ -33,7 +34,9 @@ const BAD_LINES_MAX: u32 = 20;
 /// Reads and runs lines until the operator leaves. The exit status does not depend on the last command,
 /// because each command has already reported its own result.
 pub async fn interact(session: &mut Session) -> Exit {
-    let (reader, mut keys_wanted, mut history) = match Reader::start(session.store.dir()) {
+    let (keys, mut keys_wanted) = reader::key_source();
+    let sources = Sources { directory: Some(session.store.dir().to_owned()), keys: Some(keys) };
+    let (reader, mut history) = match Reader::start() {
         Ok(reader) => reader,
         Err(error) => {
             session.report(&error);
@@ -54,6 +57,7 @@ pub async fn interact(session: &mut Session) -> Exit {
             has_color: session.ui.has_color(),
             before: implicit_words(session),
             context: session.context(),
+            sources: sources.clone(),
             indent: prompt.chars().count(),
         };
         let mut reading = std::pin::pin!(reader.read(prompt, helper));

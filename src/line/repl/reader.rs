@@ -3,8 +3,7 @@
 //! *Invariant:* the thread uses the terminal only while a line is requested. At all other times the running
 //! command owns the terminal.
 
-use std::path::Path;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use nix::sys::termios::{SetArg, Termios, tcgetattr, tcsetattr};
@@ -16,6 +15,7 @@ use tokio::sync::oneshot;
 use super::helper::LineHelper;
 use super::history::History;
 use crate::errors::CommandError;
+use crate::words::complete::KeySource;
 
 /// Maximum number of lines in the history.
 const HISTORY_MAX: usize = 10_000;
@@ -39,6 +39,19 @@ pub enum PromptInput {
 pub struct KeyCompletionRequest {
     pub prefix: String,
     pub answer: mpsc::Sender<Vec<String>>,
+}
+
+/// Returns a source of keys for the editor's thread, and the channel on which it requests them.
+pub fn key_source() -> (KeySource, tokio::sync::mpsc::Receiver<KeyCompletionRequest>) {
+    // A capacity of one is enough, because the thread waits for each answer.
+    let (ask_keys, keys_wanted) = tokio::sync::mpsc::channel(1);
+    let source = move |prefix: &str| {
+        let (answer, found) = mpsc::channel();
+        // If the channel is full, the request of an earlier Tab is still pending.
+        let _ = ask_keys.try_send(KeyCompletionRequest { prefix: prefix.to_owned(), answer });
+        found.recv_timeout(KEYS_WAIT).unwrap_or_default()
+    };
+    (Arc::new(source), keys_wanted)
 }
 
 struct Request {
@@ -65,12 +78,8 @@ impl Drop for Reader {
 }
 
 impl Reader {
-    /// Starts the editor's thread. Returns the reader, the channel on which tab completion requests keys, and
-    /// the history file if one could be opened.
-    pub fn start(
-        inventory_dir: &Path,
-    ) -> Result<(Reader, tokio::sync::mpsc::Receiver<KeyCompletionRequest>, Option<History>), CommandError>
-    {
+    /// Starts the editor's thread. Returns the reader, and the history file if one could be opened.
+    pub fn start() -> Result<(Reader, Option<History>), CommandError> {
         let broken = |e: ReadlineError| CommandError::bug(format!("cannot start the line editor: {e}"));
         let config = config().map_err(broken)?;
         let history = History::open(&config);
@@ -80,19 +89,9 @@ impl Reader {
             let _ = editor.load_history(history.file());
         }
         let (requests, inbox) = mpsc::channel::<Request>();
-        let dir = inventory_dir.to_owned();
-        // A capacity of one is enough, because the thread waits for each answer.
-        let (ask_keys, keys_wanted) = tokio::sync::mpsc::channel(1);
         std::thread::Builder::new()
             .name("prompt".into())
             .spawn(move || {
-                crate::words::complete::use_directory(dir);
-                crate::words::complete::use_keys(move |prefix| {
-                    let (answer, found) = mpsc::channel();
-                    // If the channel is full, the request of an earlier Tab is still pending.
-                    let _ = ask_keys.try_send(KeyCompletionRequest { prefix: prefix.to_owned(), answer });
-                    found.recv_timeout(KEYS_WAIT).unwrap_or_default()
-                });
                 while let Ok(request) = inbox.recv() {
                     editor.set_helper(Some(request.helper));
                     let typed = read(&mut editor, &request.prompt);
@@ -102,7 +101,7 @@ impl Reader {
                 }
             })
             .map_err(|e| CommandError::bug(format!("cannot start the prompt's thread: {e}")))?;
-        Ok((Reader { requests, before: tcgetattr(std::io::stdin()).ok() }, keys_wanted, history))
+        Ok((Reader { requests, before: tcgetattr(std::io::stdin()).ok() }, history))
     }
 
     /// Asks for one line.

@@ -127,7 +127,7 @@ fn unknown_settings(words: &[String]) -> Vec<&str> {
 /// Returns whether the words set parameters of dkc, whose names may have a typing error.
 fn are_settings(words: &[String]) -> bool {
     let is_known = |name: &String| !nearest(name, Parameter::all().map(|row| row.name.to_owned())).is_empty();
-    parse_parameters(words).is_ok_and(|settings| settings.keys().all(is_known))
+    parse_parameters(words, &Default::default()).is_ok_and(|settings| settings.keys().all(is_known))
 }
 
 /// Returns the indexes of the words that hold the secrets of marked arguments.

@@ -69,7 +69,7 @@ fn every_setting_gets_a_valid_line_that_repeats_no_password() {
             let words = format!("{name}=hunter2");
             assert!(!answer(&words).unwrap().to_string().contains("hunter2"), "{name}");
             assert!(crate::line::cli::parse_line(&shlex::split(&line(&words)).unwrap()).is_ok(), "{name}");
-            assert!(explanation(name).unwrap().starts_with(name));
+            assert!(explanation(name, &Inventory::empty()).unwrap().starts_with(name));
         }
     }
 }
