@@ -57,15 +57,16 @@ pub fn upgrade_with_parameters(
         change.unset.push(FormatHold::PARAMETER.to_owned());
     }
     if request.to == UpgradeTarget::Before
-        && previous_program_lacks_added_parameters(inventory, observed, request)
+        && let Some(previous) = previous_vocabulary(inventory, observed, request)
     {
-        if inventory.recorded_backup_node(name).is_some() {
+        if previous <= Vocabulary::EIGHTH && inventory.recorded_backup_node(name).is_some() {
             let message = format!("the previous program of {name} does not support its backup node");
             let refusal = Refusal::new(error_ids::PROGRAM_TOO_OLD, message);
             return Err(refusal.advise([format!("backup disable -n {name}")]).into());
         }
         let added = ADDED_PARAMETERS.iter().map(|row| row.name).filter(|name| *name != FormatHold::PARAMETER);
-        change.unset.extend(added.filter(|name| set.contains_key(*name)).map(str::to_owned));
+        let unknown = added.filter(|name| set.contains_key(*name) && !previous.has_parameter(name));
+        change.unset.extend(unknown.map(str::to_owned));
     }
     if target.is_some() && memcached_would_lose_its_limit(inventory, observed, request) {
         let limit = Setting::Number(VALUE_MAX_BYTES_LIMIT as u64);
@@ -154,23 +155,24 @@ fn installed_versions<'a>(
     linked.or(view.running_program().map(|program| &program.versions))
 }
 
-/// Returns whether a rollback returns a node to 0.3.0 or earlier.
-fn previous_program_lacks_added_parameters(
+/// Returns the oldest vocabulary of the programs to which a rollback returns the nodes.
+fn previous_vocabulary(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &UpgradeRequest,
-) -> bool {
+) -> Option<Vocabulary> {
     let change_of = |node: &NodeName| {
         let facts = observed.facts(&inventory.host_of(node)?)?;
         let view = facts.nodes.get(node)?;
         let (before, now) = (view.program_before.clone()?, view.program.clone()?);
         let versions = facts.program_versions.get(&before);
-        let is_earlier = versions.is_none_or(|versions| versions.vocabulary <= Vocabulary::EIGHTH);
-        (before != now).then_some((before, now, is_earlier))
+        let vocabulary = versions.map_or(Vocabulary::FIRST, |versions| versions.vocabulary);
+        (before != now).then_some((before, now, vocabulary))
     };
     let changes: Vec<_> = inventory.nodes_of(&request.cluster).iter().filter_map(change_of).collect();
     // A node that an interrupted upgrade did not reach keeps its program.
-    changes.iter().any(|(_, now, is_earlier)| *is_earlier && changes.iter().all(|(before, ..)| before != now))
+    let returning = changes.iter().filter(|(_, now, _)| changes.iter().all(|(before, ..)| before != now));
+    returning.map(|(.., vocabulary)| *vocabulary).min()
 }
 
 /// Returns whether a memcached pair of 0.3.0 or earlier accepts values of 64 MiB. Later releases give such a
