@@ -573,7 +573,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         value_bytes: u64,
         fields_due_ms: Option<u64>,
     ) {
-        self.tablet.absent_watches.note_write(&key_row.key);
+        let created_at = key_row.live().is_none().then(|| self.tablet.position());
+        self.tablet.absent_watches.note_write(&key_row.key, created_at);
         if self.expires_at_once(&key_row, header) {
             return self.remove_row(key_row);
         }
@@ -690,6 +691,13 @@ impl Tablet {
     pub(super) fn next_version(&mut self) -> u64 {
         self.state.version += 1;
         self.state.version
+    }
+
+    /// Raises the version counter for keys whose earlier writes this tablet has not seen, so that no `cas`
+    /// token or `WATCH` from their earlier place matches.
+    pub(crate) fn raise_versions(&mut self, at_least: u64) {
+        self.state.version = self.state.version.max(at_least);
+        self.absent_watches.start_at(self.state.version);
     }
 }
 

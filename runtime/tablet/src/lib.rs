@@ -341,6 +341,7 @@ impl Tablet {
             _ => Ok(false),
         })?;
         tablet.removed_version = tablet.position();
+        tablet.absent_watches = watches::AbsentWatches::since(tablet.position());
         let own = tablet.own(rows);
         tablet.expiry_not_before_ms = tablet.removal.first_expiry_ms(&own)?;
         tablet.has_garbage = tablet.removal.has_garbage(&own)?;

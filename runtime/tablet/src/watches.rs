@@ -3,12 +3,13 @@
 //! the tablet's version counter) since which each watched key has not been written. `WATCH` returns a token
 //! with the tablet's position, and the leader checks the token before it proposes the transaction.
 //!
-//! A replica that does not remember a key aborts the transaction, for example after an election. Clients
-//! retry aborted transactions, and the replica remembers the key from then on.
+//! A new leader has not seen the `WATCH`, so every replica also remembers the keys that were created last. If
+//! those do not reach back to the token, the transaction aborts, and the replica remembers the key from then
+//! on.
 //!
 //! *Invariant (R1):* applying an entry never reads this state, because it differs between replicas.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use dkc_kv::Key;
 use parking_lot::Mutex;
@@ -21,6 +22,8 @@ const NO_VERSION: u64 = TOKEN - 1;
 /// The maximum number of watched keys in each of the two generations. When the young one is full, it replaces
 /// the old one, whose keys are forgotten.
 const GENERATION_KEYS: usize = 4096;
+/// The number of recently created keys that a replica remembers, in 16 bytes each.
+pub const CREATIONS_MAX: usize = 2048;
 
 /// Whether a watched version is a token for an absent key.
 pub fn is_token(version: u64) -> bool {
@@ -35,19 +38,62 @@ pub struct AbsentWatches(Mutex<Generations>);
 struct Generations {
     young: BTreeMap<u64, u64>,
     old: BTreeMap<u64, u64>,
-    /// In the copy for an evaluation, the fingerprints of all written keys.
-    written: Option<Vec<u64>>,
+    recent: Creations,
+    /// In the copy for an evaluation, all writes.
+    written: Option<Vec<NotedWrite>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct NotedWrite {
+    fingerprint: u64,
+    /// The version that the key got, if the write created it.
+    created_at: Option<u64>,
+}
+
+/// The keys that were created last.
+#[derive(Debug, Default)]
+struct Creations {
+    /// Each key's fingerprint and first version.
+    keys: VecDeque<(u64, u64)>,
+    /// The position from which on `keys` has every creation, if there is one.
+    complete_since: Option<u64>,
+}
+
+impl Creations {
+    fn add(&mut self, fingerprint: u64, version: u64) {
+        if self.keys.len() == CREATIONS_MAX
+            && let Some((_, oldest)) = self.keys.pop_front()
+        {
+            self.complete_since = self.complete_since.map(|since| since.max(oldest));
+        }
+        self.keys.push_back((fingerprint, version));
+    }
+
+    /// Returns a position since which the key has not been created. `position` is the current one.
+    fn uncreated_since(&self, fingerprint: u64, position: u64) -> u64 {
+        let own = self.keys.iter().filter(|(key, _)| *key == fingerprint).map(|(_, version)| *version);
+        own.fold(self.complete_since.unwrap_or(position), u64::max).min(position)
+    }
 }
 
 impl Generations {
-    fn note_write(&mut self, fingerprint: u64) {
-        self.young.remove(&fingerprint);
-        self.old.remove(&fingerprint);
-        self.written.iter_mut().for_each(|written| written.push(fingerprint));
+    fn note_write(&mut self, write: NotedWrite) {
+        self.young.remove(&write.fingerprint);
+        self.old.remove(&write.fingerprint);
+        match (&mut self.written, write.created_at) {
+            (Some(written), _) => written.push(write),
+            (None, Some(version)) => self.recent.add(write.fingerprint, version),
+            (None, None) => {}
+        }
     }
 }
 
 impl AbsentWatches {
+    /// Declares that this replica sees every creation after this position, and may have missed earlier ones.
+    pub fn start_at(&mut self, position: u64) {
+        self.0.get_mut().recent.complete_since = Some(position);
+    }
+
     /// Remembers the key, and returns the token for a `WATCH` at this position.
     pub fn watch(&self, key: &Key, position: u64) -> u64 {
         self.unwritten_since(key.fingerprint(), position);
@@ -57,16 +103,19 @@ impl AbsentWatches {
     fn unwritten_since(&self, fingerprint: u64, position: u64) -> u64 {
         let known = &mut *self.0.lock();
         let since = known.old.remove(&fingerprint).or_else(|| known.young.remove(&fingerprint));
+        let since = since.unwrap_or_else(|| known.recent.uncreated_since(fingerprint, position));
         if known.young.len() >= GENERATION_KEYS {
             known.old = std::mem::take(&mut known.young);
         }
-        *known.young.entry(fingerprint).or_insert(since.unwrap_or(position))
+        *known.young.entry(fingerprint).or_insert(since)
     }
 
-    pub fn note_write(&mut self, key: &Key) {
+    /// Notes a write. `created_at` is its version, if the key did not exist before.
+    pub fn note_write(&mut self, key: &Key, created_at: Option<u64>) {
         let known = self.0.get_mut();
-        if !known.young.is_empty() || !known.old.is_empty() || known.written.is_some() {
-            known.note_write(key.fingerprint());
+        if created_at.is_some() || !known.young.is_empty() || !known.old.is_empty() || known.written.is_some()
+        {
+            known.note_write(NotedWrite { fingerprint: key.fingerprint(), created_at });
         }
     }
 
@@ -77,7 +126,11 @@ impl AbsentWatches {
 
     /// Repeats the writes that a copy has seen.
     pub fn note_writes_of(&mut self, copy: AbsentWatches) {
-        copy.0.into_inner().written.into_iter().flatten().for_each(|key| self.0.get_mut().note_write(key));
+        let copy = copy.0.into_inner();
+        if let Some(position) = copy.recent.complete_since {
+            self.start_at(position);
+        }
+        copy.written.into_iter().flatten().for_each(|write| self.0.get_mut().note_write(write));
     }
 
     /// Returns a copy with only these keys, for the leader's evaluation of a batch. A key that was not
@@ -85,7 +138,7 @@ impl AbsentWatches {
     pub fn copy_for(&self, keys: impl Iterator<Item = Key>, position: u64) -> AbsentWatches {
         let fingerprints = keys.map(|key| key.fingerprint());
         let young = fingerprints.map(|item| (item, self.unwritten_since(item, position))).collect();
-        AbsentWatches(Mutex::new(Generations { young, old: BTreeMap::new(), written: Some(Vec::new()) }))
+        AbsentWatches(Mutex::new(Generations { young, written: Some(Vec::new()), ..Generations::default() }))
     }
 
     /// Returns the version that replaces a token in the log: 0 if the key has not been written since the

@@ -206,6 +206,9 @@ fn with_idle_clients(redis: &str, change: impl FnOnce()) {
         &mut connect(redis, "SELECT 1;MULTI;FLUSHDB;MSET a 1 b 2;DBSIZE", "+OK +OK +QUEUED +QUEUED +QUEUED");
     let watching = &mut connect(redis, "WATCH absent", "+OK");
     let guarded = &mut connect(redis, "WATCH key1;MULTI;SET key1 lost", "+OK +OK +QUEUED");
+    let overtaken = &mut connect(redis, "WATCH brief", "+OK");
+    check(overtaken, "MULTI;SET brief lost", "+OK +QUEUED");
+    check(client, "SET brief v;DEL brief", "+OK :1");
     let blocked = &mut connect(redis, "BLPOP q1 q2 q3 0", "");
     let events = &mut connect(redis, "SUBSCRIBE __keyevent@0__:hset done", "");
     read_until(events, ":2");
@@ -235,6 +238,7 @@ fn with_idle_clients(redis: &str, change: impl FnOnce()) {
     check(events, "", "*3 $7 message $4 done $1 m");
     check(watching, "MULTI;SET absent lost;EXEC", "+OK +QUEUED *-1");
     check(guarded, "EXEC", "*-1");
+    check(overtaken, "EXEC", "*-1");
     read_until(tracking, "invalidate");
     // Until the slave polls the new tablets, it invalidates all keys instead of naming one.
     wait_for("a broadcast names the key", || {

@@ -58,7 +58,8 @@ impl<R: Rows> ApplyContext<'_, R> {
                 })?;
                 continue;
             }
-            self.tablet.absent_watches.note_write(&key);
+            let created_at = Some(self.tablet.position() + 1);
+            self.tablet.absent_watches.note_write(&key, created_at);
             if let Some(at_ms) = expires_at_ms {
                 self.add_expiry_row(namespace, &row, at_ms);
             }

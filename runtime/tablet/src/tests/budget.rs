@@ -14,6 +14,7 @@ use dkc_resp::request;
 
 use crate::evaluation::{Evaluation, Host, Leader, ScriptAbort};
 use crate::rows::{KIND_SESSION, write_changes};
+use crate::watches::CREATIONS_MAX;
 use crate::{Batch, EntryTerms, Item, Outcome, Rows, Tablet};
 
 const MB: usize = 1_000_000;
@@ -160,6 +161,44 @@ fn creating_and_deleting_a_watched_key_aborts_exec_in_the_same_entry_or_on_a_new
         successor.apply(vec![exec(leader.watch("k"))]),
         [reply(Value::Array(vec![Value::Integer(1)]))]
     );
+}
+
+#[test]
+fn a_new_leader_aborts_exec_only_if_the_absent_key_may_have_been_created() {
+    let others = |count: usize| (0..count).map(|number| format!("set other{number} v")).collect::<Vec<_>>();
+    let lines = |text: &str| text.split("; ").map(String::from).collect::<Vec<_>>();
+    for (between, commits) in [
+        (lines("set other v; del other"), true),
+        (others(CREATIONS_MAX), true),
+        (vec!["set hot v".to_owned(); 2 * CREATIONS_MAX], true),
+        (lines("set k v; del k; set other v"), false),
+        (lines("rpush k v; lpop k"), false),
+        (lines("set other v; rename other k; del k"), false),
+        ([lines("set k v; del k"), others(CREATIONS_MAX)].concat(), false),
+    ] {
+        let (mut leader, mut follower) = (Replica::of(BTreeMap::new()), Replica::of(BTreeMap::new()));
+        for replica in [&mut leader, &mut follower] {
+            replica.apply(vec![command("set k earlier"), command("del k")]);
+        }
+        let watched = leader.watch("k");
+        follower.apply(between.iter().map(|line| command(line)).collect());
+        // Another client's WATCH on the new leader must not change the result.
+        follower.watch("k");
+
+        let want = if commits { Value::Array(vec![Value::Integer(1)]) } else { Value::NilArray };
+        assert_eq!(follower.apply(vec![transaction(&["incr n"], watched)]), [reply(want)], "{}", between[0]);
+    }
+}
+
+#[test]
+fn a_watch_from_before_a_move_aborts_exec_in_the_new_place() {
+    let (mut source, mut target) = (Replica::of(BTreeMap::new()), Replica::of(BTreeMap::new()));
+    let watched = source.watch("k");
+    source.apply(vec![command("set k v"), command("del k")]);
+
+    target.tablet.raise_versions(source.tablet.position());
+
+    assert_eq!(target.apply(vec![transaction(&["incr n"], watched)]), [reply(Value::NilArray)]);
 }
 
 #[test]

@@ -57,7 +57,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             return Ok(LayoutReply::Refused(reason.into()));
         }
         self.use_capability(Capability::LargeElements);
-        self.tablet.state.version = self.tablet.state.version.max(write.versions_above);
+        self.tablet.raise_versions(write.versions_above);
         let misfits = self.apply_layout_action(&write, &mut stored)?;
         if write.number != 0 {
             (stored.number, stored.misfits) = (write.number, misfits.clone());

@@ -107,7 +107,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     fn set_mode(&mut self, state: &mut StandbyState, settings: &Settings) {
         if settings.mode == Mode::Loading {
             let first = (settings.generation.min(GENERATIONS_MAX) + 1) << GENERATION_SHIFT;
-            self.tablet.state.version = self.tablet.state.version.max(first);
+            self.tablet.raise_versions(first);
             // A delayed flush from the time as a primary would otherwise strike after the next promotion.
             for namespace in self.tablet.namespaces.values_mut().filter(|item| item.flush_at_ms != 0) {
                 (namespace.flush_at_ms, namespace.is_changed) = (0, true);
