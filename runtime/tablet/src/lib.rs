@@ -341,7 +341,7 @@ impl Tablet {
             _ => Ok(false),
         })?;
         tablet.removed_version = tablet.position();
-        tablet.absent_watches = watches::AbsentWatches::since(tablet.position());
+        tablet.absent_watches.start_at(tablet.state.version);
         let own = tablet.own(rows);
         tablet.expiry_not_before_ms = tablet.removal.first_expiry_ms(&own)?;
         tablet.has_garbage = tablet.removal.has_garbage(&own)?;
@@ -544,12 +544,21 @@ impl Tablet {
             return Ok(false);
         }
         let is_key_overdue = |key: &Key| with_any_rows(rows, |rows| self.is_key_overdue(rows, key, now_ms));
+        let is_any_listed_overdue = |namespace: &Namespace, keys: &[Bytes]| {
+            with_any_rows(rows, |rows| read::has_overdue_key(self, &self.own(rows), namespace, keys, now_ms))
+        };
         match (read, reply) {
             (Read::Get { .. }, Reply::Record(record)) => {
                 Ok(record.expires_at_ms.is_some_and(|at| at <= now_ms))
             }
             (Read::Get { key }, Reply::WrongType) => is_key_overdue(key),
+            (Read::Scan { namespace, .. }, Reply::Keys { keys, .. }) => {
+                is_any_listed_overdue(namespace, keys)
+            }
             (Read::Operations(operations), _) if operations.draft_call().is_none_or(|call| call.waits) => {
+                if is_any_listed_overdue(&operations.key.namespace, &read::listed_keys(operations, reply))? {
+                    return Ok(true);
+                }
                 for bytes in operations.commands().iter().flat_map(|operation| operation.keys()) {
                     if is_key_overdue(&Key { bytes: bytes.clone(), ..operations.key.clone() })? {
                         return Ok(true);

@@ -5,7 +5,8 @@ use dkc_base::ids::Namespace;
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::pack;
 use dkc_kv::kind::ReadKind;
-use dkc_kv::{Key, Read, Reply, Value};
+use dkc_kv::operation::{Act, NamespaceAct};
+use dkc_kv::{KEY_MAX_BYTES, Key, Operations, Read, Reply, Value};
 
 use crate::budget::Meter;
 use crate::erased_rows::{AnyRows, RowError, with_any_rows};
@@ -74,6 +75,45 @@ pub fn is_key_overdue<R: Rows>(tablet: &Tablet, rows: &R, key: &Key, now_ms: u64
     let Some(value) = rows.get(&data_row(key))? else { return Ok(false) };
     let (version, expires_at_ms, _) = peek_record(&value)?;
     Ok(due_ms(&value)?.is_some_and(|at| at <= now_ms) && tablet.is_live(state, version, expires_at_ms))
+}
+
+/// Whether one of these keys is live by the replicated clock, and has expired at `now_ms`.
+pub fn has_overdue_key<R: Rows>(
+    tablet: &Tablet,
+    rows: &R,
+    namespace: &Namespace,
+    keys: &[Bytes],
+    now_ms: u64,
+) -> Result<bool, R::Error> {
+    let Some(state) = tablet.namespaces.get(namespace) else { return Ok(false) };
+    let mut key = Key { namespace: namespace.clone(), bytes: Bytes::new() };
+    for bytes in keys {
+        key.bytes = bytes.clone();
+        let Some(value) = rows.get(&data_row(&key))? else { continue };
+        let (version, expires_at_ms, _) = peek_record(&value)?;
+        if expires_at_ms.is_some_and(|at| at <= now_ms) && tablet.is_live(state, version, expires_at_ms) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the texts in the reply that may be names of keys, if one of the operations lists keys.
+pub fn listed_keys(operations: &Operations, reply: &Reply) -> Vec<Bytes> {
+    fn add_texts(value: &Value, texts: &mut Vec<Bytes>) {
+        match value {
+            Value::Text(text) if text.len() <= KEY_MAX_BYTES => texts.push(text.clone()),
+            Value::Array(values) => values.iter().for_each(|value| add_texts(value, texts)),
+            _ => {}
+        }
+    }
+    let lists_keys =
+        |act: &Act| matches!(act, Act::Namespace(NamespaceAct::Keys { .. } | NamespaceAct::RandomKey { .. }));
+    let mut texts = Vec::new();
+    if let (true, Reply::Value(value)) = (operations.has(lists_keys), reply) {
+        add_texts(value, &mut texts);
+    }
+    texts
 }
 
 /// Lists the next keys of a namespace. The cursor is the last visited data row without its kind byte. An

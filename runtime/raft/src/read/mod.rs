@@ -30,6 +30,7 @@ mod large;
 mod leader_query;
 mod locked;
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
@@ -220,7 +221,7 @@ impl Group {
         let leading_term = self.leading_term(applied).await?;
         match applied {
             _ if self.is_splitting(last_slot, reads) => Err(ReadRefusal::NotReady),
-            _ if is_overdue => {
+            _ if is_overdue && !self.is_scan_on_full_disks(reads) => {
                 self.proposer.overdue.notify_one();
                 Err(ReadRefusal::ExpiryPending)
             }
@@ -242,6 +243,13 @@ impl Group {
             // This leader was just elected and has not applied the first entry of its term.
             _ => Err(ReadRefusal::NotReady),
         }
+    }
+
+    /// Full disks may keep the clock from moving. A scan then lists an expired key instead of waiting,
+    /// because the operator needs it to find the keys to delete.
+    fn is_scan_on_full_disks(&self, reads: &[QueuedRead]) -> bool {
+        self.is_full.load(Ordering::Relaxed)
+            && reads.iter().all(|read| matches!(read.read, Read::Scan { .. }))
     }
 
     /// Confirms the leadership after a read of the state at `applied`, and returns the term.

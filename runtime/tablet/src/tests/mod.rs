@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dkc_cluster::ring::ALL_SLOTS;
-use dkc_kv::operation::{Act, SetAct};
+use dkc_kv::operation::{Act, NamespaceAct, SetAct};
 use dkc_kv::{Expiry, Key, Operation, Operations, Recache, Record, StoreMode, Winner, Write};
 
 use crate::rows::{
@@ -553,5 +553,35 @@ fn every_marker_row_restores_its_feature_when_the_tablet_opens() {
         for row in [&[1, b'f'][..], &[1, b'v'], &[1, b'p']] {
             assert!(replica.rows.contains_key(row), "{feature:?} implies the row {row:?}");
         }
+    }
+}
+
+#[test]
+fn a_listing_waits_for_the_clock_if_it_has_a_key_that_has_expired() {
+    let (mut replica, namespace) = (Replica::new(), "{app}".parse::<Namespace>().unwrap());
+    let write = |name: &'static str, expiry| {
+        let key = Key { namespace: namespace.clone(), bytes: name.into() };
+        Write::Store { key, mode: StoreMode::Set, flags: 0, expiry, value: "v".into() }
+    };
+    replica.at(1000, &[write("a", Expiry::Never), write("brief", Expiry::At(1100))]);
+    let scan = |limit| Read::Scan { namespace: namespace.clone(), after: Bytes::new(), limit };
+    let keys = |pattern: &'static str| {
+        let act = Act::Namespace(NamespaceAct::Keys { pattern: pattern.into(), kind: None, is_scan: true });
+        Read::Operations(Box::new(Operations::one(namespace.clone(), Operation { key: Bytes::new(), act })))
+    };
+    for (read, now_ms, want) in [
+        (scan(10), 1099, false),
+        (scan(10), 1100, true),
+        (scan(1), 1100, false),
+        (keys("*"), 1099, false),
+        (keys("*"), 1100, true),
+        (keys("a"), 1100, false),
+    ] {
+        let reply = replica.tablet.read(&replica.rows, &read, u32::MAX).unwrap().unwrap();
+        assert_eq!(
+            replica.tablet.is_overdue(&replica.rows, &read, &reply, now_ms).unwrap(),
+            want,
+            "{read:?}"
+        );
     }
 }
