@@ -13,7 +13,7 @@ pub mod lineage_store;
 pub mod memory;
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
@@ -26,9 +26,13 @@ use memory::MemorySplit;
 /// The free space below which the server refuses new log entries that carry data. The state store needs this
 /// space to write the applied rows to its files, and for one compaction.
 const RESERVE_BYTES: u64 = 128 * 1024 * 1024;
-/// The free space at which a server that fell below `RESERVE_BYTES` accepts log entries again. It is higher
-/// to avoid flapping. It is also the base of the threshold for `is_full` (see `Disk::reserve_bytes`).
+/// The free space at which a server that fell below `RESERVE_BYTES` accepts log entries again at once. It is
+/// higher to avoid flapping. It is also the base of the threshold for `is_full` (see `Disk::reserve_bytes`).
 const RESUME_BYTES: u64 = dkc_cluster::control::StateSize::BASE_RESERVE_BYTES;
+/// With less than `RESUME_BYTES`, the server resumes after this many measurements in a row that were above
+/// `RESERVE_BYTES`, which take five seconds. Deleting may be the only way to more space, and needs log
+/// entries.
+const RESUME_MEASUREMENTS: u32 = 50;
 
 /// While `is_full` is set, its threshold is higher by this much, so that the flag does not flap.
 const FULL_MARGIN_BYTES: u64 = 16 * 1024 * 1024;
@@ -66,12 +70,15 @@ pub struct Disk {
     /// The second level of low space, which begins below `RESERVE_BYTES`. The server accepts no client
     /// writes, not even deletions, and no new log entries that carry data.
     is_short: AtomicBool,
+    /// The number of the latest measurements that were all above `RESERVE_BYTES`.
+    good_measurements: AtomicU32,
 }
 
-/// Returns whether the server has too little space to accept log entries. If it was already short of space,
-/// it needs `RESUME_BYTES` instead of `RESERVE_BYTES`, to avoid flapping.
-fn is_short(was_short: bool, free_bytes: u64) -> bool {
-    free_bytes < if was_short { RESUME_BYTES } else { RESERVE_BYTES }
+/// Returns whether the server has too little space to accept log entries. To avoid flapping, a server that
+/// was already short of space needs `RESUME_BYTES`, or enough good measurements.
+fn is_short(was_short: bool, free_bytes: u64, good_measurements: u32) -> bool {
+    let is_recovering = was_short && good_measurements < RESUME_MEASUREMENTS;
+    free_bytes < if is_recovering { RESUME_BYTES } else { RESERVE_BYTES }
 }
 
 /// Returns whether a group with this stored membership has a voter from which `node` could rebuild its
@@ -93,7 +100,15 @@ impl Disk {
         let (log, store, lineage, incarnation) = opening
             .await
             .unwrap_or_else(|error| panic!("opening the disk ended without a result: {error}"))?;
-        Ok(Disk { log, store, lineage, incarnation, is_short: false.into(), is_full: false.into() })
+        Ok(Disk {
+            log,
+            store,
+            lineage,
+            incarnation,
+            is_short: false.into(),
+            good_measurements: 0.into(),
+            is_full: false.into(),
+        })
     }
 
     /// Opens the log and the state store without recording a server start in the lineage. This blocks the
@@ -171,7 +186,10 @@ impl Disk {
 
     fn record_free_bytes(&self, free_bytes: u64) {
         let was_short = self.is_short();
-        let is_short = is_short(was_short, free_bytes);
+        let earlier = self.good_measurements.load(Ordering::Relaxed);
+        let good_measurements = if free_bytes < RESERVE_BYTES { 0 } else { earlier.saturating_add(1) };
+        self.good_measurements.store(good_measurements, Ordering::Relaxed);
+        let is_short = is_short(was_short, free_bytes, good_measurements);
         self.is_short.store(is_short, Ordering::Relaxed);
         let reserve_bytes = self.reserve_bytes();
         let is_full = free_bytes < reserve_bytes;
@@ -224,7 +242,15 @@ mod tests {
         let store = Storage::open(&state, StorageOptions::default()).unwrap();
         let log = SharedLog::open(&directory.join(layout::RAFT_LOG_DIR), LogOptions::default()).unwrap();
         let lineage = LineageStore::open(&directory, &log).unwrap();
-        let disk = Disk { log, store, lineage, incarnation: 0, is_short: true.into(), is_full: true.into() };
+        let disk = Disk {
+            log,
+            store,
+            lineage,
+            incarnation: 0,
+            is_short: true.into(),
+            good_measurements: 0.into(),
+            is_full: true.into(),
+        };
         let workers = dkc_platform::worker::Workers::default();
 
         std::fs::rename(&state, &moved).unwrap();
@@ -261,7 +287,14 @@ mod tests {
             (true, RESUME_BYTES, false),
         ];
         for (was_short, free_bytes, want) in table {
-            assert_eq!(is_short(was_short, free_bytes), want, "{was_short} {free_bytes}");
+            assert_eq!(is_short(was_short, free_bytes, 1), want, "{was_short} {free_bytes}");
         }
+    }
+
+    #[test]
+    fn deletes_resume_below_the_margin_once_the_reserve_has_lasted() {
+        assert!(is_short(true, RESERVE_BYTES, RESUME_MEASUREMENTS - 1));
+        assert!(!is_short(true, RESERVE_BYTES, RESUME_MEASUREMENTS));
+        assert!(is_short(true, RESERVE_BYTES - 1, RESUME_MEASUREMENTS));
     }
 }
