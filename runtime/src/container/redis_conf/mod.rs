@@ -58,6 +58,8 @@ pub struct RedisConf {
     pub connections_max: Option<u32>,
     /// The commands that `rename-command` disables, in lower case.
     pub disabled_commands: Vec<String>,
+    /// The password that a `user default` line sets.
+    user_password: Option<PasswordHash>,
     maxmemory_bytes: u64,
     /// The policy of the quotas, if they evict keys.
     eviction: Option<&'static str>,
@@ -84,7 +86,7 @@ impl RedisConf {
     fn from_directives(directives: &[Directive]) -> Result<RedisConf, String> {
         let mut conf = RedisConf::default();
         let last: BTreeMap<&str, usize> = directives.iter().map(|item| item.name.as_str()).zip(0..).gather();
-        let errors: Vec<String> = (0_usize..)
+        let mut errors: Vec<String> = (0_usize..)
             .zip(directives)
             .filter(|(at, item)| last[item.name.as_str()] == *at || CUMULATIVE.contains(&item.name.as_str()))
             .filter_map(|(at, item)| {
@@ -92,6 +94,12 @@ impl RedisConf {
                 Some(format!("{}: {error}", item.place))
             })
             .collect();
+        conf.password = conf.password.or(conf.user_password);
+        if conf.user_password.is_some_and(|password| conf.password != Some(password)) {
+            errors.push(
+                "requirepass and the line `user default` set different passwords; remove one of them".into(),
+            );
+        }
         if errors.is_empty() { Ok(conf) } else { Err(errors.join("\n")) }
     }
 
@@ -128,8 +136,14 @@ impl RedisConf {
                 self.connections_max =
                     Some(count.ok_or_else(|| format!("expected {}", parameter.allowed()))?);
             }
-            // `CONFIG REWRITE` adds this line to every file without a password.
-            "user" if is_unrestricted_default_user(&value) => {}
+            // `CONFIG REWRITE` adds this line to every file, with the digest of `requirepass` if there is
+            // one.
+            "user" if default_user_login(&value) == Some("nopass") => {}
+            "user" if let Some(digest) = default_user_login(&value).and_then(password_of_rule) => {
+                if self.user_password.replace(digest).is_some() {
+                    return Err("the default user is defined twice".into());
+                }
+            }
             "rename-command" if values.len() == 2 && values[1].is_empty() => {
                 let command = value.trim_end();
                 let is_word = command.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
@@ -213,9 +227,18 @@ impl RedisConf {
     }
 }
 
-fn is_unrestricted_default_user(rules: &str) -> bool {
+/// Returns the one rule for logging in, if the rules give the default user every right.
+fn default_user_login(rules: &str) -> Option<&str> {
     let rules = rules.split(' ').filter(|rule| !matches!(*rule, "sanitize-payload" | "alldbs"));
-    rules.eq(["default", "on", "nopass", "~*", "&*", "+@all"])
+    match rules.collect::<Vec<_>>()[..] {
+        ["default", "on", login, "~*", "&*", "+@all"] => Some(login),
+        _ => None,
+    }
+}
+
+/// Reads the rule `#DIGEST`.
+fn password_of_rule(rule: &str) -> Option<PasswordHash> {
+    rule.strip_prefix('#')?.to_owned().try_into().ok()
 }
 
 fn is_bundled_module(path: &[u8]) -> bool {

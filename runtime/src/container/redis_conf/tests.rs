@@ -92,6 +92,19 @@ fn overridden_settings_and_the_default_user_of_a_rewritten_file_are_accepted() {
 }
 
 #[test]
+fn a_rewritten_file_may_repeat_its_password_as_the_default_user() {
+    let password = PasswordHash::of(b"pw");
+    let user = format!("user default on sanitize-payload #{} ~* &* +@all", String::from(password));
+    for text in [format!("requirepass pw\n{user}"), format!("{user}\nrequirepass pw"), user.clone()] {
+        assert_eq!(file(text.as_bytes()).unwrap().password, Some(password), "{text}");
+    }
+    assert!(
+        file(format!("requirepass other\n{user}").as_bytes()).unwrap_err().contains("different passwords")
+    );
+    assert!(file(user.replace("+@all", "+get").as_bytes()).is_err());
+}
+
+#[test]
 fn a_refusal_names_the_line_and_the_equivalent_but_no_value() {
     for (line, want) in [
         ("user default on >s3cret", "ACL SETUSER"),
