@@ -22,15 +22,13 @@ use super::change_members::{self, MemberChanges};
 use crate::errors::{CommandError, Exit, codes, remedy};
 use crate::execution::operation::{self, JournalContent};
 use crate::execution::session::Session;
+use crate::released::stored_texts;
 use crate::ui::numbers::count;
 use crate::ui::{Format, Listing};
 use crate::words::arguments::{OptionalCluster, parse_duration};
 use crate::words::syntax::{Mark, Shape, Syntax};
 use crate::words::target::{Resolver, SelectorMatches};
 
-/// Suffix of each step's command in the audit log and in journals. `autoscale` resumes only operations that
-/// have this suffix.
-const COMMAND_SUFFIX: &str = " (autoscale)";
 /// Number of consecutive failed steps after which `autoscale` exits, so that an operator investigates.
 const FAILURES_MAX: usize = 5;
 
@@ -134,7 +132,7 @@ fn resumable_id(session: &Session, name: &ClusterName, inventory: &Inventory) ->
     let dir = session.store.journal_dir();
     let newest =
         JournalContent::newest_if_open(&dir, inventory.generation, |plan| changes_members(plan, name))?;
-    newest.command.ends_with(COMMAND_SUFFIX).then_some(newest.operation)
+    stored_texts::is_autoscaled(&newest.command).then_some(newest.operation)
 }
 
 /// Returns whether the plan has a membership step for the cluster `name`.
@@ -354,8 +352,9 @@ impl AutoscaleLoop {
                 let Some((verb, line, wanted)) = change_for_decision(&self.name, decision, spare) else {
                     return Ok(());
                 };
-                let mark = if session.settings.dry_run { "" } else { COMMAND_SUFFIX };
-                let own_line = std::mem::replace(&mut session.line, format!("{line}{mark}"));
+                let marked =
+                    if session.settings.dry_run { line.clone() } else { stored_texts::autoscaled(&line) };
+                let own_line = std::mem::replace(&mut session.line, marked);
                 let done = change_members::apply(session, verb, &wanted).await;
                 session.line = own_line;
                 (line, done)
@@ -363,7 +362,7 @@ impl AutoscaleLoop {
         };
         if !session.settings.dry_run {
             let after = session.inventory().map_or(before, |inventory| inventory.generation);
-            session.record(&format!("{line}{COMMAND_SUFFIX}"), &done, (before, after));
+            session.record(&stored_texts::autoscaled(&line), &done, (before, after));
             self.unfinished = JournalContent::cut_off(&session.store.journal_dir(), after, &done);
         }
         done

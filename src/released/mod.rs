@@ -31,6 +31,7 @@ pub(crate) mod local_host;
 pub mod operation;
 pub mod session;
 pub mod store;
+pub(crate) mod stored_texts;
 
 pub use dkc_archive as archive;
 

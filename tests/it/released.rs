@@ -17,11 +17,14 @@ use crate::import_cycles::{paths, roots, spread, without_comments, without_tests
 use crate::readers::sources;
 
 /// The live files that meet old data or old signatures, and the path that each may use.
-const EDGES: [(&str, &str); 5] = [
+const EDGES: [(&str, &str); 8] = [
     ("inventory/src/planning/action.rs", "crate::released::journals"),
     ("inventory/src/planning/forecast/turns.rs", "crate::released::journals"),
+    ("runtime/archive/src/twins.rs", "crate::released::manifests"),
     ("runtime/resp/src/command/row.rs", "dkc_kv::Feature"),
     ("runtime/tablet/src/evaluation/mod.rs", "dkc_kv::Feature"),
+    ("src/commands/autoscale.rs", "crate::released::stored_texts"),
+    ("src/execution/operation/steps/salvage.rs", "crate::released::stored_texts"),
     ("src/hosts/world/root_access.rs", "crate::released::local_host::AddedFields"),
 ];
 

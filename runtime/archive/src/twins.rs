@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{ExportedContent, ExportedRecord};
 use dkc_cluster::layout::{LayoutRecord, Link};
-use dkc_inventory::planning::NOTHING_LOST;
 use dkc_inventory::twins::{MovedNamespace, recorded_moves};
 use dkc_kv::layout::{Serving, records};
 
+use crate::released::manifests;
 use crate::{ArchiveError, Backup, Chunk, Manifest, Selection};
 
 /// A recovery prefers the hidden twin only if it has more than this many times the keys of the serving twin.
@@ -33,7 +33,7 @@ impl Moves {
     /// Chooses the twins for a backup from `recover`. If it has lost writes, the record may lack a switch,
     /// and either twin may be a fragment.
     fn of_recovery(record: &LayoutRecord, manifest: &Manifest) -> Moves {
-        let is_complete = manifest.recovered.iter().any(|line| line == NOTHING_LOST);
+        let is_complete = manifests::is_complete_recovery(manifest);
         let in_inventory = manifest.parameters.as_ref().map(recorded_moves).unwrap_or_default();
         // The inventory records a move only after its switch.
         let running = record.running().map(MovedNamespace::from);
@@ -181,6 +181,7 @@ impl BackupTwins {
 #[cfg(test)]
 mod tests {
     use dkc_cluster::layout::Phase;
+    use dkc_inventory::planning::NOTHING_LOST;
     use serde_json::json;
 
     use super::*;

@@ -26,9 +26,7 @@ use super::backup::{PAGE_TIMEOUT, parse_location, unexpected_reply};
 use super::servers::Servers;
 use super::{Execution, StepError};
 use crate::hosts::world::salvage::Salvager;
-
-/// The start of the line that a manifest gets for a tablet whose prepared parts could not be applied.
-const UNRESOLVED: &str = "committed transactions may lack their writes to tablet";
+use crate::released::stored_texts;
 
 /// A server, and the parts that remain to be copied from it.
 type Remaining<'a> = (&'a Endpoint, Vec<&'a SalvagePart>);
@@ -46,8 +44,7 @@ impl Execution<'_> {
             Action::Cluster { action, .. } => salvaged_manifest(action),
             _ => None,
         });
-        let lines = manifest.into_iter().flat_map(|manifest| manifest.recovered);
-        lines.filter(|line| line.starts_with(UNRESOLVED)).collect()
+        manifest.map(stored_texts::unresolved_notes).unwrap_or_default()
     }
 
     /// Removes the temporary key of a complete operation, if it has one. Returns a warning if that fails.
@@ -163,10 +160,7 @@ impl Servers<'_> {
         for part in parts {
             let tablet = part.tablet;
             if failed.contains(&tablet) {
-                progress
-                    .manifest
-                    .recovered
-                    .push(format!("{UNRESOLVED} {tablet}, which could not apply them"));
+                stored_texts::note_unresolved(&mut progress.manifest, tablet);
             }
             self.salvage_part(salvager, part, unfinished, progress).await?;
         }
