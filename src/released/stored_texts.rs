@@ -1,5 +1,5 @@
-//! Writes and reads the facts that journals and manifests store as text. Released programs read the same files,
-//! so these texts cannot change.
+//! Writes and reads the facts that journals and manifests store as text. Released programs read the same
+//! files, so these texts cannot change.
 
 use dkc_archive::Manifest;
 use dkc_base::ids::TabletId;
