@@ -19,8 +19,8 @@ use super::{deploy, repair};
 use crate::errors::{CommandError, Exit, codes};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::preflight;
+use crate::execution::server_problems;
 use crate::execution::session::Session;
-use crate::execution::slowed_writes;
 use crate::hosts::observe::{self, Scope};
 use crate::hosts::world::names;
 use crate::local::authority;
@@ -153,7 +153,7 @@ pub async fn run(session: &mut Session, mut args: Args, added: &Added) -> Result
     new.adjust(&mut findings, &observed);
     let mut servers: Vec<NodeName> = hosts.iter().flat_map(|host| inventory.nodes_on(host)).collect();
     servers.retain(|node| node.is_server() && is_selected(node.cluster()));
-    let slowed = slowed_writes::findings(&session.world, &inventory, &observed, servers).await;
+    let slowed = server_problems::findings(&session.world, &inventory, &observed, servers).await;
     for finding in unresolved_names(session, &new, &inventory, &observed).await.into_iter().chain(slowed) {
         let last = findings.iter().rposition(|other| other.host == finding.host);
         findings.insert(last.map_or(findings.len(), |last| last + 1), finding);

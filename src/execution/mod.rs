@@ -9,6 +9,6 @@ pub(crate) mod operation;
 pub(crate) mod partner;
 pub(crate) mod passphrase;
 pub(crate) mod preflight;
+pub(crate) mod server_problems;
 pub(crate) mod session;
-pub(crate) mod slowed_writes;
 pub(crate) mod stored_namespaces;

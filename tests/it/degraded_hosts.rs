@@ -43,7 +43,12 @@ fn problems(lab: &Lab) -> Vec<String> {
 /// Waits until this is the only problem. A `#` in the text stands for a number.
 #[track_caller]
 fn wait_for_problem(lab: &Lab, want: &str) {
-    is_in_the_manual(want);
+    wait_for_problems(lab, &[want]);
+}
+
+#[track_caller]
+fn wait_for_problems(lab: &Lab, want: &[&str]) {
+    want.iter().for_each(|want| is_in_the_manual(want));
     let mut last = Vec::new();
     let shape = |problem: &String| {
         let words = problem.split(' ').map(|word| match word.trim_end_matches(')').parse::<u64>() {
@@ -52,13 +57,13 @@ fn wait_for_problem(lab: &Lab, want: &str) {
         });
         words.collect::<Vec<_>>().join(" ")
     };
-    wait_for_slowly(want, LIMIT, || {
+    wait_for_slowly(&want.join("; "), LIMIT, || {
         let found = problems(lab);
         if found != last {
             println!("{found:?}");
             last.clone_from(&found);
         }
-        (found.iter().map(shape).collect::<Vec<_>>() == [want]).then_some(())
+        (found.iter().map(shape).collect::<Vec<_>>() == want).then_some(())
     });
 }
 
@@ -135,10 +140,11 @@ fn keys_expire_after_their_ttl(lab: &Lab, round: &str) {
 fn keys_expire_in_time_while_the_clock_of_one_server_is_off_and_after_it() {
     let lab = bootstrapped_with_clocks();
     keys_expire_after_their_ttl(&lab, "right");
-    for (ahead_s, direction) in [(-300, "behind"), (300, "ahead")] {
+    for (ahead_s, direction, way) in [(-300, "behind", "back"), (300, "ahead", "ahead")] {
         set_clock(&lab, "h1", ahead_s);
         keys_expire_after_their_ttl(&lab, direction);
-        wait_for_problem(&lab, &format!("No.0: clock # s {direction}"));
+        let jump = format!("No.0: its clock has jumped # s {way}, which dkc ignores for another # s");
+        wait_for_problems(&lab, &[&format!("No.0: clock # s {direction}"), &jump]);
         let shown_ms = health(&lab, 0)["clock_ahead_ms"].as_i64().expect("a number");
         assert!((shown_ms - ahead_s * 1000).abs() < 5_000, "{shown_ms}");
         keys_expire_after_their_ttl(&lab, &format!("still-{direction}"));
@@ -146,4 +152,13 @@ fn keys_expire_in_time_while_the_clock_of_one_server_is_off_and_after_it() {
         keys_expire_after_their_ttl(&lab, &format!("after-{direction}"));
         wait_until_well(&lab);
     }
+    // The slave's clock jumps too, and a restart of every process does not end the hold.
+    let hosts = ["h1", "h2", "h3"];
+    hosts.iter().for_each(|host| set_clock(&lab, host, 8 * 3600));
+    keys_expire_after_their_ttl(&lab, "all");
+    lab.dkc("restart cluster -n c0 --rolling --yes").ok();
+    keys_expire_after_their_ttl(&lab, "restarted");
+    hosts.iter().for_each(|host| set_clock(&lab, host, 0));
+    keys_expire_after_their_ttl(&lab, "corrected");
+    wait_until_well(&lab);
 }

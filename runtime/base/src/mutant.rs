@@ -256,6 +256,10 @@ newer_mutants! {
     MovedCheckedBeforeSession,
     /// A change of layout closes a namespace in a tablet that still has a prepared part for it.
     FenceIgnoresPreparedParts,
+    /// A server follows a jump of its host's clock at once.
+    ClockJumpFollowedAtOnce,
+    /// A tablet's clock stays ahead after the servers' clocks have been corrected.
+    TabletClockStaysAhead,
 }
 
 impl AnyMutant {

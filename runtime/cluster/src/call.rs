@@ -91,6 +91,12 @@ pub struct Figures {
     pub is_slowed_by_compaction: bool,
     /// The number of tablets whose writes the server slows, so that a replica catches up.
     pub slowed_tablets: u64,
+    /// A jump of the host's clock that the server does not follow yet. A jump backwards is negative.
+    pub held_clock_jump_ms: Option<i64>,
+    /// The time until the server follows that jump.
+    pub clock_hold_left_ms: u64,
+    /// The largest lead of a tablet's clock over the agreed time that the server, as its leader, cannot undo.
+    pub tablet_clock_ahead_ms: Option<u64>,
     /// A slave's refusals of commands that Redis would accept, by the label of their reason.
     pub refusals: BTreeMap<String, Refusals>,
 }

@@ -78,7 +78,7 @@ capabilities! {
     /// [terms](crate::operation::terms) of transactions. No action needs this capability.
     /// The leader starts it with an entry of its own.
     LargeElements { wire: 20, state: 12, catalog: Some("large-elements"), marker: Some(b'l') },
-    /// `XACKDEL`, `XDELEX` and `DELEX`.
+    /// `XACKDEL`, `XDELEX` and `DELEX`, and the log entry that sets a tablet's clock back.
     ConditionalDeletes { wire: 21, state: 13, catalog: Some("conditional-deletes"), marker: Some(b'd') },
 }
 

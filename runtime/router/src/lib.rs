@@ -68,6 +68,7 @@ mod rename;
 mod retry;
 pub mod ring_answers;
 mod routes;
+mod servers_time;
 mod session;
 #[cfg(all(any(test, feature = "testing"), not(feature = "simulation")))]
 pub mod testing;

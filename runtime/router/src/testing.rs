@@ -248,6 +248,11 @@ async fn serve(
                     let role = dkc_kv::codec::pack(&FeedReply::Role(*stop.role.lock()));
                     let _ = connection.sender.send(Kind::PeerAnswer, frame.id, frame.group, &role);
                 }
+                // A slave asks for the servers' time.
+                Kind::PeerControl => {
+                    let time = dkc_platform::clock::now_ms().to_be_bytes();
+                    let _ = connection.sender.send(Kind::PeerAnswer, frame.id, frame.group, &time);
+                }
                 Kind::ProgressQuery => {
                     if let Some(progress) = *stop.progress.lock() {
                         let _ = connection.sender.send(Kind::ProgressIs, 0, frame.group, &progress.encode());

@@ -3,7 +3,7 @@
 
 use dkc_kv::operation::{Act, CompoundAct, KeyAct, StreamAct};
 use dkc_kv::{Adjustment, Command, Expiry, Key, Operations, Read, Write};
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 
 /// The facts about a command that the batch keeps after the command has been sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub(crate) fn fallback_write(write: &Write) -> Option<Command> {
             Some(Command::Write(Write::Adjust { key: key.clone(), adjustment }))
         }
         Write::Operations(operations) if only_needs_clock(operations) => {
-            let (mut operations, now_ms) = (operations.clone(), clock::now_ms());
+            let (mut operations, now_ms) = (operations.clone(), of_servers::now_ms());
             for operation in &mut operations.all {
                 if let Act::Stream(StreamAct::Group { group, act }) = operation.act.clone() {
                     operation.act = CompoundAct::InspectGroup { group, act, now_ms }.into();

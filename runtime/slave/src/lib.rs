@@ -447,6 +447,7 @@ async fn start(
     let workers = &slave.shared.workers;
     workers.spawn(&mut tasks, "certificates", slave.certificates.clone().keep(signer(slave.clone())));
     workers.spawn(&mut tasks, "saved-ring", saved_ring::keep_saving(slave.clone()));
+    workers.spawn(&mut tasks, "servers-time", slave.router.clone().follow_servers_time());
     workers.spawn(&mut tasks, "metrics-port", metrics);
     workers.spawn(&mut tasks, "client-timeouts", slave.shared.timeouts.clone().run());
     workers.spawn(&mut tasks, "partner", partner.run());

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use dkc_cluster::config::Pair;
 use dkc_kv::{Command, Key, Read, Record, Reply};
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use dkc_platform::clock::standstill::Standstill;
 use dkc_router::{CachedReads, Call, RouteError};
 use quick_cache::Weighter;
@@ -290,7 +290,7 @@ impl ReadCache {
             |cached: &CachedRecord| cached.is_fresh(ttl) && !was_suspended(cached.sent_at.elapsed());
         let cached = cached.filter(|cached| cached.key == *key && is_fresh(cached));
         let is_live =
-            |record: &Record| record.expires_at_ms.is_none_or(|until_ms| until_ms > clock::now_ms());
+            |record: &Record| record.expires_at_ms.is_none_or(|until_ms| until_ms > of_servers::now_ms());
         let record = cached.map(|cached| cached.record).filter(is_live);
         let CacheCounters { cache_hits, cache_misses } = &self.own.counters;
         add(if record.is_some() { cache_hits } else { cache_misses }, 1);

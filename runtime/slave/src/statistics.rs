@@ -8,7 +8,7 @@ use dkc_cluster::call;
 use dkc_cluster::metrics::{SLAVE_LAST_REFUSAL, SLAVE_REFUSALS};
 use dkc_net::Handshakes;
 use dkc_node::prometheus::Text;
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use dkc_platform::histogram::Histogram;
 use dkc_resp::refusal::Reason;
 use parking_lot::Mutex;
@@ -83,7 +83,7 @@ pub(crate) struct Refusals {
 impl Refusals {
     pub fn count(&self, reason: Reason) {
         add(&self.counts[reason as usize], 1);
-        self.latest_s[reason as usize].store(clock::now_ms() / 1000, Ordering::Relaxed);
+        self.latest_s[reason as usize].store(of_servers::now_ms() / 1000, Ordering::Relaxed);
     }
 
     pub fn by_reason(&self) -> BTreeMap<String, call::Refusals> {

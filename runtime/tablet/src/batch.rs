@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! batch    u8 format | u64 now_ms | u32 epoch | u32 items | item…
-//! format   2, or 4 or 5 if it starts a `Layout`, or the state format (from 12) of a capability that it starts
+//! format   2, or 4 or 5 if it starts a `Layout`, or 6 if it sets the clock back,
+//!          or the state format (from 12) of a capability that it starts
 //! item     u8 marks: 1 = retry, 2 = has a session
 //!          | with a session: u64 session, u64 sequence, u64 answered_below | write
 //! outcome  u8 0 = unknown, 1 = reply | reply, 2 = not here, 3 = no session
@@ -21,7 +22,7 @@ use bytes::{Bytes, BytesMut};
 use dkc_kv::codec::{BadBytes, PutFields, Reader};
 use dkc_kv::{Capability, Key, Write, codec};
 
-use crate::{Batch, Item, Outcome};
+use crate::{Batch, Item, Need, Outcome};
 
 /// The maximum size of a log entry, unless a single write is larger. It keeps a follower's append short.
 pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -29,6 +30,7 @@ pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const ITEM_REST_MAX_BYTES: usize = 192;
 
 const FORMAT: u8 = 2;
+const FORMAT_SETTING_CLOCK_BACK: u8 = 6;
 const LIMIT_MARK: u64 = 1 << 63;
 const LIMIT_KEY: &[u8] = b"\0limit";
 const MARK_RETRY: u8 = 1;
@@ -132,8 +134,21 @@ impl Batch {
         self.encode_as(capability.state_format() as u8)
     }
 
+    /// Encodes an empty batch, after which the tablet [sets its clock back](crate::Tablet::set_clock_back).
+    pub fn encode_setting_clock_back(now_ms: u64) -> Bytes {
+        Batch { now_ms, ..Batch::default() }.encode_as(FORMAT_SETTING_CLOCK_BACK)
+    }
+
+    /// Returns whether an encoded entry sets the clock back.
+    pub fn sets_clock_back(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&FORMAT_SETTING_CLOCK_BACK)
+    }
+
     /// Returns the capability that an encoded entry starts, if it is newer than release 0.3.0.
     pub fn starts_capability(bytes: &[u8]) -> Option<Capability> {
+        if Batch::sets_clock_back(bytes) {
+            return Some(Need::CLOCK_SET_BACK.capability);
+        }
         let format = u32::from(*bytes.first()?);
         Capability::ALL
             .iter()

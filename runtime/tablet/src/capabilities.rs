@@ -70,6 +70,8 @@ impl Need {
     pub const LARGE_DATA: Need = Need { capability: Capability::LargeElements, is_required: false };
     /// A stream has consumers, whose times should follow Redis 7.4.
     pub const CONSUMERS: Need = Need { capability: Capability::Transactions, is_required: false };
+    /// The tablet's clock is ahead of the servers' time.
+    pub const CLOCK_SET_BACK: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
 
     /// Returns the log entry that starts the capability. `batch` is the batch that has this need.
     pub fn entry(self, batch: &Batch) -> Bytes {

@@ -32,8 +32,8 @@
 //!
 //! - *Invariant (D5):* data, sessions, the version counter and the replicated clock are returned as one list
 //!   of [`Changes`]. The caller writes the list atomically, together with the applied log index.
-//! - *Invariant (T1):* only [`Batch::now_ms`] moves the tablet's clock, and never backwards. No other clock
-//!   decides whether a key has expired.
+//! - *Invariant (T1):* only [`Batch::now_ms`] moves the tablet's clock, and no other clock decides whether a
+//!   key has expired. The clock goes back only after all expired rows are removed.
 //! - *Invariant (X1):* a write with a session and sequence number is applied at most once. A retry gets the
 //!   stored reply.
 //! - *Invariant (R1):* the same batches produce bit-identical rows on every replica, no matter when the
@@ -68,6 +68,7 @@ mod apply;
 pub mod batch;
 mod budget;
 mod capabilities;
+mod clock;
 mod cursors;
 pub mod data_rows;
 mod erased_rows;
@@ -111,6 +112,7 @@ pub use batch::{EntryTerms, Layout};
 pub use budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, WORK_MAX_BYTES, answer_max_bytes};
 use bytes::Bytes;
 pub use capabilities::{Need, refusal_before_large_elements};
+pub use clock::CLOCK_AHEAD_MAX_MS;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;

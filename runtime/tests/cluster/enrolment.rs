@@ -492,6 +492,8 @@ fn one_wrong_clock_does_not_decide_whether_a_token_is_valid() {
     let clock = lab.servers[0].directory.with_file_name("clock-error");
     let start_alone = |lab: &mut Lab, ahead_ms: u64| {
         fs::write(&clock, (ahead_ms / 1_000).to_string()).expect("written");
+        // As after a reboot, the server cannot tell that its clock has jumped.
+        let _ = fs::remove_file(lab.servers[0].directory.join("data/clock"));
         lab.servers[0].start_under(&["env", &format!("DKCD_TEST_CLOCK_OFF={}", clock.display())]);
         lab.servers[0].wait_until_responsive();
         wait_for("it has read its log", || view(lab).tokens.len() == 1);

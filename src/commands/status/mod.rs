@@ -33,8 +33,8 @@ use self::workers::NodeWorkers;
 use super::top;
 use crate::errors::{CommandError, Exit};
 use crate::execution::operation;
+use crate::execution::server_problems;
 use crate::execution::session::Session;
-use crate::execution::slowed_writes;
 use crate::hosts::observe::{DOWN_TIMEOUT, OnView, Scope};
 use crate::ui::{Format, Listing, numbers};
 use crate::words::arguments::{Added, ClusterNameFilter, Noun, OptionalCluster};
@@ -307,7 +307,7 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
     if !args.quiet && !args.short {
         ((), compaction_debts) = tokio::join!(
             refusals::add_notices(&session.world, &inventory, &observed, &mut slaves),
-            slowed_writes::add_problems(&session.world, &inventory, &observed, &mut clusters),
+            server_problems::add_problems(&session.world, &inventory, &observed, &mut clusters),
         );
         layouts::add_notices(&session.world, &inventory, &observed, &mut clusters).await;
     }
@@ -471,7 +471,7 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         let is_healthy = cluster.troubles.is_empty() && session.ui.columns().is_some();
         let clients = if is_healthy { connections(inventory, &cluster.name) } else { Vec::new() };
         let rollback = reports.rollbacks.get(&cluster.name).map(RollbackReport::words);
-        let debt = slowed_writes::debt_line(&reports.compaction_debts, &cluster.name);
+        let debt = server_problems::debt_line(&reports.compaction_debts, &cluster.name);
         rollback
             .iter()
             .chain(&debt)

@@ -264,6 +264,7 @@ mod tests {
             is_slowed_by_compaction: true,
             slowed_tablets: 2,
             refusals: [("value".into(), Refusals { count: 3, latest_s: 1000 })].into(),
+            ..Figures::default()
         };
         assert_eq!(Call::Figures.read_reply(ControlReply::Text(metrics)), CallReply::Figures(want));
         let times =

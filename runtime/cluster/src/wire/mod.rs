@@ -90,6 +90,11 @@ pub const WIRE_VERSION_SWAPS: u8 = Capability::Swaps.wire_version();
 pub const WIRE_VERSION_ZONES: u8 = 17;
 /// The first version with `MemberChange::SetMaintenance`.
 pub const WIRE_VERSION_MAINTENANCE: u8 = 18;
+/// The first version whose servers answer [`AGREED_TIME`].
+pub const WIRE_VERSION_AGREED_TIME: u8 = 21;
+/// The body of the `PeerControl` request with which a slave asks for the servers' time. The `PeerAnswer` has
+/// the Unix time in milliseconds as a u64, or is empty while the server has not compared clocks.
+pub const AGREED_TIME: &[u8] = b"\x01agreed-time";
 /// The largest number of writes in one `Run`.
 pub const RUN_MAX: usize = 128;
 /// The largest number of reads in one `Reads`. Each value is at most `REPLY_BOUNDED_MAX_BYTES`, so the answer

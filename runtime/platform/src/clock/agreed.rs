@@ -1,6 +1,6 @@
-//! Derives an agreed time of day from the clocks of all servers. The time that a leader writes into a log can
-//! never be taken back. If the leader's clock were years ahead, every key with a time to live would expire
-//! permanently.
+//! Derives an agreed time of day from the clocks of all servers. If a leader wrote a time that is years ahead
+//! into a log, every key with a time to live would expire permanently. Each server contributes its *steady
+//! time*, which is its clock without recent jumps (`steady.rs`).
 //!
 //! *Invariant:* a clock that is far from the others moves no log, in either direction and on any leader,
 //! because the median decides. Of two middle clocks the earlier one is used, unless the logs are already past
@@ -22,7 +22,8 @@ use dkc_base::mutant::Mutant;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::now_ms;
+use super::steady::{Evidence, HOLD_MS, SteadyClock};
+use super::{now_ms, since_boot_ms};
 
 /// This host's clock is used unchanged while it is within this distance of the agreed time.
 const OFFSET_MAX_MS: u64 = 1_000;
@@ -50,7 +51,7 @@ struct PeerClocks {
 
 impl PeerClocks {
     /// Returns the new agreed time. `before_ms` is the previous agreed time, advanced to the present.
-    /// `own_ms` is this host's clock, and `passed_ms` is the monotonic time since the start.
+    /// `own_ms` is this host's steady time, and `passed_ms` is the time since the start.
     fn next_agreed_ms(&mut self, own_ms: i64, before_ms: i64, logged_ms: i64, passed_ms: i64) -> i64 {
         let is_far = |one_ms: i64, other_ms: i64| one_ms.abs_diff(other_ms) > JUMP_MIN_MS;
         let reports = self.reports.values().flatten();
@@ -80,19 +81,41 @@ impl PeerClocks {
 /// monotonic clock. Setting this host's clock therefore does not change what is known about the others.
 pub struct AgreedClock {
     started: Instant,
+    /// The time for which the host had been suspended at the start, and has been suspended since.
+    suspended_before_ms: i64,
+    suspended_ms: AtomicI64,
     others: Mutex<PeerClocks>,
+    /// Lock `others` first.
+    steady: Mutex<SteadyClock>,
+    /// The steady clock as of the last call of [`AgreedClock::changed_record`] that returned a record.
+    recorded: Mutex<Option<SteadyClock>>,
     agreed_ms: AtomicI64,
     /// The latest time that any log of this server has reached.
     logged_ms: AtomicI64,
     is_off: AtomicBool,
 }
 
+/// A jump of this host's clock that the server does not follow yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HeldJump {
+    /// The size of the jump, which is negative for a jump backwards.
+    pub ahead_ms: i64,
+    /// The time until the server follows the jump.
+    pub left_ms: u64,
+}
+
 impl Default for AgreedClock {
     fn default() -> Self {
+        let own_ms = now_ms() as i64;
         AgreedClock {
             started: Instant::now(),
+            suspended_before_ms: since_boot_ms().map_or(0, |(_, suspended_ms)| suspended_ms),
+            suspended_ms: AtomicI64::default(),
             others: Mutex::default(),
-            agreed_ms: AtomicI64::new(now_ms() as i64),
+            steady: Mutex::new(SteadyClock::new(own_ms)),
+            recorded: Mutex::default(),
+            agreed_ms: AtomicI64::new(own_ms),
             logged_ms: AtomicI64::default(),
             is_off: AtomicBool::default(),
         }
@@ -101,7 +124,82 @@ impl Default for AgreedClock {
 
 impl AgreedClock {
     fn passed_ms(&self) -> i64 {
-        self.started.elapsed().as_millis() as i64
+        self.started.elapsed().as_millis() as i64 + self.suspended_ms.load(Ordering::Relaxed)
+    }
+
+    /// Like `passed_ms`, after counting a new suspension. The clock of a resumed laptop has not jumped.
+    fn checked_passed_ms(&self) -> i64 {
+        if let Some((_, suspended_ms)) = since_boot_ms() {
+            self.suspended_ms.fetch_max(suspended_ms - self.suspended_before_ms, Ordering::Relaxed);
+        }
+        self.passed_ms()
+    }
+
+    /// Returns the steady time, which this server reports to the others.
+    pub fn steady_now_ms(&self) -> u64 {
+        let (others, passed_ms) = (self.others.lock(), self.checked_passed_ms());
+        self.observe_own_clock(&others, passed_ms).max(0) as u64
+    }
+
+    /// Returns the jump of this host's clock that is being held back.
+    pub fn held_jump(&self) -> Option<HeldJump> {
+        let steady = *self.steady.lock();
+        steady.jump.map(|jump| HeldJump {
+            ahead_ms: jump.to_ms - steady.time_ms,
+            left_ms: (jump.noticed_at_ms + HOLD_MS - self.passed_ms()).max(0) as u64,
+        })
+    }
+
+    /// Whether the clocks disagree, so that new reports may soon change the agreed time.
+    pub fn is_in_doubt(&self) -> bool {
+        self.is_off.load(Ordering::Relaxed) || self.others.lock().leapt_at_ms.is_some()
+    }
+
+    /// Whether the agreed time deserves more trust than a later time in a log. It does not soon after the
+    /// host has booted, when its clock may not have been set, nor if this host's clock is far from it.
+    pub fn overrules_logs(&self) -> bool {
+        let steady = *self.steady.lock();
+        steady.is_settled(self.passed_ms())
+            && steady.time_ms.abs_diff(self.agreed_ms.load(Ordering::Relaxed)) <= JUMP_MIN_MS
+    }
+
+    /// Returns a line for [`AgreedClock::resume`], unless the last one is still good.
+    pub fn changed_record(&self) -> Option<String> {
+        let (steady, mut recorded) = (*self.steady.lock(), self.recorded.lock());
+        if recorded.is_some_and(|recorded| recorded.is_about(&steady)) {
+            return None;
+        }
+        *recorded = Some(steady);
+        Some(steady.with_origin_moved(self.passed_ms() - since_boot_ms()?.0).to_words())
+    }
+
+    /// Continues from the record of an earlier process, so that a restart ends no hold and hides no jump. The
+    /// host must not have booted since that record.
+    pub fn resume(&self, record: &str) {
+        let Some((steady, (boot_ms, _))) = SteadyClock::of_words(record).zip(since_boot_ms()) else { return };
+        *self.steady.lock() = steady.with_origin_moved(boot_ms - self.passed_ms());
+        self.compare();
+    }
+
+    /// Updates the steady time, and returns it.
+    fn observe_own_clock(&self, others: &PeerClocks, passed_ms: i64) -> i64 {
+        let others_ms = Vec::from_iter(others.reports.values().flatten().map(|it| it.at_beginning_ms));
+        let evidence = Evidence { others_ms: &others_ms, logged_ms: self.logged_ms.load(Ordering::Relaxed) };
+        let mut steady = self.steady.lock();
+        let before = *steady;
+        steady.observe(now_ms() as i64 - passed_ms, passed_ms, &evidence);
+        match (before.jump, steady.jump) {
+            (None, Some(jump)) => {
+                let ahead_s = (jump.to_ms - steady.time_ms) / 1_000;
+                tracing::warn!(ahead_s, "the clock of this host has jumped; ignoring that for ten minutes");
+            }
+            (Some(_), None) => {
+                let moved_s = (steady.time_ms - before.time_ms) / 1_000;
+                tracing::warn!(moved_s, "following the clock of this host again");
+            }
+            _ => {}
+        }
+        steady.time_ms + passed_ms
     }
 
     /// Returns milliseconds since the Unix epoch. This is the host's clock if that is within a second of the
@@ -120,7 +218,7 @@ impl AgreedClock {
 
     /// Records the time that another server has reported, and updates the agreed time.
     pub fn hear(&self, node: NodeId, now_ms: Option<u64>) {
-        let (mut others, passed_ms) = (self.others.lock(), self.passed_ms());
+        let (mut others, passed_ms) = (self.others.lock(), self.checked_passed_ms());
         let reports = |now_ms: u64| ClockReport {
             at_beginning_ms: now_ms.min(i64::MAX as u64) as i64 - passed_ms,
             passed_ms,
@@ -129,9 +227,13 @@ impl AgreedClock {
         self.compare_at(&mut others, passed_ms);
     }
 
-    /// Records that a log of this server has reached this time.
+    /// Records that a log of this server has reached this time. A time that the agreed time overrules is
+    /// forgotten, because it would favour a clock that repeats the same jump.
     pub fn note_logged(&self, logged_ms: u64) {
         self.logged_ms.fetch_max(logged_ms.min(i64::MAX as u64) as i64, Ordering::Relaxed);
+        if self.overrules_logs() {
+            self.logged_ms.fetch_min(self.now_ms() as i64, Ordering::Relaxed);
+        }
     }
 
     /// Returns whether enough voters have answered to form a majority together with this server.
@@ -148,11 +250,12 @@ impl AgreedClock {
 
     /// Recomputes the agreed time from the current values of all clocks.
     pub fn compare(&self) {
-        self.compare_at(&mut self.others.lock(), self.passed_ms());
+        self.compare_at(&mut self.others.lock(), self.checked_passed_ms());
     }
 
     fn compare_at(&self, others: &mut PeerClocks, passed_ms: i64) {
-        let (own_ms, before_ms) = (now_ms() as i64, self.agreed_ms.load(Ordering::Relaxed) + passed_ms);
+        let own_ms = self.observe_own_clock(others, passed_ms);
+        let before_ms = self.agreed_ms.load(Ordering::Relaxed) + passed_ms;
         let agreed_ms =
             others.next_agreed_ms(own_ms, before_ms, self.logged_ms.load(Ordering::Relaxed), passed_ms);
         self.agreed_ms.store(agreed_ms - passed_ms, Ordering::Relaxed);

@@ -6,7 +6,9 @@ pub mod agreed;
 #[doc(hidden)]
 pub mod awake;
 pub mod grid;
+pub mod of_servers;
 pub mod standstill;
+mod steady;
 
 /// Returns milliseconds since the Unix epoch, or 0 if the host's clock is before it.
 #[cfg(not(feature = "simulation"))]
@@ -45,6 +47,18 @@ pub fn ahead_us() -> i64 {
 
 #[cfg(feature = "simulation")]
 pub use crate::simulation::{ahead_us, now_ms};
+
+/// Returns the milliseconds since the host has booted, and how many of them it was suspended.
+fn since_boot_ms() -> Option<(i64, i64)> {
+    use nix::time::{ClockId, clock_gettime};
+    if cfg!(feature = "simulation") {
+        return None;
+    }
+    let read = |id| clock_gettime(id).ok().map(|time| std::time::Duration::from(time).as_millis() as i64);
+    // In this order, a delay between the two readings cannot look like a suspension.
+    let (all_ms, awake_ms) = (read(ClockId::CLOCK_BOOTTIME)?, read(ClockId::CLOCK_MONOTONIC)?);
+    Some((all_ms, all_ms - awake_ms))
+}
 
 /// Returns seconds since the Unix epoch, for certificates only. A build with debug assertions (never a
 /// release) adds the seconds in the file that [`TEST_CLOCK_AHEAD`] names, so that tests can let days pass.

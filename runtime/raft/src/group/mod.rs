@@ -75,6 +75,7 @@ use crate::service_host::ReplicaHost;
 use crate::tuning::Tuning;
 use crate::types::{ApplyOutcome, LogId, Proposal, Types};
 use crate::write::entry_clock::EntryClock;
+use crate::write::layout_upgrade;
 use crate::write::lock_queue::LockQueue;
 use crate::write::pause::WritePause;
 use crate::write::propose::{ProposeError, Proposer, propose};
@@ -376,6 +377,18 @@ impl Group {
 
     pub fn is_leader(&self) -> bool {
         self.leader() == Some(self.node)
+    }
+
+    /// Returns how far the tablet's clock is ahead of the agreed time, if this leader cannot set it back
+    /// before the next write.
+    pub fn uncorrectable_clock_lead_ms(&self) -> Option<u64> {
+        layout_upgrade::clock_ahead_ms(&self.machine, &self.clock).filter(|_| {
+            let has_expired_rows =
+                self.machine.next_expiry_ms().is_some_and(|at_ms| at_ms <= self.machine.published_clock_ms());
+            self.is_leader()
+                && (has_expired_rows
+                    || !layout_upgrade::may_set_clock_back(&self.machine, &self.transport, &self.clock))
+        })
     }
 
     /// Proposes a command to the meta group and returns its reply. Fails unless this node is the leader.

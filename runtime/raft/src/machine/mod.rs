@@ -615,6 +615,11 @@ impl Machine {
         self.lock_for_reading().tablet().map_or(0, Tablet::clock_ms)
     }
 
+    /// Returns whether the tablet's rows record this capability as used.
+    pub(crate) fn has_capability(&self, capability: Capability) -> bool {
+        self.lock_for_reading().tablet().is_some_and(|tablet| tablet.capability() >= capability)
+    }
+
     pub fn membership(&self) -> StoredMembership {
         self.lock_for_reading().membership.clone()
     }
@@ -782,8 +787,11 @@ impl Machine {
         let flushed = self.tracking.is_used().then(|| tablet.flushed());
         let value_max_bytes = self.bounds.value_max_bytes;
         tablet.set_terms(terms.unwrap_or(EntryTerms { value_max_bytes, has_budget: false, starts }));
-        let (outcomes, changes) =
+        let (outcomes, mut changes) =
             tablet.apply(&TimedRows::new(&self.store, LongWorkPolicy::LeaveRuntime), &batch)?;
+        if Batch::sets_clock_back(proposal) {
+            tablet.set_clock_back(batch.now_ms, &mut changes);
+        }
         #[cfg(debug_assertions)]
         let changes = crate::injected::after_apply(&batch, changes);
         // The entry was applied with its leader's `value_max_bytes`. Reads and evaluations on this node use

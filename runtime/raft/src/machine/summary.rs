@@ -1,7 +1,7 @@
 //! Gives reports the figures of a tablet without waiting for a slow entry or the installation of a snapshot.
 //!
-//! An entry only publishes its index. The first reader that finds the summary outdated renews it. The server
-//! polls every tablet's clock, so the last summary is from shortly before a slow entry.
+//! An entry only publishes its index and its clock. The first reader that finds the summary outdated renews
+//! it. The server polls every tablet's summary, so the last one is from shortly before a slow entry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,15 +39,22 @@ impl Summary {
 
 pub(super) struct SummaryCache {
     next_index: AtomicU64,
+    clock_ms: AtomicU64,
     last: Mutex<Arc<Summary>>,
 }
 
 impl SummaryCache {
     pub fn new(state: &State) -> SummaryCache {
-        SummaryCache { next_index: AtomicU64::new(state.next_index()), last: Mutex::new(Summary::of(state)) }
+        let last = Summary::of(state);
+        SummaryCache {
+            next_index: last.next_index.into(),
+            clock_ms: last.clock_ms.into(),
+            last: Mutex::new(last),
+        }
     }
 
     pub fn publish_index(&self, state: &State) {
+        self.clock_ms.store(state.tablet().map_or(0, Tablet::clock_ms), Ordering::Relaxed);
         self.next_index.store(state.next_index(), Ordering::Release);
     }
 
@@ -62,6 +69,11 @@ impl Machine {
     /// Returns the index after a tablet's last applied entry, without waiting for the entry in progress.
     pub fn published_next_index(&self) -> u64 {
         self.summary.next_index.load(Ordering::Acquire)
+    }
+
+    /// Like [`Machine::clock_ms`], without waiting for the entry in progress.
+    pub(crate) fn published_clock_ms(&self) -> u64 {
+        self.summary.clock_ms.load(Ordering::Relaxed)
     }
 
     /// Returns the tablet's current figures, or the last known ones while slow work holds the state.

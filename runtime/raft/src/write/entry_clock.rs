@@ -61,6 +61,10 @@ impl EntryClock {
         self.clock.now_ms()
     }
 
+    pub fn agreed(&self) -> &AgreedClock {
+        &self.clock
+    }
+
     /// Returns whether writes must wait for the agreed time. They never wait on a follower, which refuses
     /// them.
     pub fn is_awaited(&self) -> bool {
@@ -83,7 +87,7 @@ impl EntryClock {
         is_known
     }
 
-    fn has_majority_reported(&self) -> bool {
+    pub fn has_majority_reported(&self) -> bool {
         let voters = self.raft.metrics().borrow_watched().membership_config.voter_ids().map(NodeId).gather();
         self.clock.has_heard_majority(self.node, &voters)
     }

@@ -6,8 +6,10 @@
 //! without it.
 
 use dkc_base::ids::NodeId;
+use dkc_base::mutant::AnyMutant;
 use dkc_kv::Capability;
-use dkc_tablet::{Batch, Layout, Need};
+use dkc_platform::clock::agreed::AgreedClock;
+use dkc_tablet::{Batch, CLOCK_AHEAD_MAX_MS, Layout, Need};
 
 use crate::machine::Machine;
 use crate::replication::transport::Transport;
@@ -33,6 +35,19 @@ pub fn need_to_meet(machine: &Machine, transport: &Transport, batch: &Batch) -> 
         }
     }
     Ok(None)
+}
+
+/// Returns how far the tablet's clock is ahead of the agreed time, if that is far enough to set it back.
+pub fn clock_ahead_ms(machine: &Machine, clock: &AgreedClock) -> Option<u64> {
+    Some(machine.published_clock_ms().saturating_sub(clock.now_ms())).filter(|ms| *ms > CLOCK_AHEAD_MAX_MS)
+}
+
+/// Returns whether the leader may set the tablet's clock back now.
+pub fn may_set_clock_back(machine: &Machine, transport: &Transport, clock: &AgreedClock) -> bool {
+    clock.overrules_logs()
+        && !AnyMutant::TabletClockStaysAhead.is_active()
+        && (machine.has_capability(Need::CLOCK_SET_BACK.capability)
+            || can_start(machine, transport, Need::CLOCK_SET_BACK))
 }
 
 /// Returns whether the leader may start the capability now.

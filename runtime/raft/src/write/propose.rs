@@ -266,7 +266,7 @@ impl Proposer {
     /// Returns whether this leader should propose an entry without writes, either to remove expired records
     /// or to switch the tablet to a new storage layout.
     fn is_something_expired(&self) -> bool {
-        let is_due = |at: u64| at <= self.clock.now_ms();
+        let is_due = |at: u64| at <= self.clock.now_ms().max(self.machine.published_clock_ms());
         let has_work = self.machine.next_expiry_ms().is_some_and(is_due)
             || layout_upgrade::layout_to_start(&self.machine, &self.transport, &Batch::default()).is_some();
         has_work && self.raft.is_leader() && self.clock.is_known()
@@ -289,7 +289,10 @@ impl Proposer {
         permit: Option<Permit<'_>>,
     ) -> usize {
         self.hibernation.touch();
-        if !self.clock.is_known() || self.start_capability(&mut batch).await.is_err() {
+        if !self.clock.is_known()
+            || self.set_clock_back(&batch).await.is_err()
+            || self.start_capability(&mut batch).await.is_err()
+        {
             let (count, ring_version) = (taken.len(), self.ring_version.get());
             taken
                 .into_iter()
@@ -352,6 +355,20 @@ impl Proposer {
             waiting.respond.send(limit_answer_size(answer, waiting.reply_is_bounded));
         }
         requests
+    }
+
+    /// Sets the tablet's clock back before a client's write, if the clock is ahead of the agreed time.
+    async fn set_clock_back(&self, batch: &Batch) -> Result<(), ProposeError> {
+        let clock = self.clock.agreed();
+        if layout_upgrade::clock_ahead_ms(&self.machine, clock).is_some()
+            && batch.items.iter().any(|item| !item.write.is_from_driver())
+            && self.clock.has_majority_reported()
+            && layout_upgrade::may_set_clock_back(&self.machine, &self.transport, clock)
+        {
+            let entry = Proposal(Batch::encode_setting_clock_back(clock.now_ms()));
+            Box::pin(propose(&self.raft, entry, Instant::now() + TICK_TIMEOUT)).await?;
+        }
+        Ok(())
     }
 
     /// Starts the capability that the batch needs, if any, with an entry of its own.

@@ -34,7 +34,7 @@ impl ServerControl {
                 id,
                 parts,
                 ring_version: self.server.ring().version(),
-                taken_at_ms: dkc_platform::clock::now_ms(),
+                taken_at_ms: self.server.meta().group().clock.now_ms(),
             },
             Err(error) => ControlReply::refusal(error.to_string()),
         }

@@ -77,6 +77,11 @@ impl Server {
         figures.compaction_debt_bytes = Some(store.compaction_debt_bytes());
         figures.is_slowed_by_compaction = store.is_slowing_writes();
         figures.slowed_tablets = self.slowed_tablets();
+        if let Some(jump) = self.meta().group().clock.held_jump() {
+            (figures.held_clock_jump_ms, figures.clock_hold_left_ms) = (Some(jump.ahead_ms), jump.left_ms);
+        }
+        figures.tablet_clock_ahead_ms =
+            self.replicas.tablets().iter().filter_map(|group| group.uncorrectable_clock_lead_ms()).max();
         figures
     }
 

@@ -149,7 +149,7 @@ impl Server {
         let transport = new_peer_transport(&local, &ring, tls);
         let (takes_part, _) = watch::channel(false);
         let clock = Arc::new(AgreedClock::default());
-        let clocks = Arc::new(Clocks::new(clock.clone(), transport.clone()));
+        let clocks = Arc::new(Clocks::new(clock.clone(), transport.clone(), &directory));
         let health_monitor =
             HealthMonitor::new(local.clone(), disk.clone(), transport.clone(), clock.clone());
         let context =

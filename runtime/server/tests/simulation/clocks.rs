@@ -1,7 +1,8 @@
-//! Tests clusters in which the clock of one server or of all servers is wrong by years.
+//! Tests clusters in which the clock of one server or of all servers is wrong, or jumps.
 
 use std::time::Duration;
 
+use dkc_base::mutant::AnyMutant;
 use dkc_cluster::control::ControlReply;
 use dkc_cluster::meta::NewToken;
 use dkc_cluster::token::{SecretHash, TokenId};
@@ -28,6 +29,8 @@ const SLOW_DISK_MS: u64 = 20;
 /// The time from a server's start to its first check for expired tokens.
 const FIRST_SWEEP: Duration = Duration::from_secs(5);
 const TOKEN_TTL_MS: u64 = 3_600_000;
+const MINUTE: Duration = Duration::from_secs(60);
+const JUMP_MS: i64 = 8 * 3_600_000;
 
 /// Bootstraps a cluster whose servers have these clock errors, and stores values. Returns how many values
 /// exist shortly afterwards and after their time to live. It also checks that a write survives once the
@@ -165,9 +168,41 @@ async fn sweeps_before_clock_exchange() -> bool {
     token.end.is_some()
 }
 
+/// Lets the clocks of the first `jumping` of three servers jump for a while, and corrects them. Returns
+/// whether these keys exist a few seconds later:
+///
+/// 0. A key with an hour to live, from before the jump.
+/// 1. A key with half an hour to live, from the jump's first minute.
+/// 2. A key that expires at a time an hour from now.
+/// 3. A lock of two seconds.
+async fn keys_after_jump(jumping: usize, jump_ms: i64, lasting: Duration) -> [bool; 4] {
+    let cluster = bootstrapped().await;
+    let client = Client::new(1, &cluster, cluster.initial_members.clone());
+    store(&client, 0, 60 * MINUTE).await;
+    cluster.all()[..jumping].iter().for_each(|member| member.set_clock_error_ms(jump_ms));
+    tokio::time::sleep(MINUTE).await;
+    store(&client, 1, 30 * MINUTE).await;
+    tokio::time::sleep(lasting - MINUTE).await;
+    store(&client, 4, MINUTE).await;
+    cluster.all().iter().for_each(|member| member.set_clock_error_ms(0));
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    store_until(&client, 2, Expiry::At(simulation::now_ms() + 3_600_000)).await;
+    store(&client, 3, Duration::from_secs(2)).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let mut found = [false; 4];
+    for (number, is_found) in (0..).zip(&mut found) {
+        let reply = client.execute(Command::Read(Read::Get { key: key(number) })).await;
+        *is_found = matches!(reply.expect("it is read"), Reply::Record(_));
+    }
+    found
+}
+
 async fn store(client: &Client, number: u32, ttl: Duration) {
-    let (key, expiry) = (key(number), Expiry::After(ttl.as_millis() as u64));
-    let store = Write::Store { key, mode: StoreMode::Set, flags: 0, expiry, value: "v".into() };
+    store_until(client, number, Expiry::After(ttl.as_millis() as u64)).await;
+}
+
+async fn store_until(client: &Client, number: u32, expiry: Expiry) {
+    let store = Write::Store { key: key(number), mode: StoreMode::Set, flags: 0, expiry, value: "v".into() };
     client.execute(Command::Write(store)).await.expect("it is stored");
 }
 
@@ -203,6 +238,34 @@ fn one_wrong_clock_neither_shortens_nor_extends_a_ttl() {
     });
     set_active(None);
     assert_ne!(seen, [(all, 0); 3], "the test sees nothing");
+}
+
+fn after_jump(mutant: Option<AnyMutant>, jumping: usize, jump_ms: i64, minutes: u32) -> [bool; 4] {
+    AnyMutant::set_active(mutant);
+    let found = simulation::run(1, async || keys_after_jump(jumping, jump_ms, minutes * MINUTE).await);
+    AnyMutant::set_active(None);
+    found
+}
+
+#[test]
+fn a_jump_of_most_clocks_that_is_corrected_within_ten_minutes_expires_no_key() {
+    for (jumping, jump_ms) in [(2, JUMP_MS), (3, JUMP_MS), (3, -JUMP_MS)] {
+        assert_eq!(
+            after_jump(None, jumping, jump_ms, 10),
+            [true, true, true, false],
+            "{jumping} by {jump_ms}"
+        );
+    }
+    assert!(!after_jump(Some(AnyMutant::ClockJumpFollowedAtOnce), 2, JUMP_MS, 2)[0]);
+}
+
+#[test]
+fn expiry_is_right_after_a_long_jump_and_no_expired_key_returns() {
+    for jumping in [2, 3] {
+        assert_eq!(after_jump(None, jumping, JUMP_MS, 11), [false, false, true, false], "{jumping} clocks");
+    }
+    assert_eq!(after_jump(None, 3, -JUMP_MS, 11), [true, true, true, false]);
+    assert_eq!(after_jump(Some(AnyMutant::TabletClockStaysAhead), 3, JUMP_MS, 11)[2..], [false, true]);
 }
 
 #[test]

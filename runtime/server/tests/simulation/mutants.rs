@@ -61,6 +61,9 @@ const PLAYED: [Mutant; 21] = [
     Mutant::PurgeBehindSnapshot,
 ];
 
+/// The newer mutants that the tests in `clocks` detect.
+const IN_CLOCKS: [AnyMutant; 2] = [AnyMutant::ClockJumpFollowedAtOnce, AnyMutant::TabletClockStaysAhead];
+
 /// The mutants in the slave, which the simulation does not run. The tests of `dkc-slave` detect them.
 const IN_THE_SLAVE: [AnyMutant; 1] = [AnyMutant::RefusalFailsLaterStores];
 
@@ -152,6 +155,7 @@ fn every_mutant_is_noticed() {
         let is_wanted = match &wanted {
             Some(wanted) => *wanted == name,
             None if IN_THE_SLAVE.contains(&mutant) || IN_THE_COMMIT_PROTOCOL.contains(&mutant) => false,
+            None if IN_CLOCKS.contains(&mutant) => false,
             None => !matches!(mutant, AnyMutant::Released(released) if skipped.contains(&released)),
         };
         if is_wanted {

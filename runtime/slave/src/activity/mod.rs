@@ -23,7 +23,7 @@ use dkc_base::ids::{Namespace, SlaveId};
 use dkc_base::text::in_one_line;
 use dkc_cluster::control::{Activity, SlowCommand};
 use dkc_kv::Key;
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 pub(crate) use meter::{ClientTotals, Meter};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use recent::RecentLoad;
@@ -167,7 +167,7 @@ impl PairActivity {
 
     /// Returns the pair's report. Pass it through [`Activity::merged`], which sorts and limits its lists.
     pub fn report(&self, slave: SlaveId) -> Activity {
-        let (now, since_ms) = (Instant::now(), clock::now_ms().saturating_sub(SLOW_REPORTED_MS));
+        let (now, since_ms) = (Instant::now(), of_servers::now_ms().saturating_sub(SLOW_REPORTED_MS));
         let state = &mut *self.0.lock();
         state.recent.advance(now);
         let slow = |entry: &SlowEntry| SlowCommand {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 
 use super::meter::ClientLabel;
 use super::{Meter, shorten};
@@ -72,12 +72,12 @@ impl SlowLog {
         pipelined: usize,
     ) {
         if self.spike_threshold_ms > 0 && duration_us / 1000 >= self.spike_threshold_ms {
-            self.record_spike(clock::now_ms() / 1000, duration_us / 1000);
+            self.record_spike(of_servers::now_ms() / 1000, duration_us / 1000);
         }
         if u64::try_from(self.threshold_us).is_ok_and(|threshold_us| duration_us >= threshold_us) {
             self.entries.push_front(SlowEntry {
                 id: self.next_id,
-                at_ms: clock::now_ms(),
+                at_ms: of_servers::now_ms(),
                 duration_us,
                 name,
                 key: key.map(|(_, key)| shorten(key)),

@@ -6,7 +6,7 @@ use dkc_memcache::{
     Meta, Verb, WRONG_TYPE, write_end, write_meta, write_reply, write_server_error, write_unknown,
     write_value_block, write_value_head, write_version,
 };
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use dkc_router::RouteError;
 
 use super::statistics::WriteKind;
@@ -53,7 +53,7 @@ fn answer_write(
     if let Ok(reply) = outcome {
         let (key, statistics) = (part.touched[0].name(), &service.statistics);
         statistics.count_write(key, kind, reply);
-        statistics.uses.note(key, reply, clock::now_ms());
+        statistics.uses.note(key, reply, of_servers::now_ms());
     }
     match outcome {
         _ if noreply => {}
@@ -82,7 +82,7 @@ fn answer_meta(
     if let Some(kind) = kind {
         statistics.count_write(key, kind, reply);
     }
-    let now_ms = clock::now_ms();
+    let now_ms = of_servers::now_ms();
     let usage = statistics.uses.note_meta(meta, key, reply, now_ms);
     if write_meta(output.buffer(), meta, reply, usage, now_ms)
         && let Reply::Record(record) = reply
@@ -109,7 +109,7 @@ fn answer_get(
         output.put(WRONG_TYPE);
         return Flow::Stop;
     }
-    let now_ms = clock::now_ms();
+    let now_ms = of_servers::now_ms();
     for (touched, outcome) in part.touched.iter().zip(part.outcomes) {
         let is_hit = matches!(outcome, Ok(Reply::Record(_)));
         service.statistics.count_get(touched.name(), is_hit);
@@ -142,7 +142,7 @@ pub(super) fn answer_multi_get(
     let each = || gets.keys.iter().copied().zip(records);
     let hits = || each().filter_map(|(key, record)| Some((key, (*record)?)));
     service.statistics.count_gets(each().map(|(key, record)| (key, record.is_some())));
-    service.statistics.uses.note_hits(hits().map(|(key, _)| key), clock::now_ms());
+    service.statistics.uses.note_hits(hits().map(|(key, _)| key), of_servers::now_ms());
     hits().for_each(|(key, record)| write_value_block(output.buffer(), key, record, with_version));
     if gets.is_last {
         write_end(output.buffer());

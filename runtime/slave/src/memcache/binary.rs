@@ -6,7 +6,7 @@ use dkc_memcache::binary::{
     BinaryRequest, Head, Packet, Status, write_failure, write_mechanisms, write_packet, write_stats,
     write_status, write_text, write_unknown,
 };
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use dkc_router::RouteError;
 
 use super::flush::flush_all;
@@ -104,7 +104,7 @@ pub(super) fn answer(
         Some(kind) => statistics.count_write(key, kind, reply),
         None => statistics.count_get(key, matches!(reply, Reply::Record(_))),
     }
-    statistics.uses.note(key, reply, clock::now_ms());
+    statistics.uses.note(key, reply, of_servers::now_ms());
     if write_packet(output.buffer(), head, key, reply)
         && let Reply::Record(record) = reply
     {

@@ -1,7 +1,7 @@
 //! Implements `flush_all`, which removes the namespace's records from every tablet.
 
 use dkc_kv::Expiry;
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use dkc_router::RouteError;
 
 use super::Memcache;
@@ -14,7 +14,7 @@ pub(super) async fn flush_all(service: &Service<Memcache>, flush_time: Expiry) -
     // command's arrival.
     let after_ms = match flush_time {
         Expiry::After(ms) => ms,
-        Expiry::At(ms) => ms.saturating_sub(clock::now_ms()),
+        Expiry::At(ms) => ms.saturating_sub(of_servers::now_ms()),
         Expiry::Never => return Ok(()),
     };
     if service.upstream.is_some() && after_ms > 0 {

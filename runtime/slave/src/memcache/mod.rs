@@ -21,7 +21,7 @@ use dkc_memcache::{
     Detail, Keys, LOGGED_IN, Login, LoginParser, MemcacheParseOutcome as Found, Meta, Parser, RequestKind,
     Verb, WRONG_LOGIN, write_server_error,
 };
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use dkc_router::RouteError;
 use futures::future::BoxFuture;
 use listing::ListingProgress;
@@ -254,12 +254,14 @@ impl Protocol for Memcache {
 
     fn next(answer: &Answer, touched: &CommandTarget, reply: &Reply) -> Option<Command> {
         let Answer::Meta { meta, .. } = answer else { return None };
-        meta.next(touched.key.as_ref()?, reply, clock::now_ms())
+        meta.next(touched.key.as_ref()?, reply, of_servers::now_ms())
     }
 
     fn follow(answer: &Answer, outcome: &mut Outcome, next: Outcome) {
         match (answer, &mut *outcome, next) {
-            (Answer::Meta { meta, .. }, Ok(reply), Ok(next)) => meta.follow(reply, next, clock::now_ms()),
+            (Answer::Meta { meta, .. }, Ok(reply), Ok(next)) => {
+                meta.follow(reply, next, of_servers::now_ms())
+            }
             // The write that claims the record has failed, but the value is still usable. Return it as if
             // another reader had the claim, so that this client does not recompute it.
             (_, Ok(Reply::Record(record)), Err(_)) => record.recache.winner = Winner::Other,

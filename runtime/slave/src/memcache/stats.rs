@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use bytes::BytesMut;
 use dkc_kv::quota::Policy;
 use dkc_memcache::{ERROR, write_end, write_stat};
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeVal;
 
@@ -98,7 +98,7 @@ async fn write_general(service: &Service<Memcache>, out: &mut BytesMut) {
     let facts: [(&str, &dyn Display); 10] = [
         ("pid", &std::process::id()),
         ("uptime", &service.started.elapsed().as_secs()),
-        ("time", &(clock::now_ms() / 1000)),
+        ("time", &(of_servers::now_ms() / 1000)),
         ("version", &VERSION),
         ("pointer_size", &usize::BITS),
         ("threads", &thread_count()),

@@ -4,7 +4,7 @@ use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::unpack;
 use dkc_kv::operation::{ReplyAggregation, gathered};
 use dkc_kv::{Fault, Record, Refusal, Reply, Value};
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use dkc_resp::refusal::Reason;
 use dkc_resp::{matching, write_array_head, write_bulk_head, write_error, write_observed};
 use dkc_router::RouteError;
@@ -193,7 +193,7 @@ impl Resp {
 
     pub(super) fn write(&self, value: &Value, output: &mut Output) {
         let on_error = |error: &str| self.count_refusal(error);
-        write_observed(output.buffer(), value, self.version, clock::now_ms(), &on_error);
+        write_observed(output.buffer(), value, self.version, of_servers::now_ms(), &on_error);
     }
 
     pub(super) fn write_counted_error(&self, error: &str, output: &mut Output) {

@@ -235,7 +235,7 @@ impl Resp {
             && placement.leader_supports_wire_version(&key, Capability::Transactions.wire_version())
         {
             let (group, consumer) = (**reader).clone();
-            let since_ms = clock::now_ms().saturating_sub(CONSUMER_REFRESH_MS);
+            let since_ms = clock::of_servers::now_ms().saturating_sub(CONSUMER_REFRESH_MS);
             let act = Act::from(CompoundAct::IsConsumerUnseen { group, consumer, since_ms });
             all.extend(pop.keys().map(|key| Operation { key: key.clone(), act: act.clone() }));
         }

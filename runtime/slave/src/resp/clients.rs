@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::Script;
 use dkc_kv::{Fault, Value};
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use dkc_resp::acl::{DEFAULT, commands_in};
 use dkc_tablet::ANSWER_MAX_BYTES;
 use parking_lot::Mutex;
@@ -332,7 +332,7 @@ impl Resp {
     }
 
     fn write_to_monitors(&self, source: &str, name: &str, args: &[Bytes]) {
-        let (clients, now_ms) = (&self.service.common.clients, clock::now_ms());
+        let (clients, now_ms) = (&self.service.common.clients, of_servers::now_ms());
         let mut line = format!("{}.{:03}000 [{} {source}]", now_ms / 1000, now_ms % 1000, self.database);
         for (place, word) in args.iter().enumerate() {
             let Some(available) = MONITORED_MAX_BYTES.checked_sub(line.len()) else { break };

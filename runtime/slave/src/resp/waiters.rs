@@ -15,7 +15,8 @@ use dkc_base::ids::Namespace;
 use dkc_kv::Operation;
 use dkc_kv::codec::pack;
 use dkc_kv::operation::{Act, StreamAct};
-use dkc_platform::{clock, random};
+use dkc_platform::clock::of_servers;
+use dkc_platform::random;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -48,7 +49,7 @@ impl Waiters {
     /// in microseconds. Its last digits are random, so that it rarely equals the ticket of another node.
     pub fn new_ticket(&self) -> u64 {
         let mut last = self.last_ticket.lock();
-        *last = (*last + 1).max(clock::now_ms().saturating_mul(1000) + 100 + random::unique_u64() % 800);
+        *last = (*last + 1).max(of_servers::now_ms().saturating_mul(1000) + 100 + random::unique_u64() % 800);
         *last
     }
 

@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 
 use dkc_kv::operation::Content;
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 
 use super::{Lookup, UnsettledKey, Upstream, UpstreamKey, UpstreamRecord};
 use crate::statistics::add;
@@ -41,7 +41,7 @@ impl Upstream {
                 return wanted.iter().map(|_| Err(self.fetch_error(&reason))).collect();
             }
         };
-        let now_ms = clock::now_ms();
+        let now_ms = of_servers::now_ms();
         let held = |answer: Lookup| match answer {
             Lookup::Found { content, flags, left_ms } => Some(UpstreamRecord {
                 content,

@@ -47,7 +47,7 @@ use dkc_cluster::control::UpstreamStatus;
 use dkc_cluster::ring::{UPSTREAM_MARK, companion};
 use dkc_kv::operation::{Act, Content, KeyAct, SetAnswer, StringAct};
 use dkc_kv::{Command, Expiry, Key, Operation, Operations, Read, Recache, Reply, StoreMode, Value, Write};
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use dkc_platform::worker::Workers;
 use dkc_router::{Call, Outcome, RouteError, Router};
 use futures::future::join_all;
@@ -428,7 +428,7 @@ impl Upstream {
         for _ in 0..WRITE_THROUGH_ATTEMPTS_MAX {
             let Some(held) = self.read_from_cluster(&keys).await else { return false };
             let (upstream_keys, now_ms) =
-                (keys.iter().map(|key| self.key_of(key)).collect::<Vec<_>>(), clock::now_ms());
+                (keys.iter().map(|key| self.key_of(key)).collect::<Vec<_>>(), of_servers::now_ms());
             let put = |at: usize, sent: &mut BytesMut| {
                 self.dialect.put_write(&upstream_keys[at], held[at].1.as_ref(), now_ms, sent)
             };
@@ -548,7 +548,9 @@ fn overwritten_key(command: &Command) -> Option<&Key> {
     let is_long_lived = |expiry: &Expiry| match expiry {
         Expiry::Never => true,
         Expiry::After(ms) => u128::from(*ms) >= LONG_TTL_MIN.as_millis(),
-        Expiry::At(at_ms) => u128::from(at_ms.saturating_sub(clock::now_ms())) >= LONG_TTL_MIN.as_millis(),
+        Expiry::At(at_ms) => {
+            u128::from(at_ms.saturating_sub(of_servers::now_ms())) >= LONG_TTL_MIN.as_millis()
+        }
     };
     match command {
         Command::Write(Write::Store { key, mode: StoreMode::Set, expiry, .. }) if is_long_lived(expiry) => {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dkc_cluster::ring::companion;
 use dkc_kv::operation::{Act, Content, KeyAct};
 use dkc_kv::{Command, Expiry, Key, Operation, Operations, Refusal, Reply, StoreMode, Value, Write};
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use dkc_router::{Call, RouteError};
 
 use super::{FetchReport, STAGED, UnsettledKey, Upstream, UpstreamRecord, with_definite_error, write_call};
@@ -38,7 +38,7 @@ impl Upstream {
                 Err(error) => drop(fetched.failed.insert(wanted.key, error)),
             }
         }
-        let now_ms = clock::now_ms();
+        let now_ms = of_servers::now_ms();
         let call = |(wanted, held, staged): &(UnsettledKey, UpstreamRecord, Option<StagedItem>)| {
             store_if_absent(wanted, held, staged.as_ref(), now_ms)
         };

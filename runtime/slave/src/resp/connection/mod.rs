@@ -11,7 +11,7 @@ use dkc_base::ids::Namespace;
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, KeyAct};
 use dkc_kv::{Command, Operation, Operations, Value};
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use dkc_resp::slave::SlaveCommand;
 use dkc_resp::{COMMANDS, ConnectionCommand, Version, time};
 use dkc_router::RouteError;
@@ -43,7 +43,7 @@ impl Resp {
             SlaveCommand::Role => Ok(self.role().await),
             SlaveCommand::Monitor => self.monitor(),
             SlaveCommand::Wait | SlaveCommand::WaitAof => self.wait(args).await,
-            SlaveCommand::LastSave => Ok(Value::Integer((clock::now_ms() / 1000) as i64)),
+            SlaveCommand::LastSave => Ok(Value::Integer((of_servers::now_ms() / 1000) as i64)),
             SlaveCommand::Acl(verb) => self.acl(verb, args).await,
             SlaveCommand::Function(verb) => self.function(verb, args, share).await,
             SlaveCommand::SlowLog(verb) => self.slow_log(verb, args),
@@ -86,7 +86,7 @@ impl Resp {
                 *self.service.activity.command_times() = Default::default();
                 Ok(Value::OKAY)
             }
-            SlaveCommand::Time => Ok(time(clock::now_ms())),
+            SlaveCommand::Time => Ok(time(of_servers::now_ms())),
             SlaveCommand::ScriptCache(verb) => self.service.common.scripts.answer(verb, args),
             SlaveCommand::Info => {
                 let info = self.info(args).await;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use dkc_kv::number::parse_exact;
 use dkc_kv::{Score, Value};
 use dkc_net::tls::new_secret;
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use dkc_resp::acl::{CATEGORIES, DEFAULT, MissingPermission, User, commands_in, user_name};
 use dkc_resp::slave::AclVerb;
 use dkc_resp::{Request, settings};
@@ -152,7 +152,7 @@ impl Resp {
         let context = if self.transaction.is_open() { "multi" } else { "toplevel" };
         let fields =
             [reason, context, object, user].map(|name| name.chars().take(LOGGED_MAX_CHARS).collect());
-        let (denials, updated_ms) = (&self.service.common.denials, clock::now_ms());
+        let (denials, updated_ms) = (&self.service.common.denials, of_servers::now_ms());
         let (client, mut log) = (self.client_line(&self.client), denials.log.lock());
         let same = log.iter().position(|denial| denial.fields == fields).and_then(|place| log.remove(place));
         let (count, id, created_ms) = match same {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use dkc_kv::expiry_counts::ExpiryCounts;
 use dkc_kv::quota::{Policy, Quota};
-use dkc_platform::clock;
+use dkc_platform::clock::of_servers;
 use dkc_platform::resident::resident_bytes;
 use dkc_tablet::rows::ROW_OVERHEAD_BYTES;
 use nix::sys::resource::{UsageWho, getrusage};
@@ -85,7 +85,7 @@ impl Resp {
 
     /// Returns the fields of a section, separated by spaces.
     fn section(&self, name: &str, stats: DatabaseStats) -> String {
-        let (service, now_ms) = (&self.service, clock::now_ms());
+        let (service, now_ms) = (&self.service, of_servers::now_ms());
         match (name, stats.counted) {
             ("Server", _) => self.server_fields(now_ms),
             ("Clients", _) => format!(

@@ -1,4 +1,4 @@
-//! Reports the compaction debt of servers, and the servers that slow their writers.
+//! Reports the problems in the figures of servers: compaction debt, slowed writers and jumps of clocks.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::ui::numbers;
 /// The summary of `status` leaves out a smaller debt, which ordinary writes cause.
 const DEBT_SHOWN_MIN_BYTES: u64 = 1 << 30;
 
-/// Adds a problem for each server that slows writes, and returns each server's compaction debt in bytes.
+/// Adds a problem for each such figure, and returns each server's compaction debt in bytes.
 /// The states stay unchanged.
 pub async fn add_problems(
     world: &World,
@@ -55,7 +55,7 @@ pub fn debt_line(debts: &BTreeMap<NodeName, u64>, cluster: &str) -> Option<Strin
         .then(|| format!("largest compaction debt: {} on {node}", numbers::bytes(bytes)))
 }
 
-/// Returns a warning of `check` for each of the `servers` that slows writes.
+/// Returns a warning of `check` for each problem in the figures of the `servers`.
 pub async fn findings(
     world: &World,
     inventory: &Inventory,
@@ -101,12 +101,39 @@ fn problems(number: MemberNo, figures: &Figures) -> Vec<HealthProblem> {
             format!("slows writes to {}, so that a replica catches up", numbers::count(tablets, "tablet"));
         problem(what, "if it recurs, check the disk and the network of the server that is behind")
     });
-    compaction.into_iter().chain(catch_up).collect()
+    let held_jump = figures.held_clock_jump_ms.map(|jump_ms| {
+        let direction = if jump_ms < 0 { "back" } else { "ahead" };
+        let (jump_s, left_s) = ((jump_ms.abs() + 500) / 1000, figures.clock_hold_left_ms / 1000);
+        let what =
+            format!("its clock has jumped {jump_s} s {direction}, which dkc ignores for another {left_s} s");
+        let advice = "if the new time is wrong, correct it before then; otherwise wait";
+        HealthProblem { severity: Severity::Notice, ..problem(what, advice) }
+    });
+    let tablet_ahead = figures.tablet_clock_ahead_ms.map(|ahead_ms| {
+        let what = format!("expiry is wrong, because a tablet's clock is {} s ahead", ahead_ms / 1000);
+        let advice = "correct the servers' clocks, and finish any upgrade or hold of the formats; \
+                      after a reboot, dkc needs ten minutes";
+        HealthProblem { severity: Severity::Weak, ..problem(what, advice) }
+    });
+    [compaction, catch_up, held_jump, tablet_ahead].into_iter().flatten().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_held_jump_and_a_tablet_that_is_ahead_are_problems() {
+        let fields = r#""held_clock_jump_ms": -28799990, "clock_hold_left_ms": 590400, "tablet_clock_ahead_ms": 7200000"#;
+        let found = problems(MemberNo::default(), &figures(fields));
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|problem| problem.what.as_str())),
+            [
+                "its clock has jumped 28800 s back, which dkc ignores for another 590 s",
+                "expiry is wrong, because a tablet's clock is 7200 s ahead"
+            ]
+        );
+    }
 
     fn figures(fields: &str) -> Figures {
         serde_json::from_str(&format!(r#"{{"compaction_debt_bytes": 314572800, {fields}}}"#)).unwrap()
