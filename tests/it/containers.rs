@@ -312,7 +312,7 @@ fn transactions_work_in_a_recreated_cluster(sidecar: &Foreground<'_>) {
         let requests = format!("{request}multi\r\nset watched stale\r\nexec\r\nquit\r\n");
         client.write_all(requests.as_bytes()).unwrap();
         let replies = std::io::read_to_string(client).unwrap().replace("\r\n", " ");
-        assert_eq!(replies, format!("{reply}+OK +QUEUED *-1 +OK "));
+        assert_eq!(replies, format!("{reply}+OK +QUEUED -{} +OK ", dkc_kv::WATCH_LOST));
     }
     assert_eq!(ask(&sidecar.redis, "get watched"), "new");
     check();

@@ -87,7 +87,7 @@ use operation::Act;
 use operation::transaction::TransactionStep;
 pub use operation::{Effects, Operation, Operations};
 pub use recache::{Recache, Winner};
-pub use refusal::Refusal;
+pub use refusal::{Refusal, WATCH_LOST};
 #[doc(hidden)]
 pub use released::Feature;
 use serde::{Deserialize, Serialize};

@@ -2,6 +2,11 @@
 
 use crate::layout::Moved;
 
+/// The reply to a transaction that was aborted although its watched keys may be unchanged. Some applications
+/// take nil to mean that another client has done their work.
+pub const WATCH_LOST: &str = "EXECABORT Transaction discarded because dkc cannot tell whether a watched key has \
+    changed. Nothing was written. Start again with WATCH.";
+
 /// The reason why a server has refused a command. [`Refusal::of`] finds it in the server's answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

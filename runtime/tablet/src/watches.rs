@@ -5,14 +5,20 @@
 //!
 //! A new leader has not seen the `WATCH`, so every replica also remembers the keys that were created last. If
 //! those do not reach back to the token, the transaction aborts, and the replica remembers the key from then
-//! on.
+//! on. The client gets nil only for a [proven conflict](Tablet::proves_conflict), and otherwise an error.
 //!
 //! *Invariant (R1):* applying an entry never reads this state, because it differs between replicas.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use dkc_kv::Key;
+use dkc_kv::{Key, Operations, Write};
 use parking_lot::Mutex;
+
+use crate::budget::Meter;
+use crate::erased_rows::{AnyRows, RowError, with_any_rows};
+use crate::overlay::Overlay;
+use crate::view::View;
+use crate::{Item, Rows, Tablet};
 
 /// The bit that distinguishes the token for an absent key from the version of an existing key. Versions never
 /// get this large.
@@ -39,6 +45,8 @@ struct Generations {
     young: BTreeMap<u64, u64>,
     old: BTreeMap<u64, u64>,
     recent: Creations,
+    /// The last creations of keys that were being watched. They outlast many creations of other keys.
+    of_watched: Creations,
     /// In the copy for an evaluation, all writes.
     written: Option<Vec<NotedWrite>>,
 }
@@ -78,8 +86,10 @@ impl Creations {
 
 impl Generations {
     fn note_write(&mut self, write: NotedWrite) {
-        self.young.remove(&write.fingerprint);
-        self.old.remove(&write.fingerprint);
+        let was_watched = self.young.remove(&write.fingerprint).or(self.old.remove(&write.fingerprint));
+        if let Some(version) = was_watched.and(write.created_at) {
+            self.of_watched.add(write.fingerprint, version);
+        }
         match (&mut self.written, write.created_at) {
             (Some(written), _) => written.push(write),
             (None, Some(version)) => self.recent.add(write.fingerprint, version),
@@ -141,10 +151,49 @@ impl AbsentWatches {
         AbsentWatches(Mutex::new(Generations { young, written: Some(Vec::new()), ..Generations::default() }))
     }
 
+    fn was_created(&self, key: &Key, token: u64) -> bool {
+        let (known, own) = (self.0.lock(), key.fingerprint());
+        let mut creations = known.of_watched.keys.iter().chain(&known.recent.keys);
+        creations.any(|&(fingerprint, version)| fingerprint == own && version > token & !TOKEN)
+    }
+
     /// Returns the version that replaces a token in the log: 0 if the key has not been written since the
     /// `WATCH`, and otherwise `NO_VERSION`.
     pub fn resolve(&self, key: &Key, token: u64) -> u64 {
         let since = self.0.lock().young.get(&key.fingerprint()).copied();
         if since.is_some_and(|since| since <= token & !TOKEN) { 0 } else { NO_VERSION }
+    }
+}
+
+impl Item {
+    /// Returns the watched keys as a transaction without commands, if one of them was absent. Only such a
+    /// transaction can abort without a conflict.
+    pub fn watches_in_doubt(&self) -> Option<Operations> {
+        let Write::Operations(all) = &self.write else { return None };
+        let watched = all.watched.as_ref().filter(|it| it.iter().any(|(_, version)| is_token(*version)))?;
+        Some(Operations { key: all.key.clone(), watched: Some(watched.clone()), all: Vec::new() })
+    }
+}
+
+impl Tablet {
+    /// Returns whether this replica knows that one of the watched keys has changed since its `WATCH`.
+    pub fn proves_conflict<R: Rows>(&self, rows: &R, check: &Operations) -> Result<bool, R::Error> {
+        with_any_rows(rows, |rows| self.finds_conflict(rows, check))
+    }
+
+    fn finds_conflict(&self, rows: &AnyRows<'_>, check: &Operations) -> Result<bool, RowError> {
+        let (rows, changes, meter) = (&self.own(rows), &Overlay::default(), &Meter::unenforced());
+        let view = View { tablet: self, rows, changes, meter, cursors: None };
+        for (bytes, watched) in check.watched.iter().flatten() {
+            let key = Key { bytes: bytes.clone(), ..check.key.clone() };
+            let has_changed = match view.version(&key)? {
+                0 if is_token(*watched) => self.absent_watches.was_created(&key, *watched),
+                version => version != *watched,
+            };
+            if has_changed {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }

@@ -236,9 +236,11 @@ fn with_idle_clients(redis: &str, change: impl FnOnce()) {
     assert!(queued.line("").starts_with(':'));
     check(queued, "", "+OK *2 $1 2 $1 1");
     check(events, "", "*3 $7 message $4 done $1 m");
-    check(watching, "MULTI;SET absent lost;EXEC", "+OK +QUEUED *-1");
-    check(guarded, "EXEC", "*-1");
-    check(overtaken, "EXEC", "*-1");
+    // The keys have new versions, so dkc cannot tell which of these three has a conflict.
+    check(watching, "MULTI;SET absent lost", "+OK +QUEUED");
+    for client in [&mut *watching, guarded, overtaken] {
+        assert_eq!(client.line("EXEC\r\n").trim_end(), format!("-{}", dkc_kv::WATCH_LOST));
+    }
     read_until(tracking, "invalidate");
     // Until the slave polls the new tablets, it invalidates all keys instead of naming one.
     wait_for("a broadcast names the key", || {

@@ -615,6 +615,13 @@ impl Machine {
         self.lock_for_reading().tablet().map_or(0, Tablet::clock_ms)
     }
 
+    /// See [`Tablet::proves_conflict`]. An unreadable row proves nothing.
+    pub(crate) fn proves_conflict(&self, check: &dkc_kv::Operations) -> bool {
+        let (state, rows) =
+            (self.lock_for_reading(), TimedRows::new(&self.store, LongWorkPolicy::LeaveRuntime));
+        state.tablet().is_some_and(|tablet| tablet.proves_conflict(&rows, check).unwrap_or(false))
+    }
+
     /// Returns whether the tablet's rows record this capability as used.
     pub(crate) fn has_capability(&self, capability: Capability) -> bool {
         self.lock_for_reading().tablet().is_some_and(|tablet| tablet.capability() >= capability)

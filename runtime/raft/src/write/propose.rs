@@ -15,14 +15,14 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::wire::Answer;
-use dkc_kv::{Reply, Value, Write};
+use dkc_kv::{Operations, Reply, Value, WATCH_LOST, Write};
 use dkc_platform::blocking::run_off_runtime_if_large;
 use dkc_platform::clock::grid;
 use dkc_platform::histogram::Histogram;
 use dkc_platform::retry::Retry;
 use dkc_services::scripts::ScriptEvaluator;
 use dkc_tablet::evaluation::EvaluatedBatch;
-use dkc_tablet::{Batch, EntryTerms, Outcome};
+use dkc_tablet::{Batch, EntryTerms, Item, Outcome};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
@@ -303,12 +303,14 @@ impl Proposer {
         let started = Instant::now();
         let starts = layout_upgrade::layout_to_start(&self.machine, &self.transport, &batch);
         let terms = EntryTerms { starts, ..self.evaluator.terms() };
-        let (mut large_answers, mut unlogged) = (Vec::new(), None);
+        let (mut large_answers, mut unlogged, mut doubts) = (Vec::new(), None, Vec::new());
         if batch.items.iter().any(|item| item.needs_evaluation()) {
             self.machine.prefetch_batch(&batch).await;
+            doubts.extend(batch.items.iter().map(Item::watches_in_doubt));
             let first;
             EvaluatedBatch { first, batch, large_answers, unlogged } =
                 self.evaluator.rehearse(batch, terms).await;
+            doubts.drain(..first);
             let rest = taken.split_off(first + batch.items.len());
             taken.drain(..first).chain(rest).for_each(|left_out| left_out.respond.send(Answer::Busy));
             if taken.is_empty() {
@@ -336,9 +338,11 @@ impl Proposer {
                 // budget. If it took any earlier write, all trailing `NotHere` outcomes become `Busy`, so
                 // that their senders retry.
                 let last = outcomes.iter().rposition(|outcome| *outcome != Outcome::NotHere);
+                let mut doubts = doubts.into_iter();
                 outcomes
                     .into_iter()
                     .take(last.map_or(count, |last| last + 1))
+                    .map(|outcome| self.without_unproven_conflict(outcome, doubts.next().flatten()))
                     .map(|outcome| self.answer(outcome, large_answers.next().flatten()))
                     .chain(std::iter::repeat(Answer::Busy))
                     .take(count)
@@ -381,6 +385,19 @@ impl Proposer {
             Box::pin(propose(&self.raft, Proposal(need.entry(batch)), until)).await?;
         }
         Ok(())
+    }
+
+    /// Replaces the nil of an aborted transaction with an error, unless a watched key is known to have
+    /// changed. The log keeps the nil, on which all releases agree (R1).
+    fn without_unproven_conflict(&self, outcome: Outcome, doubt: Option<Operations>) -> Outcome {
+        match (&outcome, doubt) {
+            (Outcome::Reply(Reply::Value(Value::NilArray)), Some(check))
+                if !self.machine.proves_conflict(&check) =>
+            {
+                Outcome::Reply(Reply::Value(Value::error(WATCH_LOST)))
+            }
+            _ => outcome,
+        }
     }
 
     fn answer(&self, outcome: Outcome, large: Option<Value>) -> Answer {

@@ -81,6 +81,10 @@ pub async fn send(client: &Client, record: &Record, operations: Operations) -> R
             record.count("transactions aborted by a watched key");
             Err(Status::Aborted)
         }
+        (Ok(Reply::Value(error)), Some(_)) if error == Value::error(dkc_kv::WATCH_LOST) => {
+            record.count("transactions that lost their watch");
+            Err(Status::Aborted)
+        }
         (Ok(other), _) => {
             record.violate(format!("N1: {other:?} is the reply to {operations:?}"));
             Err(Status::Unknown)

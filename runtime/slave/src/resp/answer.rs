@@ -3,7 +3,7 @@
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::unpack;
 use dkc_kv::operation::{ReplyAggregation, gathered};
-use dkc_kv::{Fault, Record, Refusal, Reply, Value};
+use dkc_kv::{Fault, Record, Refusal, Reply, Value, WATCH_LOST};
 use dkc_platform::clock::of_servers;
 use dkc_resp::refusal::Reason;
 use dkc_resp::{matching, write_array_head, write_bulk_head, write_error, write_observed};
@@ -42,7 +42,14 @@ impl Resp {
                 if form.is_mget() {
                     self.count_mget(&part.outcomes[0]);
                 }
+                let sent_to = || part.touched.first().and_then(|touched| touched.key.as_ref());
                 match value_of(take_outcome(&mut part.outcomes[0])) {
+                    Ok(Value::NilArray)
+                        if form.is_transaction()
+                            && sent_to().is_some_and(|key| self.has_moved(&key.namespace)) =>
+                    {
+                        self.write(&Value::error(WATCH_LOST), output)
+                    }
                     Ok(answer) => {
                         form.each_script(&answer, &|answer| self.feed_monitors_script(answer));
                         self.write(&form.reply(answer), output);

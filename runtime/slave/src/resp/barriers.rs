@@ -45,6 +45,10 @@ pub(crate) enum Form {
 }
 
 impl Form {
+    pub(super) fn is_transaction(&self) -> bool {
+        matches!(self, Form::Transaction(_))
+    }
+
     pub(super) fn is_mget(&self) -> bool {
         matches!(self, Form::Mget | Form::Split(ReplyAggregation::Array, _))
     }

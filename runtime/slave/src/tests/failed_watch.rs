@@ -1,5 +1,7 @@
 //! Tests transactions whose `WATCH` has failed.
 
+use dkc_kv::WATCH_LOST;
+
 use super::budget::Client;
 use super::redis::{Answers, RespReply};
 use super::*;
@@ -17,14 +19,18 @@ async fn start() -> TestSlave {
 }
 
 #[tokio::test]
-async fn exec_answers_nil_after_a_failed_watch() {
+async fn exec_fails_after_a_failed_watch() {
     let slave = start().await;
     let mut client = Client::of(&slave).await;
     assert_eq!(client.ask("set n 0").await, "+OK");
     for line in
         ["watch bad", "watch k bad", "watch k; watch bad", "watch bad; watch k", "watch bad; select 1"]
     {
-        assert_eq!(client.ask(&format!("{line}; multi; incr n; exec")).await, "*-1", "{line}");
+        assert_eq!(
+            client.ask(&format!("{line}; multi; incr n; exec")).await,
+            format!("-{WATCH_LOST}"),
+            "{line}"
+        );
         assert_eq!(client.ask("select 0; get n").await, "0", "{line}");
     }
 
@@ -35,12 +41,12 @@ async fn exec_answers_nil_after_a_failed_watch() {
 }
 
 #[tokio::test]
-async fn a_pipelined_exec_answers_nil_after_a_failed_watch() {
+async fn a_pipelined_exec_fails_after_a_failed_watch() {
     let slave = start().await;
     let mut pipeline = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     pipeline.stream.write_all(b"watch bad\r\nping\r\nwatch k\r\nmulti\r\nincr n\r\nexec\r\n").await.unwrap();
     assert!(matches!(pipeline.next().await, RespReply::Line(line) if line.starts_with('-')));
-    for want in ["+PONG", "+OK", "+OK", "+QUEUED", "*-1"] {
+    for want in ["+PONG", "+OK", "+OK", "+QUEUED", &format!("-{WATCH_LOST}")] {
         assert_eq!(pipeline.next().await, RespReply::Line(want.into()));
     }
 }

@@ -191,6 +191,23 @@ fn a_new_leader_aborts_exec_only_if_the_absent_key_may_have_been_created() {
 }
 
 #[test]
+fn a_conflict_is_proven_only_by_a_creation_that_the_replica_has_seen() {
+    let proves = |replica: &Replica, watched: &[(Bytes, u64)]| {
+        let check = transaction(&["incr n"], watched.to_vec()).watches_in_doubt().expect("an absent key");
+        replica.tablet.proves_conflict(&replica.rows, &check).unwrap()
+    };
+    let others = || (0..2 * CREATIONS_MAX).map(|number| command(&format!("set other{number} v"))).collect();
+    let mut leader = Replica::of(BTreeMap::new());
+    let (watched, untouched) = (leader.watch("k"), leader.watch("untouched"));
+    leader.apply(vec![command("set k v")]);
+    assert!(proves(&Replica::of(leader.rows.clone()), &watched), "the key exists");
+    leader.apply(vec![command("del k")]);
+    leader.apply(others());
+    assert!(proves(&leader, &watched) && !proves(&leader, &untouched));
+    assert!(!proves(&Replica::of(leader.rows.clone()), &watched), "a restarted replica cannot tell");
+}
+
+#[test]
 fn a_watch_from_before_a_move_aborts_exec_in_the_new_place() {
     let (mut source, mut target) = (Replica::of(BTreeMap::new()), Replica::of(BTreeMap::new()));
     let watched = source.watch("k");

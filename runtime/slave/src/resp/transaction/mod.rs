@@ -25,8 +25,8 @@ use dkc_base::ids::Namespace;
 use dkc_kv::channels::Message;
 use dkc_kv::operation::{Act, BULK_OPERATIONS_MAX, NamespaceAct, OPERATIONS_MAX, ReplyAggregation, gathered};
 use dkc_kv::{
-    Command, Fault, Key, OPERATIONS_MAX_BYTES, OPERATIONS_ROOM_BYTES, Operation, Operations, Value, Write,
-    channels,
+    Command, Fault, Key, OPERATIONS_MAX_BYTES, OPERATIONS_ROOM_BYTES, Operation, Operations, Value,
+    WATCH_LOST, Write, channels,
 };
 use dkc_resp::Replies;
 use dkc_resp::refusal::Reason;
@@ -81,8 +81,7 @@ pub(super) struct Transaction {
     deferred_watches: usize,
     /// The router's `connected_since` when the first version was read.
     connected_since: Option<Instant>,
-    /// True if the slave has lost all its connections since `WATCH`. The cluster may have been created again
-    /// meanwhile, so `EXEC` answers nil.
+    /// True if the watched versions are missing, or may have lost their meaning. `EXEC` then fails.
     is_watch_lost: bool,
 }
 
@@ -443,12 +442,15 @@ impl Resp {
             return dkc_resp::write_error(output.buffer(), reason);
         }
         if transaction.is_watch_lost {
-            return self.write(&Value::NilArray, output);
+            return self.write(&Value::error(WATCH_LOST), output);
         }
         let modes: Vec<_> = transaction.queue.iter().map(QueuedCommand::reply_mode).collect();
         let mut answers = Vec::new();
         let values = match Box::pin(self.run_queue(&mut transaction, &mut answers, share)).await {
             Ok(Value::Array(values)) => values,
+            Ok(Value::NilArray) if self.has_watch_moved(&transaction) => {
+                return self.write(&Value::error(WATCH_LOST), output);
+            }
             Ok(other) => return self.write(&other, output),
             Err(error) => return self.fail(&error, output),
         };
@@ -503,7 +505,7 @@ impl Resp {
                 result => break result,
             }
             if transaction.is_watching() {
-                break Ok(Value::NilArray);
+                break Ok(Value::error(WATCH_LOST));
             }
             self.follow_move();
         };

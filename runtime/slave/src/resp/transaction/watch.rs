@@ -11,14 +11,15 @@
 //! *Invariant:* if a transaction skips the check of a deferred `WATCH`, no command of the connection has run
 //! between the two.
 //!
-//! *Invariant:* after a failed `WATCH`, `EXEC` answers nil. Some clients ignore the reply to `WATCH`.
+//! *Invariant:* after a failed `WATCH`, `EXEC` fails. Some clients ignore the reply to `WATCH`.
 
 use bytes::Bytes;
+use dkc_base::ids::Namespace;
 use dkc_kv::{Command, Operations, Value};
 use dkc_router::RouteError;
 use tokio::time::Instant;
 
-use super::QUEUED;
+use super::{QUEUED, Transaction};
 use crate::output::Output;
 use crate::protocol::{ParseOutcome, Request};
 use crate::resp::answer::value_of;
@@ -135,7 +136,7 @@ impl Resp {
         self.transaction.watched.push((key, version));
     }
 
-    /// Continues under the name that serves now. A change of the name counts as a change of all watched keys.
+    /// Continues under the name that serves now. The watched versions mean nothing under another name.
     pub(crate) fn follow_move(&mut self) {
         let serving = self.service.router.resolve(&self.namespace);
         if serving != self.namespace {
@@ -143,6 +144,16 @@ impl Resp {
             self.meter.namespace = serving.clone();
             self.namespace = serving;
         }
+    }
+
+    /// Whether the namespace has changed its layout, which gives all its keys new versions.
+    pub(crate) fn has_moved(&self, namespace: &Namespace) -> bool {
+        self.service.router.resolve(namespace) != *namespace
+    }
+
+    pub(super) fn has_watch_moved(&self, transaction: &Transaction) -> bool {
+        self.has_moved(&self.namespace)
+            || transaction.watched_elsewhere.iter().any(|check| self.has_moved(&check.key.namespace))
     }
 
     /// Ends the watch if the slave has lost all its connections since `WATCH`. The cluster may have been

@@ -172,7 +172,7 @@ async fn a_slow_redis_upstream_causes_no_data_loss() {
         for (line, want) in [
             // The first transaction follows the refused `WATCH`.
             ("MULTI", "+OK"),
-            ("EXEC", "*-1"),
+            ("EXEC", &format!("-{}", dkc_kv::WATCH_LOST)),
             ("MULTI", "+OK"),
             ("INCR n", "+QUEUED"),
             ("EXEC", ""),

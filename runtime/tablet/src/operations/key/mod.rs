@@ -82,7 +82,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Returns the key's version, or 0 if the key is absent.
-    pub(super) fn version(&self, key: &Key) -> Result<u64, R::Error> {
+    pub(crate) fn version(&self, key: &Key) -> Result<u64, R::Error> {
         Ok(self.find_row(key)?.live().map_or(0, |record| record.version))
     }
 }
