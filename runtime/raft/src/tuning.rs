@@ -32,6 +32,7 @@ pub struct Tuning {
     uses_read_index: AtomicBool,
     queue_max: AtomicUsize,
     script_timeout_ms: AtomicU64,
+    memcached_value_max_bytes: AtomicUsize,
     /// The memory budget for the pending writes of all tablets.
     pub(super) write_budget: Arc<WriteBudget>,
     /// The turns of the large reads of all tablets (see `read/large.rs`).
@@ -60,6 +61,7 @@ impl Tuning {
             uses_read_index: AtomicBool::default(),
             queue_max: AtomicUsize::default(),
             script_timeout_ms: AtomicU64::default(),
+            memcached_value_max_bytes: AtomicUsize::new(usize::MAX),
             write_budget: write_budget.clone(),
             large_reads: Semaphore::new(large_reads as usize),
             large_frames: Arc::new(LargeFrames::new(queue_bytes_max as usize, move |bytes| {
@@ -84,6 +86,15 @@ impl Tuning {
         self.feed.set_limit(parameters.feed_buffer_bytes);
         self.queue_max.store(parameters.tablet_queue_max as usize, Ordering::Relaxed);
         self.script_timeout_ms.store(parameters.script_timeout_ms, Ordering::Relaxed);
+    }
+
+    /// Sets the size to which memcached's `append` and `prepend` may grow a value.
+    pub fn set_memcached_value_max_bytes(&self, bytes: usize) {
+        self.memcached_value_max_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn memcached_value_max_bytes(&self) -> usize {
+        self.memcached_value_max_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns how long a script may run. Zero means that scripts are refused.

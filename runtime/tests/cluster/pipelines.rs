@@ -369,3 +369,23 @@ fn a_refused_store_does_not_fail_the_other_stores_of_its_pipeline() {
             .check(&format!("STRLEN k{n}\r\n"), &format!(":{}\r\n", if size > 1024 { 0 } else { size }));
     }
 }
+
+#[test]
+fn only_the_append_of_memcached_stops_at_the_memcached_limit() {
+    const LIMIT: usize = 1 << 20;
+    let lab =
+        Lab::bootstrapped(1, 1, |all| (all.value_max_bytes, all.log_segment_bytes) = (64 << 20, 65 << 20));
+    lab.wait_for_leaders();
+    let change = |all: &mut Parameters| all.request_deadline_ms = 30_000;
+    let (slave, listen) = lab.slave_in("{app}".parse().unwrap(), Protocol::Memcache, change, None);
+    let mut memcached = Application::connect(&listen);
+    memcached.check(&format!("set k 0 0 {}\r\n{}\r\n", LIMIT - 1, "x".repeat(LIMIT - 1)), "STORED\r\n");
+    memcached.check("append k 0 0 1\r\ny\r\n", "STORED\r\n");
+    memcached.check("append k 0 0 1\r\ny\r\nprepend k 0 0 1\r\ny\r\n", "NOT_STORED\r\nNOT_STORED\r\n");
+    // A lab has one directory for a slave.
+    let directory = slave.directory.clone();
+    drop(slave);
+    std::fs::remove_dir_all(directory).unwrap();
+    let (_slave, listen) = lab.slave_in("{app}".parse().unwrap(), Protocol::Redis, change, None);
+    Application::connect(&listen).check("APPEND k z\r\n", &format!(":{}\r\n", LIMIT + 1));
+}

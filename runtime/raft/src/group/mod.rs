@@ -338,6 +338,7 @@ impl Group {
             read_check: self.proposer.read_check.clone(),
             lock_signals: self.proposer.lock_signals.clone(),
             log_ends: self.log_ends.clone(),
+            tuning: self.tuning.clone(),
         }
     }
 

@@ -4,6 +4,7 @@ mod batching;
 pub(crate) mod entry_clock;
 pub(crate) mod layout_upgrade;
 pub(crate) mod lock_queue;
+mod memcached_limit;
 pub mod pause;
 pub(crate) mod propose;
 pub(crate) mod queued;

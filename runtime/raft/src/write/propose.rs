@@ -33,12 +33,12 @@ use tokio::time::Instant;
 
 use super::batching::{self, BatchPacer};
 use super::entry_clock::EntryClock;
-use super::layout_upgrade;
 use super::lock_queue::{LockQueue, LockSignals, changes_locks, leaves_transaction_record};
 use super::pause::WritePause;
 use super::queued::{AdmittedWrite, QueuedWrite};
 use super::split_fence::{Permit, SplitFence};
 use super::unlogged::ReadCheck;
+use super::{layout_upgrade, memcached_limit};
 use crate::hibernate::Hibernation;
 use crate::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use crate::machine::{Machine, Raft};
@@ -46,6 +46,7 @@ use crate::replication::log_ends::LogEnds;
 use crate::replication::transport::Transport;
 use crate::respond::{ReplySender, answer_with, limit_answer_size, write_refusal};
 use crate::ring_version::RingVersionSource;
+use crate::tuning::Tuning;
 use crate::types::{ApplyOutcome, LogId, Proposal, Types};
 use crate::write_budget::WriteReservation;
 
@@ -93,6 +94,7 @@ pub struct Proposer {
     pub read_check: ReadCheck,
     pub lock_signals: Arc<LockSignals>,
     pub log_ends: Arc<LogEnds>,
+    pub tuning: Arc<Tuning>,
 }
 
 type PendingReplies = Vec<PendingWriteReply>;
@@ -235,6 +237,11 @@ impl Proposer {
             *is_alone =
                 needs_evaluation || waiting.iter().any(|queued| changes_locks(&queued.write.item.write));
             let ready = if needs_evaluation { separate_decisions(&mut waiting[..ready]) } else { ready };
+            let ready = memcached_limit::separate(
+                &mut waiting[..ready],
+                |queued, test| queued.all().any(|one| test(&one.write.item.write)),
+                self.tuning.memcached_value_max_bytes(),
+            );
             let (batch, taken) = next_batch(waiting, ready);
             if !batch.items.is_empty() {
                 return Some((batch, taken, permit));
@@ -302,7 +309,11 @@ impl Proposer {
         batch.now_ms = self.clock.now_ms();
         let started = Instant::now();
         let starts = layout_upgrade::layout_to_start(&self.machine, &self.transport, &batch);
-        let terms = EntryTerms { starts, ..self.evaluator.terms() };
+        let mut terms = EntryTerms { starts, ..self.evaluator.terms() };
+        let memcached_max_bytes = self.tuning.memcached_value_max_bytes();
+        if memcached_limit::applies_to(batch.items.iter().map(|item| &item.write), memcached_max_bytes) {
+            terms.value_max_bytes = terms.value_max_bytes.min(memcached_max_bytes);
+        }
         let (mut large_answers, mut unlogged, mut doubts) = (Vec::new(), None, Vec::new());
         if batch.items.iter().any(|item| item.needs_evaluation()) {
             self.machine.prefetch_batch(&batch).await;

@@ -13,7 +13,10 @@ impl ServerControl {
         let reload = self.server.local().in_use().read_again().await?;
         reload.take_over(|config| self.apply(&config.parameters))?;
         self.server.transport().set_moved(&reload.wanted.moved);
-        self.server.transport().set_format_hold(self.server.local().in_use().added().format_hold());
+        let (local, parameters) = (self.server.local(), &reload.wanted.parameters);
+        let added = local.in_use().added();
+        self.server.transport().set_format_hold(added.format_hold());
+        local.tuning().set_memcached_value_max_bytes(added.memcached_value_max_bytes(parameters));
         Ok(reload.change)
     }
 
