@@ -16,6 +16,7 @@ mod extremes;
 mod failed_watch;
 mod flush;
 mod geo;
+mod like_redis;
 mod order;
 mod pairs;
 mod passwords;

@@ -6,14 +6,23 @@ use dkc_kv::glob::matches;
 use dkc_kv::operation::NamespaceAct;
 use dkc_kv::{KEY_MAX_BYTES, Value};
 
-use super::collection::check_count;
+use super::collection::{XorshiftRng, check_count};
 use super::{ActResult, ELEMENTS_MAX, key_of, misrouted_error};
 use crate::Rows;
 use crate::rows::data_row;
 use crate::view::View;
 
-/// `RANDOMKEY` chooses among this many neighbouring keys.
-const SAMPLE_KEYS: usize = 64;
+/// `RANDOMKEY` counts the keys with a common prefix up to this number, as the weight of that prefix.
+const WEIGHT_MAX: u64 = 32;
+/// How often `RANDOMKEY` draws before it looks through all rows for a live key.
+const DRAWS_MAX: usize = 8;
+
+/// The keys that have a common prefix.
+struct Branch {
+    first: Vec<u8>,
+    prefix_bytes: usize,
+    weight: u64,
+}
 
 impl<R: Rows> View<'_, R> {
     pub(super) fn namespace(&self, namespace: &Namespace, act: &NamespaceAct) -> ActResult<Value, R> {
@@ -35,25 +44,75 @@ impl<R: Rows> View<'_, R> {
         })
     }
 
-    /// Chooses one of the keys that follow a random name, or else one of the first keys.
     fn random_key(&self, namespace: &Namespace, seed: u64) -> ActResult<Option<Bytes>, R> {
-        let prefix = data_row(&key_of(namespace, &Bytes::new()));
-        for from in [&seed.to_be_bytes()[..], &[]] {
-            let mut names = Vec::new();
-            self.scan(&prefix, from, &mut |name, _| {
-                names.push(self.meter.load(name));
-                names.len() < SAMPLE_KEYS
-            })?;
-            let first = seed as usize % names.len().max(1);
-            names.rotate_left(first);
-            for name in names {
-                if self.find_row(&key_of(namespace, &name))?.live().is_some() {
-                    return Ok(Some(name));
-                }
+        let (all, mut random) = (data_row(&key_of(namespace, &Bytes::new())), XorshiftRng::new(seed));
+        for _ in 0..DRAWS_MAX {
+            let Some(name) = self.random_name(&all, &mut random)?.map(Bytes::from) else { return Ok(None) };
+            if self.find_row(&key_of(namespace, &name))?.live().is_some() {
+                return Ok(Some(name));
             }
         }
         // The rows that were tried belong to expired or flushed keys.
         Ok(self.keys(namespace, b"*", None)?.pop())
+    }
+
+    /// Draws the name of a row with the prefix `all`. The store cannot find a row by its rank, so this
+    /// extends a prefix at random until one name is left. Any name can be drawn, but not equally often.
+    fn random_name(&self, all: &[u8], random: &mut XorshiftRng) -> ActResult<Option<Vec<u8>>, R> {
+        let mut prefix = Vec::new();
+        loop {
+            let branches = self.branches(all, &prefix)?;
+            let mut ticket = random.next_below(branches.iter().map(|it| it.weight).sum::<u64>().max(1));
+            let is_drawn = |it: &Branch| ticket.checked_sub(it.weight).map(|rest| ticket = rest).is_none();
+            match branches.into_iter().find(is_drawn) {
+                Some(Branch { first, prefix_bytes, weight: 2.. }) => prefix = first[..prefix_bytes].to_vec(),
+                last => return Ok(last.map(|branch| branch.first)),
+            }
+        }
+    }
+
+    /// Groups the names with this prefix by their next byte. The name that equals the prefix is alone.
+    fn branches(&self, all: &[u8], prefix: &[u8]) -> ActResult<Vec<Branch>, R> {
+        let (rows, mut branches, mut from) = ([all, prefix].concat(), Vec::<Branch>::new(), Some(Vec::new()));
+        while let Some(start) = from.take() {
+            self.scan(&rows, &start, &mut |rest, _| {
+                match branches.last_mut().filter(|last| last.first.get(prefix.len()) == rest.first()) {
+                    Some(last) => last.weight += 1,
+                    None => {
+                        let first = [prefix, rest].concat();
+                        branches.push(Branch { first, prefix_bytes: prefix.len() + 1, weight: 1 });
+                    }
+                }
+                let is_full = branches.last().is_some_and(|last| last.weight == WEIGHT_MAX);
+                from =
+                    rest.first().filter(|_| is_full).and_then(|byte| byte.checked_add(1)).map(|it| vec![it]);
+                !is_full
+            })?;
+        }
+        // Skip the further bytes that all names have in common, which may be thousands.
+        if let [only] = &mut branches[..] {
+            only.prefix_bytes = self.common_bytes(all, &only.first, only.prefix_bytes)?;
+        }
+        Ok(branches)
+    }
+
+    /// Returns the length of the common prefix of all names that share `known_bytes` with `first`, which is
+    /// the first of them.
+    fn common_bytes(&self, all: &[u8], first: &[u8], known_bytes: usize) -> ActResult<usize, R> {
+        let Some(rest) = first.get(known_bytes..) else { return Ok(known_bytes) };
+        let (rows, mut common) = ([all, &first[..known_bytes]].concat(), rest.len());
+        // The first name after those that share `common` bytes shows a shorter candidate.
+        while let Some(last) = rest[..common].iter().rposition(|byte| *byte < u8::MAX) {
+            let (after, before) = ([&rest[..last], &[rest[last] + 1]].concat(), common);
+            self.scan(&rows, &after, &mut |other, _| {
+                common = rest.iter().zip(other).take_while(|(one, two)| one == two).count();
+                false
+            })?;
+            if common == before {
+                break;
+            }
+        }
+        Ok(known_bytes + common)
     }
 
     fn keys(&self, namespace: &Namespace, pattern: &[u8], kind: Option<&[u8]>) -> ActResult<Vec<Bytes>, R> {

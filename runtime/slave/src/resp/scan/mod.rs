@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dkc_cluster::ring::{SLOTS, SlotId, slot_of};
 use dkc_kv::glob::matches;
 use dkc_kv::layout::twin_query;
-use dkc_kv::operation::{Act, KeyAct};
+use dkc_kv::operation::{Act, KeyAct, NamespaceAct};
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
 use dkc_resp::{Cursor, Scan};
 use dkc_router::RouteError;
@@ -107,9 +107,22 @@ impl Resp {
         Ok(Value::texts(found))
     }
 
-    /// Implements `RANDOMKEY`. It reads a page of keys, starting at a random slot, and returns a random key
-    /// of that page. If no key follows that slot, it starts over at the first slot.
+    /// Implements `RANDOMKEY`. The tablet of a one-slot namespace draws the key. Otherwise this reads a page
+    /// of keys, starting at a random slot, and returns a random key of that page. If no key follows that
+    /// slot, it starts over at the first slot.
     pub(super) async fn random_key(&self) -> Result<Value, RouteError> {
+        if self.namespace.tag().is_some() {
+            let act = Act::Namespace(NamespaceAct::RandomKey { seed: dkc_platform::random::unique_u64() });
+            let draw = Operations::one(self.namespace.clone(), Operation { key: Bytes::new(), act });
+            // Only the scan below can tell an empty namespace from one that has been spread.
+            match self.service.router.execute(draw.into_command()).await {
+                Ok(Reply::Value(Value::Text(key))) if !self.service.is_hidden(&key) => {
+                    return Ok(Value::Text(key));
+                }
+                Ok(_) | Err(RouteError::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
         let slot = (dkc_platform::random::unique_u64() % u64::from(SLOTS)) as u32;
         for mut after in [Some(Cursor { slot, hash: 0 }.row()), Some(Bytes::new())] {
             while let Some(row) = after {

@@ -229,7 +229,7 @@ impl XorshiftRng {
         XorshiftRng(seed | 1)
     }
 
-    fn next_below(&mut self, bound: u64) -> u64 {
+    pub fn next_below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;

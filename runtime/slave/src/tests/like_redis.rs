@@ -1,0 +1,33 @@
+//! Tests the details of replies on which applications rely, although Redis does not promise them.
+
+use std::collections::BTreeSet;
+
+use super::budget::Client;
+use super::flush::start;
+
+#[tokio::test]
+async fn randomkey_reaches_every_key_of_a_one_slot_namespace() {
+    let slave = start("{one}").await;
+    let mut client = Client::of(&slave).await;
+    assert_eq!(client.ask("randomkey").await, "$-1");
+    let long = "x".repeat(500);
+    let few =
+        BTreeSet::from(["a", "aa", "ab", "b", &format!("{long}1"), &format!("{long}22")].map(String::from));
+    for key in &few {
+        client.ask(&format!("set {key} v")).await;
+    }
+    let mut seen = BTreeSet::new();
+    for _ in 0..300 {
+        seen.insert(client.ask("randomkey").await);
+    }
+    // The client shows only the length of a long text.
+    assert_eq!(Vec::from_iter(seen), ["<501>", "<502>", "a", "aa", "ab", "b"]);
+
+    let pairs: String = (0..10_000).map(|number| format!(" k{number:05} v")).collect();
+    assert_eq!(client.ask(&format!("flushdb; mset{pairs}")).await, "+OK");
+    let mut thousands = BTreeSet::new();
+    for _ in 0..300 {
+        thousands.insert(client.ask("randomkey").await[..3].to_owned());
+    }
+    assert_eq!(thousands.len(), 10, "{thousands:?}");
+}
