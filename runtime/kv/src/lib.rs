@@ -91,7 +91,7 @@ pub use refusal::{Refusal, WATCH_LOST};
 #[doc(hidden)]
 pub use released::Feature;
 use serde::{Deserialize, Serialize};
-pub use value::{Fault, SCRIPT_DEPTH_MAX, Score, Value};
+pub use value::{Fault, SCRIPT_DEPTH_MAX, Score, Value, in_integer_order};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The maximum length of a key. The storage engine limits the key of a row to 64 KiB, of which 512 bytes are

@@ -186,6 +186,20 @@ mod tag {
     pub const BOOLEAN: u8 = 15;
 }
 
+/// Returns the members of a small set of integers in the order of their values, in which Redis lists them.
+/// Returns `None` for any other set.
+pub fn in_integer_order(members: &[Value]) -> Option<Vec<Value>> {
+    /// The default of Redis's `set-max-intset-entries`.
+    const MEMBERS_MAX: usize = 512;
+    let numbered = |(place, member): (usize, &Value)| match member {
+        Value::Text(text) if members.len() <= MEMBERS_MAX => Some((crate::number::parse_exact(text)?, place)),
+        _ => None,
+    };
+    let mut order: Vec<(i64, usize)> = members.iter().enumerate().map(numbered).collect::<Option<_>>()?;
+    order.sort_unstable();
+    Some(order.into_iter().map(|(_, place)| members[place].clone()).collect())
+}
+
 impl Value {
     /// The reply `OK`.
     pub const OKAY: Value = Value::Word(Bytes::from_static(b"OK"));

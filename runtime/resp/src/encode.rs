@@ -65,7 +65,8 @@ pub fn write_observed(
         Value::Array(all) => write_all(out, b'*', all.len(), all, version, now_ms, on_error),
         Value::Set(all) => {
             let mark = if version == Version::Three { b'~' } else { b'*' };
-            write_all(out, mark, all.len(), all, version, now_ms, on_error);
+            let ordered = dkc_kv::in_integer_order(all);
+            write_all(out, mark, all.len(), ordered.as_ref().unwrap_or(all), version, now_ms, on_error);
         }
         Value::Map(all) | Value::Keyed(all) if version == Version::Three => {
             write_all(out, b'%', all.len() / 2, all, version, now_ms, on_error);

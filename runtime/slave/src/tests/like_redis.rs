@@ -31,3 +31,16 @@ async fn randomkey_reaches_every_key_of_a_one_slot_namespace() {
     }
     assert_eq!(thousands.len(), 10, "{thousands:?}");
 }
+
+#[tokio::test]
+async fn a_small_set_of_integers_is_listed_by_value() {
+    let slave = start("{one}").await;
+    let mut client = Client::of(&slave).await;
+    client.ask("sadd ids 10 9 100 -2").await;
+    for line in ["smembers ids", "sunion ids absent", "sinter ids ids"] {
+        assert_eq!(client.ask(line).await, "[-2 9 10 100]", "{line}");
+    }
+    assert_eq!(client.ask("sscan ids 0").await, "[0 [-2 9 10 100]]");
+    assert_eq!(client.ask("multi; sadd ids 11; smembers ids; exec").await, "[:1 [-2 9 10 11 100]]");
+    assert_eq!(client.ask("eval return(redis.call('smembers','ids')[2]) 0").await, "9");
+}

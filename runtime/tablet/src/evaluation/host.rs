@@ -175,6 +175,7 @@ impl<E: Executor> Host for RunningScript<'_, E> {
         };
         Ok(match answer {
             Value::Array(all) => Value::Array(all.into_iter().map(counted).collect()),
+            Value::Set(all) => Value::Set(dkc_kv::in_integer_order(&all).unwrap_or(all)),
             answer => counted(answer),
         })
     }

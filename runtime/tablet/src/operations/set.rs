@@ -53,8 +53,10 @@ impl<R: Rows> View<'_, R> {
             }
             SetAct::Scan { after, count } => {
                 let (found, next) = self.scan_elements(open.as_ref(), *after, *count)?;
-                let members = Value::texts(found.into_iter().map(|(member, _)| member));
-                Value::Array(vec![Value::Text(next), members])
+                let members = Vec::from_iter(found.into_iter().map(|(member, _)| Value::Text(member)));
+                // A scan in a log entry must get the same answer in every release (R1).
+                let ordered = self.cursors.and_then(|_| dkc_kv::in_integer_order(&members));
+                Value::Array(vec![Value::Text(next), Value::Array(ordered.unwrap_or(members))])
             }
             SetAct::Add { .. }
             | SetAct::Remove { .. }
