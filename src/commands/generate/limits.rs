@@ -82,7 +82,7 @@ pub static LIMITS: &[Limit] = &[
     ),
     byte_limit("One Redis transaction", dkc_kv::OPERATIONS_MAX_BYTES - dkc_kv::OPERATIONS_ROOM_BYTES),
     count_limit(
-        "Elements that one Redis command reads or changes",
+        "Stored elements that one Redis command reads or changes",
         dkc_tablet::ELEMENTS_MAX as u64,
         "elements",
     ),

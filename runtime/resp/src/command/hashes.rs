@@ -187,6 +187,9 @@ fn random(args: &mut Args<'_>) -> Parse {
     on_key(key, Random { count, with_values, seed: args.seed })
 }
 
+/// A tablet draws no more elements than this for a negative count.
+const REPEATED_DRAWS_MAX: i64 = 1_000_000;
+
 /// Parses the optional count of a command that returns random elements, and the option `with_option` that may
 /// follow it, such as `WITHVALUES`.
 pub fn drawn(args: &mut Args<'_>, with_option: &str) -> Result<(Option<i64>, bool), ErrorMessage> {
@@ -200,6 +203,9 @@ pub fn drawn(args: &mut Args<'_>, with_option: &str) -> Result<(Option<i64>, boo
     }
     if !(-i64::MAX / 2..=i64::MAX / 2).contains(&count) {
         return Err("ERR value is out of range".into());
+    }
+    if count < -REPEATED_DRAWS_MAX {
+        return Err(format!("TOOLARGE a command returns at most {REPEATED_DRAWS_MAX} random elements").into());
     }
     Ok((Some(count), is_with))
 }

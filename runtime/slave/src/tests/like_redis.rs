@@ -44,3 +44,13 @@ async fn a_small_set_of_integers_is_listed_by_value() {
     assert_eq!(client.ask("multi; sadd ids 11; smembers ids; exec").await, "[:1 [-2 9 10 11 100]]");
     assert_eq!(client.ask("eval return(redis.call('smembers','ids')[2]) 0").await, "9");
 }
+
+#[tokio::test]
+async fn more_than_a_million_random_elements_are_refused_and_not_cut() {
+    let slave = start("{one}").await;
+    let mut client = Client::of(&slave).await;
+    for command in ["srandmember", "hrandfield", "zrandmember"] {
+        assert!(client.ask(&format!("{command} k -1000001")).await.starts_with("-TOOLARGE"), "{command}");
+        assert_eq!(client.ask(&format!("{command} k -1000000")).await, "[]", "{command}");
+    }
+}
