@@ -78,7 +78,8 @@ capabilities! {
     /// [terms](crate::operation::terms) of transactions. No action needs this capability.
     /// The leader starts it with an entry of its own.
     LargeElements { wire: 20, state: 12, catalog: Some("large-elements"), marker: Some(b'l') },
-    /// `XACKDEL`, `XDELEX` and `DELEX`, and the log entry that sets a tablet's clock back.
+    /// `XACKDEL`, `XDELEX` and `DELEX`, the log entry that sets a tablet's clock back, and Redis's order of
+    /// aggregation in `ZUNIONSTORE` and `ZINTERSTORE`.
     ConditionalDeletes { wire: 21, state: 13, catalog: Some("conditional-deletes"), marker: Some(b'd') },
 }
 

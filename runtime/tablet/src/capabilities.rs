@@ -11,7 +11,8 @@ use dkc_kv::operation::stream::GroupAct;
 use dkc_kv::operation::terms::NO_ATOMIC_FLUSH;
 use dkc_kv::operation::transaction::{Decision, TransactionStep};
 use dkc_kv::operation::{
-    Act, CompoundAct, Content, KeyAct, ListAct, OPERATIONS_MAX, SetAct, SortedSetAct, StreamAct, StringAct,
+    Act, Aggregate, Combination, CompoundAct, Content, KeyAct, ListAct, OPERATIONS_MAX, SetAct, SortedSetAct,
+    StreamAct, StringAct,
 };
 use dkc_kv::{Capability, KEY_MAX_BYTES, Operation, Operations, Value, Write};
 
@@ -70,6 +71,8 @@ impl Need {
     pub const LARGE_DATA: Need = Need { capability: Capability::LargeElements, is_required: false };
     /// A stream has consumers, whose times should follow Redis 7.4.
     pub const CONSUMERS: Need = Need { capability: Capability::Transactions, is_required: false };
+    /// The scores that a command stores depend on the order in which it aggregates its sources.
+    pub const MERGE_ORDER: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
     /// The tablet's clock is ahead of the servers' time.
     pub const CLOCK_SET_BACK: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
 
@@ -130,6 +133,18 @@ fn extends_string(act: &Act) -> bool {
         && act.is_write()
 }
 
+/// Whether the action can store other scores by Redis's rules than by those of release 0.4.0.
+fn depends_on_merge_order(act: &Act) -> bool {
+    let Act::SortedSet(SortedSetAct::MergeInto { merge }) = act else { return false };
+    let may_give_nan = merge.weights.iter().any(|weight| weight.0 == 0.0 || weight.0.is_infinite());
+    let is_long_sum = merge.aggregate == Aggregate::Sum && merge.sources.len() > 2;
+    match merge.combination {
+        Combination::Union => is_long_sum,
+        Combination::Intersection => is_long_sum || may_give_nan,
+        Combination::Difference => false,
+    }
+}
+
 pub fn uses_consumer(act: &Act) -> bool {
     use GroupAct::{AutoClaim, Claim, CreateConsumer};
     matches!(
@@ -145,7 +160,7 @@ impl Tablet {
     /// Returns the reasons to start a capability before this batch, with the most urgent one last. The caller
     /// checks that all replicas support the capability.
     pub fn needs_before(&self, batch: &Batch) -> Vec<Need> {
-        if self.has_large_elements() || batch.items.is_empty() {
+        if self.capability == Capability::NEWEST || batch.items.is_empty() {
             return Vec::new();
         }
         let mut needs = Vec::new();
@@ -158,6 +173,7 @@ impl Tablet {
         for item in &batch.items {
             add(Need::REQUIRED, &|| matches!(item.write.kind(), WriteKind::Layout(_)));
             let Write::Operations(all) = &item.write else { continue };
+            add(Need::MERGE_ORDER, &|| all.has(depends_on_merge_order));
             add(Need::CONSUMERS, &|| all.has(uses_consumer));
             add(Need::LARGE_DATA, &|| all.all.len() > 1 && all.has(extends_string));
             add(Need::LARGE_DATA, &|| all.all.iter().any(adds_large_elements));

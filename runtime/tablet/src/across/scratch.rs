@@ -32,7 +32,7 @@ fn run_on_empty_tablet(operations: Vec<Operation>) -> Result<Vec<Value>, RowErro
     let rows: &AnyRows<'_> = &NoRows;
     let rows = tablet.own(rows);
     let mut context = ApplyContext::new(&mut tablet, &rows);
-    context.use_capability(Capability::LargeElements);
+    context.use_capability(Capability::NEWEST);
     let mut answers = Vec::with_capacity(operations.len());
     for operation in operations {
         context.begin_command();

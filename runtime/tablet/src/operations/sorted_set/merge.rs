@@ -4,17 +4,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dkc_base::ordering::Order;
 use dkc_kv::operation::{Aggregate, Combination, Merge};
 use dkc_kv::{Key, Value};
 
 use super::score_of;
-use crate::Rows;
 use crate::head::CollectionKind;
 use crate::head::marks::ELEMENT;
 use crate::operations::collection::check_count;
 use crate::operations::collection::layout::OpenCollection;
 use crate::operations::{ActResult, EarlyExit, key_of};
 use crate::view::View;
+use crate::{Need, Rows};
 
 type Elements = Vec<(Bytes, f64)>;
 
@@ -26,9 +27,21 @@ fn score_in(value: &[u8]) -> f64 {
 impl<R: Rows> View<'_, R> {
     /// Returns the combined elements, sorted by score and then by member.
     pub(crate) fn merged_elements(&self, base_key: &Key, merge: &Merge) -> ActResult<Elements, R> {
-        let sources = self.sources(base_key, merge.sources.iter())?;
+        let mut numbered =
+            Vec::from_iter(self.sources(base_key, merge.sources.iter())?.into_iter().enumerate());
+        // Redis aggregates from the smallest source to the largest, and keeps the NaN of a later source in an
+        // intersection. A log entry does so only once every replica does (R1).
+        let is_like_redis = merge.combination != Combination::Difference
+            && (self.cursors.is_some() || self.tablet.capability >= Need::MERGE_ORDER.capability);
+        if is_like_redis {
+            numbered
+                .order_by_key(|(number, open)| (open.as_ref().map_or(0, |open| open.head.elements), *number));
+        }
+        let (numbers, sources): (Vec<usize>, Vec<_>) = numbered.into_iter().unzip();
+        let keeps_nan = is_like_redis && merge.combination == Combination::Intersection;
         let score = |source: usize, value: &[u8]| {
-            apply_weight(score_in(value), merge.weights.get(source).map_or(1.0, |weight| weight.0))
+            let product = score_in(value) * merge.weights.get(numbers[source]).map_or(1.0, |weight| weight.0);
+            if product.is_nan() && !(keeps_nan && source > 0) { 0.0 } else { product }
         };
         let mut elements: Elements = match merge.combination {
             Combination::Union => self.union_scores(&sources, merge.aggregate, &score)?,
@@ -103,11 +116,6 @@ impl<R: Rows> View<'_, R> {
         }
         Ok(members.into_iter().map(|(member, _)| member).zip(scores).collect())
     }
-}
-
-fn apply_weight(score: f64, weight: f64) -> f64 {
-    let product = score * weight;
-    if product.is_nan() { 0.0 } else { product }
 }
 
 fn aggregate_scores(aggregate: Aggregate, one: f64, other: f64) -> f64 {
