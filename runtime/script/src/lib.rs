@@ -25,7 +25,7 @@
 //!
 //! # Invariants
 //!
-//! - *Invariant:* a script cannot access files, load code or catch its own abort. The host discards the
+//! - *Invariant:* a script cannot access files, load bytecode or catch its own abort. The host discards the
 //!   effects of an aborted script (S1).
 //! - *Invariant:* Rust holds a bounded number of Lua values at a time, because mlua panics at 8,000. Lists
 //!   therefore cross the boundary as tables.
@@ -56,7 +56,8 @@ mod values;
 mod watch;
 
 use std::cell::RefCell;
-use std::time::Duration;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
 use arguments::{Arguments, Native};
 use bytes::Bytes;
@@ -121,8 +122,12 @@ impl Interpreter {
         let sha1: &[(&str, Native)] = &[("sha1hex", |lua, all| {
             Ok(mlua::Value::String(lua.create_string(digest(&all.text(1)?.as_bytes()))?))
         })];
+        static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+        let os: &[(&str, Native)] =
+            &[("clock", |_, _| Ok(mlua::Value::Number(STARTED.elapsed().as_secs_f64())))];
         for (library, natives) in [
             ("redis", sha1),
+            ("os", os),
             ("cjson", json::NATIVES),
             ("cmsgpack", msgpack::NATIVES),
             ("struct", packing::NATIVES),

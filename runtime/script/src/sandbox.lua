@@ -63,6 +63,15 @@ function globals.unpack(list, first, last)
   return unpack(list, first, last)
 end
 
+-- Lua does not verify bytecode, which begins with an escape character.
+function globals.loadstring(source, name)
+  if type(source) == "string" and source:byte(1) == 27 then return nil, "attempt to load a binary chunk" end
+  local chunk, problem = loadstring(source, name)
+  if problem == NO_MEMORY then error(problem, 0) end
+  if not chunk then return nil, problem end
+  return setfenv(chunk, globals._G)
+end
+
 local redis = globals.redis
 redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3

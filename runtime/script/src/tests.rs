@@ -140,9 +140,7 @@ fn sandbox_escapes_and_stack_overflows_are_errors() {
         Ok(Value::Error(message)) if String::from_utf8_lossy(&message).contains(want) => {}
         other => panic!("{source}: {other:?}"),
     };
-    for name in "os io debug package require load loadstring loadfile dofile getfenv setfenv newproxy print"
-        .split(' ')
-    {
+    for name in "io debug package require load loadfile dofile getfenv setfenv newproxy print".split(' ') {
         check(&format!("return {name}"), "nonexistent global variable");
     }
     for change in ["x = 1", "redis.call = 1", "rawset(_G, 'x', 1)", "string.len = nil"] {
@@ -334,10 +332,27 @@ fn every_byte_of_a_lua_string_affects_its_hash() {
     assert!(collisions <= 3, "{collisions} collisions");
 }
 
+#[test]
+fn loaded_source_runs_in_the_sandbox_and_os_has_only_a_clock() {
+    let text = |source: &str| run(&format!("return tostring({source})"), vec![], LONG);
+    for (source, want) in [
+        ("loadstring('return redis.call(\"a\")')()[1]", "a"),
+        ("pcall(loadstring('return setfenv'))", "false"),
+        ("pcall(loadstring('x = 1'))", "false"),
+        ("select(2, loadstring('\\27Lua'))", "attempt to load a binary chunk"),
+        ("loadstring('not Lua')", "nil"),
+        ("os.clock() <= os.clock()", "true"),
+        ("os.execute or os.exit or os.getenv or os.remove", "nil"),
+    ] {
+        assert_eq!(text(source), Ok(Value::Text(want.into())), "{source}");
+    }
+    assert!(run("loadstring('while true do end')()", vec![], Duration::from_millis(50)).is_err());
+}
+
 /// `may_publish` relies on this.
 #[test]
 fn the_sandbox_lacks_globals_that_could_reach_redis_call_indirectly() {
-    for name in ["valkey", "getfenv", "setfenv", "load", "loadstring", "debug", "require", "package"] {
+    for name in ["valkey", "getfenv", "setfenv", "load", "debug", "require", "package"] {
         let found = run(&format!("return (pcall(function() return {name} end))"), vec![], LONG);
         assert_eq!(found, Ok(Value::Nil), "{name}");
     }

@@ -54,3 +54,15 @@ async fn more_than_a_million_random_elements_are_refused_and_not_cut() {
         assert_eq!(client.ask(&format!("{command} k -1000000")).await, "[]", "{command}");
     }
 }
+
+#[tokio::test]
+async fn a_script_may_select_only_its_own_database() {
+    let slave = start("{one}").await;
+    let mut client = Client::of(&slave).await;
+    let script = "eval redis.call('incr','n')redis.call('select',ARGV[1])return(redis.call('incr','n')) 0";
+    for (own, other) in [(0, 3), (3, 0)] {
+        assert_eq!(client.ask(&format!("select {own}; {script} {own}")).await, ":2");
+        assert!(client.ask(&format!("{script} {other}")).await.contains("cannot SELECT another database"));
+        assert_eq!(client.ask("get n").await, "2");
+    }
+}

@@ -2,8 +2,10 @@
 //! script may use, and passes the operations to an [`Executor`].
 
 use bytes::Bytes;
+use dkc_cluster::config::DATABASES;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::channels::{self, LeaderQueryKind, Message};
+use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, NamespaceAct, Script};
 use dkc_kv::quota::{is_use, may_grow};
 use dkc_kv::{
@@ -33,6 +35,8 @@ const NO_CHANNELS: &str =
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 const NO_TRANSFER: &str = "ERR MOVE and COPY with DB are not supported in a script. Send them as separate \
     commands, or omit DB to copy within the selected database";
+const NO_SELECT: &str =
+    "ERR a script cannot SELECT another database. Select the database on the connection first";
 const UNDECLARED: &str = "ERR on a pair with an upstream a script may use only the keys that it declares";
 const OTHER_SLOT: &str = "CROSSSLOT the script uses a key outside the slots of its declared keys. \
     Declare the key, give the keys the same {tag}, or keep the namespace in one slot \
@@ -156,6 +160,7 @@ impl<E: Executor> Host for RunningScript<'_, E> {
             Request::Connection(command) if command.name == "info" => {
                 dkc_resp::info_for_script(&command.words)
             }
+            Request::Connection(command) if command.name == "select" => return self.select(args),
             Request::Channels(query) => self.describe_channels(&query)?,
             other => match self.on_namespace(&other) {
                 Some(_) if self.script.caller.has_upstream => return self.refuse(UNDECLARED),
@@ -221,6 +226,19 @@ impl<E: Executor> RunningScript<'_, E> {
             key: Bytes::new(),
             act: Act::Namespace(NamespaceAct::RandomKey { seed: self.seed }),
         })
+    }
+
+    /// Accepts a `SELECT` of the script's own database, whose number is the end of the namespace's name.
+    fn select(&self, args: &[Bytes]) -> Result<Value, ScriptAbort> {
+        let suffix = self.executor.request().key.namespace.as_str().rsplit_once('-').map(|(_, it)| it);
+        let is_database = |number: &i64| (1..i64::from(DATABASES)).contains(number);
+        let own = suffix.and_then(|it| parse_exact(it.as_bytes())).filter(is_database).unwrap_or(0);
+        match args.get(1).and_then(|number| parse_exact(number)) {
+            Some(number) if number == own => Ok(Value::OKAY),
+            Some(number) if number == 0 || is_database(&number) => self.refuse(NO_SELECT),
+            Some(_) => Ok(Value::error("ERR DB index is out of range")),
+            None => Ok(Value::error("ERR value is not an integer or out of range")),
+        }
     }
 
     /// Answers `PUBSUB`. Only the tablet of the channels knows the subscribers.
