@@ -149,6 +149,11 @@ impl Credentials {
         is_allowed
     }
 
+    /// Returns whether another pair of the slave serves a database's namespace.
+    pub(super) fn has_pair_for(&self, namespace: &Namespace) -> bool {
+        self.state.lock().databases.has_pair_for(namespace)
+    }
+
     /// Returns whether a database shares its channels with the pair's other databases. It does not if another
     /// pair serves it and either pair has a password, because messages would then get around that password.
     pub(super) fn shares_channels(&self, namespace: &Namespace) -> bool {

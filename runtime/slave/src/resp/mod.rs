@@ -15,6 +15,7 @@ mod crossings;
 mod flush;
 mod inbox;
 mod introspection;
+mod key_events;
 mod leader_queues;
 mod optimistic;
 mod pubsub;

@@ -66,3 +66,17 @@ async fn a_script_may_select_only_its_own_database() {
         assert_eq!(client.ask("get n").await, "2");
     }
 }
+
+#[tokio::test]
+async fn key_events_are_set_for_every_database_that_the_client_may_select() {
+    for namespace in ["spread", "{one}"] {
+        let slave = start(namespace).await;
+        let mut client = Client::of(&slave).await;
+        assert_eq!(client.ask("select 3; config set notify-keyspace-events Ex").await, "+OK");
+        assert_eq!(client.ask("auth secret").await, "+OK");
+        for (database, letters) in [(0, "xE"), (1, ""), (3, "xE"), (15, "xE")] {
+            let found = client.ask(&format!("select {database}; config get notify-keyspace-events")).await;
+            assert_eq!(found, format!("[notify-keyspace-events {letters}]"), "{namespace} {database}");
+        }
+    }
+}

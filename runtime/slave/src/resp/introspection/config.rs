@@ -1,25 +1,21 @@
 //! Implements `CONFIG GET` and `CONFIG SET`. Only the operator can change parameters, so a client may set a
 //! parameter only to its current value. There are two exceptions. A client may change
-//! `notify-keyspace-events`, which the cluster stores for the selected database. It may also change the
-//! settings of the slow log and the latency monitor, which the slave keeps in memory until it reopens the
-//! pair.
+//! `notify-keyspace-events`, which the cluster stores (`key_events.rs`). It may also change the settings of
+//! the slow log and the latency monitor, which the slave keeps in memory until it reopens the pair.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use dkc_kv::Value;
 use dkc_kv::events::KeyEvents;
 use dkc_kv::glob::matches;
 use dkc_kv::number::parse_exact;
-use dkc_kv::operation::{Act, NamespaceAct};
 use dkc_kv::quota::Policy;
-use dkc_kv::{Command, Operation, Operations, Reply, Value, Write};
 use dkc_resp::units::size_bytes;
-use dkc_router::RouteError;
 
 use crate::activity::SLOW_LOG_MAX;
 use crate::databases::DATABASES;
-use crate::protocol::partly_done;
 use crate::resp::answer::error_message;
 use crate::resp::{CommandResult, Resp, SYNTAX, text};
 
@@ -70,7 +66,14 @@ impl Resp {
                 "maxmemory-policy",
                 quota.map_or(Policy::Refuse, |(quota, _)| quota.policy).in_redis().to_owned(),
             ),
-            (EVENTS, if is_requested(EVENTS) { self.events().await? } else { String::new() }),
+            (
+                EVENTS,
+                if is_requested(EVENTS) {
+                    self.key_events().await.map_err(|error| error_message(&error))?
+                } else {
+                    String::new()
+                },
+            ),
             ("port", self.tcp_port().to_string()),
             ("proto-max-bulk-len", self.service.value_max_bytes.to_string()),
             // Only a standby reports itself as a replica, and it refuses writes.
@@ -82,18 +85,6 @@ impl Resp {
             ("timeout", self.service.timeouts.idle().as_secs().to_string()),
         ];
         Ok(all.into_iter().filter(|(name, _)| is_requested(name)).collect())
-    }
-
-    async fn events(&self) -> Result<String, String> {
-        let read = Operation { key: Bytes::new(), act: Act::Namespace(NamespaceAct::Events) };
-        match self.service.router.execute(Operations::one(self.namespace.clone(), read).into_command()).await
-        {
-            Ok(Reply::Value(Value::Text(letters))) => Ok(String::from_utf8_lossy(&letters).into()),
-            // A server that does not support this query cannot send keyspace notifications either, so report
-            // them as turned off.
-            Ok(_) | Err(RouteError::Refused(_)) => Ok(String::new()),
-            Err(error) => Err(error_message(&error)),
-        }
     }
 
     pub(crate) async fn config_get(&self, patterns: &[Bytes]) -> CommandResult {
@@ -141,22 +132,7 @@ impl Resp {
             }
         }
         if let Some(events) = events {
-            let outcomes = self
-                .service
-                .router
-                .execute_everywhere(Command::Write(Write::Notify {
-                    namespace: self.namespace.clone(),
-                    events,
-                }))
-                .await;
-            let outcomes = outcomes.map_err(|error| error_message(&error))?;
-            // Each tablet stores the setting separately, so an error is definite only if none has stored it.
-            let may_be_stored = outcomes
-                .iter()
-                .any(|outcome| outcome.as_ref().err().is_none_or(RouteError::is_outcome_unknown));
-            if let Some(error) = outcomes.into_iter().find_map(Result::err) {
-                return Err(error_message(&if may_be_stored { partly_done(error) } else { error }));
-            }
+            Box::pin(self.set_key_events(events.to_string())).await?;
         }
         let mut log = self.service.activity.slow_log();
         for (name, number) in numbers {

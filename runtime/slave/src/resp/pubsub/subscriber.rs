@@ -206,6 +206,9 @@ impl Resp {
             self.is_closing = true;
             return self.fail(&error, output);
         }
+        if !is_ending {
+            Box::pin(self.restore_key_events(&names)).await;
+        }
         let sharing = self.service.credentials.watch_channel_sharing();
         let others = if is_first { Box::pin(self.sharing_databases()).await } else { Vec::new() };
         let mut subscriber = self.subscriber.take().unwrap_or_else(|| self.new_subscriber(&others, sharing));
