@@ -1,5 +1,7 @@
 //! An application is connected, extended to a second host, and given a new password.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
@@ -83,4 +85,44 @@ fn one_command_connects_an_application_and_its_password_rotates_on_all_hosts() {
     for dir in [loopback.stage.inventory().to_owned(), loopback.stage.state()] {
         assert!(is_stored_in(&dir, "{shop}") && !is_stored_in(&dir, old) && !is_stored_in(&dir, new));
     }
+}
+
+#[test]
+fn a_password_on_loopback_needs_no_tls_and_its_login_survives_a_restart() {
+    let (loopback, port) = (Loopback::running(1), free_port());
+    let register = format!("register app shop --on 127.0.0.1 --listen {port} --yes -o json");
+    let registered = |option: &str| {
+        let output = loopback.run(&format!("{register} {option}"));
+        assert!(output.status.success(), "{option}: {}", String::from_utf8_lossy(&output.stderr));
+        serde_json::from_slice::<Value>(&output.stdout).expect("JSON")[0].take()
+    };
+    let connect = || BufReader::new(TcpStream::connect(("127.0.0.1", port)).expect("a connection"));
+    let ask = |client: &mut BufReader<TcpStream>, line: &str| {
+        let mut reply = Vec::new();
+        let _ = write!(client.get_mut(), "{line}\r\n").and_then(|()| client.read_until(b'\n', &mut reply));
+        String::from_utf8_lossy(&reply).trim_end().to_owned()
+    };
+    let public = format!("register app api --on 127.0.0.1 --password --listen 0.0.0.0:{port} --yes");
+    assert!(String::from_utf8_lossy(&loopback.run(&public).stderr).contains("needs --tls"));
+
+    let first = registered("--password");
+    let (password, mut client) = (field(&first, "password"), connect());
+    assert_eq!(field(&first, "url"), format!("redis://default:{password}@127.0.0.1:{port}"));
+    assert_eq!(field(&first, "test"), "passed");
+    assert!(ask(&mut client, "INCR n").starts_with("-NOAUTH"));
+    assert_eq!(ask(&mut client, &format!("AUTH {password}")), "+OK");
+    let mut stranger = connect();
+    assert!(ask(&mut stranger, "INCR n").starts_with("-NOAUTH"));
+    loopback.ok("restart slave --id 0 --yes");
+    assert_eq!(ask(&mut client, "INCR n"), ":1");
+    assert!(!ask(&mut stranger, "INCR n").starts_with(':'));
+    loopback.ok("deploy --dry-run --exit-code");
+    assert!(field(&registered(""), "url").starts_with("redis://"));
+
+    let strict = registered("--tls");
+    assert!(accepts(&strict, password));
+    assert_ne!(ask(&mut connect(), &format!("AUTH {password}")), "+OK");
+    registered("--password");
+    assert!(accepts(&strict, password), "TLS stays possible");
+    assert_eq!(ask(&mut connect(), &format!("AUTH {password}")), "+OK");
 }

@@ -135,6 +135,20 @@ pub fn register_app_pairs(
     Ok(EditOutcome::from(inventory, after, lines))
 }
 
+/// Lets the application's pairs accept their password without TLS, or only with it. Call it after
+/// [`register_app_pairs`].
+pub fn set_app_tls(inventory: &Inventory, app: &App, needs_tls: bool) -> Result<EditOutcome, EditError> {
+    let mut after = inventory.clone();
+    for (_, pair) in app.pairs(inventory) {
+        if !needs_tls && pair.app_on_loopback().is_none() {
+            let rule = "other hosts could reach it, so it needs --tls".into();
+            return Err(EditError::BadValue { what: format!("address {}", pair.listen), rule });
+        }
+        after.set_without_tls(&app.cluster, pair, !needs_tls);
+    }
+    Ok(EditOutcome::from(inventory, after, Vec::new()))
+}
+
 /// Returns the pair for a host that has none. It has the settings and the passwords of the application's
 /// first pair, so that the application finds the same service on every host.
 fn new_pair(
@@ -279,6 +293,21 @@ mod tests {
         assert_eq!(addresses("shop"), ["127.0.0.1:6381"; 3]);
         assert_eq!(addresses("blog"), ["127.0.0.1:6382"; 2]);
         assert_eq!(passwords(&grown, "shop"), [[hash("one"), None]; 3]);
+    }
+
+    #[test]
+    fn only_the_slaves_of_an_application_on_loopback_accept_its_password_without_tls() {
+        let both =
+            register(&register(&cluster(), ["{shop}", "a", "one", ""]).unwrap(), ["blog", "b", "two", ""]);
+        let plain = set_app_tls(&both.unwrap(), &app("{shop}"), false).unwrap().inventory;
+        let nodes = plain.nodes_of(&app("blog").cluster);
+        let listed =
+            nodes.iter().map(|node| plain.added_parameters_of_node(node).unwrap().apps_without_tls.clone());
+        assert_eq!(Vec::from_iter(listed), ["none", "none", "none", "shop", "none"]);
+        let strict = set_app_tls(&plain, &app("{shop}"), true).unwrap().inventory;
+        assert!(strict.clusters.values().all(|cluster| cluster.parameters.is_empty()));
+        let public = register(&cluster(), ["api", "a", "one", "0.0.0.0:7000"]).unwrap();
+        assert!(set_app_tls(&public, &app("api"), false).unwrap_err().to_string().contains("needs --tls"));
     }
 
     #[test]

@@ -50,6 +50,7 @@ fn adopt_settings(inventory: &mut Inventory, name: &ClusterName, settings: &Fore
     let ForeignSettings { node, written, wanted, .. } = settings;
     if let NodeName::Slave(_, id) = node {
         inventory.slaves.entry(*id).and_modify(|slave| slave.pairs = written.registered_pairs());
+        inventory.adopt_plain_apps(written);
         return;
     }
     for row in Parameter::all() {

@@ -76,6 +76,8 @@ pub fn fetch(inventory: &Inventory, request: &Fetch) -> Result<EditOutcome, Edit
             catch_up(&mut after, &request.observed, name, &mut lines);
         }
         add_slaves(&mut after, name, nodes, &mut lines)?;
+        let is_new_slave = |node: &&&FetchedNode<'_>| matches!(&node.config.role, Role::Slave(slave) if !inventory.slaves.contains_key(&slave.id));
+        nodes.iter().filter(is_new_slave).for_each(|node| after.adopt_plain_apps(&node.config));
     }
     add_hosts(&mut after, request, &found, &mut lines);
     add_zones(&mut after, inventory, &by_cluster);

@@ -64,6 +64,12 @@ pub fn upgrade_with_parameters(
             let refusal = Refusal::new(error_ids::PROGRAM_TOO_OLD, message);
             return Err(refusal.advise([format!("backup disable -n {name}")]).into());
         }
+        let plain_apps = AddedParameters::APPS_WITHOUT_TLS;
+        if set.contains_key(plain_apps) && !previous.has_parameter(plain_apps) {
+            let message = format!("the previous program of {name} accepts a password only with TLS");
+            let refusal = Refusal::new(error_ids::PROGRAM_TOO_OLD, message);
+            return Err(refusal.advise([format!("modify config -c {name} --reset {plain_apps}")]).into());
+        }
         let added = ADDED_PARAMETERS.iter().map(|row| row.name).filter(|name| *name != FormatHold::PARAMETER);
         let unknown = added.filter(|name| set.contains_key(*name) && !previous.has_parameter(name));
         change.unset.extend(unknown.map(str::to_owned));

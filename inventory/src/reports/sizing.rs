@@ -68,8 +68,9 @@ fn refit(inventory: &Inventory, name: &ClusterName, sizes: &HostSizes) -> Option
     let mut cluster = inventory.clusters.get(name)?.clone();
     let backup_node = cluster.parameters.remove_entry(crate::wanted::backup_node::RECORD);
     let moves = cluster.parameters.remove_entry(crate::wanted::twins::RECORD);
+    let plain_apps = cluster.parameters.remove_entry(crate::wanted::plain_apps::RECORD);
     cluster.parameters = fitted::chosen(&cluster.parameters);
-    cluster.parameters.extend(moves);
+    cluster.parameters.extend(moves.into_iter().chain(plain_apps));
     cluster.parameters.extend(backup_node.filter(|_| inventory.recorded_backup_node(name).is_some()));
     let hosts = inventory.hosts_of(inventory.servers_of(name));
     let hosts = hosts.iter().map(|host| Some(shared_host(inventory, name, host, *sizes.get(host)?)));

@@ -22,7 +22,8 @@ pub(crate) fn values(own: &Overrides) -> Overrides {
 /// Returns the parameters without the fitted values and dkc's own records.
 pub fn chosen(own: &Overrides) -> Overrides {
     let (fitted, mut chosen) = (values(own), own.clone());
-    let records = [RECORD, crate::wanted::backup_node::RECORD, crate::wanted::twins::RECORD];
+    let records =
+        [RECORD, crate::wanted::backup_node::RECORD, crate::wanted::twins::RECORD, super::plain_apps::RECORD];
     chosen.retain(|name, _| !records.contains(&name.as_str()) && !fitted.contains_key(name));
     chosen
 }

@@ -6,6 +6,7 @@ pub mod generation;
 pub mod model;
 pub mod names;
 pub mod parameters;
+pub(crate) mod plain_apps;
 pub(crate) mod record;
 pub(crate) mod siblings;
 #[doc(hidden)]

@@ -63,6 +63,7 @@ impl Inventory {
         if !node.is_server() && self.as_backup_node(node).is_none() {
             overrides.remove(AddedParameters::BACKUP_NODE);
         }
+        self.keep_own_plain_apps(node, &mut overrides);
         Some(AddedParameters::in_overrides(&overrides))
     }
 

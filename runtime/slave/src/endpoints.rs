@@ -8,6 +8,7 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::config;
 use dkc_cluster::config::Pair;
 use dkc_net::Tls;
+use dkc_node::config::ActiveConfig;
 use dkc_platform::worker::Workers;
 use dkc_router::Router;
 use futures::future::BoxFuture;
@@ -19,7 +20,7 @@ use crate::console::ConsoleHandler;
 use crate::credentials::Credentials;
 use crate::emulation::PairEmulation;
 use crate::handover::Handover;
-use crate::listener::{Listener, Socket};
+use crate::listener::{Listener, PairTls, Socket, uses_tls};
 use crate::memcache::Memcache;
 use crate::memory::Memory;
 use crate::protocol::{Protocol, Service};
@@ -36,6 +37,7 @@ use crate::upstream::Upstream;
 pub(super) struct SharedResources {
     pub router: Router,
     pub tls: Arc<Tls>,
+    pub in_use: ActiveConfig,
     pub traffic: Arc<Traffic>,
     pub memory: Arc<Memory>,
     pub timeouts: Arc<Timeouts>,
@@ -142,7 +144,9 @@ fn listen<P: Protocol<Statistics: Default>>(
         protocol: pair.protocol,
         socket: socket.clone(),
         second_socket: second_socket.clone(),
-        tls: crate::listener::uses_tls(pair).then(|| shared.tls.clone()),
+        tls: uses_tls(pair).then(|| {
+            Arc::new(PairTls { tls: shared.tls.clone(), in_use: shared.in_use.clone(), pair: pair.clone() })
+        }),
         service,
         sources: shared.sources.clone(),
     };

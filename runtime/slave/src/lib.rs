@@ -224,9 +224,12 @@ impl Slave {
         let limits = Limits::from_parameters(&config.parameters);
         let timeouts = Arc::new(Timeouts::new(limits, memory.clone(), traffic.clone()));
         let connections_max = host_limits::FileLimit::of_process().fit(config.parameters.connections_max);
+        let in_use =
+            ActiveConfig::of_file(directory, NodeFile { config: config.clone(), added: added.clone() });
         let shared = Arc::new(SharedResources {
             router: router.clone(),
             tls: tls.clone(),
+            in_use: in_use.clone(),
             traffic,
             memory,
             timeouts,
@@ -242,7 +245,7 @@ impl Slave {
         let directory = directory.to_owned();
         let certificates = Certificates::new(tls, directory.clone());
         Ok(Slave {
-            in_use: ActiveConfig::of_file(&directory, NodeFile { config: config.clone(), added }),
+            in_use,
             backup_service: backup_service::BackupService::new(&directory),
             directory,
             config,

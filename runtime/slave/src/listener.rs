@@ -1,5 +1,5 @@
 //! Accepts the connections of applications on a TCP port or a Unix socket. A TCP pair with a password uses
-//! TLS with the slave's certificate, except in `dkc serve`.
+//! TLS with the slave's certificate, except in `dkc serve`. On loopback, a parameter can make TLS optional.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use dkc_cluster::config::{self, Pair};
 use dkc_net::Tls;
+use dkc_node::config::ActiveConfig;
 use dkc_platform::retry::Retry;
 use dkc_platform::watchdog::Watched;
 use dkc_platform::{accept, unix_socket};
@@ -47,7 +48,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a stopping pair checks whether its connections have finished.
 const STOP_INTERVAL: Duration = Duration::from_millis(10);
 
-/// This is not part of the configuration, so that no file can switch off the TLS of a cluster's slave.
+/// This is not part of the configuration, so that no file can switch off TLS towards other hosts.
 static PASSWORDS_NEED_TLS: AtomicBool = AtomicBool::new(true);
 
 /// Makes the pairs that this process opens accept their passwords over plain TCP, as `redis-server` does.
@@ -57,6 +58,22 @@ pub fn accept_passwords_without_tls() {
 
 pub(crate) fn uses_tls(pair: &Pair) -> bool {
     pair.password_sha256.is_some() && PASSWORDS_NEED_TLS.load(Ordering::Relaxed)
+}
+
+/// The first byte of a TLS handshake, with which no Redis command begins.
+const HANDSHAKE_RECORD: u8 = 0x16;
+
+/// The TLS of a pair that has a password.
+pub(super) struct PairTls {
+    pub tls: Arc<Tls>,
+    pub in_use: ActiveConfig,
+    pub pair: Pair,
+}
+
+impl PairTls {
+    fn is_optional(&self) -> bool {
+        self.in_use.added().allows_no_tls(&self.pair)
+    }
 }
 
 /// The listening socket of a pair. It is shared through an `Arc`, so that it stays open when a reload
@@ -102,7 +119,7 @@ pub(super) struct Listener<P: Protocol> {
     /// The socket on which the pair acts as a second Sentinel (see `second_sentinel.rs`).
     pub second_socket: Option<Arc<Socket>>,
     /// Present if the pair uses TLS.
-    pub tls: Option<Arc<Tls>>,
+    pub tls: Option<Arc<PairTls>>,
     pub service: Arc<Service<P>>,
     pub sources: Arc<Sources>,
 }
@@ -187,7 +204,7 @@ impl<P: Protocol> Listener<P> {
 
     /// Restores what the slave's previous program has saved of this pair, and returns its connections.
     fn restore(&self) -> Vec<(AcceptedStream, SavedConnection)> {
-        let mut restored = Vec::new();
+        let (mut restored, needs_tls) = (Vec::new(), self.tls.as_ref().is_some_and(|tls| !tls.is_optional()));
         for pair in self.service.handover.take_pairs(&self.service.listen) {
             P::restore_shared(&self.service, pair.shared);
             for mut saved in pair.connections {
@@ -195,9 +212,7 @@ impl<P: Protocol> Listener<P> {
                 let stream = match &*self.socket {
                     Socket::Unix(..) => UnixStream::from_std(socket.into()).map(AcceptedStream::Unix),
                     // The pair has got a password, and with it TLS.
-                    Socket::Tcp(_) if self.service.credentials.has_password() && !saved.is_closing => {
-                        continue;
-                    }
+                    Socket::Tcp(_) if needs_tls && !saved.is_closing => continue,
                     Socket::Tcp(_) => TcpStream::from_std(socket.into()).map(AcceptedStream::Tcp),
                 };
                 restored.extend(stream.ok().map(|stream| (stream, saved)));
@@ -259,8 +274,14 @@ impl<P: Protocol> Listener<P> {
                 // Boxed, so that the TLS state does not enlarge the futures of plain connections.
                 (AcceptedStream::Tcp(stream), tls) => {
                     Box::pin(async {
-                        let entered =
-                            serve_with_password(stream, tls.as_deref(), &service, admission, wait_state);
+                        let entered = serve_with_password(
+                            stream,
+                            tls.as_deref(),
+                            &service,
+                            admission,
+                            wait_state,
+                            saved,
+                        );
                         let Some(eviction) = eviction else { return entered.await };
                         tokio::select! {
                             biased;
@@ -325,14 +346,15 @@ async fn serve_or_refuse<P: Protocol>(
 /// is closed without an error message, because sending one would cost a handshake.
 async fn serve_with_password<P: Protocol>(
     stream: TcpStream,
-    tls: Option<&Tls>,
+    tls: Option<&PairTls>,
     service: &Arc<Service<P>>,
     admission: Option<Admission>,
     wait_state: Arc<WaitState>,
+    saved: Option<Box<SavedConnection>>,
 ) -> Served {
-    let Some(tls) = tls else {
+    let Some(tls) = tls.filter(|_| saved.is_none()) else {
         stream.set_nodelay(true)?;
-        return serve_or_refuse(Box::new(stream), service, admission, wait_state, None).await;
+        return serve_or_refuse(Box::new(stream), service, admission, wait_state, saved).await;
     };
     let Some(admission) = admission else { return Ok(None) };
     service.timeouts.note(&wait_state, WaitReason::Login);
@@ -341,13 +363,18 @@ async fn serve_with_password<P: Protocol>(
     wait_state.set_idle(true);
     let note_step = || service.timeouts.note_handshake_step(&wait_state);
     let handshake = async move {
-        stream.readable().await?;
+        let mut first = [0];
+        if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE_RECORD] && tls.is_optional() {
+            return Ok(Box::new(stream) as ClientStream);
+        }
         wait_for_handshake_turn().await;
         note_step();
-        tls.acceptor().accept_with(stream, limited).await.inspect(|_| note_step())
+        let stream = tls.tls.acceptor().accept_with(stream, limited).await?;
+        note_step();
+        io::Result::Ok(Box::new(stream) as ClientStream)
     };
     let stream = match wait_state.unless_idle_at_end(pin!(handshake)).await {
-        Some(stream) => Box::new(stream?),
+        Some(stream) => stream?,
         None => return Ok(None),
     };
     wait_state.set_idle(false);

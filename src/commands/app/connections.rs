@@ -60,7 +60,10 @@ impl<'a> Connections<'a> {
         let connection = |(slave, pair): (SlaveId, &Pair)| {
             let node = app.slave(slave);
             let host = inventory.host_of(&node).filter(|_| slaves.contains(&node))?;
-            let (address, has_tls) = (client_address(&host, pair)?, pair.password_sha256.is_some());
+            let (address, has_tls) = (
+                client_address(&host, pair)?,
+                pair.password_sha256.is_some() && !inventory.allows_no_tls(slave, pair),
+            );
             let ca_file = observed.facts(&host).map(|facts| public_anchors_path(&facts.root, &app.cluster));
             Some(Connection {
                 cluster: app.cluster.clone(),
@@ -183,6 +186,12 @@ impl Connection {
         }
         let (address, ca_file, password) =
             (self.address.clone(), self.ca_file.clone(), self.password.clone());
+        let has_password = inventory.slaves[&self.slave].pairs.iter().any(|pair| {
+            pair.password_sha256.is_some() && client_address(&self.host, pair).as_ref() == Some(&address)
+        });
+        if has_password && password.is_none() && ca_file.is_none() {
+            return Ok(TestResult::Skipped("the login needs the password".into()));
+        }
         let test = ConnectionTest { address, ca_file, password };
         Ok(test.run_on(&host, dir).await)
     }

@@ -57,7 +57,7 @@ struct NamedApp {
 /// the password only once, as a part of the URL, and stores only its digest.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  register app shop --on 10.0.0.21 10.0.0.22 --tls\n  register app shop --on admin@app3\n  register app pages --on @web --spread --dry-run\n  register app api --on 10.0.0.21 --tls --listen 0.0.0.0:6390"
+    after_help = "EXAMPLES\n  register app shop --on 10.0.0.21 10.0.0.22 --password\n  register app shop --on admin@app3\n  register app pages --on @web --spread --dry-run\n  register app api --on 10.0.0.21 --tls --listen 0.0.0.0:6390"
 )]
 #[command(add = syntax().told_by("on tls one-slot spread").search("application url"))]
 pub(crate) struct RegisterArgs {
@@ -67,7 +67,10 @@ pub(crate) struct RegisterArgs {
     /// @GROUP
     #[arg(long = "on", required = true, num_args = 1.., value_name = "HOST", add = crate::words::complete::hosts())]
     hosts: Vec<String>,
-    /// Require TLS and a password, which dkc generates
+    /// Require a password, which dkc generates. The pair stays on loopback, where it needs no TLS
+    #[arg(long, conflicts_with = "tls")]
+    password: bool,
+    /// Require TLS and a password, which dkc generates. Clients on other hosts need this
     #[arg(long)]
     tls: bool,
     /// A port on 127.0.0.1, or an address such as 0.0.0.0:6390 for clients on other hosts (default: the first
@@ -159,7 +162,7 @@ impl NamedApp {
 
 pub(crate) async fn register(session: &mut Session, args: RegisterArgs) -> Result<(), CommandError> {
     let app = args.named.resolve(session, REGISTER).await?;
-    let (inventory, password) = (session.inventory()?, NewPassword::generate_if(args.tls)?);
+    let (inventory, password) = (session.inventory()?, NewPassword::generate_if(args.tls || args.password)?);
     warn_of_namesake(session, &inventory, &args.named.app, &app);
     let wanted = args.new_hosts.applied_to_all(destinations(&inventory, &args.hosts)?);
     if wanted.is_empty() || wanted.iter().any(|host| host.node_port.is_some()) {
@@ -183,14 +186,26 @@ pub(crate) async fn register(session: &mut Session, args: RegisterArgs) -> Resul
     };
     // A mistake in the request is reported before any login to a new host.
     let (edited, request) = add_slaves(&new)?;
-    edit::register_app_pairs(&edited.inventory, &ObservedState::default(), &request)?;
+    let add_pairs = |edited: EditOutcome, observed: &ObservedState, request: &RegisterApp| {
+        let pairs = edit::register_app_pairs(&edited.inventory, observed, request)?;
+        let is_chosen = args.tls || args.password;
+        let tls =
+            is_chosen.then(|| edit::set_app_tls(&pairs.inventory, &request.app, args.tls)).transpose()?;
+        Ok::<_, CommandError>(tls.into_iter().fold(edited.and(pairs), EditOutcome::and))
+    };
+    add_pairs(edited, &ObservedState::default(), &request)?;
     new.meet(session, REGISTER).await?;
     let (edited, request) = add_slaves(&new)?;
     let (edited, observed) = observe(session, REGISTER, &app, edited).await?;
-    let pairs = edit::register_app_pairs(&edited.inventory, &observed, &request)?;
-    let edited = edited.and(pairs);
+    let edited = add_pairs(edited, &observed, &request)?;
     let mut slaves = slaves_of(&edited.inventory, &app);
-    slaves.retain(|node| edited.inventory.host_of(node).is_some_and(|host| request.hosts.contains(&host)));
+    // A change between --tls and --password concerns every host of the application.
+    let changes_tls = app
+        .pairs(&inventory)
+        .iter()
+        .any(|(id, pair)| inventory.allows_no_tls(*id, pair) != edited.inventory.allows_no_tls(*id, pair));
+    let is_named = |host| request.hosts.contains(&host);
+    slaves.retain(|node| changes_tls || edited.inventory.host_of(node).is_some_and(is_named));
     let inactive = InactiveSlaves::Start(Box::new(deploy::own_program()?));
     let undo = removal_commands(&edited, &app);
     let rollout = Rollout { verb: REGISTER, app, slaves, inactive, allow_silent: false, password, undo };

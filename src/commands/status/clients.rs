@@ -40,12 +40,17 @@ fn destination(host: &HostAddress, pair: &Pair) -> String {
 /// Returns a line for each address, such as `Redis clients connect to 127.0.0.1:6379 on h4`.
 pub fn connections(inventory: &Inventory, cluster: &str) -> Vec<String> {
     let mut listeners: BTreeMap<_, Vec<(HostAddress, &Pair)>> = BTreeMap::new();
-    for slave in inventory.slaves.values().filter(|slave| slave.cluster.as_str() == cluster) {
+    for (id, slave) in inventory.slaves.iter().filter(|(_, slave)| slave.cluster.as_str() == cluster) {
         for pair in &slave.pairs {
             let protocol = if pair.protocol == Protocol::Redis { "Redis" } else { "memcached" };
             let host = slave.host.clone().unwrap_or_else(this_machine);
             listeners
-                .entry((protocol, &pair.listen, pair.password_sha256.is_some()))
+                .entry((
+                    protocol,
+                    &pair.listen,
+                    pair.password_sha256.is_some(),
+                    inventory.allows_no_tls(*id, pair),
+                ))
                 .or_default()
                 .push((host, pair));
         }
@@ -53,19 +58,23 @@ pub fn connections(inventory: &Inventory, cluster: &str) -> Vec<String> {
     if listeners.len() > NAMED_MAX {
         return vec![format!("clients connect to {} addresses, which show pair lists", listeners.len())];
     }
-    let lines = listeners.iter().map(|((protocol, ..), pairs)| {
-        format!("{protocol} clients connect to {}", destinations(inventory, pairs))
+    let lines = listeners.iter().map(|((protocol, .., is_plain), pairs)| {
+        format!("{protocol} clients connect to {}", destinations(inventory, pairs, *is_plain))
     });
     lines.collect()
 }
 
 /// Describes one or more pairs that listen on the same address of their hosts.
-fn destinations(inventory: &Inventory, pairs: &[(HostAddress, &Pair)]) -> String {
+fn destinations(inventory: &Inventory, pairs: &[(HostAddress, &Pair)], is_plain: bool) -> String {
     let name = |host: &HostAddress| {
         let is_local = inventory.host(host).is_some_and(|entry| entry.local);
         if is_local { "this machine".to_owned() } else { inventory.name_of(host).to_string() }
     };
-    let first = destination(&pairs[0].0, pairs[0].1);
+    let first = if is_plain {
+        format!("redis://{}", pairs[0].1.listen)
+    } else {
+        destination(&pairs[0].0, pairs[0].1)
+    };
     match (is_host_only(pairs[0].1), pairs.len() > NAMED_MAX) {
         (true, true) => format!("{first} on {}", numbers::count(pairs.len(), "host")),
         (true, false) => format!("{first} on {}", join(pairs.iter().map(|(host, _)| name(host)), ", ")),
@@ -87,7 +96,7 @@ mod tests {
             let mut pair: Pair = serde_yaml::from_str(&fields).unwrap();
             pair.password_sha256 = Some(PasswordHash::of(b"secret"));
             let pairs = Vec::from_iter(hosts.split(' ').map(|host| (host.parse().unwrap(), &pair)));
-            destinations(&Inventory::default(), &pairs)
+            destinations(&Inventory::default(), &pairs, false)
         };
         assert_eq!(text("redis", "0.0.0.0:6380", "h4 h5"), "rediss://h4:6380, rediss://h5:6380");
         assert_eq!(text("redis", "[::]:6380", "a b c d"), "rediss://a:6380, or to one of 3 other hosts");

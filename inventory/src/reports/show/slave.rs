@@ -47,7 +47,8 @@ pub fn list_slaves(inventory: &Inventory, filter: &SlaveFilter) -> Result<Vec<St
 pub fn show_slaves(inventory: &Inventory, filter: &SlaveFilter) -> Result<ShowOutput, EditError> {
     let mut shown = ShowOutput::new(&["ID", "CLUSTER", "HOST", "PAIRS", "DEPLOYED"]);
     for (id, slave) in select(inventory, filter)? {
-        let mut pairs: Vec<String> = slave.pairs.iter().map(describe_pair).collect();
+        let describe = |pair| describe_pair(pair, inventory.allows_no_tls(id, pair));
+        let mut pairs: Vec<String> = slave.pairs.iter().map(describe).collect();
         let mut fields = fields(id, slave);
         if let Some(record) = inventory.backup_node_of(&slave.cluster).filter(|record| record.id == id) {
             pairs.push("none (backup node)".into());
@@ -78,7 +79,7 @@ pub fn show_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<ShowOutp
     let pairs = select_pairs(inventory, filter)?;
     let mut header = vec!["SLAVE", "LISTEN", "PROTOCOL", "NAMESPACE"];
     // Few pairs have options, so add that column only if it is needed.
-    let has_options = pairs.iter().any(|(_, pair)| !describe_pair_options(pair).is_empty());
+    let has_options = pairs.iter().any(|(_, pair)| !describe_pair_options(pair, false).is_empty());
     header.extend(has_options.then_some("OPTIONS"));
     let mut shown = ShowOutput::new(&header);
     for (id, pair) in pairs {
@@ -117,7 +118,9 @@ pub fn show_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<ShowOutp
             pair.protocol.name().into(),
             pair.namespace.to_string(),
         ];
-        row.extend(has_options.then(|| describe_pair_options(pair).join("; ")));
+        row.extend(
+            has_options.then(|| describe_pair_options(pair, inventory.allows_no_tls(id, pair)).join("; ")),
+        );
         shown.push(fields, row);
     }
     Ok(shown)
@@ -196,15 +199,16 @@ fn pair_document(pair: &Pair) -> Document {
     ])
 }
 
-fn describe_pair(pair: &Pair) -> String {
+fn describe_pair(pair: &Pair, allows_no_tls: bool) -> String {
     let mut word = format!("{} {} {}", pair.listen, pair.protocol.name(), pair.namespace);
-    describe_pair_options(pair).iter().for_each(|option| word += &format!("; {option}"));
+    describe_pair_options(pair, allows_no_tls).iter().for_each(|option| word += &format!("; {option}"));
     word
 }
 
 /// Describes a pair's optional settings: password, upstream, stale reads and cache.
-fn describe_pair_options(pair: &Pair) -> Vec<String> {
-    let protected = pair.password_sha256.map(|_| TLS_LABEL.to_owned());
+fn describe_pair_options(pair: &Pair, allows_no_tls: bool) -> Vec<String> {
+    let protected =
+        pair.password_sha256.map(|_| if allows_no_tls { "a password" } else { TLS_LABEL }.to_owned());
     let upstream = pair.upstream.iter().map(|upstream| format!("upstream {}", upstream_text(upstream)));
     let rotating = pair.old_password_sha256.map(|_| ROTATION_LABEL.to_owned());
     let emulation = pair.emulate.iter().map(|emulation| format!("emulates {emulation}"));

@@ -13,12 +13,12 @@ use dkc_base::ordering::Gather;
 use dkc_kv::{VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT};
 use serde_yaml::Value;
 
-use super::NodeConfig;
 use super::change::ConfigChange;
 use super::hold::FormatHold;
 use super::parameters::{ADDED_PARAMETERS, AddedValues, Parameter, Parameters};
 use super::parse::BadConfig;
 use super::setting::Setting;
+use super::{NodeConfig, Pair};
 
 /// The added parameters, all with valid values. It dereferences to their typed [`AddedValues`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +49,8 @@ impl AddedParameters {
     pub const BACKUP_NODE: &'static str = "backup_node";
     /// The name of the parameter that records the namespaces that have changed their layout.
     pub const MOVED_NAMESPACES: &'static str = "moved_namespaces";
+    /// The name of the parameter that lists the applications with a password but without TLS.
+    pub const APPS_WITHOUT_TLS: &'static str = "apps_without_tls";
     /// The name of the parameter for a server's threads.
     pub const WORKER_THREADS: &'static str = "worker_threads";
     /// The name of the parameter for a slave's threads.
@@ -116,6 +118,13 @@ impl AddedParameters {
     /// Returns the disk formats that `hold_formats` holds, unless it is `off`.
     pub fn format_hold(&self) -> Option<FormatHold> {
         FormatHold::named(&self.hold_formats)
+    }
+
+    /// Returns whether a pair with a password accepts connections without TLS too.
+    pub fn allows_no_tls(&self, pair: &Pair) -> bool {
+        let listed =
+            self.changed.contains_key(AddedParameters::APPS_WITHOUT_TLS).then_some(&self.apps_without_tls);
+        listed.zip(pair.app_on_loopback()).is_some_and(|(all, own)| all.split(',').any(|it| it.trim() == own))
     }
 
     /// Returns the number of a server's worker threads, if it is set.

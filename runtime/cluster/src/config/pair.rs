@@ -30,7 +30,8 @@ pub struct Pair {
     pub staleness_max_ms: Option<u32>,
     /// If set, the slave caches the values that it reads.
     pub cache: Option<PairCache>,
-    /// The digest of the password that applications must send. A pair with a password accepts only TLS.
+    /// The digest of the password that applications must send. A pair with a password accepts only TLS,
+    /// unless the parameter `apps_without_tls` lists it.
     pub password_sha256: Option<PasswordHash>,
     /// The digest of the previous password, which the pair also accepts during a rotation.
     pub old_password_sha256: Option<PasswordHash>,
@@ -185,6 +186,14 @@ impl Pair {
             && (&self.emulate, &self.namespace) == (&other.emulate, &other.namespace)
             && is_public(self)
             && is_public(other)
+    }
+
+    /// Returns the name by which `apps_without_tls` lists the pair, if it is a Redis pair on loopback with a
+    /// password. The name has no braces, so it outlasts a change of the layout.
+    pub fn app_on_loopback(&self) -> Option<String> {
+        let is_local = self.listen.parse::<std::net::SocketAddr>().is_ok_and(|at| at.ip().is_loopback());
+        (is_local && self.protocol == Protocol::Redis && self.password_sha256.is_some())
+            .then(|| self.namespace.as_str().replace(['{', '}'], ""))
     }
 
     /// Returns the passwords that the pair accepts, the current one first.

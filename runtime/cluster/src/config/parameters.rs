@@ -421,6 +421,9 @@ parameters! {
         moved_namespaces: String = NONE.to_owned(), "", Range::Text { max_bytes: 65536 }, Dynamic,
             "The old and the present name of each namespace that has changed its layout. \
              `modify namespace` maintains this list.";
+        apps_without_tls: String = NONE.to_owned(), "", Range::Text { max_bytes: 65536 }, Dynamic,
+            "The applications whose Redis pairs on loopback also accept their password without TLS. \
+             `register app --password` adds to this list.";
     ]
 }
 
