@@ -14,7 +14,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
 
 pub(crate) use self::added::AnyCommand;
-pub(crate) use self::serve::own_options_first;
+pub(crate) use self::serve::{is_in_image, own_options_first};
 pub use self::verbs::Command;
 use crate::commands::help;
 use crate::ui::Format;

@@ -14,7 +14,7 @@ use std::process::Command;
 const PREFIXES: [&str; 4] = ["DKC_", "AWS_", "XDG_", "LC_"];
 const NAMES: [&str; 5] = ["LANG", "NO_COLOR", "PAGER", "TMPDIR", "TZ"];
 /// Clients often get the password from the same file, with the same line end.
-const PASSWORD: &str = "DKC_PASSWORD";
+const PASSWORDS: [&str; 3] = ["DKC_PASSWORD", "REDISCLI_AUTH", "VALKEYCLI_AUTH"];
 
 /// Restarts the program in this process if a variable needs trimming. Changing the environment in place
 /// would be unsafe. If the restart fails, the program continues with the variables as they are.
@@ -36,7 +36,7 @@ fn trimmed<'v>(name: &OsStr, value: &'v OsStr) -> Option<&'v str> {
     let is_read = PREFIXES.iter().any(|prefix| name.starts_with(prefix)) || NAMES.contains(&name);
     let plain = value.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
     // Earlier releases created stores and inventories under the untrimmed name.
-    (is_read && name != PASSWORD && plain != value && !Path::new(value).exists()).then_some(plain)
+    (is_read && !PASSWORDS.contains(&name) && plain != value && !Path::new(value).exists()).then_some(plain)
 }
 
 #[cfg(test)]

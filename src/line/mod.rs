@@ -10,3 +10,4 @@ pub(crate) mod program;
 mod repl;
 mod runner;
 mod shell_completion;
+mod stand_ins;

@@ -32,6 +32,9 @@ pub fn main() -> ExitCode {
     if let Some(status) = world::askpass::run_if_helper(&arguments) {
         return status;
     }
+    if let Some(status) = super::stand_ins::run_if_named(&arguments) {
+        return status;
+    }
     if let Some(rest) = daemon_arguments(&arguments) {
         return match dkc_load::subprocess::asked(&rest) {
             Some(load) => dkc_load::subprocess::main(load),

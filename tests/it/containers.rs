@@ -398,11 +398,25 @@ fn the_image_runs_in_both_roles_without_privileges_on_a_read_only_root() {
                 (is_ready || running.is_finished()).then_some(())
             });
             let redis = lab.sh("admin", "redis-cli incr n");
+            let check = |script: &str| {
+                lab.sh("admin", &format!("{container} ENTRY=/bin/sh PORT=6379 -- -c '{script}'")).status
+            };
+            let checks = [
+                check("valkey-cli -p $PORT ping | grep -q PONG"),
+                check("redis-cli -p 1 ping || exit 7"),
+                check("redis-cli no-such-command"),
+                check("redis-cli -e no-such-command"),
+                check("redis-cli ping && rm x"),
+            ];
+            let own_client =
+                lab.sh("admin", &format!("{container} ENTRY=/usr/bin/redis-cli -- --raw echo hi"));
             let memcached = cluster::exchange(lab, "admin", 11211, "version\r\nquit\r\n");
             let stopped = lab.sh("admin", &format!("pkill -TERM -u {user} -x dkc"));
             let logged = running.join().unwrap().ok();
             assert!(logged.stdout.is_empty() && !logged.stderr.is_empty(), "it logs to standard error");
             redis.prints("1");
+            own_client.prints("hi");
+            assert_eq!(checks, [0, 7, 0, 1, 2]);
             assert!(memcached.starts_with("VERSION"), "{memcached}");
             stopped.ok();
         });

@@ -6,7 +6,7 @@
 //! *Invariant:* a command that was sent but not answered is never sent again.
 
 mod console;
-mod reply;
+pub(crate) mod reply;
 mod syntax;
 mod without_pair;
 

@@ -12,6 +12,10 @@ const OPTIONS_SHARED_WITH_REDIS: [&str; 2] = ["--bind", "--timeout"];
 /// The container image sets this variable.
 const IN_IMAGE: &str = "DKC_IN_IMAGE";
 
+pub(crate) fn is_in_image() -> bool {
+    std::env::var_os(IN_IMAGE).is_some_and(|value| !value.is_empty())
+}
+
 /// Marks the arguments of `redis-server` as secret, because a password may be among them. The crate that
 /// defines `serve` does not know [`Secret`].
 pub(super) fn with_secrets(root: clap::Command) -> clap::Command {
@@ -53,8 +57,7 @@ fn with_implied_serve(program: &clap::Command, mut arguments: Vec<OsString>) -> 
 /// Moves the arguments of `redis-server` behind `--`, because clap recognises no option after the first of
 /// them. The arguments of any other command stay as they are. In the image, `serve` may be left out.
 pub(crate) fn own_options_first(program: &clap::Command, arguments: Vec<OsString>) -> Vec<OsString> {
-    let is_in_image = std::env::var_os(IN_IMAGE).is_some_and(|value| !value.is_empty());
-    let arguments = if is_in_image { with_implied_serve(program, arguments) } else { arguments };
+    let arguments = if is_in_image() { with_implied_serve(program, arguments) } else { arguments };
     let mut words = arguments.iter().cloned();
     let (mut own, mut redis) = (Vec::from_iter(words.next()), Vec::new());
     let mut serve: Option<&clap::Command> = None;
