@@ -110,3 +110,35 @@ fn a_move_after_a_promotion_counts_the_former_primarys_slave_and_keeps_its_quota
         (quotas(&loopback) == ["app 1", "{app} 1"]).then_some(())
     });
 }
+
+#[test]
+fn the_plan_refuses_calls_that_only_their_size_would_break() {
+    let loopback = Loopback::bare(2);
+    loopback.ok(&format!("register cluster -n c0 --replicas 1 --tablets 1 127.0.0.1:{}", loopback.port(0)));
+    loopback.ok("modify config -c c0 request_deadline_ms=50000 script_timeout_ms=20000");
+    let [port] = slaves(&loopback, [("c0", "{app}")]);
+    let mut client = Client::to(&port);
+    let mut run = |words: &[&str]| {
+        let reply = client.run_all(&[words.iter().map(|word| word.as_bytes().to_vec()).collect()]);
+        assert!(!matches!(reply[..], [Answer::Error(_)]), "{}: {reply:?}", words[0]);
+    };
+    let (spread, script) =
+        ("modify namespace app --spread --dry-run", "for _ = 1, ARGV[1] do redis.call('get', KEYS[1]) end");
+    for number in 0..34 {
+        run(&["SADD", "{a}large", &format!("{number}{}", "x".repeat(1 << 20))]);
+    }
+    run(&["SADD", "small", "x"]);
+    run(&["SINTER", "{a}large", "small"]);
+    run(&["SUNIONSTORE", "{a}copy", "{a}large"]);
+    run(&["EVAL", script, "2", "a", "b", "1000"]);
+    run(&["EVAL", script, "1", "a", "1001"]);
+    loopback.dkc(spread).ok().says("SINTER would become slower").says("key events");
+
+    run(&["SUNIONSTORE", "{a}large", "{a}large", "{a}copy", "small"]);
+    run(&["SADD", "{a}large", &"y".repeat(32 << 20)]);
+    run(&["RENAME", "{a}large", "moved"]);
+    run(&["EVAL", script, "2", "a", "b", "1001"]);
+    let refused = loopback.dkc(spread).exits(4);
+    refused.says("RENAME or COPY would fail").says("several sets would fail").says("1001 calls");
+    loopback.ok(&format!("{spread} --allow-failing-commands"));
+}

@@ -61,7 +61,7 @@ fn start_move(
         operation: lab::operation("modify namespace app --spread"),
         authorities: lab::authorities(),
     };
-    case.plan_start(&survey).map(|(plan, _)| plan)
+    case.plan_start(&survey, &[]).map(|(plan, _)| plan)
 }
 
 #[test]

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup_node::Report;
 use crate::control::RestartProgress;
-use crate::control::crossings::PairCrossings;
+use crate::control::crossings::{OversizedCall, PairCrossings};
 use crate::layout::{LayoutError, LayoutRecord, LayoutReply, LayoutRequest};
 
 pub(crate) const UNREADABLE: &str = "the server's reply is unreadable";
@@ -37,6 +37,8 @@ pub enum Call {
     Layout(LayoutRequest),
     /// Asks a slave which commands would cross slots if their namespace were spread.
     Crossings,
+    /// Asks a server which calls would exceed a limit if their namespace were spread.
+    OversizedCalls,
     /// Makes a slave begin a restart in place. It does not wait for the result.
     Restart,
     /// Asks a slave about that restart. Nothing answers at the moment when the program is replaced.
@@ -64,6 +66,8 @@ pub enum CallReply {
     Layout(Box<LayoutReply>),
     /// The counts of each Redis pair.
     Crossings(Vec<PairCrossings>),
+    /// The findings of all replicas on a server, since each was opened.
+    OversizedCalls(Vec<OversizedCall>),
     /// The reply to [`Call::Restart`] and [`Call::RestartProgress`].
     Restart(RestartProgress),
     /// The report, or `None` from a slave that is no backup node.

@@ -80,6 +80,7 @@ mod links;
 mod open_drafts;
 mod operations;
 mod overlay;
+mod oversized_calls;
 mod own_rows;
 mod page;
 mod paged_string;
@@ -278,6 +279,7 @@ pub struct Tablet {
     cursors: cursors::Cursors,
     absent_watches: watches::AbsentWatches,
     drafts: open_drafts::OpenDrafts,
+    oversized_calls: oversized_calls::OversizedCalls,
     /// The pub/sub messages and key events that the last batch published.
     published: Vec<PublishedMessage>,
     /// `None` until the cluster gets a standby or becomes one.
@@ -329,6 +331,7 @@ impl Tablet {
             cursors: Default::default(),
             absent_watches: Default::default(),
             drafts: Default::default(),
+            oversized_calls: Default::default(),
             published: Vec::new(),
             standby: None,
             links: None,

@@ -103,7 +103,8 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
                 return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, message).next(list));
             }
             (survey.allow_failing, survey.allow_silent) = (args.allow_failing_commands, args.allow_silent);
-            let (plan, edited) = case.plan_start(&survey).map_err(operation::refused(VERB))?;
+            let oversized = view.oversized_calls(session).await;
+            let (plan, edited) = case.plan_start(&survey, &oversized).map_err(operation::refused(VERB))?;
             (plan, Some(edited).filter(|edited| edited.is_changed))
         }
     };

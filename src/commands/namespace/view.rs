@@ -3,6 +3,7 @@
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::control::DataRequest;
+use dkc_cluster::control::crossings::OversizedCall;
 use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutRequest};
 use dkc_inventory::enrolled;
 use dkc_inventory::model::{Inventory, NodeName};
@@ -95,6 +96,18 @@ impl ClusterView {
         let of_tokens = view.iter().flat_map(|view| &view.tokens).flat_map(|token| &token.namespaces);
         let of_pairs = self.inventory.pairs_of(&self.cluster).map(|pair| &pair.namespace);
         of_pairs.chain(of_tokens).any(|name| moved.rename(name).is_some())
+    }
+
+    /// Asks every running server, because only a leader sees reads and scripts, and leaders change.
+    pub async fn oversized_calls(&self, session: &Session) -> Vec<OversizedCall> {
+        let ClusterView { cluster, inventory, observed, .. } = self;
+        let servers = inventory.servers_of(cluster);
+        let answers =
+            operation::call_running(&session.world, inventory, observed, servers, &Call::OversizedCalls)
+                .await;
+        let calls =
+            |(_, reply)| if let CallReply::OversizedCalls(calls) = reply { calls } else { Vec::new() };
+        answers.into_iter().flat_map(calls).collect()
     }
 
     /// Asks the servers for the size of the namespace, and the slaves for their counts.

@@ -1,14 +1,14 @@
-//! Checks the slaves' counts of the commands that spreading would break or slow down.
+//! Checks the reports of slaves and servers on the commands that spreading would break or slow down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::ClusterName;
 use dkc_base::text::{count, join};
-use dkc_cluster::control::crossings::{CrossingEffect, PairCrossings};
+use dkc_cluster::control::crossings::{CrossingEffect, OversizedCall, PairCrossings, SpreadLimit};
 
 use super::{MoveSurvey, NamespaceMove};
 use crate::facts::enrolled;
-use crate::facts::ring_facts::RingFacts;
+use crate::facts::ring_facts::{RingFacts, amount};
 use crate::planning::Refusal;
 use crate::wanted::model::NodeName;
 use crate::words::duration::duration;
@@ -19,6 +19,7 @@ pub(super) fn judge(
     case: &NamespaceMove<'_>,
     ring: &RingFacts<'_>,
     survey: &MoveSurvey,
+    oversized: &[OversizedCall],
     refusals: &mut Vec<Refusal>,
 ) -> Vec<String> {
     let command = &case.operation.command;
@@ -31,20 +32,23 @@ pub(super) fn judge(
             0 => "no slave has counted a Redis command, so it is unknown whether any would fail".to_owned(),
             commands => format!("the slaves have counted {} in {period}", count(commands, "Redis command")),
         });
-        let rows = rows(&pairs);
+        let counted = format!("; counted in {period}");
+        let by_size = oversized_lines(case, oversized).into_iter().map(|line| (true, line, ""));
+        let by_names = rows(&pairs).into_iter().map(|(effect, line)| (effect.fails(), line, &counted[..]));
+        let rows = Vec::from_iter(by_size.chain(by_names));
         if rows.is_empty() && pairs.iter().any(|pair| pair.commands > 0) {
             lines.push("none of them would fail or become slower".into());
         }
-        for (effect, line) in rows {
-            if effect.fails() && !survey.allow_failing {
+        for (fails, line, remark) in rows {
+            if fails && !survey.allow_failing {
                 let advice =
                     format!("if the application no longer needs them: {command} --allow-failing-commands");
-                let refusal =
-                    Refusal::new(error_ids::FAILING_COMMANDS, format!("{line}; counted in {period}"));
+                let refusal = Refusal::new(error_ids::FAILING_COMMANDS, format!("{line}{remark}"));
                 refusals.push(refusal.advise([advice]));
             }
             lines.push(line);
         }
+        lines.push("any key events will arrive at most once, because a leader that dies loses some".into());
     }
     let clusters = std::iter::once(case.cluster).chain(ring.partner(case.inventory));
     let uncounted = clusters.flat_map(|cluster| slaves_without_counts(case, cluster, survey));
@@ -58,6 +62,30 @@ pub(super) fn judge(
         lines.push(line);
     }
     lines
+}
+
+/// Returns a line for each limit, with the largest call.
+fn oversized_lines(case: &NamespaceMove<'_>, calls: &[OversizedCall]) -> Vec<String> {
+    let mut largest: BTreeMap<SpreadLimit, &OversizedCall> = BTreeMap::new();
+    for call in calls.iter().filter(|call| case.moved.rename(&call.namespace).is_some()) {
+        let known = largest.entry(call.limit).or_insert(call);
+        *known = if call.size > known.size { call } else { known };
+    }
+    let line = |OversizedCall { limit, size, example_key, .. }: &OversizedCall| {
+        let (copy, sets) = ("RENAME or COPY would fail", "a command on several sets would fail");
+        let what = match limit {
+            SpreadLimit::MovedBytes => format!("{copy}, because it moves {}", amount(*size)),
+            SpreadLimit::MovedElements => format!("{copy}, because it moves {}", count(*size, "element")),
+            SpreadLimit::LoadedBytes => format!("{sets}, because it loads {}", amount(*size)),
+            SpreadLimit::LoadedElements => format!("{sets}, because it loads {}", count(*size, "member")),
+            SpreadLimit::ScriptCalls => {
+                format!("a script would probably time out, because it makes {}", count(*size, "call"))
+            }
+            _ => "a command would exceed a limit".to_owned(),
+        };
+        format!("{what} across slots (on {example_key})")
+    };
+    largest.into_values().map(line).collect()
 }
 
 fn period(pairs: &[&PairCrossings]) -> String {

@@ -15,7 +15,7 @@ use dkc_base::ids::{ClusterName, HostAddress, Namespace, SlaveId};
 use dkc_base::ordering::Gather;
 use dkc_base::text::{count, join};
 use dkc_cluster::config::{Pair, Protocol};
-use dkc_cluster::control::crossings::PairCrossings;
+use dkc_cluster::control::crossings::{OversizedCall, PairCrossings};
 use dkc_cluster::layout::{LayoutRecord, extra_pause};
 
 use super::apply::{ApplyRequest, apply_to};
@@ -94,11 +94,16 @@ pub fn move_of(plan: &Plan) -> Option<(ClusterName, MovedNamespace)> {
 
 impl NamespaceMove<'_> {
     /// Plans the move. The edit gives the new name its quotas, so that they apply from the switch on.
-    pub fn plan_start(&self, survey: &MoveSurvey) -> Result<(Plan, EditOutcome), PlanRefusals> {
+    /// `oversized` has the findings of all servers.
+    pub fn plan_start(
+        &self,
+        survey: &MoveSurvey,
+        oversized: &[OversizedCall],
+    ) -> Result<(Plan, EditOutcome), PlanRefusals> {
         let NamespaceMove { inventory, observed, cluster, moved, .. } = *self;
         let ring = require_ring(inventory, observed, cluster)?;
         let mut refusals = refusals::all(self, &ring, survey);
-        let commands = crossings::judge(self, &ring, survey, &mut refusals);
+        let commands = crossings::judge(self, &ring, survey, oversized, &mut refusals);
         PlanRefusals::unless_empty(refusals)?;
 
         // Refuse the move now if the renaming afterwards would be refused.

@@ -14,7 +14,7 @@ pub fn move_of(plan: &Plan) -> Option<(ClusterName, MovedNamespace)> {
 
 impl NamespaceMove<'_> {
     pub fn start(&self, survey: &MoveSurvey) -> Result<(Plan, EditOutcome), PlanRefusals> {
-        self.plan_start(survey).map(|(plan, edit)| (plan.into(), edit))
+        self.plan_start(survey, &[]).map(|(plan, edit)| (plan.into(), edit))
     }
 
     pub fn watch(&self) -> Result<Plan, PlanRefusals> {

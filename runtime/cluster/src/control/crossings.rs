@@ -62,3 +62,47 @@ impl CrossingEffect {
         }
     }
 }
+
+/// The largest call of one kind that a tablet has seen exceed a limit of commands across slots. Only tablets
+/// know the sizes of values and the numbers of calls.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OversizedCall {
+    /// The one-slot namespace in which the call has worked.
+    pub namespace: Namespace,
+    /// The limit that the call would exceed in a spread namespace.
+    pub limit: SpreadLimit,
+    /// The call's bytes, elements or calls, according to the limit.
+    pub size: u64,
+    /// A key of the call, shortened and safe to print.
+    pub example_key: String,
+}
+
+impl OversizedCall {
+    /// Shortens the key.
+    pub fn new(namespace: Namespace, limit: SpreadLimit, size: u64, key: &[u8]) -> OversizedCall {
+        const SHOWN_MAX_BYTES: usize = 100;
+        let example_key = dkc_base::text::quoted(&key[..key.len().min(SHOWN_MAX_BYTES)]);
+        OversizedCall { namespace, limit, size, example_key }
+    }
+}
+
+/// A limit that applies only if the keys of a call are in several slots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum SpreadLimit {
+    /// The bytes of the value that `RENAME` or `COPY` moves.
+    MovedBytes,
+    /// The elements of that value.
+    MovedElements,
+    /// The bytes of the sets that a union, an intersection or a difference loads.
+    LoadedBytes,
+    /// The members of those sets.
+    LoadedElements,
+    /// The commands that a script calls. Each takes a round trip.
+    ScriptCalls,
+    /// A limit of a later release.
+    #[serde(other)]
+    Other,
+}

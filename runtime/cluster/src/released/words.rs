@@ -61,7 +61,6 @@ impl Call {
             Call::BackupStartOver => START_OVER_WORD.into(),
             Call::SalvageCommits(tablets) => format!("{COMMITS_COMMAND} {}", join(tablets, " ")),
             Call::SalvageResolve(attempts) => format!("{RESOLVE_COMMAND} {}", attempts.join(" ")),
-            #[expect(unreachable_patterns, reason = "calls after 0.5.0 need no arm")]
             _ => return None,
         };
         Some(ControlRequest::Word { line })

@@ -615,6 +615,11 @@ impl Machine {
         self.lock_for_reading().tablet().map_or(0, Tablet::clock_ms)
     }
 
+    /// See [`Tablet::oversized_calls`].
+    pub fn oversized_calls(&self) -> Vec<dkc_cluster::control::crossings::OversizedCall> {
+        self.lock_for_reading().tablet().map(Tablet::oversized_calls).unwrap_or_default()
+    }
+
     /// See [`Tablet::proves_conflict`]. An unreadable row proves nothing.
     pub(crate) fn proves_conflict(&self, check: &dkc_kv::Operations) -> bool {
         let (state, rows) =

@@ -44,6 +44,7 @@ impl Handler for ServerControl {
             match call {
                 Call::Figures => CallReply::Figures(self.server.figures()),
                 Call::FirstStart => crate::first_start::reply(self.server.directory()).await,
+                Call::OversizedCalls => CallReply::OversizedCalls(self.server.oversized_calls()),
                 Call::Layout(request) => {
                     CallReply::Layout(Box::new(self.server.layouts().serve(request).await))
                 }

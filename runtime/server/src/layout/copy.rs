@@ -43,7 +43,7 @@ pub enum Stop {
     Failed(String),
     /// The servers no longer have some changes, so the copy starts again.
     Gap,
-    /// The target differs from the source, so the change is aborted.
+    /// The target differs from the source or can never catch up, so the change is aborted.
     Differs(String),
 }
 
@@ -98,8 +98,11 @@ impl Copier {
         Some(())
     }
 
-    pub fn obstacle(&self) -> Option<String> {
-        self.ranges.iter().find_map(Range::obstacle)
+    pub fn obstacle(&self) -> Result<Option<String>, Stop> {
+        match self.ranges.iter().filter(|range| range.is_hopeless()).find_map(Range::obstacle) {
+            Some(reason) => Err(Stop::Differs(reason)),
+            None => Ok(self.ranges.iter().find_map(Range::obstacle)),
+        }
     }
 
     pub fn total_keys(&self) -> u64 {

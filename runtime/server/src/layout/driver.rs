@@ -265,7 +265,7 @@ impl Driver<'_> {
             } else if !is_complete {
                 // The round has succeeded, so clear old errors. `GAP` stays, to explain the lost progress.
                 let gap = self.change.obstacle.take().filter(|obstacle| obstacle == GAP);
-                self.change.obstacle = copier.obstacle().or(gap);
+                self.change.obstacle = copier.obstacle()?.or(gap);
             }
             let total = copier.total_keys();
             self.change.total_keys = total;

@@ -19,6 +19,8 @@ use crate::consistent_snapshot::snapshots::SnapshotId;
 
 /// If a key changes by more than this while it is copied, its copy starts again.
 const BACKLOG_MAX_BYTES: usize = 128 * 1024 * 1024;
+/// The move is aborted once the copy of one key has started again this often.
+const OVERRUNS_MAX: u32 = 5;
 /// An obstacle shows this much of a key.
 const SHOWN_KEY_BYTES: usize = 100;
 
@@ -38,9 +40,9 @@ pub struct Range {
     /// False after a checkpoint was loaded, because the target may then already have changes after `index`.
     #[serde(skip)]
     pub is_certain: bool,
-    /// The last key whose copy had to start again, because its backlog was too large.
+    /// The last key whose copy had to start again because its backlog was too large, and how often.
     #[serde(skip)]
-    overrun: Option<Key>,
+    overrun: Option<(Key, u32)>,
 }
 
 /// Copies one key from one snapshot.
@@ -76,12 +78,17 @@ impl Range {
 
     /// Returns the reason if a key changes too fast for its copy to finish.
     pub fn obstacle(&self) -> Option<String> {
-        let key = self.overrun.as_ref().filter(|key| self.stale.contains(key))?;
+        let (key, _) = self.overrun.as_ref().filter(|(key, _)| self.stale.contains(key))?;
         Some(format!(
             "the key {} changes faster than it can be copied; reduce its writes or its size, or raise \
              feed_buffer_bytes",
             quoted(&key.bytes[..key.bytes.len().min(SHOWN_KEY_BYTES)])
         ))
+    }
+
+    /// Whether a key has outrun its copy so often that further attempts are pointless.
+    pub fn is_hopeless(&self) -> bool {
+        self.overrun.as_ref().is_some_and(|(key, count)| *count >= OVERRUNS_MAX && self.stale.contains(key))
     }
 
     fn is_listed(&self, key: &Key) -> bool {
@@ -124,7 +131,8 @@ impl Range {
                     transfer.backlog.push(Change::Key(key, edit));
                 }
                 if let Some(dropped) = self.transfer.take_if(|it| it.backlog_bytes > BACKLOG_MAX_BYTES) {
-                    self.overrun = Some(dropped.key);
+                    let before = self.overrun.take().filter(|(key, _)| *key == dropped.key);
+                    self.overrun = Some((dropped.key, before.map_or(1, |(_, count)| count + 1)));
                 }
             }
         }
@@ -208,19 +216,23 @@ mod tests {
     fn a_key_that_outruns_its_copy_is_an_obstacle_until_it_is_copied() {
         let mut range = half_listed();
         range.mark_stale(key("a"));
-        range.transfer = Some(Transfer {
-            key: key("a"),
-            snapshot: SnapshotId { node: NodeId(1), number: 1 },
-            next: None,
-            unsent: VecDeque::new(),
-            backlog: Vec::new(),
-            backlog_bytes: BACKLOG_MAX_BYTES - 1,
-        });
         assert_eq!(range.obstacle(), None);
-        assert_eq!(follow(&mut range, "a", push()), []);
-        assert!(range.transfer.is_none() && range.obstacle().unwrap().contains("\"a\" changes faster"));
+        for _ in 0..OVERRUNS_MAX {
+            assert!(!range.is_hopeless());
+            range.transfer = Some(Transfer {
+                key: key("a"),
+                snapshot: SnapshotId { node: NodeId(1), number: 1 },
+                next: None,
+                unsent: VecDeque::new(),
+                backlog: Vec::new(),
+                backlog_bytes: BACKLOG_MAX_BYTES - 1,
+            });
+            assert_eq!(follow(&mut range, "a", push()), []);
+            assert!(range.transfer.is_none() && range.obstacle().unwrap().contains("\"a\" changes faster"));
+        }
+        assert!(range.is_hopeless());
         range.stale.clear();
-        assert_eq!(range.obstacle(), None);
+        assert_eq!((range.obstacle(), range.is_hopeless()), (None, false));
     }
 
     #[test]

@@ -85,6 +85,10 @@ impl Server {
         figures
     }
 
+    pub(crate) fn oversized_calls(&self) -> Vec<dkc_cluster::control::crossings::OversizedCall> {
+        self.replicas.tablets().iter().flat_map(|group| group.machine.oversized_calls()).collect()
+    }
+
     fn slowed_tablets(&self) -> u64 {
         self.replicas.tablets().iter().filter(|group| group.is_slowing_writes()).count() as u64
     }

@@ -61,7 +61,8 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
 
     pub fn script(&mut self, script: &Script) -> Result<Value, ScriptAbort> {
         let leader = self.leader;
-        let ScriptResult { mut answer, may_write, needs_one_slot } = run_script(self, leader, script)?;
+        let ScriptResult { mut answer, may_write, needs_one_slot, calls } = run_script(self, leader, script)?;
+        self.context.tablet.oversized_calls.note_script(&self.request().key.namespace, &script.keys, calls);
         self.usage.may_write |= may_write;
         if needs_one_slot && self.is_mark_free(&answer) {
             Script::mark_needs_one_slot(&mut answer);

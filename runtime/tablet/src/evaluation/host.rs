@@ -69,6 +69,8 @@ pub struct ScriptResult {
     pub may_write: bool,
     /// See [`Script::needs_one_slot`].
     pub needs_one_slot: bool,
+    /// The number of its calls on keys.
+    pub calls: u64,
 }
 
 pub fn run_script<E: Executor>(
@@ -89,6 +91,7 @@ pub fn run_script<E: Executor>(
         unpublished: Vec::new(),
         trace: Vec::new(),
         trace_bytes: 0,
+        calls: 0,
         spread_check: SpreadCheck::new(&namespace, &script.keys),
     };
     let returned = leader.run(&namespace, script, &mut running)?;
@@ -100,6 +103,7 @@ pub fn run_script<E: Executor>(
         answer,
         may_write: running.may_write,
         needs_one_slot: running.spread_check.has_failed(),
+        calls: running.calls,
     })
 }
 
@@ -126,6 +130,7 @@ struct RunningScript<'r, E> {
     /// The commands so far, if the caller wants them for `MONITOR`.
     trace: Vec<Vec<Bytes>>,
     trace_bytes: usize,
+    calls: u64,
     spread_check: SpreadCheck<'r>,
 }
 
@@ -262,6 +267,7 @@ impl<E: Executor> RunningScript<'_, E> {
             return Ok(Value::error("ERR Write commands are not allowed from read-only scripts."));
         }
         self.spread_check.note(&operation);
+        self.calls += u64::from(!matches!(operation.act, Act::Publish(_)));
         let is_here = operation.keys().all(|key| self.executor.reaches(key));
         let needed =
             if E::SPANS_SLOTS { operation.act.capability() } else { operation.act.capability_of_effects() };

@@ -224,6 +224,7 @@ impl Tablet {
             absent_watches: self.absent_watches.copy_for(watched, self.position()),
             evaluated: Default::default(),
             drafts: Default::default(),
+            oversized_calls: self.oversized_calls.clone(),
             ..*self
         }
     }

@@ -122,6 +122,7 @@ fn move_state_from_copy(tablet: &mut Tablet, copy: Tablet) {
         capability: _,
         cursors: _,
         drafts: _,
+        oversized_calls: _,
         standby: _,
         links: _,
         transactions: _,

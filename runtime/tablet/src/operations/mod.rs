@@ -107,6 +107,7 @@ fn read_metered<R: Rows>(
     for operation in operations.commands() {
         let mut answer = Value::Fault(Fault::AnswerTooLarge);
         if bytes <= meter.answer_max_bytes {
+            view.note_if_oversized(namespace, operation)?;
             meter.reset();
             let value = meter.answer(view.operation(namespace, operation))?;
             bytes += if meter.is_exceeded() { meter.answer_max_bytes + 1 } else { value.size_bytes() };
@@ -165,7 +166,7 @@ pub fn join_answers(operations: &Operations, mut answers: Vec<Value>) -> Value {
     }
 }
 
-fn key_of(namespace: &Namespace, bytes: &Bytes) -> Key {
+pub(crate) fn key_of(namespace: &Namespace, bytes: &Bytes) -> Key {
     Key { namespace: namespace.clone(), bytes: bytes.clone() }
 }
 
