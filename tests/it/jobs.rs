@@ -1,11 +1,12 @@
-//! Workers of Sidekiq, Celery, BullMQ and Laravel run jobs of 100 bytes to 5 MB on a cluster with default
-//! settings. Meanwhile leaders are killed, the slave restarts, and the cluster is upgraded and rolled back.
-//! `tests/clients/jobs/run.py` checks that every job runs once and that no client sees an error.
+//! Workers of Sidekiq, Celery, BullMQ, Laravel and arq run jobs of 100 bytes to 5 MB on a cluster with
+//! default settings. Meanwhile leaders are killed, the slave restarts, and the cluster is upgraded and rolled
+//! back. `tests/clients/jobs/run.py` checks that every job runs once and that no client sees an error.
 //!
 //! The faults repeat until `JOBS` jobs have run. With `RELEASED_DKC`, that program creates the cluster, and
 //! the run begins with its upgrade.
 //!
-//! A second test runs Sidekiq, RQ, Celery and Laravel on a spread namespace during a `grow`.
+//! A second test runs Sidekiq, RQ, Celery and Laravel on a spread namespace during a `grow`. A third runs
+//! arq, which relies on `WATCH`, through a rolling restart and a change of the layout.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -22,7 +23,8 @@ use crate::upgrade::{newer, variant};
 /// The first round of faults always runs more jobs than this.
 const JOBS_DEFAULT: u64 = 100;
 /// RQ is left out, because its worker subscribes to a channel, and a restart disconnects subscribers.
-const ONE_SLOT_DRIVERS: [&str; 4] = ["sidekiq.rb", "celery_jobs.py", "bullmq.js", "laravel.php"];
+const ONE_SLOT_DRIVERS: [&str; 5] =
+    ["sidekiq.rb", "celery_jobs.py", "bullmq.js", "laravel.php", "arq_jobs.py"];
 /// BullMQ is left out, because its scripts use keys that they do not declare.
 const SPREAD_DRIVERS: [&str; 4] = ["sidekiq.rb", "celery_jobs.py", "rq_jobs.py", "laravel.php"];
 
@@ -92,7 +94,8 @@ fn create(loopback: &Loopback, released: Option<&str>) -> u16 {
 /// all connections in an upgrade. So only the servers are upgraded and rolled back under load, and the jobs
 /// are small.
 fn upgrade_from_release(loopback: &Loopback, port: u16) {
-    let mut applications = Applications::start(port, "small", &ONE_SLOT_DRIVERS);
+    // The leaders of 0.4.0 make arq drop jobs.
+    let mut applications = Applications::start(port, "small", &ONE_SLOT_DRIVERS[..4]);
     for options in ["--hold-formats", "--rollback", ""] {
         loopback.ok(&format!("upgrade -n c0 --without-slaves {options} --yes"));
         applications.ask("step");
@@ -162,5 +165,17 @@ fn jobs_in_a_spread_namespace_run_once_while_the_cluster_grows() {
     let NodeStatus { role, .. } = serde_json::from_value(status).expect("a status");
     assert!(matches!(role, RoleStatus::Server(server) if !server.tablets.is_empty()), "no tablet has moved");
     applications.ask("step");
+    println!("{} jobs have run", applications.ask("end"));
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn arq_loses_no_job_in_a_rolling_restart_or_while_its_namespace_is_spread() {
+    let loopback = Loopback::bare(3);
+    let mut applications = Applications::start(create(&loopback, None), "small", &["arq_jobs.py"]);
+    for line in ["restart cluster -n c0 --rolling --yes", "modify namespace jobs --spread --yes"] {
+        loopback.ok(line);
+        applications.ask("step");
+    }
     println!("{} jobs have run", applications.ask("end"));
 }
