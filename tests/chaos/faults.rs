@@ -24,11 +24,12 @@ pub enum Class {
     SlowLink,
     SlowDisk,
     FullDisk,
+    PowerCutOnFullDisk,
     KillSlave,
     PartitionFromSlave,
 }
 
-pub const CLASSES: [Class; 15] = [
+pub const CLASSES: [Class; 16] = [
     Class::KillDaemon,
     Class::KillNode,
     Class::PowerCut,
@@ -42,6 +43,7 @@ pub const CLASSES: [Class; 15] = [
     Class::SlowLink,
     Class::SlowDisk,
     Class::FullDisk,
+    Class::PowerCutOnFullDisk,
     Class::KillSlave,
     Class::PartitionFromSlave,
 ];
@@ -62,6 +64,7 @@ impl Class {
             Class::SlowLink => "slow link",
             Class::SlowDisk => "slow disk",
             Class::FullDisk => "full disk",
+            Class::PowerCutOnFullDisk => "power cut on a full disk",
             Class::KillSlave => "kill -9 slave",
             Class::PartitionFromSlave => "cut from a slave",
         }
@@ -128,6 +131,13 @@ impl Fault {
             Class::Pause => lab(cluster, &["freeze", self.hosts[0]]),
             Class::SlowDisk => lab(cluster, &["slowdisk", self.hosts[0], SLOW_DISK_BYTES_PER_S]),
             Class::FullDisk => lab(cluster, &["filldisk", self.hosts[0]]),
+            // The server must start while its disk is still full, and later serve without another start.
+            Class::PowerCutOnFullDisk => {
+                ["filldisk", "powercut", "boot"]
+                    .iter()
+                    .try_for_each(|it| lab(cluster, &[it, self.hosts[0]]))?;
+                revive(cluster, self.hosts[0])
+            }
             _ => Ok(()),
         }
     }
@@ -141,7 +151,7 @@ impl Fault {
             }
             Class::Pause => lab(cluster, &["thaw", self.hosts[0]]),
             Class::SlowDisk => lab(cluster, &["slowdisk", self.hosts[0], "0"]),
-            Class::FullDisk => lab(cluster, &["cleardisk", self.hosts[0]]),
+            Class::FullDisk | Class::PowerCutOnFullDisk => lab(cluster, &["cleardisk", self.hosts[0]]),
             _ => Ok(()),
         }
     }
