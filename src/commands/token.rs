@@ -26,6 +26,7 @@ use serde::Serialize;
 use super::backup::time_of;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::partner::observe_pair;
 use crate::execution::session::Session;
 use crate::local::authority::{self, Authority};
 use crate::local::store::holder;
@@ -327,7 +328,8 @@ async fn revoke(
     cluster_args: &OptionalCluster,
     id: TokenId,
 ) -> Result<(), CommandError> {
-    let (cluster, inventory, observed) = observe_cluster(session, cluster_args, "token revoke").await?;
+    let cluster = session.cluster_name(cluster_args.name.as_ref())?;
+    let (inventory, observed) = observe_pair(session, "token revoke", &cluster).await?;
     let request = RevokeTokenRequest { operation: operation::begin(session), cluster, id, holder: holder() };
     let plan = planning::revoke_token(&inventory, &observed, &request)
         .map_err(operation::refused("token revoke"))?;

@@ -221,6 +221,37 @@ fn sidecars_share_a_token_drain_and_leave_nothing_behind() {
     transactions_work_in_a_recreated_cluster(&Foreground::start(&loopback, &command, "spread"));
 }
 
+#[test]
+#[ignore = "needs Redis"]
+fn a_revoked_token_gives_no_access_to_the_promoted_standby() {
+    let loopback = Loopback::bare(2);
+    loopback.ok(&format!("register cluster -n c0 --replicas 1 --tablets 1 127.0.0.1:{}", loopback.port(0)));
+    loopback.deploy();
+    loopback.ok("start cluster -n c0 --yes");
+    loopback.ok(&format!("standby create -n c0 --as c1 127.0.0.1:{} --yes", loopback.port(1)));
+    let [revoked, kept] = ["revoked", "kept"].map(|name| {
+        let file = loopback.stage.state().join(format!("{name}.token"));
+        let issued = loopback.run(&format!("token issue -n c0 --reusable-for 1d --label {name} --yes"));
+        std::fs::write(&file, issued.stdout).unwrap();
+        let sidecar = Foreground::start(&loopback, &format!("sidecar --token-file {}", file.display()), name);
+        let access = loopback.stage.state().join(name).join("sidecar/data/partner");
+        wait_for("a certificate for the standby", LIMIT, || access.exists().then_some(()));
+        sidecar
+    });
+    crate::backup::standby::wait_until_slave_reaches_standby(|line| loopback.ok(line));
+    let list = loopback.ok("token list -n c0");
+    let row = list.lines().find(|row| row.contains("revoked")).expect("the label");
+    let id = row.split_whitespace().find(|word| word.parse::<uuid::Uuid>().is_ok()).expect("an id");
+
+    loopback.dkc(&format!("token revoke -n c0 {id} --yes")).ok().says("the link is renewed");
+
+    assert_eq!(ask(&kept.redis, "set k v"), "OK");
+    crate::backup::standby::wait_until_slave_reaches_standby(|line| loopback.ok(line));
+    loopback.ok("standby promote -n c1 --yes");
+    wait_for("the other slave to switch", LIMIT, || (ask(&kept.redis, "get k") == "v").then_some(()));
+    assert_ne!(ask(&revoked.redis, "get k"), "v");
+}
+
 /// Destroys the cluster and creates it again. Returns the plan of `destroy`.
 fn recreate(loopback: &Loopback) -> String {
     let plan = loopback.ok("destroy cluster -n c0 --dry-run");

@@ -4,6 +4,7 @@
 //! token.
 
 mod advice;
+pub(super) mod link;
 
 use std::collections::BTreeMap;
 

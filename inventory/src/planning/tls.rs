@@ -11,6 +11,7 @@ use std::str::FromStr;
 
 use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
 use dkc_cluster::certificate::LEAF_DAYS;
+use dkc_cluster::feed::is_link;
 use dkc_cluster::meta::TokenView;
 
 use super::authority::{AuthorityView, issue_certificate, replaced_authorities};
@@ -276,6 +277,10 @@ pub fn revoke(
     plan.steps = steps.into_numbered();
     if plan.steps.is_empty() {
         return plan.check(inventory, observed);
+    }
+    if token.as_ref().is_some_and(|it| request.with_token && it.is_reusable() && !is_link(NodeUuid(it.id.0)))
+    {
+        super::standby::link::cut_off_from_partner(&mut plan, inventory, observed, name, &request.holder);
     }
     let remaining = token.filter(|_| !request.with_token);
     plan.impact.extend(remaining.as_ref().map(valid_token_warning));

@@ -1,5 +1,5 @@
-//! Plans `token issue` and `token revoke`. Each has one step, which any reachable server can handle. A plan
-//! never contains the secret of a token.
+//! Plans `token issue` and `token revoke`. Any reachable server can handle their steps. A plan never contains
+//! the secret of a token.
 
 use dkc_base::ids::{ClusterName, NodeUuid};
 use dkc_cluster::certificate::abbreviated;
@@ -10,6 +10,7 @@ use dkc_cluster::token::TokenId;
 
 use super::backup::{serving_ring, set_only_step};
 use super::forecast::Draft;
+use super::standby::link::cut_off_from_partner;
 use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal};
 use crate::edit::counted;
 use crate::facts::enrolled::tokens;
@@ -107,11 +108,6 @@ pub fn revoke_token(
     if token.is_reusable() {
         plan.impact
             .push("all slaves that joined with it are cut off, and their applications get errors".into());
-        if let Some(partner) = facts.partner(inventory).filter(|_| !is_link(NodeUuid(id.0))) {
-            plan.impact.push(format!(
-                "they keep their access to the partner {partner} until you revoke its link token: token list -n {partner}"
-            ));
-        }
     } else if joined > 0 {
         plan.impact.push(format!(
             "{} that joined with it {} connected: tls revoke -n {cluster} --slave ID disconnects one",
@@ -122,5 +118,8 @@ pub fn revoke_token(
     plan.undo = format!("not possible; for another one: token issue -n {cluster}");
     let action = ClusterAction::RevokeToken { id, by: request.holder.clone() };
     set_only_step(&mut plan, inventory, observed, cluster, action);
+    if token.is_reusable() && !is_link(NodeUuid(id.0)) {
+        cut_off_from_partner(&mut plan, inventory, observed, cluster, &request.holder);
+    }
     plan.check(inventory, observed)
 }

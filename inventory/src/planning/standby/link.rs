@@ -1,0 +1,75 @@
+//! Ends the access that the slaves of a revoked reusable token have to the partner cluster.
+//!
+//! The partner knows them only by the link token through which they got their certificates. So the link is
+//! renewed and its old tokens are revoked. The other slaves then get new certificates from their own cluster.
+
+use dkc_base::ids::{ClusterName, NodeUuid};
+use dkc_cluster::feed::{ClusterRole, is_link};
+use dkc_cluster::meta::TokenEnd;
+
+use super::{append_phase, is_partner};
+use crate::facts::enrolled;
+use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
+use crate::planning::header::endpoints;
+use crate::planning::{ClusterAction, Plan, link_token_label};
+use crate::wanted::model::Inventory;
+
+/// Appends the steps to a plan that revokes a reusable token of `cluster`. If the pair is not in working
+/// order, it adds only advice, because the revocation itself must not wait.
+pub(in crate::planning) fn cut_off_from_partner(
+    plan: &mut Plan,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    holder: &str,
+) {
+    let status = |name: &ClusterName| RingFacts::of(inventory, observed, name)?.standby();
+    let Some(own) = status(cluster) else { return };
+    let partner = inventory.name_of_cluster(own.partner_id).unwrap_or(&own.partner);
+    let other = status(partner).filter(|other| is_partner(inventory, other, cluster));
+    let other = other.filter(|other| other.order.is_none() && own.order.is_none());
+    let (primary, standby, other) = match (own.role, other.map(|other| (other.role, other))) {
+        (ClusterRole::Primary, Some((ClusterRole::Standby, other))) => (cluster, partner, other),
+        (ClusterRole::Standby, Some((ClusterRole::Primary, other))) => (partner, cluster, other),
+        _ => {
+            return plan.impact.push(format!(
+                "they keep their access to the partner {partner} until you revoke its link token: token list -n {partner}"
+            ));
+        }
+    };
+    let renew = ClusterAction::BecomeStandby {
+        cluster: standby.clone(),
+        primary: primary.clone(),
+        primary_endpoints: endpoints(inventory, observed, primary),
+        by: holder.into(),
+    };
+    append_phase(plan, &endpoints(inventory, observed, standby), renew);
+    let mut links =
+        enrolled::tokens(inventory, observed, partner).map(|view| view.tokens).unwrap_or_default();
+    links.retain(|token| {
+        is_link(NodeUuid(token.id.0))
+            && token.label == link_token_label(&other.partner)
+            && !matches!(token.end, Some(TokenEnd::Revoked(_)))
+    });
+    if links.is_empty() {
+        plan.impact.push(format!("{partner} reports no link token to revoke: token list -n {partner}"));
+    }
+    let newest = links.iter().max_by_key(|token| token.issued_at_ms).map(|token| token.id);
+    for id in links.iter().map(|token| token.id) {
+        // After a promotion, an older token may serve the slaves of an earlier cluster of the same name.
+        if other.generation > 0 && Some(id) != newest {
+            plan.impact.push(format!(
+                "an older link token stays valid, because slaves of an earlier {cluster} may use it: \
+                 token revoke -n {partner} {id}"
+            ));
+        } else {
+            let revoke = ClusterAction::RevokeToken { id, by: holder.into() };
+            append_phase(plan, &endpoints(inventory, observed, partner), revoke);
+        }
+    }
+    plan.impact.push(format!(
+        "the link is renewed, so that they lose {partner} too; other slaves of {cluster} cannot use {partner} \
+         for about ten seconds"
+    ));
+}
