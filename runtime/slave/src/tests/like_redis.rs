@@ -56,6 +56,20 @@ async fn more_than_a_million_random_elements_are_refused_and_not_cut() {
 }
 
 #[tokio::test]
+async fn sorted_sets_are_aggregated_from_the_smallest_to_the_largest() {
+    let slave = start("{one}").await;
+    let mut client = Client::of(&slave).await;
+    client.ask("zadd large inf m 1 a 1 b; zadd medium -inf m 1 a; zadd small inf m").await;
+    // The sum of the first two infinities is 0.
+    for command in ["zunionstore", "zinterstore"] {
+        assert_eq!(client.ask(&format!("{command} to 3 large small medium; zscore to m")).await, "inf");
+        client.ask("zadd large -inf m").await;
+        assert_eq!(client.ask(&format!("{command} to 3 medium large small; zscore to m")).await, "-inf");
+        client.ask("zadd large inf m").await;
+    }
+}
+
+#[tokio::test]
 async fn a_script_may_select_only_its_own_database() {
     let slave = start("{one}").await;
     let mut client = Client::of(&slave).await;
