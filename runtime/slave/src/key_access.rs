@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use dkc_kv::kind::ActKind;
 use dkc_kv::operation::{Act, CompoundAct, KeyAct, SetAnswer, StringAct};
-use dkc_kv::{Command, Key, Operation, Read, StoreMode, Write};
+use dkc_kv::{Command, Key, Read, StoreMode, Write};
 use dkc_tablet::transactions::spans_slots;
 
 /// How a command accesses a key.
@@ -75,18 +75,5 @@ fn overwrites(act: &Act) -> bool {
         Act::String(StringAct::SetMany { only_if_none, .. }) => !only_if_none,
         Act::Key(KeyAct::Restore { replaces, .. }) => *replaces,
         _ => matches!(act.kind(), ActKind::Compound(CompoundAct::RestoreExpiringHash { replaces: true, .. })),
-    }
-}
-
-/// Returns whether the command only gets string values, as `GET` and `MGET` do. Such a command reports a miss
-/// instead of an error if a key cannot be fetched from the upstream.
-pub(crate) fn may_miss(command: &Command) -> bool {
-    let is_get = |operation: &Operation| {
-        matches!(operation.act, Act::String(StringAct::Get | StringAct::GetMany { .. }))
-    };
-    match command {
-        Command::Read(Read::Get { .. }) => true,
-        Command::Read(Read::Operations(all)) => all.all.iter().all(is_get),
-        _ => false,
     }
 }

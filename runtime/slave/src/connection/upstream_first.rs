@@ -48,8 +48,9 @@ pub(super) async fn prepare<P: Protocol>(upstream: &Upstream, batch: &mut Pipeli
         plain_read(&call.command).filter(|key| batch.has_dependent(place) && !is_written_before(place, key))
     });
     let keys: Vec<Key> = unrepeatable.cloned().collect();
-    upstream.fetch_for_gets(keys.into_iter()).await;
-    if prepare_calls(upstream, calls, &[]).await.iter().all(Option::is_none) {
+    if upstream.fetch_for_gets(keys.into_iter()).await.failed.is_empty()
+        && prepare_calls(upstream, calls, &[]).await.iter().all(Option::is_none)
+    {
         batch.is_prepared = true;
     } else {
         batch.close_lanes();
@@ -91,7 +92,14 @@ async fn finish<P: Protocol>(
     let missing: Vec<Key> = missed.filter_map(read_key).cloned().collect();
     if !missing.is_empty() {
         let fetched = upstream.fetch_for_gets(missing.into_iter()).await;
-        let is_fetched = |at: &usize| read_key(*at).is_some_and(|key| fetched.contains(key));
+        for (at, outcome) in
+            outcomes.iter_mut().enumerate().filter(|(_, it)| matches!(it, Ok(Reply::NotFound)))
+        {
+            if let Some(reason) = read_key(at).and_then(|key| fetched.failed.get(key)) {
+                *outcome = Err(reason.clone());
+            }
+        }
+        let is_fetched = |at: &usize| read_key(*at).is_some_and(|key| fetched.to_reread.contains(key));
         let positions: Vec<usize> = (0..calls.len()).filter(is_fetched).collect();
         let again = connection.execute(positions.iter().map(|at| calls[*at].clone()).collect()).await;
         positions.into_iter().zip(again).for_each(|(at, outcome)| outcomes[at] = outcome);

@@ -26,6 +26,10 @@ fn encode_key(key: &UpstreamKey) -> (Vec<u8>, &'static str) {
 }
 
 impl Dialect for MemcacheDialect {
+    fn is_cache(&self) -> bool {
+        true
+    }
+
     fn put_lookup(&self, key: &UpstreamKey, out: &mut BytesMut) {
         let (key, binary) = encode_key(key);
         out.put_slice(b"mg ");

@@ -12,6 +12,11 @@ pub(crate) use dkc_resp::topology::Topology;
 /// The second returns `Ok(None)` while the reply is incomplete. If it returns `Err`, the slave closes the
 /// connection to the upstream.
 pub(crate) trait Dialect: Send + Sync {
+    /// Whether a get reports a miss if its key cannot be fetched. Only the clients of a cache expect that.
+    fn is_cache(&self) -> bool {
+        false
+    }
+
     /// Appends a request for a key's value, flags and TTL.
     fn put_lookup(&self, key: &UpstreamKey, out: &mut BytesMut);
 

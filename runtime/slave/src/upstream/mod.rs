@@ -15,9 +15,9 @@
 //! after the set, but before the reply. In between, the upstream's old value cannot be stored, because the
 //! key exists. If the set fails, the key has no mark, so the old value can still be fetched.
 //!
-//! *Invariant:* an unresponsive upstream delays each round trip by at most [`link::IO_TIMEOUT`]. A plain get
-//! then reports a miss, and any other command that needs the key is refused. The slave writes no mark for a
-//! key that it failed to fetch, so a later command can still fetch it.
+//! *Invariant:* an unresponsive upstream delays each round trip by at most [`link::IO_TIMEOUT`]. A get of
+//! memcached then reports a miss, and any other command that needs the key is refused. The slave writes no
+//! mark for a key that it failed to fetch, so a later command can still fetch it.
 //!
 //! Two simpler designs do not work. Deleting written keys in the upstream, instead of writing marks, would
 //! make it impossible to switch back to the upstream. Copying with a plain `add` would revive keys that were
@@ -54,7 +54,7 @@ use futures::future::join_all;
 use nodes::Nodes;
 use parking_lot::Mutex;
 
-use crate::key_access::{KeyAccess, all_uses_of, may_miss, uses_of};
+use crate::key_access::{KeyAccess, all_uses_of, uses_of};
 use crate::statistics::{add, counters};
 
 /// The name suffix of the temporary key that holds a fetched memcached item with flags until it is renamed to
@@ -121,13 +121,13 @@ pub(crate) struct Upstream {
 
 /// The result of copying a set of keys from the upstream.
 #[derive(Default)]
-struct FetchReport {
+pub(crate) struct FetchReport {
     /// The keys that are worth reading from the cluster again: it has the key, or a mark which says that a
     /// client wrote or deleted the key.
-    to_reread: HashSet<Key>,
+    pub to_reread: HashSet<Key>,
     /// The keys for which the copy from the upstream, or the write of the key's mark, has failed. A command
-    /// that needs one of them is refused, unless it is a plain get.
-    failed: HashMap<Key, RouteError>,
+    /// that needs one of them is refused.
+    pub failed: HashMap<Key, RouteError>,
 }
 
 /// A key that the slave may still have to fetch from the upstream, because no client is known to have written
@@ -203,7 +203,8 @@ impl Upstream {
         let uses = all_uses_of(commands.iter().copied().filter(|command| overwritten_key(command).is_none()));
         let failed = self.fetch_missing(uses).await.failed;
         let reason = |command: &Command| {
-            let needed = if failed.is_empty() || may_miss(command) { Vec::new() } else { uses_of(command) };
+            let may_miss = self.dialect.is_cache() && matches!(command, Command::Read(Read::Get { .. }));
+            let needed = if failed.is_empty() || may_miss { Vec::new() } else { uses_of(command) };
             needed.iter().find_map(|(key, _)| failed.get(key).cloned())
         };
         commands.iter().map(|command| reason(command).map_or(Ok(()), Err)).collect()
@@ -233,12 +234,14 @@ impl Upstream {
         }
     }
 
-    /// Fetches keys from the upstream for gets, if the cluster lacks them. Returns the keys that may now be
-    /// in the cluster, which are worth reading again.
-    pub async fn fetch_for_gets(&self, keys: impl Iterator<Item = Key>) -> HashSet<Key> {
+    /// Fetches keys from the upstream for gets, if the cluster lacks them.
+    pub async fn fetch_for_gets(&self, keys: impl Iterator<Item = Key>) -> FetchReport {
         let uses = keys.map(|key| (key, KeyAccess { reads: true, writes: false })).collect();
-        // Errors are dropped, so the get reports its original miss.
-        self.fetch_missing(uses).await.to_reread
+        let mut report = self.fetch_missing(uses).await;
+        if self.dialect.is_cache() {
+            report.failed.clear();
+        }
+        report
     }
 
     /// Returns whether the pair also copies its clients' writes to the upstream (`--upstream-writes both`).

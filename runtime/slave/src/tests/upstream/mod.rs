@@ -131,7 +131,10 @@ const DELAYS_MS: [u64; 2] = [300, 3_600_000];
 #[ignore = "needs Redis"]
 async fn a_slow_redis_upstream_causes_no_data_loss() {
     const SETS: [&str; 6] = ["SET s old", "SET n 5", "RPUSH l a", "HSET h f v", "SADD set m", "ZADD z 1 m"];
-    const REFUSED: [&str; 19] = [
+    const REFUSED: [&str; 22] = [
+        "GET s",
+        "MGET s n",
+        "MGET s s",
         "EXPIRE s 100",
         "INCR n",
         "RPUSH l b",
@@ -178,13 +181,12 @@ async fn a_slow_redis_upstream_causes_no_data_loss() {
             ("EXEC", ""),
             ("MULTI", "+OK"),
             ("GET s", "+QUEUED"),
-            ("EXEC", "[$-1]"),
+            ("EXEC", ""),
             ("MULTI", "+OK"),
             ("SET new 1", "+QUEUED"),
             ("EXPIRE new 100", "+QUEUED"),
             ("EXEC", "[+OK :1]"),
-            ("MGET s n", "[$-1 $-1]"),
-            ("GET s", "$-1"),
+            ("GET new", "1"),
         ] {
             let reply = redis(&mut client, line).await;
             assert!(reply == want || want.is_empty() && refused(&reply), "{line}: {reply}, not {want}");
@@ -285,13 +287,13 @@ async fn keys_that_cannot_be_migrated_stay_in_the_upstream() {
     redis(&mut upstream, &format!("SET large {large}")).await;
     let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
     let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
-    for line in ["EXPIRE stream 100", "APPEND large x", "DEL stream", "DEL large"] {
+    for line in ["EXPIRE stream 100", "GET large", "APPEND large x", "DEL stream", "DEL large"] {
         let reply = redis(&mut client, line).await;
         let refused = format!("-ERR the upstream {} has this key, and it cannot be copied: ", server.listen);
         assert!(reply.starts_with(&refused), "{line}: {reply}");
     }
     assert_eq!(redis(&mut upstream, "EXISTS stream large").await, ":2");
-    for (line, want) in [("GET large", "$-1"), ("SET large new", "+OK"), ("APPEND large er", ":5")] {
+    for (line, want) in [("SET large new", "+OK"), ("APPEND large er", ":5")] {
         assert_eq!(redis(&mut client, line).await, want, "{line}");
     }
     assert_eq!(redis(&mut upstream, "GET large").await, "newer");
