@@ -73,6 +73,8 @@ impl Need {
     pub const CONSUMERS: Need = Need { capability: Capability::Transactions, is_required: false };
     /// The scores that a command stores depend on the order in which it aggregates its sources.
     pub const MERGE_ORDER: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
+    /// A transaction across slots meets a delayed flush.
+    pub const DELAYED_FLUSH: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
     /// The tablet's clock is ahead of the servers' time.
     pub const CLOCK_SET_BACK: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
 
@@ -174,6 +176,9 @@ impl Tablet {
             add(Need::REQUIRED, &|| matches!(item.write.kind(), WriteKind::Layout(_)));
             let Write::Operations(all) = &item.write else { continue };
             add(Need::MERGE_ORDER, &|| all.has(depends_on_merge_order));
+            add(Need::DELAYED_FLUSH, &|| {
+                all.terms().is_some() && self.flush_at_ms(&all.key.namespace).is_some()
+            });
             add(Need::CONSUMERS, &|| all.has(uses_consumer));
             add(Need::LARGE_DATA, &|| all.all.len() > 1 && all.has(extends_string));
             add(Need::LARGE_DATA, &|| all.all.iter().any(adds_large_elements));

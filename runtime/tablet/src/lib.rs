@@ -591,6 +591,11 @@ impl Tablet {
         next.filter(|at| self.mode() == Mode::Primary || *at <= self.state.clock_ms)
     }
 
+    /// Returns the time of the namespace's delayed flush.
+    fn flush_at_ms(&self, namespace: &Namespace) -> Option<u64> {
+        self.namespaces.get(namespace).map(|state| state.flush_at_ms).filter(|at_ms| *at_ms != 0)
+    }
+
     /// Returns which requests of applications the tablet serves. The tablet itself refuses only writes, so
     /// that a backup can read it in any mode.
     pub fn mode(&self) -> Mode {

@@ -27,7 +27,11 @@ use crate::budget::Meter;
 use crate::sessions::is_large;
 use crate::transactions::{PreparedPart, claims_of_operations, locks_of, merge_answers};
 use crate::watches::AbsentWatches;
-use crate::{Item, Outcome, Rows};
+use crate::{Item, Need, Outcome, Rows};
+
+/// No transaction commits for this long before a delayed flush. Each tablet counts the delay from its own
+/// clock, so another part's tablet may already have flushed.
+const FLUSH_MARGIN_MS: u64 = 1_000;
 
 /// The conditions under which a part runs.
 struct Admission {
@@ -84,6 +88,10 @@ impl<R: Rows> ApplyContext<'_, R> {
         id: AttemptId,
         check: Option<&Check>,
     ) -> Result<Result<Admission, Reply>, R::Error> {
+        let commit_before_ms = self.commit_before_ms(&part.key.namespace);
+        if commit_before_ms <= self.tablet.clock_ms() {
+            return Ok(Err(RESTART));
+        }
         if let Some(check) = check {
             self.tablet.drafts.close(id);
             if check.replaces_lock {
@@ -108,7 +116,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             return Ok(Ok(Admission { clock_ms: own_ms, terms: None }));
         };
         let first_expiry_ms = self.settle_keys(&part.key.namespace, part.named_keys())?;
-        timing.include(own_ms, first_expiry_ms);
+        timing.include(own_ms, first_expiry_ms.min(commit_before_ms));
         // Any answer of a draft may depend on the attempt's time.
         let stores_time = check.map_or_else(|| part.has(Act::stores_time), |it| it.purpose != Purpose::Lock);
         let is_usable =
@@ -118,6 +126,13 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         let clock_ms = if stores_time && is_usable { timing.now_ms } else { own_ms };
         Ok(Ok(Admission { clock_ms, terms: Some(Terms { timing, slots }) }))
+    }
+
+    /// Returns the time before which a transaction must commit, so that a delayed flush erases all its parts.
+    fn commit_before_ms(&self, namespace: &Namespace) -> u64 {
+        let is_known = self.tablet.capability >= Need::DELAYED_FLUSH.capability;
+        let flush_at_ms = self.tablet.flush_at_ms(namespace).filter(|_| is_known);
+        flush_at_ms.map_or(u64::MAX, |at_ms| at_ms.saturating_sub(FLUSH_MARGIN_MS))
     }
 
     /// Like `admit_part`, for a part whose attempt has locked keys here before its evaluation. Those keys
@@ -135,6 +150,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let lock = tablet.transactions.part(id).filter(|lock| is_free && lock.writes.is_empty());
         let Some((lock, Terms { mut timing, .. })) = lock.zip(part.terms()) else { return Ok(Err(RESTART)) };
         let clock_ms = lock.time_of_evaluation(timing.now_ms, timing.tolerance_ms);
+        timing.include(clock_ms, self.commit_before_ms(namespace));
         if !added.is_empty() {
             let first_expiry_ms = self.settle_keys(namespace, added.into_iter())?;
             timing.include(self.tablet.clock_ms(), first_expiry_ms);

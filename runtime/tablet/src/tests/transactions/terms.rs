@@ -10,11 +10,15 @@ use crate::transactions::{LockPlan, LockRequest, Turn};
 /// Returns a tablet in state format 12, whose clock is at 1,000 ms.
 pub fn upgraded(lines: &str) -> Group {
     let mut group = Group::with(lines);
-    group.tablet.start_with_next_batch(Capability::LargeElements);
+    start(&mut group, Capability::LargeElements);
+    group
+}
+
+fn start(group: &mut Group, capability: Capability) {
+    group.tablet.start_with_next_batch(capability);
     let empty = Batch { now_ms: group.now_ms, epoch: 1, items: Vec::new() };
     let (_, changes) = group.tablet.apply(&group.rows, &empty).unwrap();
     write_changes(&mut group.rows, changes);
-    group
 }
 
 pub fn at(now_ms: u64) -> Terms {
@@ -98,6 +102,29 @@ fn parts_count_from_the_time_of_their_attempt_unless_it_is_far_off() {
         terms.timing.is_strict = false;
         assert_eq!(group.write(decide_with(terms, expire)), numbers(&[1, 1050]));
     }
+}
+
+#[test]
+fn a_delayed_flush_erases_all_parts_of_a_transaction_or_none() {
+    let [mut early, mut late] = [3_000, 3_500].map(|after_ms| {
+        let mut group = upgraded("");
+        group.write(flush(after_ms));
+        let items = vec![item(0, 0, 0, false, prepare_with(at(1000), transaction("incr a")))];
+        let needs = group.tablet.needs_before(&Batch { now_ms: 1000, epoch: 1, items });
+        assert_eq!(needs, [crate::Need::DELAYED_FLUSH]);
+        start(&mut group, needs[0].capability);
+        group
+    });
+    let answers = answers_in(late.write(prepare_with(at(1000), transaction("incr a"))));
+    let [Value::Integer(1), Value::Text(packed)] = &answers[..] else { panic!("{answers:?}") };
+    let terms = Terms { timing: unpack(packed, "timing").unwrap(), slots: None };
+    // Only one tablet has flushed, so it would keep its part while the other lost its own.
+    [&mut early, &mut late].into_iter().for_each(|group| group.pass(3_000));
+    assert_eq!(early.write(decide_with(terms, "incr b")), OUTDATED);
+    late.write(resolve(5, false));
+    assert_eq!(late.write(prepare_with(at(4000), transaction("incr a"))), RESTART);
+    late.pass(500);
+    assert_eq!(answers_in(late.write(prepare_with(at(4500), transaction("incr a"))))[0], Value::Integer(1));
 }
 
 #[test]
