@@ -3,6 +3,7 @@
 //! before anything changes.
 
 mod access;
+mod alerts;
 mod churn;
 pub mod client;
 mod enable;

@@ -1,6 +1,10 @@
 //! Checks the cluster with `status`, posts the changes of its problems, and sends the heartbeat. These are
 //! separate loops, so that a slow receiver delays no check.
+//!
+//! *Invariant:* a heartbeat means that the node has recently seen the cluster, and that its last post has
+//! arrived. A node that was replaced cannot see the cluster, because its certificate is revoked.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use dkc_archive::BackupLocation;
@@ -14,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::command::{self, Failure};
 use super::node::Node;
-use crate::services::backup_node::watch::{Level, Problem, Receiver, request};
+use crate::services::backup_node::watch::{Level, Problem, Receiver, RequestError, request};
 
 const CHECK_PAUSE: Duration = Duration::from_secs(5);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -29,8 +33,8 @@ const LOSS_REPORTED_MS: u64 = 24 * 3_600_000;
 #[derive(Deserialize)]
 struct Status {
     troubles: Vec<Problem>,
-    #[serde(default)]
-    ring: Ring,
+    /// This is missing if no server answers.
+    ring: Option<Ring>,
 }
 
 #[derive(Default, Deserialize)]
@@ -40,7 +44,8 @@ struct Ring {
 }
 
 pub async fn run(node: &Node) {
-    tokio::join!(check(node), post(node), beat(node));
+    let seen_at = Cell::new(None);
+    tokio::join!(check(node, &seen_at), post(node), beat(node, &seen_at));
 }
 
 async fn status(node: &Node) -> Result<Status, Failure> {
@@ -50,15 +55,17 @@ async fn status(node: &Node) -> Result<Status, Failure> {
     Ok(status)
 }
 
-async fn check(node: &Node) {
+/// `seen_at` gets the time of the last check that a server has answered.
+async fn check(node: &Node, seen_at: &Cell<Option<Instant>>) {
     loop {
         let (began_ms, status) = (now_ms(), status(node).await);
         let is_complete = status.is_ok();
         let events = node.update(|state| {
             let mut problems: Vec<Problem> = match status {
                 Ok(status) => {
-                    note_follower(&mut state.report.continuous, &node.settings.to, &status.ring, began_ms);
-                    let losses = status.ring.consumers.iter().filter_map(|it| recent_loss(it, began_ms));
+                    let ring = status.ring.inspect(|_| seen_at.set(Some(Instant::now()))).unwrap_or_default();
+                    note_follower(&mut state.report.continuous, &node.settings.to, &ring, began_ms);
+                    let losses = ring.consumers.iter().filter_map(|it| recent_loss(it, began_ms));
                     status.troubles.into_iter().chain(losses).collect()
                 }
                 Err(failure) => vec![Problem {
@@ -112,48 +119,58 @@ fn note_follower(job: &mut Job, to: &str, ring: &Ring, now_ms: u64) {
 async fn post(node: &Node) {
     let Some(url) = &node.secrets.webhook else { return };
     let (receiver, cluster) = (Receiver::of(url), node.cluster.as_str());
-    let mut sender = Sender { node, url, name: "webhook", job: |report| &mut report.webhook, failures: 0 };
+    let mut sender = Sender { node, name: "webhook", job: |report| &mut report.webhook, failures: 0 };
     let mut repeat_at = Instant::now();
     loop {
-        let state = node.state();
-        let message = if state.report.webhook.is_none_or(|job| job.succeeded_at_ms.is_none()) {
-            Some((receiver.greeting(cluster, now_ms()), Vec::new()))
-        } else {
-            receiver.message(cluster, &state.alerts, repeat_at <= Instant::now())
-        };
-        if let Some((body, sent)) = message
-            && sender.send(Some(body.to_string())).await
-        {
-            node.update(|state| state.alerts.unsent.retain(|alert| !sent.contains(alert)));
-            repeat_at = Instant::now() + REPEAT_INTERVAL;
+        let (state, is_repeat_due) = (node.state(), repeat_at <= Instant::now());
+        if state.report.webhook.is_none_or(|job| job.succeeded_at_ms.is_none()) {
+            sender.record(request(url, Some(receiver.greeting(cluster, now_ms()).to_string())).await).await;
+        } else if let Some((body, count)) = receiver.message(cluster, &state.alerts, is_repeat_due) {
+            let mut result = request(url, Some(body.to_string())).await;
+            if result.as_ref().is_err_and(RequestError::is_refusal) {
+                let mut brief = state.alerts.without_details();
+                brief.unsent.truncate(count);
+                let body = receiver.message(cluster, &brief, is_repeat_due).map_or(body, |(body, _)| body);
+                result = request(url, Some(body.to_string())).await;
+            }
+            if sender.record(result).await {
+                let sent = &state.alerts.unsent[..count];
+                node.update(|state| state.alerts.unsent.retain(|alert| !sent.contains(alert)));
+                repeat_at = Instant::now() + REPEAT_INTERVAL;
+            }
         }
         sleep(POST_PAUSE).await;
     }
 }
 
-async fn beat(node: &Node) {
+async fn beat(node: &Node, seen_at: &Cell<Option<Instant>>) {
     let Some(url) = &node.secrets.heartbeat else { return };
-    let mut sender =
-        Sender { node, url, name: "heartbeat", job: |report| &mut report.heartbeat, failures: 0 };
+    let mut sender = Sender { node, name: "heartbeat", job: |report| &mut report.heartbeat, failures: 0 };
     loop {
-        if sender.send(None).await {
+        let has_seen = seen_at.get().is_some_and(|at: Instant| at.elapsed() < REPEAT_INTERVAL);
+        if !has_seen || !can_post(&node.state().report) {
+            sleep(POST_PAUSE).await;
+        } else if sender.record(request(url, None).await).await {
             sleep(REPEAT_INTERVAL).await;
         }
     }
 }
 
+fn can_post(report: &Report) -> bool {
+    report.webhook.as_ref().is_none_or(|job| job.succeeded_at_ms.is_some() && job.error.is_none())
+}
+
 struct Sender<'a> {
     node: &'a Node,
-    url: &'a str,
     name: &'static str,
     job: fn(&mut Report) -> &mut Option<Job>,
     failures: u32,
 }
 
 impl Sender<'_> {
-    /// Makes one request, and records its result. After a failure, it pauses and returns false.
-    async fn send(&mut self, body: Option<String>) -> bool {
-        let error = request(self.url, body).await.err();
+    /// Records the result of a request. After a failure, it pauses and returns false.
+    async fn record(&mut self, result: Result<(), RequestError>) -> bool {
+        let error = result.err().map(|error| error.to_string());
         self.node.update(|state| {
             let job = (self.job)(&mut state.report).get_or_insert_default();
             match &error {

@@ -58,6 +58,16 @@ impl Alerts {
         });
     }
 
+    /// Returns the same alerts without their descriptions and advice, for a webhook that has refused those.
+    pub fn without_details(&self) -> Alerts {
+        let mut brief = self.clone();
+        for alert in brief.tracked.values_mut().map(|tracked| &mut tracked.alert).chain(&mut brief.unsent) {
+            alert.problem.what = "the webhook has refused the description of this problem; see status".into();
+            alert.problem.advice = None;
+        }
+        brief
+    }
+
     /// Queues every firing problem that is not queued.
     pub fn announce_again(&mut self) {
         let missing = self.firing().filter(|alert| self.unsent.iter().all(|queued| queued.id != alert.id));

@@ -2,11 +2,14 @@
 //!
 //! *Invariant:* an error quotes neither the URL, which is a secret, nor the answer, which may repeat it.
 
+use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use dkc_base::saved_text;
-use ureq::http::Uri;
+use percent_encoding::percent_decode_str;
+use ureq::http::{Request, Uri};
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
 use ureq::{Agent, Error};
 
@@ -15,18 +18,49 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const HOST_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
 const INVALID_URL: &str = "its URL is invalid";
+/// healthchecks.io gives these answers with status 200 when it ignores a request.
+const IGNORED: [(&str, &str); 2] =
+    [("OK (not found)", "it knows no such check"), ("OK (rate limited)", "it limits the rate of requests")];
+const ANSWER_MAX_BYTES: u64 = 64;
 
-/// Posts a JSON body, or makes a GET request if there is none.
-pub async fn request(url: &str, body: Option<String>) -> Result<(), String> {
-    let uri: Uri = url.parse().map_err(|_| INVALID_URL.to_owned())?;
-    let sending = tokio::task::spawn_blocking(move || send(uri, body));
-    match sending.await.map_err(|_| "the request was aborted".to_owned())?.map_err(reason)? {
-        200..300 => Ok(()),
-        status => Err(format!("it answered with HTTP status {status}")),
+#[derive(Debug, PartialEq, derive_more::Display)]
+pub enum RequestError {
+    #[display("it answered with HTTP status {_0}")]
+    Status(u16),
+    Other(String),
+}
+
+impl RequestError {
+    /// Whether the receiver may object to the body, so that repeating it cannot help.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, RequestError::Status(status @ 400..500) if ![408, 429].contains(status))
     }
 }
 
-fn send(uri: Uri, body: Option<String>) -> Result<u16, Error> {
+/// Posts a JSON body, or makes a GET request if there is none.
+pub async fn request(url: &str, body: Option<String>) -> Result<(), RequestError> {
+    let other = |reason: &str| RequestError::Other(reason.into());
+    let uri: Uri = url.parse().map_err(|_| other(INVALID_URL))?;
+    let sending = tokio::task::spawn_blocking(move || send(uri, body));
+    let sent = sending.await.map_err(|_| other("the request was aborted"))?;
+    let (status, answer) = sent.map_err(|error| other(&reason(error)))?;
+    match (status, IGNORED.iter().find(|(text, _)| answer.trim() == *text)) {
+        (200..300, None) => Ok(()),
+        (200..300, Some((_, reason))) => Err(other(reason)),
+        _ => Err(RequestError::Status(status)),
+    }
+}
+
+/// Returns the header for a URL's `USER:PASSWORD@`. ureq would send its escapes undecoded.
+fn authorization(uri: &Uri) -> Option<String> {
+    let (login, _) = uri.authority()?.as_str().rsplit_once('@')?;
+    let (user, password) = login.split_once(':').unwrap_or((login, ""));
+    let decoded = Vec::from_iter(percent_decode_str(&format!("{user}:{password}")));
+    Some(format!("Basic {}", BASE64_STANDARD.encode(decoded)))
+}
+
+/// Returns the status and the start of the answer.
+fn send(uri: Uri, body: Option<String>) -> Result<(u16, String), Error> {
     let mut config = Agent::config_builder()
         .http_status_as_error(false)
         // A redirect would drop the body, and a login page would then look like a success.
@@ -42,12 +76,21 @@ fn send(uri: Uri, body: Option<String>) -> Result<u16, Error> {
     {
         config = config.tls_config(TlsConfig::builder().root_certs(roots).build());
     }
-    let agent = config.build().new_agent();
+    let (agent, mut request) = (config.build().new_agent(), Request::builder());
+    if let Some(value) = authorization(&uri) {
+        request = request.header("Authorization", value);
+    }
+    let request = request.uri(uri);
     let response = match body {
-        Some(body) => agent.post(uri).header("Content-Type", "application/json").send(body.as_bytes())?,
-        None => agent.get(uri).call()?,
+        Some(body) => {
+            agent.run(request.method("POST").header("Content-Type", "application/json").body(body)?)?
+        }
+        None => agent.run(request.body(())?)?,
     };
-    Ok(response.status().as_u16())
+    let (status, mut answer) = (response.status().as_u16(), String::new());
+    // The status decides even if the rest of the answer is broken.
+    let _ = response.into_body().into_reader().take(ANSWER_MAX_BYTES).read_to_string(&mut answer);
+    Ok((status, answer))
 }
 
 fn authorities_in(file: &str) -> Option<RootCerts> {
@@ -82,36 +125,42 @@ mod tests {
     use super::*;
 
     /// Returns the result of a request, and the text that a receiver on loopback has got.
-    async fn exchange(body: Option<&str>, status: u16) -> (Result<(), String>, String) {
+    async fn exchange(body: Option<&str>, status: u16, answer: &str) -> (Result<(), String>, String) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://ann:word@{}/secret", listener.local_addr().unwrap());
+        let url = format!("http://ann:p%40ss@{}/secret", listener.local_addr().unwrap());
         let receiver = async {
             let (mut stream, mut text) = (listener.accept().await.unwrap().0, String::new());
             while !text.ends_with(body.unwrap_or("\r\n\r\n")) {
                 text.push(stream.read_u8().await.unwrap().into());
             }
-            let answer =
-                format!("HTTP/1.1 {status} X\r\nLocation: /secret\r\nContent-Length: 6\r\n\r\nsecret");
+            let length = answer.len();
+            let answer = format!(
+                "HTTP/1.1 {status} X\r\nLocation: /secret\r\nContent-Length: {length}\r\n\r\n{answer}"
+            );
             stream.write_all(answer.as_bytes()).await.unwrap();
             text.to_lowercase()
         };
-        tokio::join!(request(&url, body.map(str::to_owned)), receiver)
+        let (result, text) = tokio::join!(request(&url, body.map(str::to_owned)), receiver);
+        (result.map_err(|error| error.to_string()), text)
     }
 
     #[tokio::test]
     async fn only_a_successful_status_counts_as_a_delivery_and_no_error_has_the_url() {
-        let (result, text) = exchange(Some("{}"), 200).await;
+        let (result, text) = exchange(Some("{}"), 200, "secret").await;
         assert_eq!(result, Ok(()));
-        for part in ["post /secret ", "content-type: application/json", "authorization: basic "] {
+        let login = format!("authorization: basic {}\r", BASE64_STANDARD.encode("ann:p@ss").to_lowercase());
+        for part in ["post /secret ", "content-type: application/json", &login] {
             assert!(text.contains(part), "{text}");
         }
+        assert_eq!(text.matches("authorization").count(), 1);
+        assert_eq!(exchange(None, 200, "OK (not found)").await.0.unwrap_err(), "it knows no such check");
         for status in [302, 404] {
-            let (result, text) = exchange(None, status).await;
+            let (result, text) = exchange(None, status, "secret").await;
             assert_eq!(result, Err(format!("it answered with HTTP status {status}")));
             assert!(text.starts_with("get /secret "), "{text}");
         }
         for url in ["/secret", "a secret"] {
-            assert_eq!(request(url, None).await.unwrap_err(), INVALID_URL);
+            assert_eq!(request(url, None).await.unwrap_err().to_string(), INVALID_URL);
         }
     }
 }

@@ -1,4 +1,6 @@
-//! Writes the bodies that Slack's incoming webhooks and Alertmanager's API accept.
+//! Writes the body that each kind of receiver asks for. The path of the URL tells the kind.
+//!
+//! *Invariant:* the text of a problem mentions nobody in a chat.
 
 use std::collections::BTreeMap;
 
@@ -9,45 +11,79 @@ use serde_json::{Value, json};
 use super::alerts::{Alert, Alerts};
 use super::problem::Level;
 
-const ALERTMANAGER_PATH: &str = "/api/v2/alerts";
-/// This keeps a message far below the 40,000 characters at which Slack cuts it off.
 const ALERTS_PER_MESSAGE_MAX: usize = 10;
+/// Discord accepts 2,000 characters, which is the lowest limit of the chats. The rest is for escapes.
+const MESSAGE_MAX_BYTES: usize = 1_900;
+const PAGERDUTY_SUMMARY_MAX_BYTES: usize = 1_024;
+const MATTERMOST_ID_LENGTH: usize = 26;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Receiver {
+pub enum Chat {
+    /// Any unknown receiver gets this form too.
     Slack,
-    Alertmanager,
+    Discord,
+    Teams,
+    Mattermost,
+    Google,
 }
 
-impl Receiver {
-    pub fn of(url: &str) -> Receiver {
-        let path = url.split(['?', '#']).next().unwrap_or(url).trim_end_matches('/');
-        if path.ends_with(ALERTMANAGER_PATH) { Receiver::Alertmanager } else { Receiver::Slack }
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Receiver<'a> {
+    Chat(Chat),
+    Alertmanager,
+    PagerDuty { routing_key: &'a str },
+}
+
+impl<'a> Receiver<'a> {
+    pub fn of(url: &'a str) -> Receiver<'a> {
+        let (address, query) = url.split_once('?').unwrap_or((url, ""));
+        let path = address.split('#').next().unwrap_or(address).trim_end_matches('/');
+        match Vec::from_iter(path.split('/'))[..] {
+            [.., "api", "v2", "alerts"] => Receiver::Alertmanager,
+            [.., "v2", "enqueue"] => {
+                let key = query.split(['&', '#']).find_map(|pair| pair.strip_prefix("routing_key="));
+                Receiver::PagerDuty { routing_key: key.unwrap_or_default() }
+            }
+            [.., "api", "webhooks", id, _] | [.., "api", _, "webhooks", id, _]
+                if id.parse::<u64>().is_ok() =>
+            {
+                Receiver::Chat(Chat::Discord)
+            }
+            [.., "triggers", "manual", "paths", "invoke"] => Receiver::Chat(Chat::Teams),
+            [.., "v1", "spaces", _, "messages"] => Receiver::Chat(Chat::Google),
+            [.., "hooks", id] if id.len() == MATTERMOST_ID_LENGTH => Receiver::Chat(Chat::Mattermost),
+            _ => Receiver::Chat(Chat::Slack),
+        }
     }
 
-    /// Returns the first message. For Alertmanager it is an alert that has already ended, which wakes nobody.
+    /// Returns the first message. For a pager it is an alert that has already ended, which wakes nobody.
     pub fn greeting(self, cluster: &str, now_ms: u64) -> Value {
         let text = format!("dkc watches the cluster {cluster}, and posts its problems here.");
         let time = to_the_second(now_ms.saturating_sub(60_000));
         match self {
-            Receiver::Slack => slack_message(&text),
+            Receiver::Chat(chat) => chat.message(&text),
             Receiver::Alertmanager => json!([{
                 "labels": { "alertname": "DkcWatching", "cluster": cluster, "severity": "info" },
                 "annotations": { "summary": text }, "startsAt": time, "endsAt": time,
             }]),
+            Receiver::PagerDuty { routing_key } => {
+                pagerduty_event(routing_key, cluster, "watching", "resolve")
+            }
         }
     }
 
-    /// Returns the next body, if there is anything to post, and the unsent alerts that it covers.
-    pub fn message(self, cluster: &str, alerts: &Alerts, is_repeat_due: bool) -> Option<(Value, Vec<Alert>)> {
+    /// Returns the next body, if there is anything to post, and how many of the unsent alerts it covers.
+    pub fn message(self, cluster: &str, alerts: &Alerts, is_repeat_due: bool) -> Option<(Value, usize)> {
         match self {
-            Receiver::Slack => {
-                let sent = alerts.unsent.chunks(ALERTS_PER_MESSAGE_MAX).next()?;
-                let lines = sent.iter().map(|alert| match (&alert.problem.advice, alert.ended_ms) {
-                    (Some(advice), None) => format!("{}\n    try: {advice}", alert.line(cluster)),
-                    _ => alert.line(cluster),
-                });
-                Some((slack_message(&lines.collect::<Vec<_>>().join("\n")), sent.to_vec()))
+            Receiver::Chat(chat) => {
+                let mut lines =
+                    alerts.unsent.iter().take(ALERTS_PER_MESSAGE_MAX).map(|alert| chat_lines(cluster, alert));
+                let (mut text, mut count) = (lines.next()?, 1);
+                while let Some(next) = lines.next().filter(|next| text.len() + next.len() < MESSAGE_MAX_BYTES)
+                {
+                    (text, count) = (format!("{text}\n{next}"), count + 1);
+                }
+                Some((chat.message(&text), count))
             }
             Receiver::Alertmanager => {
                 // Alertmanager takes states, so only the last one of each problem counts.
@@ -55,18 +91,80 @@ impl Receiver {
                     alerts.unsent.iter().chain(alerts.firing()).map(|alert| (&alert.id, alert)).gather();
                 let is_due = !alerts.unsent.is_empty() || (is_repeat_due && !newest.is_empty());
                 let body: Value = newest.values().map(|alert| alertmanager_alert(cluster, alert)).collect();
-                is_due.then(|| (body, alerts.unsent.clone()))
+                is_due.then_some((body, alerts.unsent.len()))
+            }
+            Receiver::PagerDuty { routing_key } => {
+                Some((pagerduty_alert(routing_key, cluster, alerts.unsent.first()?), 1))
             }
         }
     }
 }
 
-fn slack_message(text: &str) -> Value {
-    json!({ "text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"), "mrkdwn": false })
+impl Chat {
+    fn message(self, text: &str) -> Value {
+        match self {
+            Chat::Slack => {
+                let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+                json!({ "text": text, "mrkdwn": false })
+            }
+            Chat::Discord => json!({ "content": code_block(text), "allowed_mentions": { "parse": [] } }),
+            Chat::Mattermost => json!({ "text": code_block(text) }),
+            // A space without width breaks up a mention.
+            Chat::Google => json!({ "text": code_block(&text.replace("<users/", "<\u{200b}users/")) }),
+            Chat::Teams => {
+                // Unlike a text block, a run of text has no Markdown. A custom flow may read `text`.
+                let block = |line| json!({ "type": "RichTextBlock", "inlines": [{ "type": "TextRun", "text": line }] });
+                let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": Value::from_iter(text.lines().map(block)) });
+                let attachment =
+                    json!({ "contentType": "application/vnd.microsoft.card.adaptive", "content": card });
+                json!({ "type": "message", "text": text, "attachments": [attachment] })
+            }
+        }
+    }
+}
+
+fn code_block(text: &str) -> String {
+    format!("```\n{}\n```", text.replace("```", "'''"))
+}
+
+fn shortened(mut text: String, max_bytes: usize) -> String {
+    if text.len() > max_bytes {
+        text.truncate(text.floor_char_boundary(max_bytes - '…'.len_utf8()));
+        text.push('…');
+    }
+    text
+}
+
+fn chat_lines(cluster: &str, alert: &Alert) -> String {
+    let line = shortened(alert.line(cluster), MESSAGE_MAX_BYTES / 2);
+    match (&alert.problem.advice, alert.ended_ms) {
+        (Some(advice), None) => shortened(format!("{line}\n    try: {advice}"), MESSAGE_MAX_BYTES),
+        _ => line,
+    }
+}
+
+fn pager_severity(level: Level) -> &'static str {
+    if level == Level::Outage { "critical" } else { "warning" }
+}
+
+fn pagerduty_event(routing_key: &str, cluster: &str, id: &str, action: &str) -> Value {
+    json!({ "routing_key": routing_key, "event_action": action, "dedup_key": format!("dkc-{cluster}-{id}") })
+}
+
+fn pagerduty_alert(routing_key: &str, cluster: &str, Alert { id, problem, ended_ms, .. }: &Alert) -> Value {
+    if ended_ms.is_some() {
+        return pagerduty_event(routing_key, cluster, id, "resolve");
+    }
+    let mut event = pagerduty_event(routing_key, cluster, id, "trigger");
+    event["payload"] = json!({
+        "summary": shortened(problem.summary(cluster), PAGERDUTY_SUMMARY_MAX_BYTES), "source": cluster,
+        "severity": pager_severity(problem.severity), "custom_details": { "try": problem.advice },
+    });
+    event
 }
 
 fn alertmanager_alert(cluster: &str, Alert { id, problem, began_ms, ended_ms }: &Alert) -> Value {
-    let severity = if problem.severity == Level::Outage { "critical" } else { "warning" };
+    let severity = pager_severity(problem.severity);
     let mut alert = json!({
         "labels": {
             "alertname": "DkcProblem", "cluster": cluster, "severity": severity, "effect": problem.severity,
@@ -97,7 +195,7 @@ mod tests {
     fn slack_gets_each_change_escaped_and_alertmanager_gets_firing_alerts_again() {
         let [slack, manager] =
             ["https://h/services/T/B/x", "http://h:9093/api/v2/alerts?x"].map(Receiver::of);
-        let body = |receiver: Receiver, alerts: &Alerts, is_repeat_due: bool| {
+        let body = |receiver: Receiver<'_>, alerts: &Alerts, is_repeat_due: bool| {
             receiver.message("c0", alerts, is_repeat_due).map(|(body, _)| body)
         };
         let mut alerts = Alerts::default();
@@ -125,5 +223,61 @@ mod tests {
         want[0]["endsAt"] = json!("1970-01-01T00:00:20Z");
         assert_eq!(body(manager, &alerts, false).unwrap(), want);
         assert_eq!(body(slack, &alerts, false).unwrap()["text"], format!("[resolved] {summary}"));
+    }
+
+    fn firing(descriptions: &[&str]) -> Alerts {
+        let mut alerts = Alerts::default();
+        for now_ms in [0, 15_000] {
+            alerts.observe(descriptions.iter().map(|what| problem(what)).collect(), true, now_ms);
+        }
+        alerts
+    }
+
+    #[test]
+    fn each_chat_gets_its_own_body_in_which_text_mentions_nobody() {
+        let alerts = firing(&["``` @all <users/all>"]);
+        let body = |url: &str| Receiver::of(url).message("c0", &alerts, false).unwrap().0;
+        let block = "```\n[weak] c0 No.2: ''' @all <users/all>\n    try: fix\n```";
+        for url in ["https://h/api/webhooks/12/token?wait=true", "https://h/api/v10/webhooks/12/token"] {
+            assert_eq!(body(url), json!({ "content": block, "allowed_mentions": { "parse": [] } }));
+        }
+        assert_eq!(body(&format!("https://h/hooks/{}", "a".repeat(26))), json!({ "text": block }));
+        let google = json!({ "text": block.replace('<', "<\u{200b}") });
+        assert_eq!(body("https://h/v1/spaces/A/messages?key=k&token=t"), google);
+        let teams = body("https://h:443/workflows/1/triggers/manual/paths/invoke?sig=s");
+        assert_eq!(teams["attachments"][0]["content"]["body"][1]["inlines"][0]["text"], "    try: fix");
+        for url in ["https://h/api/webhooks/12/token/slack", "https://h/hooks/alerts", "https://h"] {
+            assert_eq!(body(url)["mrkdwn"], false, "{url}");
+        }
+    }
+
+    #[test]
+    fn long_problems_are_shortened_and_divided_among_messages() {
+        let long = ["a", "b", "c"].map(|first| format!("{first}{}", "é".repeat(3_000)));
+        let alerts = firing(&long.each_ref().map(String::as_str));
+        let (body, count) = Receiver::Chat(Chat::Discord).message("c0", &alerts, false).unwrap();
+        let text = body["content"].as_str().unwrap();
+        assert!(count == 1 && text.len() <= 2_000 && text.contains("é…\n    try: fix"), "{text}");
+        let (body, count) =
+            Receiver::Chat(Chat::Slack).message("c0", &alerts.without_details(), false).unwrap();
+        assert!(count == 3 && !body.to_string().contains('é'), "{body}");
+    }
+
+    #[test]
+    fn pagerduty_resolves_the_incident_that_it_has_triggered() {
+        let (receiver, mut alerts) =
+            (Receiver::of("https://h/v2/enqueue?routing_key=K"), firing(&["is down"]));
+        let (trigger, _) = receiver.message("c0", &alerts, false).unwrap();
+        let payload = json!({
+            "summary": "c0 No.2: is down", "source": "c0", "severity": "warning", "custom_details": { "try": "fix" },
+        });
+        assert_eq!((&trigger["event_action"], &trigger["payload"]), (&json!("trigger"), &payload));
+        alerts.unsent.clear();
+        for now_ms in [20_000, 35_000] {
+            alerts.observe(Vec::new(), true, now_ms);
+        }
+        let want =
+            json!({ "routing_key": "K", "event_action": "resolve", "dedup_key": trigger["dedup_key"] });
+        assert_eq!(receiver.message("c0", &alerts, false), Some((want, 1)));
     }
 }
