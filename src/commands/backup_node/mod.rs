@@ -3,6 +3,8 @@
 mod change;
 mod proof;
 
+use std::path::{Path, PathBuf};
+
 use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
 use dkc_cluster::backup_node::Settings;
 use dkc_inventory::backup_node::{OFF, default_settings, parse_interval, parse_optional_interval};
@@ -11,6 +13,7 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::planning::{self, ConvergeRequest};
 use dkc_inventory::spec::{BackupSpec, ClusterSpec};
+use dkc_platform::secrets;
 use uuid::Uuid;
 
 pub(crate) use self::change::NodeChange;
@@ -27,6 +30,8 @@ use crate::execution::session::Session;
 use crate::words::arguments::{OptionalCluster, SecretText};
 use crate::words::syntax::{Mark, Shape, Syntax};
 use dkc_archive::{BackupLocation, seal};
+
+const URL_FILE_MAX_BYTES: usize = 16 * 1024;
 
 const ENABLE: &str = "backup enable";
 const DISABLE: &str = "backup disable";
@@ -82,9 +87,15 @@ pub(crate) struct EnableArgs {
     /// Post each new and each resolved problem to this URL, or off
     #[arg(long, value_name = "URL")]
     webhook: Option<SecretText>,
+    /// Read the webhook's URL from this file, so that other users cannot see it in ps
+    #[arg(long, value_name = "FILE", conflicts_with = "webhook")]
+    webhook_file: Option<PathBuf>,
     /// Request this URL regularly, so that another service notices the node's silence, or off
     #[arg(long, value_name = "URL")]
     heartbeat: Option<SecretText>,
+    /// Read the heartbeat's URL from this file
+    #[arg(long, value_name = "FILE", conflicts_with = "heartbeat")]
+    heartbeat_file: Option<PathBuf>,
     #[command(flatten)]
     new_hosts: NewHostArgs,
 }
@@ -111,10 +122,26 @@ fn test_interval(word: &str) -> Result<TestInterval, String> {
     parse_optional_interval(word).map(TestInterval)
 }
 
-/// Reads an option that takes a URL or `off`. An error of the parser would quote the URL.
-fn url_change(option: &str, given: Option<&SecretText>) -> Result<edit::Change<String>, CommandError> {
-    let Some(given) = given else { return Ok(edit::Change::Keep) };
-    let word: &str = given;
+/// Reads an option that takes a URL or `off`, or its twin that takes a file. An error of the parser would
+/// quote the URL.
+fn url_change(
+    option: &str,
+    given: Option<&SecretText>,
+    file: Option<&Path>,
+) -> Result<edit::Change<String>, CommandError> {
+    let read = |file| {
+        let unreadable = |error: std::io::Error| {
+            CommandError::usage(format!("cannot read the file of {option}-file")).cause(error.to_string())
+        };
+        secrets::read_file(file, URL_FILE_MAX_BYTES).map_err(unreadable)
+    };
+    let saved = file.map(read).transpose()?;
+    let saved = saved.as_ref().map(|bytes| String::from_utf8_lossy(bytes));
+    let word: &str = match (&saved, given) {
+        (Some(text), _) => text.trim(),
+        (None, Some(given)) => given,
+        (None, None) => return Ok(edit::Change::Keep),
+    };
     let rest = word.strip_prefix("https://").or(word.strip_prefix("http://")).unwrap_or_default();
     if word == OFF {
         Ok(edit::Change::Reset)
@@ -130,7 +157,7 @@ fn url_change(option: &str, given: Option<&SecretText>) -> Result<edit::Change<S
 fn place_text(place: &BackupLocation) -> Result<String, CommandError> {
     let refusal = match place {
         BackupLocation::Directory(path) if path.is_absolute() => {
-            return Ok(std::path::PathBuf::from_iter(path.components()).display().to_string());
+            return Ok(PathBuf::from_iter(path.components()).display().to_string());
         }
         BackupLocation::Directory(_) => {
             "a directory on the node's host needs an absolute path; a bucket is s3://BUCKET/PREFIX"
@@ -264,8 +291,8 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
     let (inventory, cluster) = (session.inventory()?, session.cluster_name(args.of.name.as_ref())?);
     operation::cluster_servers(ENABLE, &inventory, &cluster)?;
     let options = SecretOptions {
-        webhook: url_change("--webhook", args.webhook.as_ref())?,
-        heartbeat: url_change("--heartbeat", args.heartbeat.as_ref())?,
+        webhook: url_change("--webhook", args.webhook.as_ref(), args.webhook_file.as_deref())?,
+        heartbeat: url_change("--heartbeat", args.heartbeat.as_ref(), args.heartbeat_file.as_deref())?,
         renews_access: args.to.is_some(),
     };
     let settings = args.settings(session, &inventory, &cluster)?;

@@ -52,6 +52,9 @@ fn a_backup_node_is_proved_changed_moved_and_removed() {
     serve_webhook(port);
     says("backup enable c0 --yes", 0, "are enabled");
     loopback.ok(&format!("{enable} --dry-run --exit-code"));
+    let url_file = state.join("webhook.txt");
+    fs::write(&url_file, format!("\u{feff}http://127.0.0.1:{port}/{SECRET}\r\n")).expect("written");
+    loopback.ok(&format!("backup enable c0 --webhook-file {} --dry-run --exit-code", url_file.display()));
     loopback.ok("deploy --dry-run --exit-code");
     says("status slave --short", 0, "running");
     says("stop slave --id 0 --dry-run", 0, "the backups and alerts of c0 pause");
