@@ -22,13 +22,16 @@ pub(super) fn locked_keys(context: &DiagnosisContext<'_>) -> Option<HealthProble
     let (reporter, oldest) = all.clone().max_by_key(|(_, locked)| locked.locked_s)?;
     let total: u64 = all.map(|(_, locked)| locked.count).sum();
     let (cause, advice) = diagnose(context.cluster, ring, reporter, oldest);
-    let message = format!("has {} ({}): {cause}", count(total, "locked key"), name_keys(oldest, total));
+    // The names are applications' data, and a backup node posts its problems to other services.
+    let named_max = if context.inventory.is_ring_view() { 0 } else { KEYS_NAMED_MAX };
+    let message =
+        format!("has {} ({}): {cause}", count(total, "locked key"), name_keys(oldest, total, named_max));
     Some(HealthProblem::new(Severity::Outage, "", message).since(Some(oldest.locked_s)).advise(advice))
 }
 
-fn name_keys(locked: &LockedKeys, total: u64) -> String {
+fn name_keys(locked: &LockedKeys, total: u64, named_max: usize) -> String {
     let keys = locked.keys.iter().filter_map(|key| key.to_bytes().ok());
-    let names: Vec<String> = keys.take(KEYS_NAMED_MAX).map(|key| quoted(&key)).collect();
+    let names: Vec<String> = keys.take(named_max).map(|key| quoted(&key)).collect();
     let namespace = &locked.namespace;
     match total.saturating_sub(names.len() as u64) {
         // `report` removes the names.
