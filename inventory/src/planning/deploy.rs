@@ -198,7 +198,8 @@ fn node_refusal(inventory: &Inventory, request: &DeployRequest, place: &Observed
     let (host, node, view) = (&place.host, &place.node, place.view());
     let uuid = inventory.uuid_of(node)?;
     let path = format!("{}/{}", place.dir(), layout::CONTROL_SOCKET);
-    if path.len() > render::SOCKET_PATH_MAX_BYTES {
+    // Only SSH needs the whole path in a socket's address.
+    if path.len() > render::SOCKET_PATH_MAX_BYTES && !inventory.host(host).is_some_and(|host| host.local) {
         return Some(Refusal::socket_path(host, &path));
     }
     ownership_refusal(host, &place.dir(), &view, uuid).or_else(|| {

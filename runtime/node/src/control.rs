@@ -166,7 +166,7 @@ pub fn reloaded(outcome: Result<bool, dkc_net::TlsError>) -> ControlReply {
 /// applies to each read from the socket.
 pub fn ask(path: &Path, line: &str, timeout: Duration) -> io::Result<String> {
     use std::io::{BufRead, Read, Write};
-    let mut stream = std::os::unix::net::UnixStream::connect(path)?;
+    let mut stream = std::os::unix::net::UnixStream::connect(unix_socket::ShortPath::of(path)?.path())?;
     stream.set_read_timeout(Some(timeout))?;
     stream.write_all(format!("{line}\n").as_bytes())?;
     stream.shutdown(std::net::Shutdown::Write)?;

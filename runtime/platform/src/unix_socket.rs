@@ -3,28 +3,57 @@
 //! *Invariant:* only sockets are ever removed. The path comes from the operator, who may have named an
 //! existing file by mistake.
 
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tokio::net::UnixListener;
 
 const NOT_A_SOCKET: &str = "that file is not a socket; move it, or choose another path";
+const ADDRESS_MAX_BYTES: usize = 107;
+
+/// A path to a socket that fits into a socket's address, however long the path of its directory is.
+pub struct ShortPath {
+    path: PathBuf,
+    /// A long path leads through this descriptor.
+    _directory: Option<File>,
+}
+
+impl ShortPath {
+    /// Fails if the path is too long and its directory cannot be opened.
+    pub fn of(socket: &Path) -> io::Result<ShortPath> {
+        match socket.parent().zip(socket.file_name()) {
+            Some((parent, name)) if socket.as_os_str().len() > ADDRESS_MAX_BYTES => {
+                let directory = File::open(parent)?;
+                let path = Path::new("/proc/self/fd").join(directory.as_raw_fd().to_string()).join(name);
+                Ok(ShortPath { path, _directory: Some(directory) })
+            }
+            _ => Ok(ShortPath { path: socket.to_owned(), _directory: None }),
+        }
+    }
+
+    /// The path is valid only while this value exists.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+}
 
 /// Listens at `path` with this mode. An existing socket file is removed only if no process accepts
 /// connections on it. Otherwise the error is `AddrInUse`. Any other kind of file causes an error and is left
 /// in place.
 pub fn bind(path: &Path, mode: u32) -> io::Result<UnixListener> {
+    let short = ShortPath::of(path)?;
     if is_socket(path)? {
-        match UnixStream::connect(path) {
+        match UnixStream::connect(short.path()) {
             Ok(_) => return Err(io::ErrorKind::AddrInUse.into()),
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path)?,
             Err(error) => return Err(error),
         }
     }
-    let listener = UnixListener::bind(path)?;
+    let listener = UnixListener::bind(short.path())?;
     fs::set_permissions(path, Permissions::from_mode(mode))?;
     Ok(listener)
 }
@@ -52,7 +81,7 @@ fn is_socket(path: &Path) -> io::Result<bool> {
 #[cfg(any(test, feature = "testing"))]
 pub fn abandon(listener: UnixListener) {
     use nix::sys::socket::{Shutdown, shutdown};
-    shutdown(std::os::fd::AsRawFd::as_raw_fd(&listener), Shutdown::Both).expect("a socket");
+    shutdown(listener.as_raw_fd(), Shutdown::Both).expect("a socket");
 }
 
 #[cfg(test)]
@@ -70,6 +99,16 @@ mod tests {
         assert!(path.exists());
         let _second = bind(&path, 0o640).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
+    }
+
+    #[tokio::test]
+    async fn a_socket_works_in_a_directory_with_a_long_path() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("x".repeat(ADDRESS_MAX_BYTES)).join("socket");
+        fs::create_dir(path.parent().unwrap()).unwrap();
+        let _listener = bind(&path, 0o600).unwrap();
+        UnixStream::connect(ShortPath::of(&path).unwrap().path()).unwrap();
+        assert!(is_socket(&path).unwrap());
     }
 
     #[tokio::test]

@@ -62,7 +62,8 @@ impl LocalHost {
         if let Some(ports) = self.node_ports() {
             return Box::pin(ports.control_stream(dir)).await;
         }
-        UnixStream::connect(PathBuf::from(dir).join(dkc_cluster::config::layout::CONTROL_SOCKET)).await
+        let socket = PathBuf::from(dir).join(dkc_cluster::config::layout::CONTROL_SOCKET);
+        UnixStream::connect(dkc_platform::unix_socket::ShortPath::of(&socket)?.path()).await
     }
 }
 

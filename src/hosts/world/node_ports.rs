@@ -15,6 +15,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_kv::Capability;
 use dkc_net::{Alpn, Client, Target, Tls, remote_control};
+use dkc_platform::unix_socket::ShortPath;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -60,7 +61,9 @@ impl NodePorts {
     /// Connects to the node after which `dir` is named. The only slave is the backup node itself.
     pub(super) async fn control_stream(&self, dir: &str) -> io::Result<UnixStream> {
         let target = match dir.rsplit('/').next().and_then(|name| name.parse::<NodeName>().ok()) {
-            Some(NodeName::Slave(..)) => return UnixStream::connect(&self.own_socket).await,
+            Some(NodeName::Slave(..)) => {
+                return UnixStream::connect(ShortPath::of(&self.own_socket)?.path()).await;
+            }
             server => server.and_then(|server| self.targets.lock().get(&server).cloned()),
         };
         let link = self.link(&target.ok_or_else(|| io::Error::other("it is not a member of the ring"))?);

@@ -27,6 +27,23 @@ fn serve_webhook(port: u16) {
 }
 
 #[test]
+fn a_backup_is_tested_in_a_directory_whose_path_is_too_long_for_a_socket() {
+    let loopback = Loopback::running(1);
+    let directory = loopback.stage.state().join("x".repeat(120));
+    fs::create_dir(&directory).expect("created");
+    loopback.ok("data set greeting hello");
+    loopback.ok("backup create -n c0 --yes");
+    let tested = loopback
+        .stage
+        .program()
+        .args(["backup", "test", "c0"])
+        .env("TMPDIR", &directory)
+        .output()
+        .expect("run");
+    assert!(tested.status.success(), "{}", String::from_utf8_lossy(&tested.stderr));
+}
+
+#[test]
 fn a_backup_node_is_proved_changed_moved_and_removed() {
     let (loopback, port) = (Loopback::running(1), free_port());
     let says = |line: &str, status: i32, wanted: &str| {

@@ -81,7 +81,9 @@ pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &Ho
     for node in inventory.nodes_on(address) {
         let (dir, view) = (node_dir(root, &node), facts.node(&node));
         let path = format!("{dir}/{}", dkc_cluster::config::layout::CONTROL_SOCKET);
-        if path.len() > render::SOCKET_PATH_MAX_BYTES {
+        if path.len() > render::SOCKET_PATH_MAX_BYTES
+            && !inventory.host(address).is_some_and(|host| host.local)
+        {
             findings.push(failure(Refusal::socket_path(address, &path)));
         }
         let uuid = inventory.uuid_of(&node).expect("a node of this inventory");
