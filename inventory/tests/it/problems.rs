@@ -139,7 +139,8 @@ fn a_one_slot_namespace_without_room_to_double_is_reported() {
         let status = server_status_mut(&inventory, &mut observed, 1);
         (status.disk_free_bytes, status.state.reserve_bytes) = (free_gib << 30, 1 << 30);
         for place in &ring.tablets {
-            let own_gib = if place.tablet == ring.tablet_of_slot(slot) { one_slot_gib } else { 0 };
+            let own_bytes =
+                if place.tablet == ring.tablet_of_slot(slot) { (one_slot_gib << 30).max(21) } else { 0 };
             status.tablets.push(TabletStatus {
                 tablet: place.tablet,
                 leader: Some(status.node_id),
@@ -147,7 +148,7 @@ fn a_one_slot_namespace_without_room_to_double_is_reported() {
                 last_index: 1,
                 applied_index: 1,
                 records: 1,
-                bytes: (spread_gib + own_gib) << 30,
+                bytes: (spread_gib << 30) + own_bytes,
                 operations: 0,
             });
         }
@@ -162,6 +163,7 @@ fn a_one_slot_namespace_without_room_to_double_is_reported() {
          disk, or spread the keys: modify namespace '{jobs}' -n c0 --spread --dry-run"
     );
     assert_eq!(warnings(40, 0, 41), "");
+    assert_eq!(warnings(0, 0, 1), "", "another program fills the disk");
     assert_eq!(warnings(0, 40, 1), "", "spread keys fill the disk");
 }
 

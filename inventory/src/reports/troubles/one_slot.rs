@@ -11,6 +11,9 @@ use dkc_cluster::ring::{TabletPlace, slot_of};
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::facts::ring_facts::{RingFacts, amount};
 
+/// Less data is not the reason why a disk is full.
+const REPORTED_MIN_BYTES: u64 = 64 << 20;
+
 /// Reports the one-slot namespaces of pairs that have no room to double on one of their servers.
 pub(super) fn large_namespaces(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let Some(ring) = context.ring.as_ref().filter(|ring| !ring.view.ring.tablets.is_empty()) else {
@@ -28,7 +31,7 @@ pub(super) fn large_namespaces(context: &DiagnosisContext<'_>) -> Vec<HealthProb
             ring.statuses.iter().filter(|status| status.tablets.iter().any(|held| held.tablet == tablet));
         let (room, number) = holders.map(|status| (usable_disk_bytes(status), status.number)).min()?;
         let first = *namespaces.first()?;
-        (room < bytes).then(|| {
+        (room < bytes && bytes >= REPORTED_MIN_BYTES).then(|| {
             let (names, bytes, room) = (join(namespaces, " and "), amount(bytes), amount(room));
             let message =
                 format!("has about {bytes} of one-slot data in {names}, and No.{number} has room for {room} more");
