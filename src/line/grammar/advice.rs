@@ -95,7 +95,12 @@ fn corrections(
         line[at] = corrected;
         let is_dangerous =
             read_suggested_line(&line, context)?.concat().iter().any(|word| is_dangerous(word));
-        if is_dangerous { as_dry_run(line, context) } else { Some(join_words(&line)) }
+        // A similar name of a host or a cluster may well belong to one that the operator does not mean.
+        if is_dangerous || (error.code != &codes::AMBIGUOUS && context.resolver().is_name(name)) {
+            as_dry_run(line, context)
+        } else {
+            Some(join_words(&line))
+        }
     };
     // A distant candidate for a wrong word is too weak a guess to offer as a whole line.
     let is_likely =

@@ -34,6 +34,8 @@ fn a_remedy_is_applied_whatever_its_advice_says() {
     check("deploy -n c9", remedy::replace("c9", ["c0", "c1"]), "deploy -n c0\ndeploy -n c1");
     check("deploy --name=c9", remedy::replace("c9", ["c0"]), "deploy --name=c0");
     check("destroy cluster -n c9", remedy::replace("c9", ["c0"]), "destroy cluster -n c0 --dry-run");
+    check("modify host --zone a h5", remedy::replace("h5", ["h1"]), "modify host --zone a h1 --dry-run");
+    check("show host h5", remedy::replace("h5", ["h1"]), "show host h1");
     for line in ["deploy", "deploy --confirm a", "deploy --confirm=a"] {
         check(line, remedy::set("--confirm", "b", "x"), "x\ndeploy --confirm b");
     }
