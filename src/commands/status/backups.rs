@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Gather;
 use dkc_cluster::backup_node::Report;
-use dkc_cluster::feed::ClusterRole;
+use dkc_cluster::feed::{ClusterRole, ConsumerStatus, LAG_WARNING_MS};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
+use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::status::{ClusterReport, SlaveReport, State};
 use dkc_inventory::troubles::troubles_of_backup_node;
 
@@ -71,12 +72,26 @@ pub(super) async fn add_node_problems(
         {
             let now_ms = dkc_platform::clock::now_ms();
             let problems = troubles_of_backup_node(node.cluster(), slave.id, &report, now_ms);
-            if let Some(first) = problems.first().filter(|_| slave.status == State::Running) {
-                (slave.status, slave.why) = (State::Degraded, Some(first.what.clone()));
+            let consumers = RingFacts::of(inventory, observed, node.cluster()).map(|ring| ring.consumers());
+            let place = report.settings.as_ref().filter(|it| it.is_continuous).map(|it| &it.to);
+            // The cluster's problems give the details.
+            let is_failing = consumers.into_iter().flatten().any(|consumer| {
+                place.is_some_and(|place| consumer.is_backup_to(place)) && leaves_writes_unprotected(consumer)
+            });
+            let why = problems.first().map(|first| first.what.as_str());
+            let why = why.or(is_failing.then_some("its continuous backup lacks the newest writes"));
+            if let Some(why) = why.filter(|_| slave.status == State::Running) {
+                (slave.status, slave.why) = (State::Degraded, Some(why.to_owned()));
             }
             slave.troubles.extend(problems);
         }
     }
+}
+
+fn leaves_writes_unprotected(consumer: &ConsumerStatus) -> bool {
+    consumer.silent_ms > LAG_WARNING_MS
+        || (consumer.lag_ms > LAG_WARNING_MS && !consumer.is_copying)
+        || consumer.check.as_ref().is_some_and(|check| check.problem.is_some())
 }
 
 /// Returns the line for a cluster whose servers know of no backup. A standby needs no backup, and a server
@@ -98,6 +113,24 @@ pub(super) fn line(age_s: Option<u64>, continuous: Vec<String>) -> Option<String
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_follower_that_is_silent_or_far_behind_leaves_writes_unprotected() {
+        let is_failing = |lag_ms, silent_ms, is_copying| {
+            let (name, kind) = ("backup to /b".into(), dkc_cluster::feed::ConsumerKind::Backup);
+            leaves_writes_unprotected(&ConsumerStatus {
+                name,
+                kind,
+                lag_ms,
+                is_copying,
+                silent_ms,
+                check: None,
+            })
+        };
+        let late_ms = LAG_WARNING_MS + 1;
+        assert!(is_failing(late_ms, 0, false) && is_failing(0, late_ms, true));
+        assert!(!is_failing(LAG_WARNING_MS, LAG_WARNING_MS, false) && !is_failing(late_ms, 0, true));
+    }
 
     #[test]
     fn the_line_names_only_backups_that_exist() {
