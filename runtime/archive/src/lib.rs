@@ -124,7 +124,14 @@ pub enum ArchiveError {
     BadKeys { path: PathBuf, why: String },
 }
 
+/// The kind of error for an object that a bucket has moved to an archive, such as Glacier.
+const ARCHIVED: std::io::ErrorKind = std::io::ErrorKind::ResourceBusy;
+
 impl ArchiveError {
+    fn is_archived(&self) -> bool {
+        matches!(self, ArchiveError::File { source, .. } if source.kind() == ARCHIVED)
+    }
+
     fn file(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> ArchiveError {
         let path = path.to_owned();
         move |source| ArchiveError::File { what, path, source }
@@ -151,13 +158,16 @@ pub type BackupEntry = (String, Result<Manifest, ArchiveError>);
 
 /// Lists the backups in a location by name, including unreadable ones. A missing directory has no backups.
 pub fn list(place: &BackupLocation) -> Result<Vec<BackupEntry>, ArchiveError> {
-    let store = place.open()?;
+    list_in(&*place.open()?, !matches!(place, BackupLocation::Directory(_)))
+}
+
+fn list_in(store: &dyn store::Store, is_remote: bool) -> Result<Vec<BackupEntry>, ArchiveError> {
     let mut found = Vec::new();
-    for name in store::folders(&*store)?.into_iter().filter(|name| check_name(name).is_ok()) {
-        match Manifest::read_in(&*store, &format!("{name}/")) {
+    for name in store::folders(store)?.into_iter().filter(|name| check_name(name).is_ok()) {
+        match Manifest::read_in(store, &format!("{name}/")) {
             Err(ArchiveError::NoBackup { .. }) => {}
             // An I/O error from a remote location means that the location itself has failed.
-            Err(error @ ArchiveError::File { .. }) if !matches!(place, BackupLocation::Directory(_)) => {
+            Err(error @ ArchiveError::File { .. }) if is_remote && !error.is_archived() => {
                 return Err(error);
             }
             read => found.push((name, read)),

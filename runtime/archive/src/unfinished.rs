@@ -63,6 +63,7 @@ pub fn is_taken(destination: &BackupLocation) -> Result<bool, ArchiveError> {
         BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => {
             match Manifest::read(&*destination.open()?) {
                 Err(ArchiveError::NoBackup { .. }) => Ok(false),
+                Err(error) if error.is_archived() => Ok(true),
                 Err(error @ (ArchiveError::File { .. } | ArchiveError::NoAccess { .. })) => Err(error),
                 _ => Ok(true),
             }
@@ -80,7 +81,10 @@ pub fn list_unfinished(place: &BackupLocation) -> Result<Vec<(String, Manifest)>
             BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => Some(folder.as_str()),
         };
         let Some(name) = name.filter(|name| super::check_name(name).is_ok()) else { continue };
-        let is_finished = || Ok(store.read(&format!("{folder}/{MANIFEST}"))?.is_some());
+        let is_finished = || match store.read(&format!("{folder}/{MANIFEST}")) {
+            Err(error) if error.is_archived() => Ok(true),
+            read => read.map(|found| found.is_some()),
+        };
         if !matches!(place, BackupLocation::Directory(_)) && is_finished()? {
             continue;
         }
@@ -117,6 +121,7 @@ fn unfinished_location(destination: &BackupLocation) -> BackupLocation {
 fn read_progress(store: &dyn Store, folder: &str) -> Result<Option<BackupProgress>, ArchiveError> {
     let bytes = match store::read_small(store, &format!("{folder}{PROGRESS}"), PROGRESS_MAX_BYTES) {
         Err(ArchiveError::Damaged { .. }) => None,
+        Err(error) if error.is_archived() => None,
         read => read?,
     };
     Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()))

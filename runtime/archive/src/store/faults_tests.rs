@@ -164,3 +164,17 @@ fn an_upload_answered_with_no_such_upload_succeeds_only_if_its_object_was_stored
         assert!(error.to_string().contains("NoSuchUpload"), "{error}");
     }
 }
+
+#[test]
+#[ignore = "needs Node.js"]
+fn an_archived_manifest_is_one_unreadable_backup_and_no_failure_of_the_place() {
+    let bucket = FaultyBucket::started();
+    bucket.store.replace("old/manifest.json", b"{}").unwrap();
+    let list = |code| {
+        bucket.with_faults(&[(("GET", "manifest.json"), Fault::Error(403, code))], |store| {
+            crate::list_in(store, true)
+        })
+    };
+    assert!(matches!(&list("InvalidObjectState").unwrap()[..], [(name, Err(_))] if name == "old"));
+    list("AccessDenied").unwrap_err();
+}

@@ -76,7 +76,8 @@ impl Failure {
 
 impl From<Failure> for io::Error {
     fn from(failure: Failure) -> io::Error {
-        io::Error::other(failure.message)
+        let kind = if failure.code == "InvalidObjectState" { crate::ARCHIVED } else { io::ErrorKind::Other };
+        io::Error::new(kind, failure.message)
     }
 }
 
