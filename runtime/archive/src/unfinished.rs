@@ -249,13 +249,20 @@ impl UnfinishedBackup {
         if let Some(unrelated) = names.iter().find(|name| !is_backup_file(name)) {
             return Err(ArchiveError::Exists { path: self.store.path(unrelated) });
         }
-        names.iter().try_for_each(|name| self.store.remove(name))
+        names.iter().try_for_each(|name| self.discard(name))
+    }
+
+    /// Removes a file that is no longer needed. A bucket's key may lack the right to delete, and there the
+    /// manifest alone says which files count.
+    fn discard(&self, name: &str) -> Result<(), ArchiveError> {
+        let may_stay = matches!(self.part, BackupLocation::Bucket { .. }) && name != COMMITS;
+        self.store.remove(name).or_else(|error| if may_stay { Ok(()) } else { Err(error) })
     }
 
     /// Writes the manifest and gives the backup its final name. The backup is then complete and durable.
     pub fn finish(&self, manifest: &Manifest) -> Result<(), ArchiveError> {
         manifest.write(self.store())?;
-        self.store.remove(PROGRESS)?;
+        self.discard(PROGRESS)?;
         self.store.sync()?;
         match (&self.part, &self.destination) {
             (BackupLocation::Directory(part), BackupLocation::Directory(destination)) => {
@@ -303,6 +310,24 @@ mod tests {
             chunks: Vec::new(),
         };
         BackupProgress { cut: 7, parts: Vec::new(), done: vec![TabletId(2)], manifest }
+    }
+
+    #[test]
+    fn only_a_bucket_may_keep_the_progress_of_a_finished_backup() {
+        for (place, is_finished) in [("s3://backups/n", true), ("ssh://host/n", false)] {
+            let directory = tempfile::tempdir().unwrap();
+            // A directory in its place makes the removal fail.
+            fs::create_dir(directory.path().join(PROGRESS)).unwrap();
+            let (part, store) =
+                (BackupLocation::parse(place).unwrap(), BackupLocation::Directory(directory.path().into()));
+            let unfinished = UnfinishedBackup {
+                destination: part.clone(),
+                part,
+                store: store.open().unwrap(),
+                cluster_id: None,
+            };
+            assert_eq!(unfinished.finish(&progress("op-00000001").manifest).is_ok(), is_finished, "{place}");
+        }
     }
 
     #[test]
