@@ -1,6 +1,7 @@
 //! `backup` writes a consistent snapshot of a cluster to a directory, an SSH host or a bucket, and manages
 //! existing backups.
 
+pub(super) mod at;
 pub mod create;
 mod deleted;
 mod follow;

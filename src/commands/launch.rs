@@ -15,7 +15,7 @@ use dkc_inventory::planning::{self, LaunchRequest, Operation};
 use uuid::Uuid;
 
 use self::hosts::{HOSTS_FILE, HostsFileArgs, LoginArgs, NewHostArgs, SiteArgs};
-use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, find};
+use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, at, find};
 use super::register::{one_slot, parse_config};
 use super::{change_members, deploy, start, status};
 use crate::errors::CommandError;
@@ -25,6 +25,7 @@ use crate::execution::preflight::fit_new_cluster;
 use crate::execution::session::Session;
 use crate::hosts::observe::Scope;
 use crate::words::arguments::{Added, NewCluster, NewClusterSettings};
+use crate::words::moment::{self, Moment};
 use crate::words::spellings::ADD_VERBS;
 use crate::words::syntax::{Mark, Shape, Syntax};
 use crate::words::target::{Resolver, SelectorMatches};
@@ -35,9 +36,9 @@ use crate::words::target::{Resolver, SelectorMatches};
 /// says where clients connect. It logs in as ssh does, and finds the addresses at which the hosts reach each
 /// other. With --from instead, dkc chooses free
 /// registered hosts from different zones, and adds slaves only if you ask for them. Either way, you confirm
-/// one plan. With --backup, dkc verifies the whole backup first and restores
+/// one plan. With --backup or --at, dkc verifies the whole backup first and restores
 /// it into the new cluster. If the launch is interrupted, run resume or the same command again. Both continue
-/// on the hosts that were already chosen.
+/// on the hosts that were already chosen. With --at, use only resume, because the moment may have moved on.
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  launch cluster -n c1 10.0.0.10 10.0.0.11 10.0.0.12\n  launch cluster -n c1 admin@db1 admin@db2 admin@db3 --slaves admin@app1\n  launch cluster --name c1 --servers 3 --from @rack1 --dry-run\n  launch cluster --name c1 --servers 3 --from @rack1 --config prod --slaves @apps --redis 6379\n  launch cluster --name c2 --servers 1 --from 10.0.0.14\n  launch cluster --name c3 --servers 3 --from @rack1 --backup nightly --backup-from /mnt/backups --identity key.txt"
@@ -71,6 +72,7 @@ fn syntax() -> Syntax {
 
 #[derive(Debug, clap::Args)]
 #[command(args = Added::arguments::<SiteArgs>(), args = Added::arguments::<HostsFileArgs>())]
+#[command(args = Added::arguments::<MomentArgs>(), group = clap::ArgGroup::new("records").args(["backup", "at"]))]
 pub struct ClusterArgs {
     #[command(flatten)]
     pub of: NewCluster,
@@ -106,7 +108,7 @@ pub struct ClusterArgs {
     pub backup: Option<String>,
     /// Location of the backup: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
     /// inventory, then the places that the clusters remember)
-    #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse, requires = "backup")]
+    #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse, requires = "records")]
     pub backup_from: Option<BackupLocation>,
     #[command(flatten)]
     pub key: IdentityArgs,
@@ -116,12 +118,43 @@ pub struct ClusterArgs {
     pub login: LoginArgs,
 }
 
+#[derive(Debug, clap::Args)]
+struct MomentArgs {
+    /// Restore this moment of a continuous backup: latest, '10 minutes ago', 14:30 or an RFC 3339 time
+    #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
+    at: Option<Moment>,
+    /// The name or id of the cluster whose continuous backup --at uses, if the place has several
+    #[arg(long = "of", value_name = "CLUSTER", requires = "at")]
+    source: Option<ClusterName>,
+}
+
 pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
-    let Args::Cluster(mut args) = args;
-    if let Some(backup) = &mut args.backup {
-        (*backup, args.backup_from) =
-            find(session, backup, args.backup_from.as_ref(), Whose::ToFill(&args.of.name))?;
-    }
+    let (Args::Cluster(mut args), MomentArgs { at, source }) = (args, added.get()?);
+    let Some(moment) = at else {
+        if let Some(backup) = &mut args.backup {
+            (*backup, args.backup_from) =
+                find(session, backup, args.backup_from.as_ref(), Whose::ToFill(&args.of.name))?;
+        }
+        return Box::pin(launch(session, args, added)).await;
+    };
+    let wanted = at::Wanted {
+        into: &args.of.name,
+        is_live: false,
+        source: source.as_ref(),
+        from: args.backup_from.as_ref(),
+        from_option: "--backup-from",
+        key: &args.key,
+        namespace: None,
+        prefixes: &[],
+    };
+    let computed = at::compute(session, &wanted, moment, &Default::default())?;
+    (args.backup, args.backup_from) = (Some(computed.name.clone()), None);
+    let outcome = Box::pin(launch(session, args, added)).await;
+    computed.discard(session, outcome.is_ok());
+    outcome
+}
+
+async fn launch(session: &mut Session, args: ClusterArgs, added: &Added) -> Result<(), CommandError> {
     let source = args.backup.as_ref().map(|backup| {
         let selection = Selection::default();
         Source { backup, from: args.backup_from.as_ref(), key: &args.key, selection }.open(session)

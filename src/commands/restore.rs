@@ -1,7 +1,6 @@
 //! `restore` loads the records of a backup or of a past moment into an empty cluster of any size, into a new
 //! cluster that the same plan creates, or into a cluster that is in use.
 
-mod at;
 mod live;
 
 use dkc_archive::twins::Moves;
@@ -14,7 +13,7 @@ use dkc_inventory::planning::{self, RestoreRequest};
 use dkc_inventory::twins::MovedNamespace;
 use uuid::Uuid;
 
-use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, find, format_from_option};
+use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, at, find, format_from_option};
 use super::data::Server;
 use super::launch;
 use super::launch::hosts::{NewHostArgs, server_address, typed_servers};
@@ -136,7 +135,17 @@ async fn find_and_restore(session: &mut Session, mut args: Args, added: &Added) 
         (args.backup, args.from) = find(session, &args.backup, args.from.as_ref(), whose(&args.of.name))?;
         return restore(session, args, added, moves).await;
     };
-    let computed = at::compute(session, &args, moment, &moves)?;
+    let wanted = at::Wanted {
+        into: &args.of.name,
+        is_live: args.live.into_live,
+        source: args.source.as_ref(),
+        from: args.from.as_ref(),
+        from_option: "--from",
+        key: &args.key,
+        namespace: args.namespace.as_ref(),
+        prefixes: &[&args.live.keys[..], &args.prefix].concat(),
+    };
+    let computed = at::compute(session, &wanted, moment, &moves)?;
     (args.backup, args.from) = (computed.name.clone(), None);
     let outcome = restore(session, args, added, moves).await;
     computed.discard(session, outcome.is_ok());

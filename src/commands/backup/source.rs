@@ -65,6 +65,7 @@ impl<'a> Source<'a> {
         let mut backup = open(session, self.backup, self.from)
             .map_err(|error| remedy::with_backup_location(error, &from))?;
         warn_of_name_clash(session, self.backup, &backup.manifest);
+        super::windows::warn_of_later_changes(session, &location(session, self.from)?, &backup.manifest);
         unlock(&mut backup, self.key)?;
         if !backup.is_readable() {
             return Err(backup.locked().into());

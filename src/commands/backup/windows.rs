@@ -11,14 +11,14 @@ use serde::Serialize;
 use super::IdentityArgs;
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
-use crate::ui::numbers::count;
+use crate::ui::numbers::{count, duration};
 use crate::words::moment;
 use dkc_archive::continuous::{
     self, Run, SegmentName, directory_name, list_segments, map_concurrently, restore_window,
 };
 use dkc_archive::owners::short_id;
 use dkc_archive::seal::Identities;
-use dkc_archive::{self as archive, ArchiveError, BackupEntry, BackupLocation};
+use dkc_archive::{self as archive, ArchiveError, BackupEntry, BackupLocation, Manifest};
 
 /// The number of damaged files that an error names.
 const DAMAGE_SHOWN: usize = 10;
@@ -141,6 +141,27 @@ pub fn rows(
 pub fn describe_run_without_base(run: &Run) -> String {
     let (from, to) = (moment::text(run.segments[0].from_ms), moment::text(run.end.time_ms));
     format!("the changes from {from} to {to} have no base backup, and cannot be restored")
+}
+
+/// Warns if the place has changes that follow this backup. A restore must not depend on reading them.
+pub fn warn_of_later_changes(session: &Session, place: &BackupLocation, base: &Manifest) {
+    let list = || list_segments(&*place.join(&directory_name(&base.cluster)).open()?);
+    let is_later = |name: &SegmentName| !name.is_idle && name.to_ms > base.taken_at_ms;
+    if super::is_left_by_restore(base) || !list().is_ok_and(|all| all.iter().any(is_later)) {
+        return;
+    }
+    let backups = archive::list(place).unwrap_or_default();
+    let runs = runs(session, place, &base.cluster, &backups).unwrap_or_default();
+    let own = runs.iter().filter(|run| run.cluster_id == base.cluster_id && run.window().is_some());
+    if let Some(to_ms) = own.flat_map(|run| &run.segments).filter(|it| is_later(it)).map(|it| it.to_ms).max()
+    {
+        let span = duration((to_ms - base.taken_at_ms).div_ceil(1000));
+        session.ui.warn(&format!(
+            "this leaves out the stored changes of the {span} after {}; to restore them too, use --at latest \
+             instead of --backup",
+            base.name
+        ));
+    }
 }
 
 /// Warns if deleting a backup of this cluster would shorten a window.

@@ -229,6 +229,22 @@ fn consumers_continue_after_a_restart_and_get_a_gap_in_a_recreated_cluster() {
 }
 
 #[test]
+fn launch_reaches_the_last_stored_moment_and_a_plain_backup_names_what_it_leaves_out() {
+    let loopback = Loopback::running(1);
+    loopback.ok("data set early 1");
+    let _follower = Follower::start(&loopback, "");
+    stored_moment(&loopback);
+    loopback.ok("data set late 2");
+    stored_moment(&loopback);
+    crate::support::program::preinstall(&loopback.register_second_host());
+    let launch = format!("launch c2 127.0.0.2 --no-slaves --port {}", free_port());
+    loopback.dkc(&format!("{launch} --backup latest --dry-run")).ok().says("use --at latest");
+    loopback.ok(&format!("{launch} --at latest --yes"));
+    loopback.dkc("data get -n c2 late").ok().says(r#"=> "2""#);
+    assert!(!list(&loopback).contains("at-"));
+}
+
+#[test]
 fn a_copy_that_is_too_large_for_the_feed_does_not_end_the_restore_window() {
     let loopback = Loopback::registered(1);
     loopback.ok("modify config -c c0 feed_buffer_bytes=1MiB");

@@ -1,4 +1,4 @@
-//! `restore --at` computes the state at a moment as a temporary backup next to the inventory. The rest of the
+//! `--at` computes the state at a moment as a temporary backup next to the inventory. The rest of the
 //! restore then works as with any other backup.
 
 mod choice;
@@ -13,9 +13,8 @@ use dkc_cluster::feed::LAG_WARNING_MS;
 use dkc_inventory::planning::ClusterAction;
 use sha2::{Digest as _, Sha256};
 
-use super::Args;
-use crate::commands::backup::{
-    DEFAULT_DIRECTORY, location, places, warn_of_other_databases, windows, with_moves_of,
+use super::{
+    DEFAULT_DIRECTORY, IdentityArgs, location, places, warn_of_other_databases, windows, with_moves_of,
 };
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
@@ -31,6 +30,21 @@ use dkc_archive::{
 
 const MISMATCHES_SHOWN: usize = 20;
 
+/// The options of a command that restores a moment.
+pub struct Wanted<'a> {
+    /// The cluster that gets the records, and whether it is in use.
+    pub into: &'a ClusterName,
+    pub is_live: bool,
+    /// The cluster that `--of` names.
+    pub source: Option<&'a ClusterName>,
+    /// The place, and the command's option for it.
+    pub from: Option<&'a BackupLocation>,
+    pub from_option: &'static str,
+    pub key: &'a IdentityArgs,
+    pub namespace: Option<&'a Namespace>,
+    pub prefixes: &'a [String],
+}
+
 /// The temporary backup.
 pub struct TemporaryBackup {
     pub name: String,
@@ -38,7 +52,7 @@ pub struct TemporaryBackup {
 }
 
 impl TemporaryBackup {
-    fn twins(&self, args: &Args) -> Result<BackupTwins, ArchiveError> {
+    fn twins(&self, args: &Wanted<'_>) -> Result<BackupTwins, ArchiveError> {
         let mut backup = Backup::open(&self.place)?;
         args.key.identity.as_ref().map_or(Ok(()), |file| backup.unlock(file))?;
         BackupTwins::read(&backup)
@@ -69,7 +83,7 @@ impl TemporaryBackup {
 
 pub fn compute(
     session: &Session,
-    args: &Args,
+    args: &Wanted<'_>,
     moment: Moment,
     moves: &Moves,
 ) -> Result<TemporaryBackup, CommandError> {
@@ -80,10 +94,10 @@ pub fn compute(
     session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
     let local = location(session, None)?;
     let replay = Replay { session, args, place: &place, local, cluster: &cluster, run, at_ms, identities };
-    let mut computed = replay.on_newest_usable_base(args.namespace.as_ref())?;
-    if let Some(wanted) = &args.namespace {
+    let mut computed = replay.on_newest_usable_base(args.namespace)?;
+    if let Some(wanted) = args.namespace {
         let moves = &with_moves_of(session, &cluster, moves)?;
-        if args.prefix.is_empty() && args.live.keys.is_empty() {
+        if args.prefixes.is_empty() {
             warn_of_other_databases(session, wanted, |database| {
                 let mut chunks = run.bases.iter().flat_map(|(_, base)| &base.chunks);
                 chunks.any(|chunk| moves.serving(&chunk.namespace) == moves.serving(database))
@@ -120,8 +134,8 @@ pub fn compute(
 }
 
 /// Returns the error for a moment without records.
-fn no_records_error(args: &Args, cluster: &ClusterName, runs: &[Run], at_ms: u64) -> CommandError {
-    let is_selective = args.live.into_live || args.namespace.is_some() || !args.prefix.is_empty();
+fn no_records_error(args: &Wanted<'_>, cluster: &ClusterName, runs: &[Run], at_ms: u64) -> CommandError {
+    let is_selective = args.is_live || args.namespace.is_some() || !args.prefixes.is_empty();
     let keys = if is_selective { "none of the selected keys" } else { "no keys" };
     let next = match runs.iter().filter_map(Run::window).map(|(_, to_ms)| to_ms).rfind(|to_ms| *to_ms < at_ms)
     {
@@ -148,7 +162,7 @@ fn warn_if_stale(session: &Session, runs: &[Run], chosen_ms: u64) {
 /// The inputs for computing one moment, apart from the base.
 struct Replay<'a> {
     session: &'a Session,
-    args: &'a Args,
+    args: &'a Wanted<'a>,
     place: &'a BackupLocation,
     /// The directory for the result.
     local: BackupLocation,
@@ -200,7 +214,7 @@ impl Replay<'_> {
         if !base.is_readable() {
             return Err(base.locked());
         }
-        let selection = Selection { namespace, prefixes: &[&args.live.keys[..], &args.prefix].concat() };
+        let selection = Selection { namespace, prefixes: args.prefixes };
         // The same command finds the result of its interrupted attempt under the same name.
         let inputs = hex::encode(Sha256::digest(format!("{} {at_ms} {selection:?}", base.manifest.digest())));
         let name = format!("at-{}-{}", moment::text(at_ms).replace(['-', ':'], ""), &inputs[..8]);
@@ -259,12 +273,16 @@ fn write_folded_backup(
 
 /// Returns the place of the continuous backup: `--from`, or else the default directory if it has the source
 /// cluster, or else the only remembered place that has it. Places that cover the moment are preferred.
-fn source_place(session: &Session, args: &Args, moment: Moment) -> Result<BackupLocation, CommandError> {
-    let first = location(session, args.from.as_ref())?;
+fn source_place(
+    session: &Session,
+    args: &Wanted<'_>,
+    moment: Moment,
+) -> Result<BackupLocation, CommandError> {
+    let first = location(session, args.from)?;
     if args.from.is_some() || source_cluster(&first, args, &archive::list(&first)?).is_ok() {
         return Ok(first);
     }
-    let mut known = places::remembered(session, Some(args.source.as_ref().unwrap_or(&args.of.name)))?;
+    let mut known = places::remembered(session, Some(args.source.unwrap_or(args.into)))?;
     if known.is_empty() {
         known = places::remembered(session, None)?;
     }
@@ -284,7 +302,12 @@ fn source_place(session: &Session, args: &Args, moment: Moment) -> Result<Backup
 }
 
 /// Returns whether a window of the source cluster in this place contains the moment.
-fn covers(session: &Session, args: &Args, place: &BackupLocation, at_ms: u64) -> Result<bool, CommandError> {
+fn covers(
+    session: &Session,
+    args: &Wanted<'_>,
+    place: &BackupLocation,
+    at_ms: u64,
+) -> Result<bool, CommandError> {
     let backups = archive::list(place)?;
     let runs = windows::runs(session, place, &source_cluster(place, args, &backups)?.0, &backups)?;
     Ok(runs.iter().filter_map(Run::window).any(|(from_ms, to_ms)| (from_ms..=to_ms).contains(&at_ms)))
@@ -294,11 +317,11 @@ fn covers(session: &Session, args: &Args, place: &BackupLocation, at_ms: u64) ->
 /// named, or else the target, or else the only one in the location.
 fn source_cluster(
     place: &BackupLocation,
-    args: &Args,
+    args: &Wanted<'_>,
     backups: &[BackupEntry],
 ) -> Result<(ClusterName, Option<ClusterId>), CommandError> {
     let followed = continuous::followed_clusters(place)?;
-    let wanted = args.source.as_ref().unwrap_or(&args.of.name);
+    let wanted = args.source.unwrap_or(args.into);
     let manifests = backups.iter().filter_map(|(_, read)| read.as_ref().ok());
     // The first digits of an id suffice, unless they are the name of a cluster or begin several ids.
     let may_be_id = wanted.as_str().len() >= SHORT_ID_DIGITS && !followed.contains(wanted);
@@ -315,8 +338,8 @@ fn source_cluster(
     }
     let next = match &followed[..] {
         all if all.contains(wanted) => return Ok((wanted.clone(), None)),
-        [only] if args.source.is_none() && !args.live.into_live => return Ok((only.clone(), None)),
-        [] => "name its place with --from PLACE; backup follow makes one".into(),
+        [only] if args.source.is_none() && !args.is_live => return Ok((only.clone(), None)),
+        [] => format!("name its place with {} PLACE; backup follow makes one", args.from_option),
         _ => format!("name the cluster with --of: {}", join(&followed, ", ")),
     };
     let message = format!("{place} has no continuous backup of {wanted}");
@@ -326,7 +349,7 @@ fn source_cluster(
 /// Returns the source cluster's name and runs. Runs of other clusters with the same name are left out.
 fn source_runs(
     session: &Session,
-    args: &Args,
+    args: &Wanted<'_>,
     place: &BackupLocation,
     moment: Moment,
 ) -> Result<(ClusterName, Vec<Run>), CommandError> {
@@ -344,7 +367,7 @@ fn source_runs(
         id,
         first_backup_ms: own_backups.map(|manifest| manifest.taken_at_ms).min(),
         // The keys of a cluster in use are replaced with a namesake's only if `--of` names its id.
-        accepts_other_id: id.is_none() || (named_id.is_none() && !args.live.into_live),
+        accepts_other_id: id.is_none() || (named_id.is_none() && !args.is_live),
     };
     if let Some(id) = choice::cluster_id(&runs, moment, &wanted)? {
         runs.retain(|run| run.cluster_id == id);
