@@ -128,7 +128,8 @@ pub enum ArchiveError {
 const ARCHIVED: std::io::ErrorKind = std::io::ErrorKind::ResourceBusy;
 
 impl ArchiveError {
-    fn is_archived(&self) -> bool {
+    /// Whether the bucket has moved the file to an archive, from which it can be brought back.
+    pub fn is_archived(&self) -> bool {
         matches!(self, ArchiveError::File { source, .. } if source.kind() == ARCHIVED)
     }
 
@@ -178,10 +179,18 @@ fn list_in(store: &dyn store::Store, is_remote: bool) -> Result<Vec<BackupEntry>
 
 /// Returns the backups in `place` that depend on the backup `name`, including unfinished ones.
 pub fn dependants(place: &BackupLocation, name: &str) -> Result<Vec<String>, ArchiveError> {
-    let finished = list(place)?.into_iter().filter_map(|(other, read)| Some((other, read.ok()?)));
+    let mut finished = Vec::new();
+    for (other, read) in list(place)? {
+        match read {
+            Ok(manifest) => finished.push((other, manifest)),
+            // That backup is whole, and may need this one.
+            Err(error) if error.is_archived() => return Err(error),
+            Err(_) => {}
+        }
+    }
     let unfinished = list_unfinished(place)?.into_iter();
     let is_child = |manifest: &Manifest| manifest.parent.as_deref() == Some(name);
-    let needing = finished.filter(|(_, manifest)| manifest.needs().contains(name));
+    let needing = finished.into_iter().filter(|(_, manifest)| manifest.needs().contains(name));
     let needing = needing
         .chain(unfinished.filter(|(_, manifest)| is_child(manifest) || manifest.needs().contains(name)));
     Ok(needing.map(|(other, _)| other).collect())

@@ -222,8 +222,9 @@ fn take_unreadable(found: &mut Vec<BackupEntry>) -> Result<Vec<PruneDecision>, C
     for (name, read) in std::mem::take(found) {
         match read {
             Ok(manifest) => found.push((name, Ok(manifest))),
-            // A later release wrote this backup, so we cannot know which other backups it depends on.
+            // These backups are whole, but we cannot know which other backups they depend on.
             Err(error @ ArchiveError::Newer { .. }) => return Err(error.into()),
+            Err(error) if error.is_archived() => return Err(error.into()),
             Err(error) => rows.push(PruneDecision {
                 backup: name,
                 decision: KEEP,
