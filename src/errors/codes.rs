@@ -312,8 +312,8 @@ codes! {
         "The namespace cannot change its layout now, and the error says why. Its new name must be unused, all its nodes must run 0.4.0 or later, and a cluster moves one namespace at a time.",
         "名前空間のレイアウトを今は変更できません。理由はエラーに示されます。新しい名前は未使用で、すべてのノードが 0.4.0 以降である必要があります。クラスタが同時に移動できる名前空間は 1 つです。";
     FAILING_COMMANDS = inventory, Refused,
-        "Slaves have seen commands that would fail in a spread namespace, such as scripts with undeclared keys. Keep the namespace in one slot, or change the application and restart the slaves, which resets their counts. --allow-failing-commands spreads it anyway.",
-        "宣言していないキーを使うスクリプトなど、分散した名前空間では失敗するコマンドをスレーブが検出しました。名前空間を 1 スロットのままにするか、アプリケーションを変更してからスレーブを再起動して計数をリセットしてください。--allow-failing-commands を付けると、そのまま分散します。";
+        "Nodes have seen commands that would fail in a spread namespace, such as scripts with undeclared keys. Keep the namespace in one slot, or change the application. The counts last until the slaves and servers restart, so then add --allow-failing-commands.",
+        "宣言していないキーを使うスクリプトなど、分散した名前空間では失敗するコマンドをノードが検出しました。名前空間を 1 スロットのままにするか、アプリケーションを変更してください。計数はスレーブとサーバを再起動するまで残るため、変更後は --allow-failing-commands を付けてください。";
     TIMEOUTS = inventory, Refused,
         "During a rolling restart, servers with the old and the new election timeouts run together. With these values, a leader could answer a read from its lease after a new leader was elected. Change the timeouts in two steps, or restart all servers at once.",
         "サーバを 1 台ずつ再起動する間、リーダーとフォロワーの選出タイムアウトが異なります。この値では、別のリーダーが選出された後に古いリーダーがリースで読み出しに応答するおそれがあります。2 段階に分けて変更するか、全サーバを同時に再起動してください。";
