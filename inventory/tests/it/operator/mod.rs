@@ -47,6 +47,11 @@ fn run(seed: u64, counts: &mut BTreeMap<String, u32>) -> Result<(), Violation> {
     result.map_err(|violation| format!("seed {seed}: {violation}\n{}", world.history.join("\n")))
 }
 
+#[test]
+fn a_first_start_names_the_releases_that_an_interrupted_upgrade_has_mixed() {
+    run(75_474_364_465, &mut BTreeMap::new()).unwrap();
+}
+
 fn setting(name: &str) -> Option<u64> {
     #[expect(clippy::disallowed_methods, reason = "a test may read its settings")]
     std::env::var(name).ok().map(|text| text.parse().expect(name))

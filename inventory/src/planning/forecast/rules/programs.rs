@@ -29,7 +29,9 @@ pub(super) fn check_releases(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, before, after) =
         (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
     // A merge may give data to a server that an interrupted plan has installed.
-    let is_affected = after.releases != before.releases || !case.timeline.merges.is_empty();
+    // A first start does so too.
+    let is_founded = after.has_ring() && !before.has_ring();
+    let is_affected = after.releases != before.releases || !case.timeline.merges.is_empty() || is_founded;
     if let Some(releases) = after.mixed_releases().filter(|_| is_affected) {
         verdict.impact.push(format!("{name} then has mixed releases: {releases}"));
         verdict.impact.push(format!(
