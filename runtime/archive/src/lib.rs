@@ -124,13 +124,15 @@ pub enum ArchiveError {
     BadKeys { path: PathBuf, why: String },
 }
 
-/// The kind of error for an object that a bucket has moved to an archive, such as Glacier.
-const ARCHIVED: std::io::ErrorKind = std::io::ErrorKind::ResourceBusy;
+/// The cause of a failed read if the bucket has moved the object to an archive class, such as Glacier.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Archived(String);
 
 impl ArchiveError {
     /// Whether the bucket has moved the file to an archive, from which it can be brought back.
     pub fn is_archived(&self) -> bool {
-        matches!(self, ArchiveError::File { source, .. } if source.kind() == ARCHIVED)
+        matches!(self, ArchiveError::File { source, .. } if source.get_ref().is_some_and(|cause| cause.is::<Archived>()))
     }
 
     fn file(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> ArchiveError {

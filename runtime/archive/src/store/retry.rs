@@ -76,8 +76,11 @@ impl Failure {
 
 impl From<Failure> for io::Error {
     fn from(failure: Failure) -> io::Error {
-        let kind = if failure.code == "InvalidObjectState" { crate::ARCHIVED } else { io::ErrorKind::Other };
-        io::Error::new(kind, failure.message)
+        if failure.code == "InvalidObjectState" {
+            io::Error::other(crate::Archived(failure.message))
+        } else {
+            io::Error::other(failure.message)
+        }
     }
 }
 
