@@ -197,10 +197,8 @@ pub(crate) fn exposure_refusals(host: &HostAddress, facts: &HostFacts) -> Vec<Re
 fn node_refusal(inventory: &Inventory, request: &DeployRequest, place: &ObservedNode<'_>) -> Option<Refusal> {
     let (host, node, view) = (&place.host, &place.node, place.view());
     let uuid = inventory.uuid_of(node)?;
-    let path = format!("{}/{}", place.dir(), layout::CONTROL_SOCKET);
-    // Only SSH needs the whole path in a socket's address.
-    if path.len() > render::SOCKET_PATH_MAX_BYTES && !inventory.host(host).is_some_and(|host| host.local) {
-        return Some(Refusal::socket_path(host, &path));
+    if let Some(refusal) = Refusal::socket_path(inventory, host, &place.dir()) {
+        return Some(refusal);
     }
     ownership_refusal(host, &place.dir(), &view, uuid).or_else(|| {
         if request.config_only && !view.exists {

@@ -1,10 +1,11 @@
 //! Defines the refusals about hosts that `check` and several planners share.
 
 use dkc_base::ids::HostAddress;
+use dkc_cluster::config::layout::CONTROL_SOCKET;
 
 use super::Refusal;
 use crate::deployment::render::SOCKET_PATH_MAX_BYTES;
-use crate::wanted::model::NodeName;
+use crate::wanted::model::{Inventory, NodeName};
 use crate::words::error_ids;
 use crate::words::remedy::Remedy;
 
@@ -33,10 +34,17 @@ impl Refusal {
         ])
     }
 
-    pub(crate) fn socket_path(host: &HostAddress, path: &str) -> Refusal {
+    /// Refuses a node's directory whose control socket SSH could not forward. A local host has no such limit.
+    pub(crate) fn socket_path(inventory: &Inventory, host: &HostAddress, dir: &str) -> Option<Refusal> {
+        let path = format!("{dir}/{CONTROL_SOCKET}");
+        if path.len() <= SOCKET_PATH_MAX_BYTES || inventory.host(host).is_some_and(|host| host.local) {
+            return None;
+        }
         let message = format!("{host}: control socket path {path} exceeds {SOCKET_PATH_MAX_BYTES} bytes");
-        Refusal::new(error_ids::SOCKET_PATH, message)
-            .advise([format!("modify host --data-dir /a/shorter/path {host}")])
+        Some(
+            Refusal::new(error_ids::SOCKET_PATH, message)
+                .advise([format!("modify host --data-dir /a/shorter/path {host}")]),
+        )
     }
 
     pub(crate) fn port_taken(host: &HostAddress, port: u16, listener: &str) -> Refusal {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use dkc_base::ids::{ClusterName, NodeUuid};
 use dkc_base::ordering::Order;
 use dkc_cluster::feed::{ClusterRole, StandbyStatus, is_link};
-use dkc_cluster::meta::{RevokedSlave, TokenEnd};
+use dkc_cluster::meta::{RevokedSlave, TokenEnd, TokenView};
 use dkc_cluster::promotion::{PAUSE_MAX, WIRE_VERSION_BOUNDED_PROMOTION};
 
 use super::backup::{serving_ring, set_only_step};
@@ -407,6 +407,19 @@ pub fn link_token_label(partner: &ClusterName) -> String {
     format!("link from {partner}")
 }
 
+/// Returns the link tokens that `issuer` has issued to clusters named `partner`, also the revoked ones.
+fn link_tokens(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    issuer: &ClusterName,
+    partner: &ClusterName,
+) -> Vec<TokenView> {
+    let label = link_token_label(partner);
+    let mut all = enrolled::tokens(inventory, observed, issuer).map(|view| view.tokens).unwrap_or_default();
+    all.retain(|token| is_link(NodeUuid(token.id.0)) && token.label == label);
+    all
+}
+
 /// Revokes the tokens that a cluster has issued to its partner. A token stays valid if applications may
 /// depend on it, because a revocation cuts off the partner's slaves that have switched to this cluster.
 fn revoke_link_tokens(
@@ -416,10 +429,8 @@ fn revoke_link_tokens(
     cluster: &ClusterName,
     status: &StandbyStatus,
 ) {
-    let (partner, label) = (&status.partner, link_token_label(&status.partner));
-    let mut links =
-        enrolled::tokens(inventory, observed, cluster).map(|view| view.tokens).unwrap_or_default();
-    links.retain(|token| is_link(NodeUuid(token.id.0)) && token.label == label);
+    let partner = &status.partner;
+    let mut links = link_tokens(inventory, observed, cluster, partner);
     if links.is_empty() {
         plan.impact.push(format!("{cluster} reports no link token to revoke: token list -n {cluster}"));
     }

@@ -3,16 +3,15 @@
 //! The partner knows them only by the link token through which they got their certificates. So the link is
 //! renewed and its old tokens are revoked. The other slaves then get new certificates from their own cluster.
 
-use dkc_base::ids::{ClusterName, NodeUuid};
-use dkc_cluster::feed::{ClusterRole, is_link};
+use dkc_base::ids::ClusterName;
+use dkc_cluster::feed::ClusterRole;
 use dkc_cluster::meta::TokenEnd;
 
-use super::{append_phase, is_partner};
-use crate::facts::enrolled;
+use super::{append_phase, is_partner, link_tokens};
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RingFacts;
 use crate::planning::header::endpoints;
-use crate::planning::{ClusterAction, Plan, link_token_label};
+use crate::planning::{ClusterAction, Plan};
 use crate::wanted::model::Inventory;
 
 /// Appends the steps to a plan that revokes a reusable token of `cluster`. If the pair is not in working
@@ -45,13 +44,8 @@ pub(in crate::planning) fn cut_off_from_partner(
         by: holder.into(),
     };
     append_phase(plan, &endpoints(inventory, observed, standby), renew);
-    let mut links =
-        enrolled::tokens(inventory, observed, partner).map(|view| view.tokens).unwrap_or_default();
-    links.retain(|token| {
-        is_link(NodeUuid(token.id.0))
-            && token.label == link_token_label(&other.partner)
-            && !matches!(token.end, Some(TokenEnd::Revoked(_)))
-    });
+    let mut links = link_tokens(inventory, observed, partner, &other.partner);
+    links.retain(|token| !matches!(token.end, Some(TokenEnd::Revoked(_))));
     if links.is_empty() {
         plan.impact.push(format!("{partner} reports no link token to revoke: token list -n {partner}"));
     }

@@ -6,7 +6,6 @@ use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
 
 use super::{Finding, Grade, finding};
-use crate::deployment::render;
 use crate::facts::observed::{CronProblem, HostFacts, ObservedState, Obstacle, ServiceManager};
 use crate::facts::system_user::runs_as;
 use crate::planning::{
@@ -80,12 +79,7 @@ pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &Ho
     }
     for node in inventory.nodes_on(address) {
         let (dir, view) = (node_dir(root, &node), facts.node(&node));
-        let path = format!("{dir}/{}", dkc_cluster::config::layout::CONTROL_SOCKET);
-        if path.len() > render::SOCKET_PATH_MAX_BYTES
-            && !inventory.host(address).is_some_and(|host| host.local)
-        {
-            findings.push(failure(Refusal::socket_path(address, &path)));
-        }
+        findings.extend(Refusal::socket_path(inventory, address, &dir).map(failure));
         let uuid = inventory.uuid_of(&node).expect("a node of this inventory");
         findings.extend(crate::planning::ownership_refusal(address, &dir, &view, uuid).map(failure));
         let damaged = Refusal::refuse_damaged(address, &node, &view);
