@@ -203,8 +203,7 @@ impl Upstream {
         let uses = all_uses_of(commands.iter().copied().filter(|command| overwritten_key(command).is_none()));
         let failed = self.fetch_missing(uses).await.failed;
         let reason = |command: &Command| {
-            let may_miss = self.dialect.is_cache() && matches!(command, Command::Read(Read::Get { .. }));
-            let needed = if failed.is_empty() || may_miss { Vec::new() } else { uses_of(command) };
+            let needed = if failed.is_empty() { Vec::new() } else { uses_of(command) };
             needed.iter().find_map(|(key, _)| failed.get(key).cloned())
         };
         commands.iter().map(|command| reason(command).map_or(Ok(()), Err)).collect()
