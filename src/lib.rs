@@ -14,7 +14,7 @@
 //! ```text
 //!  line         the program's arguments, the prompt and batches; grammar, parser and audit log
 //!  commands     one module for each verb
-//!  services     the backup node, the server of the web page, and the image's stand-ins
+//!  services     the backup node, and the server of the web page
 //!  execution    the session; observe → plan → confirm → carry out → record
 //!  words        arguments, names and short forms that commands share
 //!  local        the inventory's directory, and the certificate authorities

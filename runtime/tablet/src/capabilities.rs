@@ -135,7 +135,7 @@ fn extends_string(act: &Act) -> bool {
         && act.is_write()
 }
 
-/// Whether the action can store other scores by Redis's rules than by those of release 0.4.0.
+/// Whether the stored scores can differ between Redis's order of aggregation and that of release 0.4.0.
 fn depends_on_merge_order(act: &Act) -> bool {
     let Act::SortedSet(SortedSetAct::MergeInto { merge }) = act else { return false };
     let may_give_nan = merge.weights.iter().any(|weight| weight.0 == 0.0 || weight.0.is_infinite());

@@ -95,7 +95,7 @@ fn corrections(
         line[at] = corrected;
         let is_dangerous =
             read_suggested_line(&line, context)?.concat().iter().any(|word| is_dangerous(word));
-        // A similar name of a host or a cluster may well belong to one that the operator does not mean.
+        // A guessed host or cluster may be the wrong one, so pasting the line must not change it.
         if is_dangerous || (error.code != &codes::AMBIGUOUS && context.resolver().is_name(name)) {
             as_dry_run(line, context)
         } else {

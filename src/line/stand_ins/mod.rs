@@ -1,4 +1,4 @@
-//! Stands in for the programs that Compose files expect in an image of Redis. The image links `redis-cli`,
+//! Emulates the programs that Compose files expect in an image of Redis. The image links `redis-cli`,
 //! `valkey-cli` and `sh` to dkc, which looks at the name under which it was started.
 
 mod redis_cli;
@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 const CLIENT_NAMES: [&str; 2] = ["redis-cli", "valkey-cli"];
 
-/// What a stand-in has printed on standard output, and its exit status.
+/// The standard output and the exit status of an emulated program.
 #[derive(Debug, PartialEq, Eq)]
 struct Finished {
     output: Vec<u8>,
@@ -25,7 +25,7 @@ impl Finished {
     }
 }
 
-/// Runs the stand-in that the arguments name, if any. `sh` may also be the first argument, because the
+/// Emulates the program that the arguments name, if any. `sh` may also be the first argument, because the
 /// image's entry point is dkc.
 pub(crate) fn run_if_named(arguments: &[OsString]) -> Option<ExitCode> {
     let name = |place: usize| Path::new(arguments.get(place)?).file_name()?.to_str();

@@ -1,8 +1,9 @@
 //! Gives a slave the servers' time of day, so that `TTL`, `TIME` and other replies do not depend on the clock
 //! of the slave's host.
 //!
-//! A reading says that the servers' time lies in an interval as wide as the round trip. The slave uses its
-//! own clock within that interval, because a synchronised clock is more exact than a reading.
+//! A server reads its clock at some point during the slave's request, so the result is uncertain by one round
+//! trip. The slave keeps using its own clock while that lies within this range, because a synchronised clock
+//! is more exact. Otherwise it uses the nearer end of the range.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicI64, Ordering};

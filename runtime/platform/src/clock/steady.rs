@@ -37,7 +37,7 @@ pub struct SteadyClock {
     watched_since_ms: i64,
 }
 
-/// What a server knows besides its own clock.
+/// The other times against which a server judges a jump of its own clock.
 pub struct Evidence<'a> {
     /// The steady times of the other servers.
     pub others_ms: &'a [i64],

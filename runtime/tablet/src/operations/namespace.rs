@@ -101,7 +101,7 @@ impl<R: Rows> View<'_, R> {
     fn common_bytes(&self, all: &[u8], first: &[u8], known_bytes: usize) -> ActResult<usize, R> {
         let Some(rest) = first.get(known_bytes..) else { return Ok(known_bytes) };
         let (rows, mut common) = ([all, &first[..known_bytes]].concat(), rest.len());
-        // The first name after those that share `common` bytes shows a shorter candidate.
+        // Seek past all names that share `common` bytes. If a name follows, the common prefix is shorter.
         while let Some(last) = rest[..common].iter().rposition(|byte| *byte < u8::MAX) {
             let (after, before) = ([&rest[..last], &[rest[last] + 1]].concat(), common);
             self.scan(&rows, &after, &mut |other, _| {

@@ -28,8 +28,7 @@ pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
 pub(super) fn check_releases(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, before, after) =
         (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
-    // A merge may give data to a server that an interrupted plan has installed.
-    // A first start does so too.
+    // A merge or a first start may give data to a server that an interrupted plan has installed.
     let is_founded = after.has_ring() && !before.has_ring();
     let is_affected = after.releases != before.releases || !case.timeline.merges.is_empty() || is_founded;
     if let Some(releases) = after.mixed_releases().filter(|_| is_affected) {

@@ -114,7 +114,7 @@ impl Resp {
         if self.namespace.tag().is_some() {
             let act = Act::Namespace(NamespaceAct::RandomKey { seed: dkc_platform::random::unique_u64() });
             let draw = Operations::one(self.namespace.clone(), Operation { key: Bytes::new(), act });
-            // Only the scan below can tell an empty namespace from one that has been spread.
+            // If the draw finds no key, the namespace may have been spread meanwhile. The scan finds out.
             match self.service.router.execute(draw.into_command()).await {
                 Ok(Reply::Value(Value::Text(key))) if !self.service.is_hidden(&key) => {
                     return Ok(Value::Text(key));
