@@ -7,6 +7,7 @@
 //!
 //! The ends are offsets into the data, so a page is searched without being decoded.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes};
@@ -55,6 +56,22 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_be_bytes(*bytes[at..].first_chunk().expect("`decode` has checked the offsets"))
 }
 
+/// Compares two keys eight bytes at a time. Most keys are so short that a call of `memcmp` takes longer.
+#[inline]
+pub fn compare_keys(left: &[u8], right: &[u8]) -> Ordering {
+    let common = left.len().min(right.len());
+    let ((left_words, left_rest), (right_words, right_rest)) =
+        (left[..common].as_chunks::<8>(), right[..common].as_chunks::<8>());
+    if let Some((left, right)) = left_words.iter().zip(right_words).find(|(left, right)| left != right) {
+        return u64::from_be_bytes(*left).cmp(&u64::from_be_bytes(*right));
+    }
+    let rest = match (left[..common].last_chunk::<8>(), right[..common].last_chunk::<8>()) {
+        (Some(left), Some(right)) => u64::from_be_bytes(*left).cmp(&u64::from_be_bytes(*right)),
+        _ => left_rest.iter().cmp(right_rest),
+    };
+    rest.then(left.len().cmp(&right.len()))
+}
+
 impl Page {
     pub fn new(level: u8, items: &[Item<'_>]) -> Page {
         if level == 0 && items.is_empty() {
@@ -86,6 +103,12 @@ impl Page {
             return Err(bad("the items do not fill the page"));
         }
         Ok(Page { bytes, length })
+    }
+
+    /// Returns the page that [`Page::into_bytes`] has given these bytes.
+    #[inline]
+    pub fn from_valid(bytes: Bytes) -> Page {
+        Page { length: u32_at(&bytes, 1), bytes }
     }
 
     pub fn bytes(&self) -> &Bytes {
@@ -127,6 +150,16 @@ impl Page {
         (&data[self.start(index)..key_end], &data[key_end..u32_at(bytes, ends_at + 4)])
     }
 
+    /// Like `item`, for a search that needs no value.
+    #[inline(always)]
+    pub fn key(&self, index: usize) -> &[u8] {
+        let (bytes, data_at) = (&self.bytes[..], self.data_at());
+        // The key starts where the previous value ends. For item 0, that place has the header's last bytes.
+        let ends = u64_at(bytes, HEADER_BYTES + index * ENDS_BYTES - 4);
+        let start = if index == 0 { 0 } else { (ends >> 32) as usize };
+        &bytes[data_at + start..data_at + ends as u32 as usize]
+    }
+
     pub fn items(&self, range: Range<usize>) -> impl Iterator<Item = Item<'_>> {
         range.map(|index| self.item(index))
     }
@@ -163,9 +196,16 @@ impl Page {
         let mut high = self.length;
         while low < high {
             let middle = low.midpoint(high);
-            if passes(self.item(middle).0) { low = middle + 1 } else { high = middle }
+            if passes(self.key(middle)) { low = middle + 1 } else { high = middle }
         }
         low
+    }
+
+    /// Returns a copy of an inner page with another reference to one child. No offset changes.
+    pub fn with_child(&self, index: usize, child: Child) -> Page {
+        let (mut bytes, end) = (self.bytes.to_vec(), self.data_at() + self.start(index + 1));
+        bytes[end - CHILD_BYTES..end].copy_from_slice(&child.encode());
+        Page { bytes: bytes.into(), length: self.length }
     }
 
     /// Returns a copy in which `new` replaces a range of items.
@@ -215,7 +255,32 @@ mod tests {
 
     use super::*;
 
+    fn keys() -> impl Strategy<Value = Vec<u8>> {
+        (0..20_usize, proptest::collection::vec(0..2_u8, 0..6))
+            .prop_map(|(common, rest)| [vec![1; common], rest].concat())
+    }
+
     proptest! {
+        #[test]
+        fn keys_compare_like_slices(left in keys(), right in keys(), end in keys()) {
+            prop_assert_eq!(compare_keys(&left, &right), left.cmp(&right));
+            let longer = [&left[..], &end].concat();
+            prop_assert_eq!(compare_keys(&left, &longer), left.cmp(&longer));
+        }
+
+        #[test]
+        fn the_shortcuts_of_an_inner_page_agree_with_the_general_methods(
+            keys in proptest::collection::vec(keys(), 1..9),
+        ) {
+            let (old, new) = (Child { number: 7, entries: 9, bytes: 11 }, Child { number: 1, entries: 2, bytes: 3 });
+            let old = old.encode();
+            let page = Page::new(1, &Vec::from_iter(keys.iter().map(|key| (&key[..], &old[..]))));
+            for (index, key) in keys.iter().enumerate() {
+                prop_assert_eq!(page.key(index), &key[..]);
+                prop_assert_eq!(page.with_child(index, new), page.splice(index..index + 1, &[(key, &new.encode())]));
+            }
+        }
+
         #[test]
         fn a_damaged_page_is_refused_or_readable(at: usize, byte: u8, cut in 0..3_usize, level in 0..2_u8) {
             let child = Child { number: 7, entries: 9, bytes: 11 }.encode();

@@ -169,7 +169,7 @@ impl Tree {
             if new == old {
                 return Ok(edited);
             }
-            page = parent.splice(index..index + 1, &[(parent.item(index).0, &new.encode())]);
+            page = parent.with_child(index, new);
         }
         self.set_root(read, page, &mut edited)?;
         Ok(edited)

@@ -21,16 +21,18 @@ mod edit;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use dkc_kv::codec::BadBytes;
 
-use crate::page::{Item, Page};
+use crate::page::{Item, Page, compare_keys};
 
 /// This bit is set in the first byte of a cut separator. The first byte of a key, its mark, never has it.
 const CUT: u8 = 0x80;
 
-/// Reads the row of a page by its number.
-pub type ReadPage<'a, E> = &'a dyn Fn(u64) -> Result<Option<Bytes>, E>;
+/// Reads a page by its number.
+pub type ReadPage<'a, E> = &'a dyn Fn(u64) -> Result<Option<Page>, E>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tree {
@@ -86,8 +88,8 @@ impl Target<'_> {
     fn index_in(self, leaf: &Page, base: u64) -> (usize, bool) {
         match self {
             Target::Key(key) => {
-                let index = leaf.partition_point(0, |other| other < key);
-                (index, index < leaf.length() && leaf.item(index).0 == key)
+                let index = leaf.partition_point(0, |other| compare_keys(other, key).is_lt());
+                (index, index < leaf.length() && leaf.key(index) == key)
             }
             Target::Rank(rank) => {
                 let index = rank.saturating_sub(base).min(leaf.length() as u64) as usize;
@@ -108,7 +110,7 @@ struct Path {
 
 fn read_child<E: From<BadBytes>>(read: ReadPage<'_, E>, parent: &Page, index: usize) -> Result<Page, E> {
     let bad = |rule| BadBytes { what: "page", at: 0, rule };
-    let page = Page::decode(read(parent.child(index).number)?.ok_or(bad("its row is missing"))?)?;
+    let page = read(parent.child(index).number)?.ok_or(bad("its row is missing"))?;
     if page.level() == parent.level() - 1 { Ok(page) } else { Err(bad("its level is wrong").into()) }
 }
 
@@ -120,11 +122,24 @@ fn is_in_or_after<E: From<BadBytes>>(
     index: usize,
     key: &[u8],
 ) -> Result<bool, E> {
-    let separator = page.item(index).0;
-    let Some((mark, start)) = separator.split_first().filter(|(mark, _)| *mark & CUT != 0) else {
-        return Ok(separator <= key);
-    };
-    let start = [&[mark & !CUT], start].concat();
+    let separator = page.key(index);
+    if separator.first().is_some_and(|mark| mark & CUT != 0) {
+        is_in_or_after_cut(read, page, index, key)
+    } else {
+        Ok(compare_keys(separator, key).is_le())
+    }
+}
+
+/// Like `is_in_or_after`, for a child whose separator is cut.
+#[cold]
+fn is_in_or_after_cut<E: From<BadBytes>>(
+    read: ReadPage<'_, E>,
+    page: &Page,
+    index: usize,
+    key: &[u8],
+) -> Result<bool, E> {
+    let mut start = page.key(index).to_vec();
+    start[0] &= !CUT;
     if !key.starts_with(&start) {
         return Ok(start[..] < *key);
     }
@@ -164,12 +179,14 @@ impl Tree {
         read: ReadPage<'_, E>,
         target: Target<'_>,
     ) -> Result<Option<Bytes>, E> {
-        if self.root.is_leaf() {
-            let (index, is_found) = target.index_in(&self.root, 0);
-            return Ok(is_found.then(|| self.root.value(index)));
+        let (mut page, mut base) = (Cow::Borrowed(&self.root), 0);
+        while !page.is_leaf() {
+            let index = target.child_in(read, &page, base)?;
+            base = target.first_rank_of_child(&page, base, index);
+            page = Cow::Owned(read_child(read, &page, index)?);
         }
-        let Path { leaf, index, is_found, .. } = self.path(read, target)?;
-        Ok(is_found.then(|| leaf.value(index)))
+        let (index, is_found) = target.index_in(&page, base);
+        Ok(is_found.then(|| page.value(index)))
     }
 
     /// Returns the number of entries with a smaller key.

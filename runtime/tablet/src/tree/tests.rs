@@ -22,7 +22,7 @@ impl Stored {
     fn inspect<T>(&self, inspect: impl FnOnce(&Tree, Read<'_>) -> Result<T, BadBytes>) -> T {
         let read = |number| {
             self.reads.set(self.reads.get() + 1);
-            Ok(self.pages.get(&number).cloned())
+            self.pages.get(&number).cloned().map(Page::decode).transpose()
         };
         inspect(&self.tree, &read).unwrap()
     }
@@ -32,7 +32,8 @@ impl Stored {
         edit: impl FnOnce(&mut Tree, Read<'_>) -> Result<TreeChanges, BadBytes>,
     ) -> Option<Vec<u8>> {
         let TreeChanges { old, pages } =
-            edit(&mut self.tree, &|number| Ok(self.pages.get(&number).cloned())).unwrap();
+            edit(&mut self.tree, &|number| self.pages.get(&number).cloned().map(Page::decode).transpose())
+                .unwrap();
         for (number, page) in pages {
             match page {
                 Some(page) => self.pages.insert(number, page.bytes().clone()),

@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::Rows;
 use crate::apply::ApplyContext;
-use crate::head::{CollectionKind, Head, element_prefix, marks, slot_of_row};
+use crate::head::{CollectionKind, Head, PREFIX_BYTES, element_prefix, marks, slot_of_row};
 use crate::operations::ActResult;
 use crate::page::Page;
 use crate::tree::{Target, Tree};
@@ -31,11 +31,17 @@ pub struct OpenCollection {
 
 /// Builds the key of a collection's entry from its kind (see `head::marks`) and its name.
 pub fn entry_key(mark: u8, name: &[u8]) -> Vec<u8> {
-    [&[mark], name].concat()
+    let mut key = Vec::with_capacity(1 + name.len());
+    key.push(mark);
+    key.extend_from_slice(name);
+    key
 }
 
-fn page_row(prefix: &[u8], number: u64) -> Vec<u8> {
-    [prefix, &[marks::PAGE], &number.to_be_bytes()].concat()
+fn page_row(prefix: &[u8], number: u64) -> [u8; PREFIX_BYTES + 1 + 8] {
+    let mut row = [marks::PAGE; PREFIX_BYTES + 1 + 8];
+    row[..PREFIX_BYTES].copy_from_slice(prefix);
+    row[PREFIX_BYTES + 1..].copy_from_slice(&number.to_be_bytes());
+    row
 }
 
 impl OpenCollection {
@@ -68,8 +74,14 @@ impl OpenCollection {
 
 impl<R: Rows> View<'_, R> {
     /// Returns a reader for the pages of the collection whose rows have this prefix.
-    pub(crate) fn pages(&self, prefix: &[u8]) -> impl Fn(u64) -> Result<Option<Bytes>, R::Error> {
-        move |number| self.row(&page_row(prefix, number))
+    pub(crate) fn pages(&self, prefix: &[u8]) -> impl Fn(u64) -> Result<Option<Page>, R::Error> {
+        move |number| {
+            let row = page_row(prefix, number);
+            Ok(match self.changes.page(&row) {
+                Some(changed) => changed?,
+                None => self.rows.get(&row)?.map(Page::decode).transpose()?,
+            })
+        }
     }
 
     pub fn entry_value(&self, open: &OpenCollection, key: &[u8]) -> Result<Option<Bytes>, R::Error> {
@@ -268,7 +280,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     pub(crate) fn write_pages(&mut self, prefix: &[u8], pages: Vec<(u64, Option<Page>)>) {
         for (number, page) in pages {
-            self.changes.insert(page_row(prefix, number), page.map(Page::into_bytes));
+            self.changes.insert_page(&page_row(prefix, number), page);
         }
     }
 }

@@ -305,12 +305,14 @@ impl Tablet {
             let pages = written.map(|(number, page)| (number, page.map_or(&[][..], |page| &page[..])));
             return Ok(Some(string_parts(record, head.bytes, pages)));
         };
-        let read = |number: u64| before.get(&[&prefix[..], &number.to_be_bytes()].concat());
+        let decode = |page: Option<Bytes>| page.map(Page::decode).transpose();
+        let read = |number: u64| -> Result<_, R::Error> {
+            Ok(decode(before.get(&[&prefix[..], &number.to_be_bytes()].concat())?)?)
+        };
         let mut versions =
             TreeVersions { roots: [old.tree.root, new.tree.root.clone()], pages: BTreeMap::new() };
         for (number, value) in written {
-            let decode = |page: Option<Bytes>| page.map(Page::decode).transpose();
-            versions.pages.insert(number, [decode(read(number)?)?, decode(value.cloned())?]);
+            versions.pages.insert(number, [read(number)?, decode(value.cloned())?]);
         }
         let elements = if kind == Kind::List {
             versions.list_changes(&read)?

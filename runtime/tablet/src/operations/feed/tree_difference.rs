@@ -120,7 +120,7 @@ impl TreeVersions {
                     unseen = unseen.saturating_sub(1);
                 }
                 (None, Some(read)) => {
-                    path.push((Page::decode(read(child.number)?.ok_or(bad_list("its pages exist"))?)?, 0));
+                    path.push((read(child.number)?.ok_or(bad_list("its pages exist"))?, 0));
                 }
                 (None, None) => {
                     current.unchanged = Some((child.number, child.entries));

@@ -211,7 +211,10 @@ impl<R: Rows> ApplyContext<'_, R> {
                 return fault(Fault::ScoreNotANumber);
             }
         }
-        let mut open = self.open_or_new(key, CollectionKind::SortedSet)?;
+        let mut open = match present {
+            Some(open) => open,
+            None => self.open_or_new(key, CollectionKind::SortedSet)?,
+        };
         let (mut added, mut changed, mut last) = (0, 0, None);
         for (score, member) in elements {
             let old = self.view().element(&open, member)?.map(|score| score_of(&score));

@@ -27,9 +27,10 @@ impl<R: Rows> View<'_, R> {
     }
 
     pub(crate) fn count_of_union(&self, key: &Key, others: &[Bytes]) -> ActResult<i64, R> {
-        let Some(text) = self.text(key)?.filter(|_| others.is_empty()) else {
+        if !others.is_empty() {
             return Ok(self.union_of(key, others)?.count());
-        };
+        }
+        let Some(text) = self.text(key)? else { return Ok(0) };
         let known = LAST_COUNTED.with_borrow(|last| last.as_ref().filter(|it| it.0 == text).map(|it| it.1));
         if let Some(count) = known {
             return Ok(count);

@@ -68,7 +68,8 @@ impl Replica {
         let (mut elements, mut bytes, pages) = (0, 0, std::cell::Cell::new(0));
         let read = |number: u64| -> Result<_, dkc_kv::codec::BadBytes> {
             pages.set(pages.get() + 1);
-            Ok(self.rows.get(&[&[KIND_ELEMENT], place, &[0], &number.to_be_bytes()].concat()).cloned())
+            let row = self.rows.get(&[&[KIND_ELEMENT], place, &[0], &number.to_be_bytes()].concat());
+            row.cloned().map(crate::page::Page::decode).transpose()
         };
         let mut count = |key: &[u8], value: &[u8]| {
             if key.first().is_none_or(|mark| *mark == b'e') {
