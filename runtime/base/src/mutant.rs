@@ -260,6 +260,10 @@ newer_mutants! {
     ClockJumpFollowedAtOnce,
     /// A tablet's clock stays ahead after the servers' clocks have been corrected.
     TabletClockStaysAhead,
+    /// A leader answers a write without effect from its own state, and does not check that it still leads.
+    NoEffectWithoutLease,
+    /// A leader answers a retry without effect from its state, although the first attempt had an effect.
+    NoEffectIgnoresSession,
 }
 
 impl AnyMutant {

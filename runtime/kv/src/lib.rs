@@ -66,6 +66,7 @@ pub mod layout;
 pub mod logged_read;
 #[doc(hidden)]
 pub mod model;
+mod no_effect;
 pub mod number;
 pub mod operation;
 pub mod quota;

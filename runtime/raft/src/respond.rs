@@ -130,31 +130,51 @@ pub(crate) fn log_send_error(sent: Result<(), NetError>) {
 }
 
 /// The destination of exactly one answer. Dropping it without an answer sends `Unknown`.
-pub struct ReplySender(Option<Destination>);
+pub struct ReplySender {
+    destination: Option<Destination>,
+    /// See [`ReplySender::accepting_no_entry`].
+    accepts_no_entry: bool,
+}
 
 impl ReplySender {
+    fn to(destination: Destination) -> ReplySender {
+        ReplySender { destination: Some(destination), accepts_no_entry: false }
+    }
+
+    /// Sets whether a write without effect may be answered without a log entry. That needs a sender that
+    /// ignores a late reply to such a write (`Write::may_lack_effect`).
+    #[doc(hidden)]
+    pub fn accepting_no_entry(mut self, is_accepted: bool) -> ReplySender {
+        self.accepts_no_entry = is_accepted;
+        self
+    }
+
+    pub(crate) fn accepts_no_entry(&self) -> bool {
+        self.accepts_no_entry
+    }
+
     pub fn connection(sender: Sender, id: u64, group: GroupId) -> ReplySender {
-        ReplySender(Some(Destination::Connection { sender, id, group }))
+        ReplySender::to(Destination::Connection { sender, id, group })
     }
 
     pub fn task() -> (ReplySender, oneshot::Receiver<Answer>) {
         let (sender, receiver) = oneshot::channel();
-        (ReplySender(Some(Destination::Task(sender))), receiver)
+        (ReplySender::to(Destination::Task(sender)), receiver)
     }
 
     /// Like `task`, but the task can withdraw its write by taking `claim` before the proposer does.
     pub fn withdrawable(claim: WriteClaim) -> (ReplySender, oneshot::Receiver<Answer>) {
         let (sender, receiver) = oneshot::channel();
-        (ReplySender(Some(Destination::Withdrawable(sender, claim))), receiver)
+        (ReplySender::to(Destination::Withdrawable(sender, claim)), receiver)
     }
 
     pub(crate) fn is_withdrawable(&self) -> bool {
-        matches!(self.0, Some(Destination::Withdrawable(..)))
+        matches!(self.destination, Some(Destination::Withdrawable(..)))
     }
 
     /// Claims the write for an entry. Returns false if it has been withdrawn.
     pub(crate) fn claim(&self) -> bool {
-        if let Some(Destination::Withdrawable(_, claim)) = &self.0 { claim.take() } else { true }
+        if let Some(Destination::Withdrawable(_, claim)) = &self.destination { claim.take() } else { true }
     }
 
     /// Creates one responder for each of `count` requests that came in one frame. Their answers share one
@@ -183,18 +203,18 @@ impl ReplySender {
     ) -> impl Iterator<Item = ReplySender> {
         let given = Mutex::new((vec![Answer::Busy; count], 0));
         let all = Arc::new(Answers { sender, id, group, given, is_run });
-        (0..count).map(move |index| ReplySender(Some(Destination::Part { all: all.clone(), index })))
+        (0..count).map(move |index| ReplySender::to(Destination::Part { all: all.clone(), index }))
     }
 
     /// Creates a responder that discards the answer.
     pub fn nobody() -> ReplySender {
-        ReplySender(None)
+        ReplySender { destination: None, accepts_no_entry: false }
     }
 
     /// Waits until the connection has room and it is this sender's turn to send bulk data. Returns `None` if
     /// the destination is not a connection.
     pub async fn turn_of_bulk(&self) -> Option<BulkPermit> {
-        match &self.0 {
+        match &self.destination {
             Some(Destination::Connection { sender, .. }) => Some(sender.turn_of_bulk().await),
             Some(Destination::Part { all, .. }) => Some(all.sender.turn_of_bulk().await),
             _ => None,
@@ -222,7 +242,7 @@ impl ReplySender {
             Answer::Busy => refused("busy"),
             Answer::Unknown => refused("outcome unknown"),
         }
-        match self.0.take() {
+        match self.destination.take() {
             Some(Destination::Connection { sender, id, group }) => {
                 let bytes = value_bytes(&answer);
                 dkc_platform::blocking::leave_runtime_if_large(bytes);
@@ -243,7 +263,7 @@ impl ReplySender {
 /// unknown outcome.
 impl Drop for ReplySender {
     fn drop(&mut self) {
-        if self.0.is_some() {
+        if self.destination.is_some() {
             self.deliver(Answer::Unknown);
         }
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use dkc_cluster::wire::{Answer, Frame, decode_answers};
-use dkc_kv::{Command, Write};
+use dkc_kv::{Command, Reply, Write};
 use dkc_net::{NetError, Receive};
 use dkc_tablet::across::needs_evaluation;
 use dkc_tablet::evaluation::is_final_for_all_attempts;
@@ -23,17 +23,20 @@ pub(super) struct LateReply {
 
 impl LateReply {
     pub fn to(command: &Command) -> LateReply {
-        let may_be_unlogged = matches!(command, Command::Write(write) if write.may_be_unlogged())
+        let may_be_unlogged = matches!(command, Command::Write(write) if write.may_be_unlogged() || write.may_lack_effect())
             || matches!(command, Command::Write(Write::Operations(all)) if needs_evaluation(all));
         LateReply { outcome: Arc::default(), may_be_unlogged }
     }
 
-    /// Stores the answer if it settles the command. The reply to a script counts only if `is_final` says that
-    /// it certainly went through the log (see [`is_final_for_all_attempts`]). Otherwise a later attempt may
-    /// run the script again, with a different result.
+    /// Stores the answer if it settles the command. If the leader may have skipped the log, a later
+    /// attempt may run the write again with a different result. The reply then counts only if it reports a
+    /// change, or if `is_final` says that it went through the log (see [`is_final_for_all_attempts`]).
     fn keep(&self, answer: Answer, is_final: bool) {
         // Any other answer is about this one attempt, and a later attempt may still succeed.
         let outcome = match answer {
+            Answer::Reply(reply @ (Reply::Stored { .. } | Reply::Deleted | Reply::Touched | Reply::Done)) => {
+                Ok(reply)
+            }
             Answer::Reply(_) if self.may_be_unlogged && !is_final => return,
             Answer::Reply(reply) => Ok(reply),
             Answer::TooLarge { bytes } => Err(RouteError::NoRoom { bytes }),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dkc_cluster::wire::sources::WIRE_VERSION_SOURCES;
 use dkc_cluster::wire::{Answer, Progress};
-use dkc_kv::operation::{Act as Work, Script};
+use dkc_kv::operation::{Act as Work, End, ListAct, Script};
 use dkc_kv::{Command, Operation, Operations, Reply, Value, Write};
 
 use crate::Call;
@@ -52,4 +52,19 @@ async fn a_late_script_reply_is_preferred_to_the_reply_of_the_retry_only_if_it_i
     };
     let (small, large) = tokio::join!(outcome(0), outcome(2000));
     assert_eq!((small, large), (vec![Ok(reply(3))], vec![Ok(reply(2000))]));
+}
+
+/// The same holds for a plain pop, which a leader answers without a log entry while the list is empty.
+#[tokio::test]
+async fn a_late_reply_that_a_list_was_empty_does_not_hide_the_element_that_the_retry_has_popped() {
+    let act = Work::List(ListAct::Pop { end: End::Left, count: None });
+    let pop = Operations::one(Default::default(), Operation { key: "k".into(), act }).into_command();
+    let job = || Reply::Value(Value::Text("job".into()));
+    let server = move |count| match count {
+        0 => Act::Late(Answer::Reply(Reply::Value(Value::Nil))),
+        _ => Act::Answer(Answer::Reply(job())),
+    };
+    let (outcomes, _) =
+        run(vec![pop.into()], (LONG, Progress::NotLeading, WIRE_VERSION_SOURCES), server).await;
+    assert_eq!(outcomes, [Ok(job())]);
 }

@@ -33,6 +33,8 @@ pub const ENTRY_FULL_BYTES: usize = 32 * 1024 * 1024;
 /// A log entry without a budget drops its large answers once all its answers exceed this size. That changes
 /// no row, and it lets a server replay an entry on which an earlier release ran out of memory.
 pub const UNBUDGETED_ANSWERS_MAX_BYTES: usize = 128 * 1024 * 1024;
+/// The data that an operation may load while the leader tries whether it has an effect.
+const TRIAL_MAX_BYTES: usize = 64 * 1024;
 
 /// Returns the limit on one answer. It fits a value of `value_max_bytes`, so that every value can be popped.
 pub fn answer_max_bytes(value_max_bytes: usize) -> usize {
@@ -47,6 +49,8 @@ pub struct Meter {
     /// Whether only the leader runs the command, in an evaluation.
     pub is_evaluation: bool,
     pub answer_max_bytes: usize,
+    /// The limit on the rows that the command changes.
+    pub changed_max_bytes: usize,
     loaded_max_bytes: usize,
     loaded_bytes: Cell<usize>,
     answer_bytes: Cell<usize>,
@@ -73,11 +77,17 @@ impl Meter {
         }
     }
 
+    /// Creates a meter that stops a command at its first change, or once it has loaded a little data.
+    pub fn for_trial() -> Meter {
+        Meter { changed_max_bytes: 0, ..Meter::limited_to(TRIAL_MAX_BYTES) }
+    }
+
     pub fn unenforced() -> Meter {
         Meter {
             is_enforced: false,
             is_evaluation: false,
             answer_max_bytes: ANSWER_MAX_BYTES,
+            changed_max_bytes: WORK_MAX_BYTES,
             loaded_max_bytes: WORK_MAX_BYTES,
             loaded_bytes: Cell::new(0),
             answer_bytes: Cell::new(0),

@@ -148,6 +148,14 @@ impl Sessions {
         self.by_id.contains_key(&id)
     }
 
+    /// Whether the item is no retry, and its session exists but has no record of it.
+    pub fn is_first_attempt(&self, item: &Item) -> bool {
+        let is_new = |session: &Session| {
+            item.sequence >= session.answered_below && session.find(item.sequence).is_none()
+        };
+        !item.is_retry && (item.session == 0 || self.by_id.get(&item.session).is_some_and(is_new))
+    }
+
     /// Forgets the sessions that were idle for `IDLE_MAX_MS`. `now_ms` is the sessions' clock, not the
     /// replicated clock.
     pub fn forget_idle(&mut self, now_ms: u64) {

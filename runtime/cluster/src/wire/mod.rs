@@ -92,6 +92,8 @@ pub const WIRE_VERSION_ZONES: u8 = 17;
 pub const WIRE_VERSION_MAINTENANCE: u8 = 18;
 /// The first version whose servers answer [`AGREED_TIME`].
 pub const WIRE_VERSION_AGREED_TIME: u8 = 21;
+/// From this version on, a slave accepts that a write without effect is answered without a log entry.
+pub const WIRE_VERSION_NO_EFFECT: u8 = 21;
 /// The body of the `PeerControl` request with which a slave asks for the servers' time. The `PeerAnswer` has
 /// the Unix time in milliseconds as a u64, or is empty while the server has not compared clocks.
 pub const AGREED_TIME: &[u8] = b"\x01agreed-time";

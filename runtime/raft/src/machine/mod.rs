@@ -16,6 +16,7 @@ mod feed;
 pub(crate) mod gets;
 mod links;
 pub(crate) mod marker;
+mod no_effect;
 mod prefetch;
 mod read_snapshot;
 pub(crate) mod skipped;

@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
+use dkc_base::mutant::AnyMutant;
 use dkc_cluster::wire::Answer;
 use dkc_kv::{Operations, Reply, Value, WATCH_LOST, Write};
 use dkc_platform::blocking::run_off_runtime_if_large;
@@ -52,6 +53,8 @@ use crate::write_budget::WriteReservation;
 
 /// The maximum number of writes in one entry. Readers wait while an entry is applied, so it must stay small.
 const BATCH_ITEMS_MAX: usize = 4096;
+/// A larger write is not tried before its entry, because a trial with an effect would copy its value.
+const TRIED_WRITE_MAX_BYTES: usize = 64 * 1024;
 /// The pause before the proposer tries again while the leader has no lease, or still waits for the voters'
 /// time of day.
 const LEASE_PAUSE: Duration = Duration::from_millis(10);
@@ -284,9 +287,33 @@ impl Proposer {
     /// If the batch has a script or another write that needs evaluation, the leader evaluates it first.
     /// Writes that the evaluation leaves out are answered with `Busy`, and a batch that changes nothing may
     /// be answered without an entry.
-    async fn propose(&self, batch: Batch, taken: PendingReplies, permit: Option<Permit<'_>>) -> usize {
+    async fn propose(&self, mut batch: Batch, taken: PendingReplies, permit: Option<Permit<'_>>) -> usize {
         let largest_bytes = taken.iter().map(|write| write.reservation.bytes).max().unwrap_or(0);
+        if largest_bytes <= TRIED_WRITE_MAX_BYTES
+            && taken.iter().all(|write| write.respond.accepts_no_entry())
+            && let Some(outcomes) = self.outcomes_without_entry(&mut batch).await
+        {
+            return answer_all(taken, outcomes.into_iter().map(|outcome| self.answer(outcome, None)));
+        }
         run_off_runtime_if_large(largest_bytes, || self.propose_and_answer(batch, taken, permit)).await
+    }
+
+    /// Returns the outcomes of a batch of plain writes that change nothing, if they are valid as a read.
+    async fn outcomes_without_entry(&self, batch: &mut Batch) -> Option<Vec<Outcome>> {
+        // A clock that is ahead needs an entry that sets it back.
+        if !batch.items.first()?.write.may_lack_effect()
+            || !self.clock.is_known()
+            || layout_upgrade::clock_ahead_ms(&self.machine, self.clock.agreed()).is_some()
+        {
+            return None;
+        }
+        batch.now_ms = self.clock.now_ms();
+        let result = self.machine.result_without_effect(batch)?;
+        self.hibernation.touch();
+        if AnyMutant::NoEffectWithoutLease.is_active() {
+            return Some(result.outcomes);
+        }
+        self.read_check.confirm(Some(result)).await
     }
 
     async fn propose_and_answer(
@@ -342,7 +369,7 @@ impl Proposer {
             }
         };
         self.lock_signals.entries.fetch_sub(records, Ordering::SeqCst);
-        let answers = match applied {
+        let answers: Vec<Answer> = match applied {
             Ok(ApplyOutcome::Batch(outcomes)) if outcomes.len() == count => {
                 self.latency.record(started.elapsed(), count as u64);
                 // The tablet reports `NotHere` for the writes at the end that exceeded the entry's memory
@@ -365,11 +392,7 @@ impl Proposer {
                 vec![Answer::NotLeader { leader, ring_version: self.ring_version.get() }; count]
             }
         };
-        let requests = taken.chunk_by(|_, next| !next.begins_request).count();
-        for (waiting, answer) in taken.into_iter().zip(answers) {
-            waiting.respond.send(limit_answer_size(answer, waiting.reply_is_bounded));
-        }
-        requests
+        answer_all(taken, answers.into_iter())
     }
 
     /// Sets the tablet's clock back before a client's write, if the clock is ahead of the agreed time.
@@ -420,6 +443,15 @@ impl Proposer {
             Outcome::NotHere => Answer::NotHere { ring_version: self.ring_version.get() },
         }
     }
+}
+
+/// Sends each write its answer, and returns the number of requests.
+fn answer_all(taken: PendingReplies, answers: impl Iterator<Item = Answer>) -> usize {
+    let requests = taken.chunk_by(|_, next| !next.begins_request).count();
+    for (waiting, answer) in taken.into_iter().zip(answers) {
+        waiting.respond.send(limit_answer_size(answer, waiting.reply_is_bounded));
+    }
+    requests
 }
 
 /// Proposes an entry and waits until it is applied. While the leader has no lease, the proposal is retried

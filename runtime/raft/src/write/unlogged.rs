@@ -1,4 +1,4 @@
-//! Answers a batch without a log entry if its evaluation on the leader changed nothing.
+//! Answers a batch without a log entry if its evaluation or its trial on the leader changed nothing.
 //!
 //! The evaluation counts as a read and must pass the same checks afterwards (see [`crate::read`]). If a check
 //! fails, the batch is proposed like any other.

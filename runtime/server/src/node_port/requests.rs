@@ -17,7 +17,7 @@ use dkc_cluster::wire::{Answer, Frame, Kind, Progress, ReadAny, Request, Run};
 use dkc_kv::layout::Serving;
 use dkc_kv::operation::transaction::UNDECIDED;
 use dkc_kv::{Command, Operations, Read, Write};
-use dkc_net::Connection;
+use dkc_net::{Alpn, Connection};
 use dkc_raft::{Group, QueuedRead, QueuedWrite, ReplySender};
 use dkc_tablet::Item;
 use dkc_tablet::transactions::spans_slots;
@@ -55,6 +55,12 @@ fn track_read_keys(group: &Group, connection: &Connection, commands: &[Command])
         _ => None,
     });
     group.machine.tracking.track(&connection.sender, keys);
+}
+
+/// Returns whether the peer's writes may skip the log if they change nothing. A server may be relaying them
+/// for a slave of any release.
+fn accepts_no_entry(connection: &Connection) -> bool {
+    connection.alpn == Alpn::Slave && connection.sender.wire_version() >= wire::WIRE_VERSION_NO_EFFECT
 }
 
 /// Returns the deadline of a request, which is the sender's `timeout_ms` from now, but at most `TIMEOUT_MAX`.
@@ -187,6 +193,7 @@ impl Requests {
         }
         self.writes.fetch_add(items.len() as u64, Ordering::Relaxed);
         let (until, responds) = (request_deadline(timeout_ms), responds(items.len()));
+        let responds = responds.map(|respond| respond.accepting_no_entry(accepts_no_entry(connection)));
         let queued = |(item, respond)| QueuedWrite { item, epoch, until, reply_is_bounded: false, respond };
         if let Some((_, group)) = target {
             let run = items.into_iter().zip(responds).map(queued);
@@ -307,6 +314,7 @@ impl Requests {
                 let Request { session, sequence, answered_below, is_retry, epoch, reply_is_bounded, .. } =
                     request;
                 let item = Item { session, sequence, answered_below, is_retry, write };
+                let respond = respond.accepting_no_entry(accepts_no_entry(connection));
                 let write = QueuedWrite { item, epoch, until, reply_is_bounded, respond };
                 if self.coordinator.pauses.has_any() {
                     return self.coordinator.pauses.write_after_pauses(group, vec![write]);

@@ -18,6 +18,8 @@ pub(super) struct Cost {
     pub bytes_written: u64,
     /// Leaves out the clock, the version counter and the sessions, which every entry changes.
     pub data_rows_written: u64,
+    /// The log entries that a leader would need.
+    pub entries: u64,
 }
 
 impl Cost {

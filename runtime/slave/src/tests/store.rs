@@ -230,7 +230,8 @@ impl Store {
                 let Request { session, sequence, answered_below, is_retry, .. } = *request;
                 let item = Item { session, sequence, answered_below, is_retry, write: write.clone() };
                 let batch = Batch { now_ms: self.now_ms(), epoch: 1, items: vec![item] };
-                let (outcome, changes) = loop {
+                let unlogged = tablet.outcomes_without_effect(&*rows, &batch).unwrap();
+                let (outcome, changes, needs_entry) = loop {
                     let postponed_for = self.postponed_for.lock().take();
                     if let Some(need) = tablet.needs_before(&batch).pop().max(postponed_for) {
                         tablet.start_with_next_batch(need.capability);
@@ -242,6 +243,11 @@ impl Store {
                         break applied;
                     }
                 };
+                // Every test of the slave checks that a write which a leader would not log changes nothing.
+                if let Some(outcomes) = &unlogged {
+                    assert_eq!((&outcomes[0], changes_data(rows, &changes)), (&outcome, false), "{write:?}");
+                }
+                cost.entries += u64::from(needs_entry && unlogged.is_none());
                 cost.add_reads(&counted);
                 cost.add_writes(&changes);
                 state.data_changes += u64::from(changes_data(rows, &changes));
@@ -256,25 +262,29 @@ impl Store {
         }
     }
 
-    /// Applies a batch of one write. Returns `None` if the evaluation has postponed it.
+    /// Applies a batch of one write, and also returns false if its evaluation needs no log entry. Returns
+    /// `None` if the evaluation has postponed it.
     fn apply(
         &self,
         tablet: &mut Tablet,
         rows: &CountedRows<'_>,
         mut batch: Batch,
-    ) -> Option<(Outcome, Changes)> {
+    ) -> Option<(Outcome, Changes, bool)> {
         let (needs_evaluation, mut large_answer) = (batch.items[0].needs_evaluation(), None);
         let (value_max_bytes, starts) =
             (self.value_max_bytes, Layout::newest(|layout| tablet.needs(layout, &batch)));
         tablet.set_terms(EntryTerms { value_max_bytes, has_budget: true, starts });
+        let mut needs_entry = true;
         if needs_evaluation {
             let mut evaluated = Evaluation::new(tablet, &batch, 0).run(rows, &batch, self).unwrap();
+            needs_entry = evaluated.unlogged.is_none();
             (batch, large_answer) = (evaluated.batch, evaluated.large_answers.pop()?);
         }
         let (mut outcomes, changes) = tablet.apply(rows, &batch).unwrap();
         Some((
             large_answer.map_or(outcomes.remove(0), |answer| Outcome::Reply(Reply::Value(answer))),
             changes,
+            needs_entry,
         ))
     }
 

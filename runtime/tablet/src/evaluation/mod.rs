@@ -13,6 +13,7 @@
 
 mod calls;
 pub(crate) mod host;
+mod no_effect;
 mod reuse;
 mod spread_check;
 #[cfg(test)]

@@ -134,3 +134,40 @@ fn a_scripts_logged_deletes_omit_keys_that_did_not_exist() {
     let left = replica.write(plain(101, "exists a b c n"));
     assert_eq!(left, [Outcome::Reply(Reply::Value(Value::Integer(1)))]);
 }
+
+impl Replica {
+    fn without_effect(&self, items: Vec<Item>) -> Option<Vec<Outcome>> {
+        let batch = Batch { now_ms: self.now_ms, epoch: self.epoch, items };
+        self.tablet.outcomes_without_effect(&self.rows, &batch).unwrap()
+    }
+}
+
+#[test]
+fn a_plain_write_without_effect_gets_the_reply_of_its_entry() {
+    let mut replica = Replica::new();
+    let lines = ["rpop absent", "set n 2 nx px 5", "del a", "expire absent 5", "zpopmin absent", "rpop n"];
+    for (line, sequence) in lines.into_iter().zip(2..) {
+        let outcomes = replica.without_effect(vec![plain(sequence, line)]);
+        assert_eq!(outcomes, Some(replica.write(plain(sequence, line))), "{line}");
+    }
+    for line in ["del n", "set other 1 nx", "expire n 5", "sadd s m", "set n 1", "publish c m"] {
+        assert_eq!(replica.without_effect(vec![plain(100, "rpop absent"), plain(101, line)]), None, "{line}");
+    }
+}
+
+#[test]
+fn a_plain_write_needs_an_entry_for_a_retry_a_new_session_an_expiry_or_an_old_epoch() {
+    let mut replica = Replica::new();
+    replica.write(plain(2, "set lock held px 500"));
+    replica.write(plain(3, "del n"));
+    let pop = || plain(100, "rpop absent");
+    assert!(replica.without_effect(vec![pop(), plain(101, "set lock mine nx")]).is_some());
+    for item in [retry(pop()), Item { session: pop().session + 1, ..pop() }, plain(3, "del n")] {
+        assert_eq!(replica.without_effect(vec![item.clone()]), None, "{item:?}");
+    }
+    replica.now_ms += 500;
+    assert_eq!(replica.without_effect(vec![plain(101, "set lock mine xx")]), None);
+    assert!(replica.without_effect(vec![pop()]).is_some());
+    replica.epoch = 0;
+    assert_eq!(replica.without_effect(vec![pop()]), None);
+}

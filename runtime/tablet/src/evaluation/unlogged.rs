@@ -10,7 +10,7 @@
 //!   an entry.
 //!
 //! Senders of every release follow the second rule only if [`Write::may_be_unlogged`] is true. Any
-//! other command that may write gets an entry, such as a transaction that is evaluated for its `DUMP`.
+//! other evaluated command that may write gets an entry, such as a transaction with a `DUMP`.
 //!
 //! The first call of a session gets an entry too, because a tablet runs no retry of an unknown session.
 //!
@@ -88,13 +88,20 @@ pub fn sees_expiry<R: Rows>(
         return Ok(true);
     }
     for bytes in operation.keys() {
-        let found = context.find_row(&Key { namespace: namespace.clone(), bytes: bytes.clone() })?;
-        let due_ms = found.present.and_then(|present| present.due_ms());
-        if due_ms.is_some_and(|at_ms| at_ms <= context.tablet.clock_ms()) {
+        if is_key_due(context, &Key { namespace: namespace.clone(), bytes: bytes.clone() })? {
             return Ok(true);
         }
     }
     Ok(false)
+}
+
+/// Whether the key or one of its fields has expired but has not been removed yet.
+pub fn is_key_due<R: Rows>(context: &ApplyContext<'_, R>, key: &Key) -> Result<bool, R::Error> {
+    if !is_anything_due(context) {
+        return Ok(false);
+    }
+    let due_ms = context.find_row(key)?.present.and_then(|present| present.due_ms());
+    Ok(due_ms.is_some_and(|at_ms| at_ms <= context.tablet.clock_ms()))
 }
 
 /// Returns the outcomes that these evaluated items would have if they were applied.

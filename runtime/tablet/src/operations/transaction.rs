@@ -14,7 +14,7 @@ use dkc_kv::{Fault, Operation, Operations, Reply, Value};
 use super::compound_writes::{self, SimpleActs};
 use super::{join_answers, key_of};
 use crate::apply::ApplyContext;
-use crate::budget::{Meter, WORK_MAX_BYTES, work_limit_error};
+use crate::budget::{Meter, work_limit_error};
 use crate::recount::Recount;
 use crate::rows::NamespaceState;
 use crate::sessions::KEPT_VALUE_MAX_BYTES;
@@ -329,7 +329,8 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     fn exceeds_change_limit(&self) -> bool {
-        self.meter.is_enforced && self.changes.pending_bytes() > WORK_MAX_BYTES + self.expired_bytes
+        self.meter.is_enforced
+            && self.changes.pending_bytes() > self.meter.changed_max_bytes + self.expired_bytes
     }
 
     /// Fails if the command's changed rows exceed `WORK_MAX_BYTES`. Loops over elements call it, so that they

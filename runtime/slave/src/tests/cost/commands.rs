@@ -238,3 +238,41 @@ async fn no_command_grows_faster_than_in_redis() {
     }
     assert!(failures.is_empty(), "{} cases failed:\n{}", failures.len(), failures.join("\n"));
 }
+
+/// The commands that take a log entry even if they change nothing.
+const ALWAYS_LOGGED: &str = "copy flushall flushdb georadius georadiusbymember geosearchstore lset \
+    object|idletime publish rename sdiffstore sinterstore sort spublish sunionstore xackdel xautoclaim \
+    xclaim xdelex xgroup|delconsumer xgroup|destroy xgroup|setid xinfo|consumers xreadgroup xsetid \
+    zdiffstore zinterstore zrangestore zunionstore";
+/// These commands change several databases.
+const SEVERAL_ENTRIES: &str = "flushall move";
+
+/// Runs each case against its data, and each example against keys that do not exist.
+#[tokio::test]
+async fn a_command_takes_one_log_entry_if_it_has_an_effect_and_otherwise_none() {
+    let (mut filled, mut empty) = (database_of(SMALL).await, Database::start().await);
+    // The first write of a session always takes an entry. So does the first use of each storage format.
+    empty.run("delex absent ifeq value").await;
+    empty.store.freeze().await;
+    let mut costs = Vec::new();
+    for case in Case::all() {
+        costs.push((case.row, case.run(&mut filled, SMALL).await.unwrap()));
+    }
+    for row in dkc_resp::rows().filter(|row| touches_data(row) && row.group != "transactions") {
+        for line in examples_with_keys(row.name, "absent").into_iter().filter(|line| !line.starts_with('b')) {
+            let (_, cost) = empty.measure(&line).await;
+            costs.push((row, cost));
+        }
+    }
+    let (mut logged, mut several) = (BTreeSet::new(), BTreeSet::new());
+    for (row, cost) in costs {
+        if cost.entries > 1 {
+            several.insert(row.name);
+        }
+        if cost.entries > 0 && cost.data_rows_written == 0 {
+            logged.insert(row.name);
+        }
+    }
+    assert_eq!(logged, ALWAYS_LOGGED.split(' ').collect());
+    assert_eq!(several, SEVERAL_ENTRIES.split(' ').collect());
+}
