@@ -113,6 +113,12 @@ impl Batch {
     /// Encodes the batch together with the leader's settings, with which every replica must apply it. An
     /// empty batch carries only the layout that it starts.
     pub fn encode_with_terms(mut self, terms: EntryTerms) -> Bytes {
+        self.to_entry(terms)
+    }
+
+    /// Like [`Batch::encode_with_terms`], but leaves the batch as it was.
+    #[doc(hidden)]
+    pub fn to_entry(&mut self, terms: EntryTerms) -> Bytes {
         let EntryTerms { value_max_bytes, has_budget, starts } = terms;
         // The terms travel as an extra item. An empty batch must stay empty, because that is the signal for
         // background work.
@@ -121,7 +127,9 @@ impl Batch {
             let write = Write::Delete { key, version: Some(LIMIT_MARK | value_max_bytes as u64) };
             self.items.push(Item { session: 0, sequence: 0, answered_below: 0, is_retry: has_budget, write });
         }
-        self.encode_as(starts.map_or(FORMAT, |layout| layout as u8))
+        let entry = self.encode_as(starts.map_or(FORMAT, |layout| layout as u8));
+        self.items.pop();
+        entry
     }
 
     /// Returns the layout that an encoded entry starts. This is the only term that an empty batch can carry.

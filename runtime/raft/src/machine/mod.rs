@@ -18,6 +18,7 @@ mod links;
 pub(crate) mod marker;
 mod no_effect;
 mod prefetch;
+mod proposed;
 mod read_snapshot;
 pub(crate) mod skipped;
 mod summary;
@@ -207,6 +208,7 @@ pub struct Machine {
     capability: Mutex<Capability>,
     /// The need for which the leader has postponed a write.
     pub(crate) postponed_for: Mutex<Option<Need>>,
+    pub(crate) proposed: proposed::ProposedBatches,
     stop: Mutex<Option<Stop>>,
     pub(crate) checksum: Checksum,
     /// Reports applied entries to the change feed. It is set when a tablet's group is opened, and stays unset
@@ -266,6 +268,7 @@ impl Machine {
             channels,
             capability: Mutex::default(),
             postponed_for: Mutex::default(),
+            proposed: Default::default(),
             lines: WaitQueues::default(),
             events: Mutex::default(),
             stop: Mutex::default(),
@@ -782,7 +785,7 @@ impl Machine {
     ) -> Result<(ApplyOutcome, Changes), MachineError> {
         let Kind::Tablet(tablet) = kind else { panic!("group {} is not a tablet", self.group) };
         dkc_platform::blocking::leave_runtime_if_large(proposal.len());
-        let (mut batch, terms) = Batch::decode_with_terms(proposal).map_err(StorageError::from)?;
+        let (mut batch, terms) = self.proposed.decode(proposal).map_err(StorageError::from)?;
         if mutant::is_active(Mutant::ExpiryByLocalClock) {
             batch.now_ms = dkc_platform::clock::now_ms();
         }

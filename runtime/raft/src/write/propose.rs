@@ -365,7 +365,8 @@ impl Proposer {
         let applied = match self.read_check.confirm(unlogged).await {
             Some(outcomes) => Ok(ApplyOutcome::Batch(outcomes)),
             None => {
-                propose_after(&self.raft, Proposal(batch.encode_with_terms(terms)), deadline, after).await
+                let entry = self.machine.proposed.encode(batch, terms);
+                propose_after(&self.raft, Proposal(entry.bytes.clone()), deadline, after).await
             }
         };
         self.lock_signals.entries.fetch_sub(records, Ordering::SeqCst);
