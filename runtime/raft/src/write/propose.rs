@@ -26,6 +26,7 @@ use dkc_tablet::evaluation::EvaluatedBatch;
 use dkc_tablet::{Batch, EntryTerms, Item, Outcome};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
 use openraft::impls::OneshotResponder;
 use openraft::type_config::TypeConfigExt;
@@ -469,7 +470,7 @@ async fn propose_after(
     until: Instant,
     after: Option<LogId>,
 ) -> Result<ApplyOutcome, ProposeError> {
-    let mut retry = Retry::before(until, LEASE_PAUSE);
+    let (mut retry, mut has_waited) = (Retry::before(until, LEASE_PAUSE), false);
     loop {
         let written = match after {
             None => raft.client_write(proposal.clone()).await,
@@ -486,12 +487,31 @@ async fn propose_after(
             Err(error) => match rejection_reason(&error) {
                 None => return Err(ProposeError::Unknown),
                 Some(forward) if forward.reason == ForwardReason::LeaseExpired && !retry.is_late() => {
-                    retry.sleep().await;
+                    if std::mem::replace(&mut has_waited, true) {
+                        retry.sleep().await
+                    } else {
+                        until_quorum_answers(raft).await
+                    }
                 }
                 Some(forward) => return Err(ProposeError::NotLeader(forward.leader_id.map(NodeId))),
             },
         }
     }
+}
+
+/// Waits for at most `LEASE_PAUSE` until a quorum has answered a recent heartbeat. A group that wakes from
+/// hibernation has its lease again after that one round trip.
+async fn until_quorum_answers(raft: &Raft) {
+    let (mut metrics, now) = (raft.metrics(), Types::now());
+    let answered = async {
+        while metrics.borrow_watched().last_quorum_acked.is_none_or(|at| *at + LEASE_PAUSE < now) {
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    // After a timeout, the caller finds out from its next attempt whether the lease is back.
+    let _ = tokio::time::timeout(LEASE_PAUSE, answered).await;
 }
 
 /// Returns the reason if the entry was certainly not appended.
