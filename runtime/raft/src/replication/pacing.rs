@@ -5,7 +5,7 @@
 //!
 //! - An append that only announces a commit waits, because the next entry can carry that information.
 //! - An append to a follower that the quorum has not needed recently waits, so that it carries several
-//!   entries.
+//!   entries. It leaves early if a commit takes unusually long, because the other follower may have stalled.
 //!
 //! openraft puts all available entries into a request when its stream is polled, so polling later is enough
 //! to batch them.
@@ -29,9 +29,10 @@ use crate::types::Types;
 /// The maximum number of appends in flight to one follower. It equals openraft's own limit on the receiving
 /// side.
 const IN_FLIGHT_MAX: usize = 64;
-/// The longest time for which an append is deferred. If the faster follower stalls and the quorum needs the
-/// deferred one, a write is delayed by at most this time.
+/// The longest time for which an append is deferred.
 const DEFER_MAX: Duration = Duration::from_millis(10);
+/// A commit is late once it has taken this many times as long as the deferred follower's last reply.
+const LATE_COMMIT_FACTOR: u32 = 2;
 /// A deferred append is sent once this many entries are waiting. It is half the number of entries by which a
 /// follower may lag and still be given the leadership.
 const DEFER_ENTRIES_MAX: u64 = 8;
@@ -77,12 +78,19 @@ pub trait Follower: Send + Sync {
     }
 }
 
+struct SentEntries {
+    first_index: u64,
+    sent_at: Instant,
+}
+
 struct Replication<S, F: Follower> {
     requests: stream::Fuse<S>,
     follower: F,
     ends: Arc<LogEnds>,
-    /// The pending replies, each with the index of its request's first entry, if there is one.
-    in_flight: VecDeque<(Option<u64>, F::Answer)>,
+    /// The pending replies. Only a request with entries has the first field.
+    in_flight: VecDeque<(Option<SentEntries>, F::Answer)>,
+    /// The time that the last reply to a request with entries took.
+    round_trip: Duration,
     sent_end: u64,
     /// Whether requests may be deferred. False until the second request is sent. The streams of heartbeats
     /// and probes end after their first request, and openraft waits for that end, so it must not be delayed.
@@ -106,6 +114,7 @@ pub fn replicate(
         follower,
         ends,
         in_flight: VecDeque::new(),
+        round_trip: DEFER_MAX,
         sent_end: 0,
         is_paced: false,
         sent_bytes: 0,
@@ -117,9 +126,25 @@ pub fn replicate(
     stream::unfold(replication, |mut item| async { Some((item.next_answer().await?, item)) })
 }
 
+/// Completes when an entry after the log position `end` is still uncommitted after `patience`.
+async fn until_commit_is_late(ends: &LogEnds, mut end: u64, patience: Duration) {
+    loop {
+        ends.reach(end + 1).await;
+        end = ends.appended();
+        // A pause of zero would not let the other follower answer.
+        tokio::time::sleep(patience.max(Duration::from_micros(1))).await;
+        if ends.committed() < end {
+            return;
+        }
+    }
+}
+
 impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
     fn send(&mut self, request: Append) {
-        let first = request.entries.first().map(|entry| entry.log_id.index);
+        let first = request
+            .entries
+            .first()
+            .map(|entry| SentEntries { first_index: entry.log_id.index, sent_at: Instant::now() });
         self.sent_end = request.prev_log_id.next_index() + request.entries.len() as u64;
         self.not_before = self.follower.pause().map(|pause| Instant::now() + pause);
         self.sent_bytes = request.entries.iter().map(payload_bytes).sum();
@@ -137,6 +162,7 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
                 && self.in_flight.len() < in_flight_max
                 && (is_idle || !self.follower.wants_other_connection());
             let is_spare = self.late_answers >= LATE_ANSWERS && self.sent_bytes <= DEFER_BYTES_MAX;
+            let patience = self.round_trip * LATE_COMMIT_FACTOR;
             let request = async {
                 if self.is_paced {
                     if let Some(at) = self.not_before {
@@ -147,6 +173,7 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
                         biased;
                         () = self.ends.reach(self.sent_end + enough) => {}
                         () = &mut self.due, if is_idle || is_spare => {}
+                        () = until_commit_is_late(&self.ends, self.sent_end, patience), if is_spare => {}
                     }
                     if !is_idle {
                         self.ends.reach(self.sent_end + 1).await;
@@ -183,8 +210,9 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
 
     /// Records the reply to the oldest request.
     fn note_answer(&mut self) {
-        if let Some((Some(first), _)) = self.in_flight.pop_front() {
-            let is_late = first < self.ends.committed();
+        if let Some((Some(SentEntries { first_index, sent_at }), _)) = self.in_flight.pop_front() {
+            self.round_trip = sent_at.elapsed();
+            let is_late = first_index < self.ends.committed();
             self.late_answers = if is_late { self.late_answers.saturating_add(1) } else { 0 };
         }
     }
@@ -338,5 +366,20 @@ mod tests {
         assert_eq!((leader.wait().await, leader.offer(DEFER_ENTRIES_MAX)), (1, 2));
         assert!(leader.answer() && leader.answer());
         assert_eq!(leader.offer(1), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deferred_append_leaves_early_only_if_its_commit_is_late() {
+        for (is_committed, in_flight) in [(true, 0), (false, 1)] {
+            let mut leader = Leader::new();
+            for _ in 0..LATE_ANSWERS {
+                leader.ends.set_committed(leader.ends.appended());
+                assert!(leader.answer());
+                leader.offer(1);
+            }
+            leader.ends.set_committed(leader.ends.appended() - u64::from(!is_committed));
+            assert!(tokio::time::timeout(DEFER_MAX / 2, leader.answers.next()).await.is_err());
+            assert_eq!(leader.unanswered.lock().len(), in_flight);
+        }
     }
 }
