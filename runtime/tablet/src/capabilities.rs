@@ -77,6 +77,8 @@ impl Need {
     pub const KEPT_VERSIONS: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
     /// A transaction across slots meets a delayed flush.
     pub const DELAYED_FLUSH: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
+    /// The expiry of a very large string is renewed, which should not write its value again.
+    pub const RENEWED_STRING: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
     /// The tablet's clock is ahead of the servers' time.
     pub const CLOCK_SET_BACK: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
 
@@ -198,6 +200,7 @@ impl Tablet {
             }
         };
         add(Need::LARGE_DATA, &|| self.has_missed_large_data);
+        add(Need::RENEWED_STRING, &|| self.has_renewed_large_string);
         for item in &batch.items {
             add(Need::REQUIRED, &|| matches!(item.write.kind(), WriteKind::Layout(_)));
             let Write::Operations(all) = &item.write else { continue };

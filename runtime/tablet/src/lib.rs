@@ -255,6 +255,8 @@ pub struct Tablet {
     /// A hint for the leader that a command has changed a part of a large string, so that the tablet should
     /// start to use paged strings. No row depends on the hint, so replicas may differ in it.
     has_edited_large_string: bool,
+    /// The same kind of hint for [`Need::RENEWED_STRING`].
+    has_renewed_large_string: bool,
     slots: RangeInclusive<SlotId>,
     /// The minimum epoch of a request that has no key, such as a flush or a scan. A split raises it.
     since_epoch: u32,
@@ -315,6 +317,7 @@ impl Tablet {
             convert_from: None,
             has_entry_rows: false,
             has_edited_large_string: false,
+            has_renewed_large_string: false,
             slots,
             since_epoch: 0,
             is_split: false,

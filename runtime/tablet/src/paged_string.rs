@@ -3,7 +3,9 @@
 //!
 //! A string starts as one row. The first edit that leaves it longer than `ROW_MAX_BYTES` turns it into a head
 //! of the kind `PagedString` and a row for each page (`head`). A command that replaces the whole value writes
-//! one row again. Expiry, removal, renaming, copying and counting treat a paged string like a collection.
+//! one row again. A very large string also gets pages when its expiry is renewed, as a session's is, so that
+//! later renewals write only the head. Expiry, removal, renaming, copying and counting treat a paged string
+//! like a collection.
 //!
 //! A page row holds no trailing zeros, and a page of zeros has no row.
 //!
@@ -16,15 +18,17 @@ use dkc_kv::Key;
 use dkc_kv::change::Attributes;
 use dkc_kv::codec::BadBytes;
 
-use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::{CollectionKind, Head, element_prefix, marks, slot_of_row};
 use crate::rows::{RecordHeader, encode_record};
 use crate::view::{KeyRow, View};
+use crate::{Need, Rows};
 
 pub const PAGE_BYTES: usize = 4096;
 /// An edited string up to this length stays in one row.
 pub const ROW_MAX_BYTES: usize = 32 * 1024;
+/// From state format 13 on, a longer string is divided into pages when its expiry is renewed.
+const RENEWED_ROW_MAX_BYTES: usize = 256 * 1024;
 /// Up to this many pages are looked up one by one, which uses the row cache. More pages are scanned.
 const LOOK_UPS_MAX: usize = 16;
 
@@ -75,6 +79,17 @@ impl Pages {
 
     fn row(&self, number: usize) -> Vec<u8> {
         [&self.prefix[..], &(number as u64).to_be_bytes()].concat()
+    }
+}
+
+fn head_of(incarnation: u64, length: u64) -> Head {
+    Head {
+        kind: CollectionKind::PagedString,
+        incarnation,
+        elements: 0,
+        bytes: length,
+        first: 0,
+        contents: None,
     }
 }
 
@@ -178,25 +193,14 @@ impl<R: Rows> ApplyContext<'_, R> {
             None => (0, None, &[][..]),
         };
         let header = self.new_header(flags, expires_at_ms);
-        let head = |incarnation| Head {
-            kind: CollectionKind::PagedString,
-            incarnation,
-            elements: 0,
-            bytes: length,
-            first: 0,
-            contents: None,
-        };
         let is_large = length > ROW_MAX_BYTES as u64;
         let mut has_changes = key_row.present().is_none_or(|present| present.value_bytes() < length);
         let draft = if let Some(old) = key_row.any_head() {
-            StringDraft::Paged(Pages::new(&key_row, old), head(old.incarnation))
+            StringDraft::Paged(Pages::new(&key_row, old), head_of(old.incarnation, length))
         } else if is_large && self.tablet.uses_paged_strings() {
-            let head = head(header.version);
-            let pages = Pages::new(&key_row, &head);
-            let row = |(number, page)| stored_page(page).map(|page| (pages.row(number), Some(page)));
-            self.changes.extend(value.chunks(PAGE_BYTES).enumerate().filter_map(row));
+            let head = head_of(header.version, length);
             has_changes = true;
-            StringDraft::Paged(pages, head)
+            StringDraft::Paged(self.write_string_pages(&key_row, &head, value), head)
         } else {
             self.tablet.has_edited_large_string |= is_large;
             let mut padded = Vec::with_capacity(length as usize);
@@ -205,6 +209,28 @@ impl<R: Rows> ApplyContext<'_, R> {
             StringDraft::Row(padded)
         };
         Some(Edit { key_row, header, draft, has_changes })
+    }
+
+    fn write_string_pages(&mut self, key_row: &KeyRow, head: &Head, value: &[u8]) -> Pages {
+        let pages = Pages::new(key_row, head);
+        let row = |(number, page)| stored_page(page).map(|page| (pages.row(number), Some(page)));
+        self.changes.extend(value.chunks(PAGE_BYTES).enumerate().filter_map(row));
+        pages
+    }
+
+    /// Rewrites a live key with a header that has a new version and another expiry.
+    pub fn rewrite_expiry(&mut self, key_row: KeyRow, header: &RecordHeader, value: &[u8]) {
+        let is_renewed = key_row.live().is_some_and(|record| record.expires_at_ms.is_some())
+            && header.expires_at_ms.is_some_and(|at_ms| at_ms > self.tablet.clock_ms());
+        if is_renewed && key_row.any_head().is_none() && value.len() > RENEWED_ROW_MAX_BYTES {
+            if self.tablet.meets(Need::RENEWED_STRING) {
+                let head = head_of(header.version, value.len() as u64);
+                self.write_string_pages(&key_row, &head, value);
+                return self.put_head(key_row, header, &head);
+            }
+            self.tablet.has_renewed_large_string = true;
+        }
+        self.rewrite_header(key_row, header, value);
     }
 
     /// Returns the bytes in this range, including the changes so far. Bytes beyond the end are zeros.

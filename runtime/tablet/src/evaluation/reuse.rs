@@ -105,6 +105,7 @@ fn move_state_from_copy(tablet: &mut Tablet, copy: Tablet) {
         has_garbage: tablet.has_garbage,
         has_entry_rows: tablet.has_entry_rows,
         has_edited_large_string: tablet.has_edited_large_string,
+        has_renewed_large_string: tablet.has_renewed_large_string,
         has_missed_large_data: tablet.has_missed_large_data,
         published: tablet.published,
         removed_version: tablet.removed_version,

@@ -62,3 +62,17 @@ async fn commands_on_part_of_a_large_string_access_only_the_affected_pages() {
         );
     }
 }
+
+#[tokio::test]
+async fn renewing_the_expiry_of_a_large_string_soon_stops_writing_its_value() {
+    let (mut database, value) = (Database::start().await, "0123456789".repeat(50_000));
+    let set = format!("*3\r\n$3\r\nset\r\n$4\r\npage\r\n${}\r\n{value}", value.len());
+    database.run(&set).await;
+    for seconds in [100, 200, 300] {
+        database.run(&format!("expire page {seconds}")).await;
+    }
+    let (_, cost) = database.measure("expire page 400").await;
+    assert!(cost.bytes_written < BLOCK_BYTES, "{cost}");
+    assert!(matches!(database.run("get page").await, RespReply::Text(text) if text == value.as_bytes()));
+    assert!(matches!(database.run("persist page").await, RespReply::Line(line) if line == ":1"));
+}

@@ -386,6 +386,6 @@ impl<R: Rows> ApplyContext<'_, R> {
     pub(super) fn expire(&mut self, key_row: KeyRow, expires_at_ms: Option<u64>) {
         let Some(Record { flags, recache, value, .. }) = key_row.live().cloned() else { return };
         let header = RecordHeader { recache, ..self.new_header(flags, expires_at_ms) };
-        self.rewrite_header(key_row, &header, &value);
+        self.rewrite_expiry(key_row, &header, &value);
     }
 }
