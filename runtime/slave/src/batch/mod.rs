@@ -8,10 +8,12 @@
 //! commands for other tablets.
 //!
 //! *Invariant:* if a command depends on another command of the batch (see `order.rs`), both are in the same
-//! lane and take effect in order. All other commands run concurrently.
+//! lane and take effect in order, or the batch only reads and is one transaction (`ordered_reads.rs`). All
+//! other commands run concurrently.
 
 mod division;
 mod order;
+mod ordered_reads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -49,6 +51,8 @@ pub(super) struct PipelineBatch<P: Protocol> {
     has_writes: bool,
     /// True while all commands only read, and none is a barrier (see `Protocol::is_barrier`).
     has_reads_only: bool,
+    /// Whether the batch only reads, and some of its reads must keep their order.
+    has_ordered_reads: bool,
     written_bytes: usize,
     /// Created when a command first depends on another one.
     lanes: Option<Lanes>,
@@ -114,6 +118,7 @@ impl<P: Protocol> PipelineBatch<P> {
             answers: Vec::new(),
             has_writes: false,
             has_reads_only: true,
+            has_ordered_reads: false,
             written_bytes: 0,
             lanes: None,
             leaves_messages: false,
@@ -230,6 +235,9 @@ impl<P: Protocol> PipelineBatch<P> {
         if self.has_reads_only && role.is_plain_read() {
             return true;
         }
+        if self.has_ordered_reads {
+            return self.can_read_together(command, role);
+        }
         if self.leaves_messages && order::may_publish_at_once(command) {
             return false;
         }
@@ -242,10 +250,16 @@ impl<P: Protocol> PipelineBatch<P> {
         if before.peek().is_none() {
             return true;
         }
-        // The command depends on an earlier one. If the batch has no write so far, leave the command for the
-        // next batch. That costs no extra log entry, whereas a run would put the earlier reads into the log.
-        // A command without a key cannot join a lane either.
-        let Some(key) = key.filter(|_| self.has_writes) else { return false };
+        // The command depends on an earlier one. If the batch has no write so far, leave a write for the next
+        // batch. That costs no extra log entry, whereas a run would put the earlier reads into the log.
+        if !self.has_writes {
+            let mut earlier = self.calls.iter().zip(&self.roles);
+            self.has_ordered_reads = self.can_read_together(command, role)
+                && earlier.all(|(call, role)| self.can_read_together(&call.command, *role));
+            return self.has_ordered_reads;
+        }
+        // A command without a key cannot join a lane.
+        let Some(key) = key else { return false };
         if self.lanes.is_none() {
             let placement = router.and_then(Router::placement);
             self.lanes =

@@ -126,6 +126,12 @@ pub(crate) async fn read_bounded<P: Protocol>(
     outcome
 }
 
+/// Executes a single read, and fails if its reply is large.
+pub(super) async fn read_if_small<P: Protocol>(connection: &Connection<'_, P>, command: Command) -> Outcome {
+    let call = Call { reply_is_bounded: true, ..Call::from(command) };
+    execute_one(connection.service, call, connection.share.clone()).await
+}
+
 async fn execute_one<P: Protocol>(service: &Service<P>, call: Call, admit: Arc<dyn AdmitValue>) -> Outcome {
     let mut outcomes = service.router.execute_admitted(vec![call], Some(admit)).await;
     outcomes.pop().expect("one for each call")

@@ -214,6 +214,9 @@ impl<P: Protocol> Connection<'_, P> {
             self.get_directly().await;
         } else if batch.has_lanes() {
             Box::pin(self.prepare_and_execute_lanes(batch)).await;
+        } else if batch.has_ordered_reads() {
+            Box::pin(self.execute_ordered_reads(batch)).await;
+            self.failed_multi_get = None;
         } else {
             self.carry_out(batch).await;
             self.failed_multi_get = None;
@@ -313,6 +316,28 @@ impl<P: Protocol> Connection<'_, P> {
         self.carry_out(batch).await;
     }
 
+    /// Executes reads that must keep their order as one transaction. If that fails, if its reply is large, or
+    /// if the keys may have to come from an upstream first, it executes them one after the other.
+    async fn execute_ordered_reads(&mut self, mut batch: PipelineBatch<P>) {
+        self.note(WaitReason::NotWaiting);
+        if let Some(read) = batch.combined_read().filter(|_| self.service.upstream.is_none()) {
+            let started = Instant::now();
+            let outcome = large_replies::read_if_small(self, read).await;
+            if let Some(outcomes) = batch.outcomes_of_combined_read(outcome) {
+                self.service.traffic.latency.record(started.elapsed(), 1);
+                self.window.learn(&outcomes);
+                let sizes = Vec::from_iter(outcomes.iter().map(window::value_bytes));
+                let flow = self.answer(&batch, outcomes);
+                return self.finish_batch(&batch, &sizes, started, flow);
+            }
+        }
+        while let Some(rest) = batch.divide() {
+            self.carry_out(std::mem::replace(&mut batch, rest)).await;
+            self.write().await;
+        }
+        self.carry_out(batch).await;
+    }
+
     async fn carry_out(&mut self, mut batch: PipelineBatch<P>) {
         if batch.answers().is_empty() {
             return;
@@ -349,8 +374,13 @@ impl<P: Protocol> Connection<'_, P> {
         } else {
             large_replies::answer(self, &batch, outcomes).await
         };
+        self.finish_batch(&batch, &sizes, started, flow);
+    }
+
+    /// Records the statistics of an answered batch, whose commands and replies have these sizes.
+    fn finish_batch(&mut self, batch: &PipelineBatch<P>, sizes: &[usize], started: Instant, flow: Flow) {
         let key_at = |at: usize| batch.targets()[at].key.as_ref().map(|key| (&key.namespace, &key.bytes[..]));
-        let answered = AnsweredBatch { key_at: &key_at, sizes: &sizes, started };
+        let answered = AnsweredBatch { key_at: &key_at, sizes, started };
         let mut requests = batch.answers().iter().map(|pending| (pending.name, pending.positions.clone()));
         self.service.activity.record_batch(self.protocol.meter(), answered, &mut requests);
         if flow == Flow::Stop {

@@ -188,3 +188,30 @@ async fn a_refused_store_does_not_fail_the_later_stores() {
     AnyMutant::set_active(None);
     assert_eq!(with_mutant, ("+----".to_owned(), "1".to_owned()));
 }
+
+#[tokio::test]
+async fn pipelined_read_only_transactions_share_requests_and_survive_a_failure_of_the_shared_one() {
+    for refuses_combined in [false, true] {
+        let (store, reads) = (Store::default(), Arc::new(parking_lot::Mutex::new(0)));
+        let counted = reads.clone();
+        let slave = start(move |_, request, tablet| {
+            let operations = request.command.operations().filter(|all| !all.key.namespace.is_settings());
+            *counted.lock() += usize::from(operations.is_some());
+            if refuses_combined && operations.is_some_and(|all| all.all.len() > 2) {
+                return Act::Answer(Answer::Refused("too much".into()));
+            }
+            store.carry_out(request, tablet)
+        })
+        .await;
+        let mut redis = TcpStream::connect(&slave.redis).await.unwrap();
+        check(&mut redis, "SET {t}a 1\r\nHSET {t}h f 2\r\n", "+OK\r\n:1\r\n").await;
+        *reads.lock() = 0;
+        let sent =
+            "MULTI\r\nGET {t}a\r\nHGET {t}h f\r\nEXEC\r\nGET {t}none\r\nMGET {t}a {t}h\r\nGET {t}h\r\n";
+        let want = "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n$1\r\n1\r\n$1\r\n2\r\n$-1\r\n*2\r\n$1\r\n1\r\n$-1\r\n\
+            -WRONGTYPE Operation against a key holding the wrong kind of value\r\n";
+        let (sent, want) = (sent.repeat(20) + "INCR {t}a\r\n", want.repeat(20) + ":2\r\n");
+        check(&mut redis, &sent, &want).await;
+        assert_eq!(*reads.lock() < 10, !refuses_combined, "{} requests", *reads.lock());
+    }
+}

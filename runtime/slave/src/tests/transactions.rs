@@ -120,11 +120,14 @@ async fn a_split_mget_does_not_report_an_oversized_answer_as_a_miss() {
 async fn an_atomic_pair_sends_each_command_across_slots_as_one_transaction() {
     let (slave, sent) = start(|pair| pair.set_consistency(None, true).unwrap()).await;
     let lines = [
-        "rpush l x; mset a 1 b 2; incr b; mget a l b none; exists a b a; del a b none; mget {t}a {t}b",
+        "rpush l x; mset a 1 b 2; incr b; mget a l b none; incr b; exists a b a; del a b none; mget {t}a {t}b",
         "watch b; mset a 1 b 2; multi; get b; exec",
     ];
     compare_with_redis(&slave, &lines).await;
     assert_eq!(sent.load(Ordering::SeqCst), 5);
+    // Consecutive reads share a transaction.
+    compare_with_redis(&slave, &["mget x y z; exists x y x"]).await;
+    assert_eq!(sent.load(Ordering::SeqCst), 6);
 
     // A command without a reply keeps its order too.
     let mut pipeline = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
