@@ -19,6 +19,7 @@ mod key_events;
 mod leader_queues;
 mod optimistic;
 mod pubsub;
+mod repeats;
 mod saved;
 mod scan;
 mod scripting;
@@ -57,6 +58,7 @@ use introspection::role::ROLE;
 use introspection::statistics::Statistics;
 use pubsub::hub::Hubs;
 use pubsub::subscriber::Subscriber;
+use repeats::Repeats;
 use saved::SavedSharedState;
 use scan::positions::ScanPositions;
 use scripting::scripts::Scripts;
@@ -153,6 +155,7 @@ pub(super) struct Resp {
     unanswered: ReplySuppression,
     /// True if `CLIENT REPLY` suppresses the reply to the command that was parsed last.
     is_reply_suppressed: bool,
+    repeats: Repeats,
     /// Partial results of a multi-key command that continues in the next batch.
     gathered: Vec<Value>,
     /// The number of elements that the slave has yet to write for an `MGET` across slots, after the array's
@@ -274,6 +277,7 @@ impl Protocol for Resp {
             seed: random::unique_u64(),
             unanswered: ReplySuppression::default(),
             is_reply_suppressed: false,
+            repeats: Repeats::None,
             gathered: Vec::new(),
             elements_left: 0,
             is_closing: false,
@@ -551,7 +555,10 @@ impl Resp {
             return refused;
         }
         match parsed {
-            dkc_resp::RespParseOutcome::NeedMore { bytes_min } => ParseOutcome::NeedMore { bytes_min },
+            dkc_resp::RespParseOutcome::NeedMore { bytes_min } => {
+                self.repeats = Repeats::None;
+                ParseOutcome::NeedMore { bytes_min }
+            }
             dkc_resp::RespParseOutcome::Command(args) => self.translate_command(args),
             dkc_resp::RespParseOutcome::TooLarge => self.refuse(self.parser.too_large_error()),
             dkc_resp::RespParseOutcome::NoRoom => self.refuse(NO_ROOM.to_owned()),
@@ -668,7 +675,9 @@ impl Resp {
     }
 
     fn route(&mut self, args: &[Bytes], request: dkc_resp::Request) -> ParseOutcome<Resp> {
-        if let Some(answer) = self.answer_to_subscriber(args, &request) {
+        if let Some(answer) =
+            self.repeats.take_reply(&request).or_else(|| self.answer_to_subscriber(args, &request))
+        {
             return fixed_reply(answer);
         }
         // The parser's constant reply to `ROLE` serves scripts, which run only on a primary.

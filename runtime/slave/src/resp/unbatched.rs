@@ -10,6 +10,7 @@ use dkc_router::{MOVES_MAX, RouteError};
 
 use super::answer::value_of;
 use super::pubsub::hub::inquire;
+use super::repeats::Repeats;
 use super::{Alone, RESET, Resp};
 use crate::connection::large_replies::read_bounded;
 use crate::memory::MemoryShare;
@@ -39,7 +40,12 @@ impl Resp {
             Alone::Prepare(keys) => return self.prepare(keys, wait_state, output).await,
             Alone::Watch { keys } => return self.watch(keys, output).await,
             Alone::DeferredWatch(preamble) => return self.run_deferred_watch(preamble, output).await,
-            Alone::Exec => return self.exec(share, output).await,
+            Alone::Exec => {
+                self.exec(share, output).await;
+                // The transaction may have written after its own `DBSIZE` or `RANDOMKEY`.
+                self.repeats = Repeats::None;
+                return;
+            }
             Alone::Blocking(blocking) => {
                 self.block(blocking, wait_state, output).await;
                 self.blocked = None;
@@ -65,8 +71,9 @@ impl Resp {
             Request::Channels(question) => inquire(&self.service.router, &self.namespace, question).await,
             Request::Scan(_) | Request::Keys { .. } | Request::RandomKey => self.list(&request).await,
             Request::Count => {
-                let counted = self.service.count(&self.namespace).await;
-                counted.map(|(records, _)| Value::Integer(records as i64))
+                let count = Value::Integer(self.service.count(&self.namespace).await?.0 as i64);
+                self.repeats = Repeats::Count(count.clone());
+                Ok(count)
             }
             Request::Flush => self.flush(&self.namespace).await,
             // Boxed, so that these rare commands do not enlarge the future of every connection.
@@ -84,7 +91,11 @@ impl Resp {
             let listed = match request {
                 Request::Scan(scan) => self.scan(scan.clone()).await,
                 Request::Keys { pattern } => self.keys(pattern).await,
-                _ => self.random_key().await,
+                _ => self.random_keys(self.repeats.draws()).await.map(|mut keys| {
+                    let key = keys.pop().unwrap_or(Value::Nil);
+                    self.repeats = Repeats::RandomKeys(keys);
+                    key
+                }),
             };
             match listed {
                 Err(error) if error.moved().is_some() && moves < MOVES_MAX => moves += 1,

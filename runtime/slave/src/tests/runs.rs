@@ -215,3 +215,17 @@ async fn pipelined_read_only_transactions_share_requests_and_survive_a_failure_o
         assert_eq!(*reads.lock() < 10, !refuses_combined, "{} requests", *reads.lock());
     }
 }
+
+#[tokio::test]
+async fn a_series_of_counts_or_draws_ends_at_another_command_and_at_the_end_of_the_input() {
+    let slave = start_with_store().await;
+    let mut redis = TcpStream::connect(&slave.redis).await.unwrap();
+    let sent = "DBSIZE\r\nDBSIZE\r\nSET a 1\r\nDBSIZE\r\nMULTI\r\nDBSIZE\r\nDEL a\r\nEXEC\r\nDBSIZE\r\n";
+    check(&mut redis, sent, ":1\r\n:1\r\n+OK\r\n:2\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:2\r\n:1\r\n:1\r\n")
+        .await;
+    slave.check("delete warm\r\n", "DELETED\r\n").await;
+    check(&mut redis, "DBSIZE\r\nSET b 1\r\n", ":0\r\n+OK\r\n").await;
+    check(&mut redis, &"RANDOMKEY\r\n".repeat(100), &"$1\r\nb\r\n".repeat(100)).await;
+    slave.check("delete b\r\n", "DELETED\r\n").await;
+    check(&mut redis, "RANDOMKEY\r\n", "$-1\r\n").await;
+}

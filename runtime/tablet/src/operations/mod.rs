@@ -38,7 +38,7 @@ use dkc_kv::channels::PublishedMessage;
 use dkc_kv::codec::unpack;
 use dkc_kv::kind::ActKind;
 use dkc_kv::operation::transaction::RESTART;
-use dkc_kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, Operation, Operations};
+use dkc_kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, NamespaceAct, Operation, Operations};
 use dkc_kv::{Capability, Fault, Key, Read, Reply, Value};
 pub use key::{PatternTarget, pattern_target};
 pub use stream::READ_GROUP_SUFFIX;
@@ -104,12 +104,18 @@ fn read_metered<R: Rows>(
         return Ok(Reply::Value(join_answers(operations, vec![Value::Integer(version as i64)])));
     }
     let (mut answers, mut bytes) = (Vec::with_capacity(operations.all.len()), 0);
+    let mut branches = namespace::KnownBranches::new();
     for operation in operations.commands() {
         let mut answer = Value::Fault(Fault::AnswerTooLarge);
         if bytes <= meter.answer_max_bytes {
             view.note_if_oversized(namespace, operation)?;
             meter.reset();
-            let value = meter.answer(view.operation(namespace, operation))?;
+            let value = meter.answer(match operation.act {
+                Act::Namespace(NamespaceAct::RandomKey { seed }) => {
+                    view.random_key(namespace, seed, &mut branches).map(Value::of)
+                }
+                _ => view.operation(namespace, operation),
+            })?;
             bytes += if meter.is_exceeded() { meter.answer_max_bytes + 1 } else { value.size_bytes() };
             if bytes <= meter.answer_max_bytes || meter.is_exceeded() {
                 answer = value;

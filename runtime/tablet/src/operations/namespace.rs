@@ -1,5 +1,8 @@
 //! Implements the commands that see all keys of a one-slot namespace atomically, such as `KEYS` and `DBSIZE`.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_kv::glob::matches;
@@ -18,11 +21,14 @@ const WEIGHT_MAX: u64 = 32;
 const DRAWS_MAX: usize = 8;
 
 /// The keys that have a common prefix.
-struct Branch {
+pub(super) struct Branch {
     first: Vec<u8>,
     prefix_bytes: usize,
     weight: u64,
 }
+
+/// The branches of the prefixes that draws from the same rows have visited.
+pub(super) type KnownBranches = BTreeMap<Vec<u8>, Vec<Branch>>;
 
 impl<R: Rows> View<'_, R> {
     pub(super) fn namespace(&self, namespace: &Namespace, act: &NamespaceAct) -> ActResult<Value, R> {
@@ -39,15 +45,24 @@ impl<R: Rows> View<'_, R> {
                 if *is_scan { Value::Array(vec![Value::Text("0".into()), keys]) } else { keys }
             }
             NamespaceAct::Events => Value::Text(self.tablet.events(namespace).to_string().into()),
-            NamespaceAct::RandomKey { seed } => Value::of(self.random_key(namespace, *seed)?),
+            NamespaceAct::RandomKey { seed } => {
+                Value::of(self.random_key(namespace, *seed, &mut KnownBranches::new())?)
+            }
             NamespaceAct::Flush => return misrouted_error(),
         })
     }
 
-    fn random_key(&self, namespace: &Namespace, seed: u64) -> ActResult<Option<Bytes>, R> {
+    pub(super) fn random_key(
+        &self,
+        namespace: &Namespace,
+        seed: u64,
+        known: &mut KnownBranches,
+    ) -> ActResult<Option<Bytes>, R> {
         let (all, mut random) = (data_row(&key_of(namespace, &Bytes::new())), XorshiftRng::new(seed));
         for _ in 0..DRAWS_MAX {
-            let Some(name) = self.random_name(&all, &mut random)?.map(Bytes::from) else { return Ok(None) };
+            let Some(name) = self.random_name(&all, &mut random, known)?.map(Bytes::from) else {
+                return Ok(None);
+            };
             if self.find_row(&key_of(namespace, &name))?.live().is_some() {
                 return Ok(Some(name));
             }
@@ -58,15 +73,26 @@ impl<R: Rows> View<'_, R> {
 
     /// Draws the name of a row with the prefix `all`. The store cannot find a row by its rank, so this
     /// extends a prefix at random until one name is left. Any name can be drawn, but not equally often.
-    fn random_name(&self, all: &[u8], random: &mut XorshiftRng) -> ActResult<Option<Vec<u8>>, R> {
+    fn random_name(
+        &self,
+        all: &[u8],
+        random: &mut XorshiftRng,
+        known: &mut KnownBranches,
+    ) -> ActResult<Option<Vec<u8>>, R> {
         let mut prefix = Vec::new();
         loop {
-            let branches = self.branches(all, &prefix)?;
+            let branches = match known.entry(prefix) {
+                Entry::Occupied(entry) => &*entry.into_mut(),
+                Entry::Vacant(entry) => {
+                    let branches = self.branches(all, entry.key())?;
+                    &*entry.insert(branches)
+                }
+            };
             let mut ticket = random.next_below(branches.iter().map(|it| it.weight).sum::<u64>().max(1));
-            let is_drawn = |it: &Branch| ticket.checked_sub(it.weight).map(|rest| ticket = rest).is_none();
-            match branches.into_iter().find(is_drawn) {
-                Some(Branch { first, prefix_bytes, weight: 2.. }) => prefix = first[..prefix_bytes].to_vec(),
-                last => return Ok(last.map(|branch| branch.first)),
+            let is_drawn = |it: &&Branch| ticket.checked_sub(it.weight).map(|rest| ticket = rest).is_none();
+            match branches.iter().find(is_drawn) {
+                Some(Branch { first, prefix_bytes, weight: 2.. }) => prefix = first[..*prefix_bytes].to_vec(),
+                last => return Ok(last.map(|branch| branch.first.clone())),
             }
         }
     }

@@ -13,6 +13,7 @@ use dkc_kv::glob::matches;
 use dkc_kv::layout::twin_query;
 use dkc_kv::operation::{Act, KeyAct, NamespaceAct};
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
+use dkc_platform::random::unique_u64;
 use dkc_resp::{Cursor, Scan};
 use dkc_router::RouteError;
 use dkc_tablet::ANSWER_MAX_BYTES;
@@ -107,35 +108,42 @@ impl Resp {
         Ok(Value::texts(found))
     }
 
-    /// Implements `RANDOMKEY`. The tablet of a one-slot namespace draws the key. Otherwise this reads a page
-    /// of keys, starting at a random slot, and returns a random key of that page. If no key follows that
+    /// Draws up to `count` keys for `RANDOMKEY`. The tablet of a one-slot namespace draws them. Otherwise
+    /// this reads a page of keys, starting at a random slot, and draws from that page. If no key follows that
     /// slot, it starts over at the first slot.
-    pub(super) async fn random_key(&self) -> Result<Value, RouteError> {
+    pub(super) async fn random_keys(&self, count: usize) -> Result<Vec<Value>, RouteError> {
         if self.namespace.tag().is_some() {
-            let act = Act::Namespace(NamespaceAct::RandomKey { seed: dkc_platform::random::unique_u64() });
-            let draw = Operations::one(self.namespace.clone(), Operation { key: Bytes::new(), act });
-            // If the draw finds no key, the namespace may have been spread meanwhile. The scan finds out.
-            match self.service.router.execute(draw.into_command()).await {
-                Ok(Reply::Value(Value::Text(key))) if !self.service.is_hidden(&key) => {
-                    return Ok(Value::Text(key));
+            let draw = |_| Operation {
+                key: Bytes::new(),
+                act: Act::Namespace(NamespaceAct::RandomKey { seed: unique_u64() }),
+            };
+            let key = Key { namespace: self.namespace.clone(), bytes: Bytes::new() };
+            let draws = Operations { key, watched: Some(Vec::new()), all: (0..count).map(draw).collect() };
+            // If the draws find no key, the namespace may have been spread meanwhile. The scan finds out.
+            match self.service.router.execute(draws.into_command()).await {
+                Ok(Reply::Value(Value::Array(mut keys))) => {
+                    keys.retain(|key| matches!(key, Value::Text(key) if !self.service.is_hidden(key)));
+                    if !keys.is_empty() {
+                        return Ok(keys);
+                    }
                 }
                 Ok(_) | Err(RouteError::Refused(_)) => {}
                 Err(error) => return Err(error),
             }
         }
-        let slot = (dkc_platform::random::unique_u64() % u64::from(SLOTS)) as u32;
+        let slot = (unique_u64() % u64::from(SLOTS)) as u32;
         for mut after in [Some(Cursor { slot, hash: 0 }.row()), Some(Bytes::new())] {
             while let Some(row) = after {
                 let (mut keys, next) = self.service.keys_behind(&self.namespace, row, SAMPLE_KEYS).await?;
                 keys.retain(|key| !self.service.is_hidden(key));
                 if !keys.is_empty() {
-                    let drawn = (dkc_platform::random::unique_u64() % keys.len() as u64) as usize;
-                    return Ok(Value::Text(keys[drawn].clone()));
+                    let draw = |_| Value::Text(keys[(unique_u64() % keys.len() as u64) as usize].clone());
+                    return Ok((0..count).map(draw).collect());
                 }
                 after = next;
             }
         }
-        Ok(Value::Nil)
+        Ok(Vec::new())
     }
 
     /// Returns the keys after a cursor, and the next cursor.
