@@ -38,6 +38,8 @@ pub(super) struct SharedResources {
     pub router: Router,
     pub tls: Arc<Tls>,
     pub in_use: ActiveConfig,
+    /// The added parameters with which the slave has started.
+    pub added: dkc_cluster::config::AddedParameters,
     pub traffic: Arc<Traffic>,
     pub memory: Arc<Memory>,
     pub timeouts: Arc<Timeouts>,
@@ -123,6 +125,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         activity: activity.clone(),
         emulation: emulation.clone(),
         is_atomic: is_atomic.clone(),
+        orders_by_slot: shared.added.orders_by_slot(pair),
         upstream: upstream.clone(),
         read_cache: ReadCache::for_pair(pair, &shared.own),
         value_max_bytes: match pair.protocol {

@@ -241,6 +241,7 @@ impl Slave {
             started: Instant::now(),
             workers,
             handover: Arc::default(),
+            added,
         });
         let directory = directory.to_owned();
         let certificates = Certificates::new(tls, directory.clone());

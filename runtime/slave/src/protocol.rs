@@ -340,6 +340,8 @@ pub(crate) struct Service<P: Protocol> {
     pub emulation: Arc<PairEmulation>,
     /// Whether commands such as `MSET` run as a transaction if their keys are in different slots.
     pub is_atomic: Arc<AtomicBool>,
+    /// Whether a pipeline keeps its order only within each slot.
+    pub orders_by_slot: bool,
     /// The store from which applications are migrating, if any.
     pub upstream: Option<Arc<Upstream>>,
     /// The pair's access to the read cache and to follower reads.

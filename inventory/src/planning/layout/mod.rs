@@ -277,6 +277,18 @@ impl NamespaceMove<'_> {
             let listeners = join(relaxed, ", ");
             lines.push(format!("MGET, MSET and DEL stop being atomic on {listeners}, because of --read any"));
         }
+        let added =
+            self.inventory.clusters.get(self.cluster).map(|it| self.inventory.added_parameters_of(it));
+        let keeps_order = |pair: &Pair| {
+            pair.protocol == Protocol::Redis
+                && !added.as_ref().is_some_and(|added| added.orders_by_slot(pair))
+        };
+        if pairs.iter().any(|it| keeps_order(it.1)) {
+            lines.push(format!(
+                "pipelined scripts and transactions then run one tablet at a time; to order them only within \
+                 each slot, as Redis Cluster does, add {to} to the parameter pipelines_by_slot"
+            ));
+        }
         if self.inventory.quotas_of(self.cluster).keys().any(|name| self.reaches(name)) {
             lines.push(
                 "each tablet then enforces a share of the quota, so uneven keys reach it sooner".into(),

@@ -18,7 +18,7 @@ use super::hold::FormatHold;
 use super::parameters::{ADDED_PARAMETERS, AddedValues, Parameter, Parameters};
 use super::parse::BadConfig;
 use super::setting::Setting;
-use super::{NodeConfig, Pair};
+use super::{NodeConfig, Pair, Protocol};
 
 /// The added parameters, all with valid values. It dereferences to their typed [`AddedValues`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +51,8 @@ impl AddedParameters {
     pub const MOVED_NAMESPACES: &'static str = "moved_namespaces";
     /// The name of the parameter that lists the applications with a password but without TLS.
     pub const APPS_WITHOUT_TLS: &'static str = "apps_without_tls";
+    /// The name of the parameter that lists the namespaces whose pipelines are ordered by slot.
+    pub const PIPELINES_BY_SLOT: &'static str = "pipelines_by_slot";
     /// The name of the parameter for a server's threads.
     pub const WORKER_THREADS: &'static str = "worker_threads";
     /// The name of the parameter for a slave's threads.
@@ -125,6 +127,16 @@ impl AddedParameters {
         let listed =
             self.changed.contains_key(AddedParameters::APPS_WITHOUT_TLS).then_some(&self.apps_without_tls);
         listed.zip(pair.app_on_loopback()).is_some_and(|(all, own)| all.split(',').any(|it| it.trim() == own))
+    }
+
+    /// Returns whether a pair keeps a pipeline's order only within each slot. The list may name either layout
+    /// of the namespace.
+    pub fn orders_by_slot(&self, pair: &Pair) -> bool {
+        let bare = |name: &str| name.replace(['{', '}'], "");
+        let own = bare(pair.namespace.as_str());
+        pair.protocol == Protocol::Redis
+            && self.changed.contains_key(AddedParameters::PIPELINES_BY_SLOT)
+            && self.pipelines_by_slot.split([',', ' ', ';']).any(|name| bare(name) == own)
     }
 
     /// Returns the number of a server's worker threads, if it is set.

@@ -377,7 +377,7 @@ fn overrides_are_checked_by_name_and_value() {
         "5",
         "'heartbeat' is not a parameter; use one of heartbeat_ms, election_timeout_min_ms, \
          election_timeout_max_ms, round_trip_ms, leader_zone, read, request_deadline_ms, value_max_bytes, connections_max, slave_memory_bytes, client_idle_timeout_ms, client_stall_timeout_ms, script_timeout_ms, quotas, tablet_queue_max, \
-         log_segment_bytes, memory_bytes, feed_buffer_bytes, persist_interval_ms, automerge, serviceout_after_ms, merge_bytes_per_s, merge_incoming_max, split_operations_per_s, split_after_ms, metrics_port, slave_metrics_port, metrics_address, metrics_protection, metrics_token_sha256, before_start_units, before_start_pid_file, before_start_pid_file_pause_s, before_start_pause_s, before_start_command, restart_pause_s, stop_max_s, log_level, log_format, memcached_value_max_bytes, hold_formats, worker_threads, slave_worker_threads, fitted_parameters, backup_node, moved_namespaces, apps_without_tls",
+         log_segment_bytes, memory_bytes, feed_buffer_bytes, persist_interval_ms, automerge, serviceout_after_ms, merge_bytes_per_s, merge_incoming_max, split_operations_per_s, split_after_ms, metrics_port, slave_metrics_port, metrics_address, metrics_protection, metrics_token_sha256, before_start_units, before_start_pid_file, before_start_pid_file_pause_s, before_start_pause_s, before_start_command, restart_pause_s, stop_max_s, log_level, log_format, memcached_value_max_bytes, hold_formats, worker_threads, slave_worker_threads, fitted_parameters, backup_node, moved_namespaces, apps_without_tls, pipelines_by_slot",
     );
     let value_and_log =
         "log_segment_bytes is 64MiB, but must be at least 65MiB to hold a value of value_max_bytes (64MiB)";

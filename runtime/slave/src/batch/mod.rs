@@ -19,8 +19,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use dkc_base::ids::TabletId;
+use dkc_cluster::ring::slot_of;
 use dkc_kv::{Command, Key, Read, Write};
 use dkc_router::{Call, Placement, Router};
+use dkc_tablet::transactions::spans_slots;
 pub(super) use order::SMALL_MAX_BYTES;
 use order::{PredictedKeyState, Role, Summary};
 
@@ -61,6 +63,8 @@ pub(super) struct PipelineBatch<P: Protocol> {
     leaves_messages: bool,
     /// The keys that the commands need have already been fetched from the pair's upstream.
     pub is_prepared: bool,
+    /// Whether commands in different slots are independent, whatever their roles.
+    pub orders_by_slot: bool,
 }
 
 #[derive(Clone)]
@@ -123,6 +127,7 @@ impl<P: Protocol> PipelineBatch<P> {
             lanes: None,
             leaves_messages: false,
             is_prepared: false,
+            orders_by_slot: false,
         }
     }
 
@@ -168,6 +173,9 @@ impl<P: Protocol> PipelineBatch<P> {
 
     fn role(&self, command: &Command, answer: &P::Answer) -> Role {
         let mut role = Role::classify(command, P::may_write(answer), P::is_barrier(answer));
+        if self.orders_by_slot && !spans_slots(command) {
+            role.slot = command.key().map(|key| slot_of(&key.namespace, &key.bytes));
+        }
         // A get-and-touch of a large value and an `mg` of a stale record both need a further write after the
         // batch. Predict from the batch's earlier writes to the key whether that can happen.
         let is_touch = matches!(command, Command::Write(Write::GetAndTouch { .. }));

@@ -9,10 +9,13 @@
 //! protects.
 //!
 //! *Invariant:* a barrier, such as a script or a transaction, keeps its order with every other command.
+//!
+//! With the parameter `pipelines_by_slot`, the last two hold only between commands of the same slot, and for
+//! commands across slots.
 
 use std::hash::BuildHasher;
 
-use dkc_cluster::ring::slot_of;
+use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::kind::ActKind;
 use dkc_kv::operation::{
     Act, AddedAct, CompoundAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct,
@@ -37,13 +40,15 @@ pub(super) struct Role {
     /// Present if a *probe*, a read of the record before the batch, can rule out the sequel. The probe must
     /// find that the record needs no claim, and that its value has at most this many bytes.
     pub probe_max_bytes: Option<usize>,
+    /// Present if the command keeps no order with the commands of other slots.
+    pub slot: Option<SlotId>,
 }
 
 impl Role {
     pub fn classify(command: &Command, may_write: bool, is_barrier: bool) -> Role {
         let is_write = may_write || matches!(command, Command::Write(_));
         let kind = is_write.then(|| WriteKind::classify(command));
-        Role { kind, is_barrier, has_sequel: may_write, probe_max_bytes: None }
+        Role { kind, is_barrier, has_sequel: may_write, probe_max_bytes: None, slot: None }
     }
 
     pub fn is_write(self) -> bool {
@@ -55,6 +60,9 @@ impl Role {
     }
 
     pub fn depends_on(self, key: Option<&Key>, earlier: Role, earlier_key: Option<&Key>) -> bool {
+        if self.slot.zip(earlier.slot).is_some_and(|(own, other)| own != other) {
+            return false;
+        }
         let is_signal = match (self.kind, earlier.kind) {
             (Some(kind), Some(before)) => kind != WriteKind::Data && kind != before,
             _ => false,
@@ -85,7 +93,7 @@ impl Summary {
     pub fn add(&mut self, role: Role, key: Option<&Key>) {
         self.count += 1;
         if !self.roles.iter().any(|known| (known.kind, known.is_barrier) == (role.kind, role.is_barrier)) {
-            self.roles.push(role);
+            self.roles.push(Role { slot: None, ..role });
         }
         self.key_hashes.extend(key.map(hash_of));
     }
@@ -231,7 +239,13 @@ mod tests {
         let keys = ["a", "b", "new"].map(|name| Key { namespace: Default::default(), bytes: name.into() });
         let [a, b, new] = keys.each_ref().map(Some);
         let kinds = [None, Some(WriteKind::Data), Some(WriteKind::Push), Some(WriteKind::Delete)];
-        let role = |kind, is_barrier| Role { kind, is_barrier, has_sequel: false, probe_max_bytes: None };
+        let role = |kind, is_barrier| Role {
+            kind,
+            is_barrier,
+            has_sequel: false,
+            probe_max_bytes: None,
+            slot: None,
+        };
         let roles = kinds.map(|kind| [role(kind, false), role(kind, true)]).concat();
         for &first in &roles {
             for &second in &roles {
@@ -249,5 +263,22 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn by_slot_a_barrier_waits_only_for_its_own_slot_and_for_commands_across_slots() {
+        let barrier = |slot: Option<u16>| Role {
+            kind: Some(WriteKind::Data),
+            is_barrier: true,
+            has_sequel: false,
+            probe_max_bytes: None,
+            slot: slot.map(SlotId),
+        };
+        let depends =
+            [Some(1), Some(2), None].map(|slot| barrier(Some(1)).depends_on(None, barrier(slot), None));
+        assert_eq!(depends, [true, false, true]);
+        let mut summary = Summary::with_capacity(2);
+        [2, 1].into_iter().for_each(|slot| summary.add(barrier(Some(slot)), None));
+        assert!(!summary.is_independent(barrier(Some(1)), None));
     }
 }

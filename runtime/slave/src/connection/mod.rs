@@ -198,6 +198,7 @@ impl<P: Protocol> Connection<'_, P> {
             self.names_generation = generation;
         }
         let mut batch = PipelineBatch::new(self.window.calls_max(), self.window.calls_with_writes_max());
+        batch.orders_by_slot = self.service.orders_by_slot;
         let (mut next, mut read_ahead) = (self.fill(&mut batch), ReadAhead::default());
         while let Next::Read(bytes_min) = next
             && batch.has_writes()
