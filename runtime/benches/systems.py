@@ -44,8 +44,8 @@ def scratch_directory(stack: ExitStack) -> Path:
 
 
 def processor_seconds(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    """Reads the process's clock, whose id is built as in `clock_getcpuclockid`. `/proc` counts only whole ticks."""
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 @dataclass
@@ -147,3 +147,18 @@ def start_valkey(stack: ExitStack) -> Endpoint:
     replicas = [start_redis(stack, "valkey-server", "--replicaof", "127.0.0.1", primary.port) for _ in range(2)]
     run("redis-cli", "-p", primary.port, "wait", 2, START_SECONDS * 1000)
     return Endpoint("redis+waitaof://", primary.port, [server.pids[0] for server in (primary, *replicas)])
+
+
+def start_serve(stack: ExitStack, program: Path) -> Endpoint:
+    port = next(PORTS)
+    endpoint = start_server(stack, port, program, "serve", "--dir", scratch_directory(stack), "--redis", port, "--memcached", "off")
+    run("redis-cli", "-p", port, "set", "started", "yes")
+    return endpoint
+
+
+def start_kvrocks(stack: ExitStack) -> Endpoint:
+    """Starts a Kvrocks that syncs every write."""
+    port, directory = next(PORTS), scratch_directory(stack)
+    config = directory / "kvrocks.conf"
+    config.write_text(f"bind 127.0.0.1\nport {port}\ndir {directory}\nrocksdb.write_options.sync yes\n")
+    return start_server(stack, port, "kvrocks", "-c", config)
