@@ -1,5 +1,5 @@
 //! Runs the procedures of the book line by line on real hosts. All pages share one lab and run in the order
-//! of the book, so each page starts in the state that the previous page left.
+//! of [`PLAYED`], so each page starts in the state that the previous page left.
 
 use std::time::Duration;
 
@@ -10,18 +10,21 @@ use crate::support::wait_for;
 use crate::tutorial::BOOK_COLUMNS;
 use crate::upgrade::RELEASE_JSON;
 
-/// The pages with console blocks, in the order in which they are played. The pages for applications are
-/// played by `examples`.
-pub const PLAYED: [&str; 21] = [
-    "docs/src/operations/first-cluster.md",
-    "docs/src/operations/before-production.md",
+/// The pages with console blocks, in the order in which they are played. That differs from the order of the
+/// book. The pages for applications are played by `examples`.
+pub const PLAYED: [&str; 24] = [
+    "docs/src/operations/step-by-step.md",
+    "docs/src/operations/go-live.md",
     "docs/src/operations/members.md",
     "docs/src/operations/configuration.md",
     "docs/src/operations/upgrade.md",
     "docs/src/operations/certificates.md",
     "docs/src/operations/security.md",
     "docs/src/operations/backup.md",
+    "docs/src/operations/restore-reference.md",
+    "docs/src/operations/copying-data.md",
     "docs/src/operations/slaves.md",
+    "docs/src/operations/dead-server.md",
     "docs/src/operations/lost.md",
     "docs/src/operations/monitoring.md",
     "docs/src/operations/scripts.md",
