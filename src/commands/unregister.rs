@@ -6,6 +6,7 @@
 
 use dkc_base::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{self, EditOutcome, UnregisterCluster, UnregisterPair, UnregisterSlave};
+use dkc_inventory::model::Inventory;
 
 use super::register::{config_target, edit_pair, edit_parameters};
 use super::tls;
@@ -80,7 +81,7 @@ pub enum Args {
 
 #[derive(Debug, clap::Args)]
 struct ClusterOptions {
-    /// Also unregister its slaves
+    /// Also unregister its slaves, and revoke their identities if the cluster is installed
     #[arg(long)]
     with_slaves: bool,
 }
@@ -98,7 +99,7 @@ pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Res
         Args::Cluster { of: NamedCluster { name }, forget } => {
             let request = UnregisterCluster { name, forget };
             let with_slaves = added.get::<ClusterOptions>()?.with_slaves;
-            session.edit(|inventory| {
+            let remove = |inventory: &Inventory| -> Result<_, edit::EditError> {
                 let ids = if with_slaves { inventory.slaves_of(&request.name) } else { Vec::new() };
                 let mut edited = EditOutcome::nothing(inventory);
                 for id in ids {
@@ -107,7 +108,14 @@ pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Res
                 }
                 let cluster = edit::unregister_cluster(&edited.inventory, &request)?;
                 Ok(edited.and(cluster))
-            })?;
+            };
+            // As for a single slave, nothing is revoked unless the edit will succeed.
+            let inventory = session.inventory()?;
+            remove(&inventory)?;
+            for id in inventory.slaves_of(&request.name).into_iter().filter(|_| with_slaves) {
+                tls::revoke_before_removal(session, id).await?;
+            }
+            session.edit(remove)?;
             let is_gone = !session.settings.dry_run;
             session.current_cluster.take_if(|current| is_gone && *current == request.name);
             Ok(())

@@ -304,3 +304,11 @@ fn hosts_whose_clocks_jump_get_certificates_valid_for_their_time_and_reconnect()
     }
     ends_well(&lab);
 }
+
+#[test]
+fn slaves_that_are_unregistered_with_their_running_cluster_are_revoked() {
+    let (loopback, _) = Loopback::bootstrapped();
+    let unregister = "unregister cluster -n c0 --with-slaves";
+    loopback.dkc(&format!("{unregister} --yes")).exits(4).never_says("revoke the identity");
+    loopback.dkc(&format!("{unregister} --forget --yes")).ok().says("revoke the identity of slave 0");
+}
