@@ -117,9 +117,10 @@ fn an_unsafe_move_is_refused_with_its_reason() {
 fn only_the_serving_name_keeps_its_quota_and_pair_after_a_switch_or_an_abort() {
     let (mut stage, moved) = (Stage::three(), spreading());
     pairs(&mut stage.inventory)[0].namespace = moved.from.clone();
-    set(&mut stage.inventory, "quotas", "app:1GiB:lru,{app}:1GiB:lru");
     let switched = Link { serving: moved.to.clone(), other: moved.from.clone() };
-    for (links, name) in [(vec![switched], "app"), (Vec::new(), "{app}")] {
+    let cases = [(vec![switched], "app", 1), (Vec::new(), "{app}", 1), (Vec::new(), "{app}", 8)];
+    for (links, name, new_gib) in cases {
+        set(&mut stage.inventory, "quotas", &format!("app:{new_gib}GiB:lru,{{app}}:1GiB:lru"));
         let case = NamespaceMove {
             inventory: &stage.inventory,
             observed: &stage.observed,

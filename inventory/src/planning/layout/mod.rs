@@ -156,9 +156,10 @@ impl NamespaceMove<'_> {
                 let present = quotas.clone();
                 let is_used =
                     |name: &Namespace| inventory.pairs_of(cluster).any(|pair| pair.namespace == *name);
-                quotas.retain(|name, quota| {
+                // The operator may have raised the copy's quota to let the switch proceed.
+                quotas.retain(|name, _| {
                     let original = moved.reversed().rename(name).and_then(|name| present.get(&name));
-                    original != Some(&*quota) || is_used(name)
+                    original.is_none() || is_used(name)
                 });
             }),
         }
