@@ -12,8 +12,8 @@ use dkc_cluster::ring::{REPLICAS_MAX, SERVERS_MAX, tablets_wanted};
 use super::parameters::{apply_hint, change, check_cluster, check_new, prefer_group};
 use super::unknown::{unknown_cluster, unknown_config};
 use super::value_limits::{
-    VALUE_MAX, add_initial_limits, extend_limit_to_memcached, keep_initial_limits, keep_memcached_limit,
-    remove_initial_limits,
+    VALUE_MAX, add_initial_limits, extend_limit_to_memcached, fit_segments, keep_initial_limits,
+    keep_memcached_limit, remove_initial_limits,
 };
 use super::{Change, EditError, EditOutcome, UuidSource, counted, known_cluster};
 use crate::wanted::fitted;
@@ -327,6 +327,7 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
     }
     lines.extend(keep_initial_limits(inventory, &mut after, &request.name, &request.set));
     keep_memcached_limit(inventory, &mut after, &request.name);
+    lines.extend(fit_segments(&mut after, &request.name, &request.set));
     check_cluster(inventory, &after, &request.name)?;
     lines.extend(apply_hint(&after, &request.name).filter(|_| *inventory != after));
     Ok(EditOutcome::from(inventory, after, lines))

@@ -5,7 +5,7 @@
 //! clusters keep theirs.
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::config::{AddedParameters, Parameters, Setting};
+use dkc_cluster::config::{AddedParameters, Parameter, Parameters, Setting};
 use dkc_kv::{VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT};
 
 use super::EditOutcome;
@@ -13,6 +13,7 @@ use crate::wanted::model::{Inventory, Overrides};
 
 pub(super) const VALUE_MAX: &str = "value_max_bytes";
 const SEGMENT: &str = "log_segment_bytes";
+const MIB: u64 = 1024 * 1024;
 
 /// Adds the limits of a new cluster to each cluster that the edit has created.
 pub fn with_initial_limits(edited: EditOutcome) -> EditOutcome {
@@ -107,6 +108,25 @@ pub(super) fn keep_initial_limits(
 /// it equals the limit of a new cluster.
 pub(super) fn extend_limit_to_memcached(inventory: &mut Inventory, name: &ClusterName) {
     keep_memcached_at(inventory, name, VALUE_MAX_BYTES_LIMIT as u64);
+}
+
+/// Enlarges a cluster's log segments if `set` has a `value_max_bytes` that they cannot hold, and no size for
+/// them. Returns a note.
+pub(super) fn fit_segments(after: &mut Inventory, name: &ClusterName, set: &Overrides) -> Option<String> {
+    let mut chosen = after.overrides_of(after.clusters.get(name)?);
+    let Setting::Number(value_bytes) = Parameter::named(VALUE_MAX)?.normalized(set.get(VALUE_MAX)?.clone())
+    else {
+        return None;
+    };
+    if set.contains_key(SEGMENT) || Parameters::with_overrides(&chosen).is_ok() {
+        return None;
+    }
+    let segment = Setting::Number(value_bytes.checked_next_multiple_of(MIB)?.checked_add(MIB)?);
+    chosen.insert(SEGMENT.to_owned(), segment.clone());
+    Parameters::with_overrides(&chosen).ok()?;
+    let size = Parameter::named(SEGMENT)?.spell(&segment);
+    after.clusters.get_mut(name)?.parameters.insert(SEGMENT.to_owned(), segment);
+    Some(format!("cluster {name}: {SEGMENT} is now {size}, so that a segment holds the largest value"))
 }
 
 /// Keeps the limit of a cluster's memcached pairs if its `value_max_bytes` has risen to the highest value,

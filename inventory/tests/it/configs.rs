@@ -248,6 +248,8 @@ fn an_existing_cluster_keeps_its_limit_and_a_raise_keeps_that_of_memcached() {
     assert_eq!(limits_mib(&existing), (1, 1));
     let highest = "value_max_bytes=67108864 log_segment_bytes=68157440";
     assert_eq!(limits_mib(&cluster(&existing, Change::Keep, highest).unwrap()), (64, 1));
+    let without_segments = cluster(&existing, Change::Keep, "value_max_bytes=67108864").unwrap();
+    assert_eq!(without_segments.clusters, cluster(&existing, Change::Keep, highest).unwrap().clusters);
     let chosen = cluster(&existing, Change::Keep, "value_max_bytes=8388608").unwrap();
     assert_eq!(limits_mib(&cluster(&chosen, Change::Keep, highest).unwrap()), (64, 8));
 }
