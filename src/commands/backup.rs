@@ -5,6 +5,7 @@ pub(super) mod at;
 pub mod create;
 mod deleted;
 mod follow;
+pub(crate) mod forget;
 pub(super) mod forms;
 mod history;
 mod key;

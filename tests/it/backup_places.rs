@@ -50,6 +50,8 @@ fn backups_are_found_and_stay_encrypted_on_a_new_admin_host() {
     fs::rename(&b, &away).unwrap();
     assert!(first.exits("backup verify latest", 3).contains("may have the newest"));
     first.ok("backup verify one");
+    assert!(first.exits(&format!("backup forget --from {a} --yes"), 3).contains("still has backups"));
+    first.dkc(&format!("backup forget --from {b} --dry-run")).ok().says("would forget");
     fs::rename(&away, &b).unwrap();
 
     // The place and the key are enough without any host or inventory.
@@ -78,4 +80,19 @@ fn backups_are_found_and_stay_encrypted_on_a_new_admin_host() {
     assert_eq!(reported_s(), 0);
     first.ok("fetch");
     first.dkc("backup list").ok().never_says("another place");
+}
+
+#[test]
+fn latest_works_again_once_a_place_that_is_gone_is_forgotten() {
+    let (loopback, dir) = (Loopback::running(1), tempfile::tempdir().unwrap());
+    let [kept, gone] = ["kept", "gone"].map(|name| dir.path().join(name).display().to_string());
+    loopback.ok("data set -n c0 k v");
+    for (name, place) in [("one", &kept), ("two", &gone)] {
+        loopback.ok(&format!("backup create -n c0 --backup {name} --to {place} --yes"));
+    }
+    fs::remove_dir_all(&gone).unwrap();
+    let forget = format!("backup forget --from {gone}");
+    assert!(loopback.exits("backup verify latest", 3).contains(&forget));
+    loopback.ok(&format!("{forget} --yes"));
+    loopback.dkc("backup verify latest").ok().says("latest is one");
 }

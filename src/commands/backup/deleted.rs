@@ -67,7 +67,8 @@ fn newest_times<'a>(found: impl Iterator<Item = &'a BackupEntry>) -> NewestTimes
     times
 }
 
-async fn correct(
+/// Records that a cluster's newest backup in a place is no longer from `deleted_ms`, but from `left_ms`.
+pub(super) async fn correct(
     session: &mut Session,
     place: &BackupLocation,
     (cluster, id): &(ClusterName, ClusterId),

@@ -122,7 +122,8 @@ pub(super) fn newest(
         if may_have_newer(&place.location, user.newest_ms, found_ms) {
             return Err(refusal(&format!("{} may have the newest", place.location))
                 .cause(reason)
-                .causes(choices()));
+                .causes(choices())
+                .also(format!("backup forget{}", format_from_option(session, Some(&place.location))?)));
         }
         place.warn_skipped(session, reason);
     }

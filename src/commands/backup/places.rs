@@ -52,6 +52,15 @@ impl RememberedPlace {
     }
 }
 
+/// Returns the place to which a cluster's backup node writes.
+pub(super) fn of_backup_node(
+    inventory: &dkc_inventory::model::Inventory,
+    cluster: &ClusterName,
+) -> Option<BackupLocation> {
+    let node = inventory.backup_node_of(cluster)?;
+    for_admin(inventory, &node.node(), &node.settings.to).ok()
+}
+
 /// Returns the places of all clusters, or of the cluster `only`, without the default directory.
 pub(crate) fn remembered(
     session: &Session,
@@ -68,9 +77,7 @@ pub(crate) fn remembered(
     // A backup node writes without telling this machine, so its place may have a backup of any moment.
     let inventory = session.inventory().unwrap_or_default();
     for (name, cluster) in &inventory.clusters {
-        if let Some(node) = inventory.backup_node_of(name)
-            && let Ok(place) = for_admin(&inventory, &node.node(), &node.settings.to)
-        {
+        if let Some(place) = of_backup_node(&inventory, name) {
             records.entry(name.clone()).or_default().set_newest(&place, cluster.id, now_ms(), now_ms());
         }
     }

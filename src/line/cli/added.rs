@@ -68,6 +68,8 @@ macro_rules! subcommands {
 subcommands! {
     "backup" "test" BackupTest(backup::trial::TestArgs) => backup::trial::run, Local(DryRun),
         &[Exit::Unknown, Exit::Refused, Exit::Pending, Exit::Interrupted];
+    "backup" "forget" BackupForget(backup::forget::Args) => backup::forget::run, Remote(DryRun),
+        &[Exit::Unknown, Exit::Refused];
     "backup" "enable" BackupEnable(backup_node::EnableArgs) => backup_node::enable, Remote(DryRun), PLAN;
     "backup" "disable" BackupDisable(backup_node::DisableArgs) => backup_node::disable, Remote(DryRun), PLAN;
     "register" "app" RegisterApp(app::RegisterArgs) => app::register, Remote(DryRun), PLAN;

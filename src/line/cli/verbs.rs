@@ -218,7 +218,7 @@ mod tests {
         token revoke 0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a01; join --token f; adopt slave --id 0; fetch h; fetch; resume; playground down
         playground list; repair skip --tablet 0 --entry 1; repair rebuild --tablet 0 --no 1; prometheus --to d
         data migrate --from redis://h; backup follow; standby create -n c0 --as c1; standby promote -n c1; standby remove -n c1
-        backup test; maintenance enter h; maintenance exit h; maintenance reboot h; maintenance run h -- true";
+        backup forget --from d; backup test; maintenance enter h; maintenance exit h; maintenance reboot h; maintenance run h -- true";
     /// Commands that act at once and therefore refuse `--dry-run`.
     const REFUSE: &str = "
         data; data set k v; data rm k; data rename k l; data incr k; data decr k; data touch k; data export --to f
