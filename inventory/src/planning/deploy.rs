@@ -447,6 +447,16 @@ pub(super) fn impact(inventory: &Inventory, plan: &Plan, observed_nodes: &[Obser
         let nodes = nodes.join(", ");
         lines.push(format!("restart needed ({command}); until then the old version is used by {nodes}"));
     }
+    let is_switched = |place: &ObservedNode<'_>| {
+        place.view().is_running()
+            && !is_started(plan, &place.node)
+            && actions_of(plan, &place.node).any(|action| matches!(action, HostAction::LinkProgram { .. }))
+    };
+    if observed_nodes.iter().any(is_switched) {
+        lines.push(
+            "a restart switches them to this program without the checks of upgrade; deploy --config-only keeps theirs".into(),
+        );
+    }
     if lines.is_empty() && !plan.is_empty() {
         lines.push("running nodes are not touched".into());
     }
