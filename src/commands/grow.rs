@@ -120,7 +120,8 @@ fn with_count(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, C
     let spares =
         cluster.map(|name| dkc_inventory::edit::spare_hosts(inventory, &name, &hosts)).unwrap_or_default();
     if spares.len() < count {
-        let message = format!("grow needs {count} free hosts, and has {}", spares.len());
+        let message =
+            format!("grow needs {}, and has {}", dkc_base::text::count(count, "free host"), spares.len());
         return Err(
             CommandError::unchanged(&codes::UNKNOWN_NAME, message).next("show host\nhelp register host")
         );
