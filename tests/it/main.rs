@@ -56,6 +56,7 @@ mod large_ring;
 mod later_life;
 mod launch;
 mod lifecycle;
+mod log_entries;
 mod logins;
 mod logs;
 mod loopback;
