@@ -21,6 +21,7 @@
 pub(super) mod blob_files;
 mod manifest;
 mod reads;
+mod strays;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -87,6 +88,7 @@ pub fn check(
     if !exists(&engine)? {
         return Ok(());
     }
+    strays::set_aside(directory, &engine)?;
     let tree = rows_tree(&engine)?;
     let tables = match &tree {
         Some(tree) => numbered_files(&tree.join(TABLES_DIRECTORY))?.len(),

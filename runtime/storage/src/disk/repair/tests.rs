@@ -460,3 +460,18 @@ fn a_disk_that_fails_for_a_while_during_a_repair_costs_the_only_copy_no_row() {
         store.check(1, 3, SMALL);
     }
 }
+
+#[test]
+fn foreign_files_and_directories_are_set_aside_and_the_store_opens() {
+    let mut store = Store::new();
+    store.install(0, 1, LARGE);
+    let tree = store.tree();
+    fs::create_dir(tree.with_extension("copy")).unwrap();
+    fs::create_dir(tree.join(VALUES_DIRECTORY).join("notes")).unwrap();
+    fs::write(tree.join(TABLES_DIRECTORY).join("notes"), "kept").unwrap();
+    store.reopen();
+    store.check(0, 1, LARGE);
+    let strays = store.directory.path().join(strays::STRAYS_DIRECTORY);
+    assert_eq!(fs::read_dir(&strays).unwrap().count(), 3);
+    assert_eq!(fs::read_to_string(strays.join("notes")).unwrap(), "kept");
+}
