@@ -15,7 +15,7 @@ use crate::execution::{operation, passphrase};
 use crate::hosts::observe;
 use crate::hosts::world::{STEP_LIMIT, Script, Secret, World, WorldError};
 use crate::local::authority::{
-    Authority, AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith,
+    self, Authority, AuthorityCopy, AuthorityError, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith,
 };
 use crate::local::store::Claim;
 use crate::words::arguments::OptionalCluster;
@@ -72,7 +72,8 @@ pub struct ExportArgs {
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "The file names its cluster, which must be in the inventory (see fetch). dkc asks the \
-                  servers whether they trust this authority. A different existing key is never replaced.\n\n\
+                  servers whether they trust this authority. An existing authority is set aside only if they no longer \
+                  trust it.\n\n\
                   EXAMPLES\n  authority import --from c0-authority.age\n  authority import --from c0-authority.age --identity key.txt --dry-run"
 )]
 pub struct ImportArgs {
@@ -142,15 +143,30 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<(), CommandE
     let inventory = session.inventory()?;
     check_cluster(&inventory, &copy)?;
     let root = session.store.authority_dir();
-    if copy.is_stored_in(&root)? && !copy.adds_revocations(&root)? {
-        return session.nothing_to_do(&format!("{name}: its certificate authority is there already"));
-    }
-    let trust = query_trust(session, &inventory, &copy).await?;
+    let (trust, is_successor) = match copy.is_stored_in(&root) {
+        Ok(true) if !copy.adds_revocations(&root)? => {
+            return session.nothing_to_do(&format!("{name}: its certificate authority is there already"));
+        }
+        Err(present @ AuthorityError::Present { .. }) => {
+            match query_trust(session, &inventory, &copy).await {
+                Ok(trust) if trust.is_only_authority() => (trust, true),
+                _ => return Err(present.into()),
+            }
+        }
+        Err(error) => return Err(error.into()),
+        Ok(_) => (query_trust(session, &inventory, &copy).await?, false),
+    };
     if session.settings.dry_run {
         session.ui.say(&format!("would import the certificate authority of {name}; {}", trust.describe()));
         return Ok(());
     }
     let _claimed = session.store.claim([Claim::Cluster(name.clone())].into(), &session.line)?;
+    if is_successor {
+        authority::retire(&root, name, copy.id)?;
+        session
+            .ui
+            .say(&format!("{name}: the servers no longer trust the former authority, so it is set aside"));
+    }
     copy.place(&root, trust.other.as_deref())?;
     session.ui.say(&format!("{name}: its certificate authority is imported; {}", trust.describe()));
     // The file is an export of this key. If the note fails, `check --production` only asks for another one.
@@ -231,6 +247,11 @@ struct Trust {
 }
 
 impl Trust {
+    /// Returns whether most servers have answered, and they trust no other authority.
+    fn is_only_authority(&self) -> bool {
+        2 * self.trusting > self.queried && self.other.is_none()
+    }
+
     fn describe(&self) -> String {
         match self.queried {
             0 => "no server is installed yet".into(),

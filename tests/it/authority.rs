@@ -89,11 +89,22 @@ fn the_authority_of_a_lost_inventory_is_imported_and_the_cluster_grows() {
 
     // The copy holds the previous authority. Nodes that trust another authority would refuse the certificates
     // that it signs.
+    let certificate = fs::read(authority.join("c0/ca.pem")).expect("the certificate");
     loopback.ok("tls rotate -n c0 --ca --yes");
+    let successor = file("successor.age");
+    loopback.ok(&format!("authority export -n c0 --to {successor} --encrypt-to {recipient}"));
     assert!(loopback.exits(&import, 4).contains("another authority of cluster c0"));
     fs::rename(authority.join("c0"), file("newer")).expect("moved");
     refuses(&import, 4, "do not trust this authority");
     fs::rename(file("newer"), authority.join("c0")).expect("moved back");
+
+    // Another operator's inventory still has the previous authority.
+    fs::write(authority.join("c0/ca.pem"), certificate).expect("written");
+    fs::write(authority.join("c0/ca.key"), &secret).expect("written");
+    let output = loopback.ok(&format!("authority import --from {successor} --identity {mine}"));
+    assert!(output.contains("so it is set aside"), "{output}");
+    assert_eq!(fs::read_to_string(authority.join("c0/retired.key")).expect("the former key"), secret);
+    loopback.ok("tls rotate -n c0 --yes");
     loopback.ok("status cluster --short");
 }
 

@@ -7,7 +7,7 @@
 //!
 //! *Invariant:* a key leaves the inventory only in encrypted form.
 //!
-//! *Invariant:* an import never replaces an existing key with a different one.
+//! *Invariant:* an import never overwrites a key. `retire` must first set a different one aside.
 
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;

@@ -30,7 +30,7 @@ use dkc_net::certificates::params::params;
 use dkc_platform::durable_file;
 use rcgen::{BasicConstraints, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256};
 pub use revoked::{save_revocations, saved_revocations};
-pub use rotation::{begin_rotation, end_rotation, replace_lost, switch};
+pub use rotation::{begin_rotation, end_rotation, replace_lost, retire, switch};
 pub use sign::Subject;
 pub(crate) use token::new_token;
 
@@ -64,7 +64,9 @@ pub enum AuthorityError {
         "the authority of cluster {cluster} belongs to another cluster id ({found}, the inventory says {wanted})"
     )]
     Foreign { cluster: ClusterName, found: String, wanted: ClusterId },
-    #[error("another authority of cluster {cluster} is in {dir}; its key is never replaced")]
+    #[error(
+        "another authority of cluster {cluster} is in {dir}, and the servers do not show that it was replaced"
+    )]
     Present { cluster: ClusterName, dir: PathBuf },
     #[error("the authority of cluster {cluster} is being replaced")]
     Rotating { cluster: ClusterName },

@@ -17,6 +17,8 @@ use super::{
 const NEXT_CERTIFICATE: &str = "next.pem";
 const NEXT_KEY: &str = "next.key";
 const PREVIOUS_CERTIFICATE: &str = "previous.pem";
+const RETIRED_CERTIFICATE: &str = "retired.pem";
+const RETIRED_KEY: &str = "retired.key";
 
 /// Progress of a rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +72,16 @@ pub fn end_rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result
     let path = dir.join(PREVIOUS_CERTIFICATE);
     std::fs::remove_file(&path).map_err(cannot("remove", &path))?;
     sync_directory_of(&path)
+}
+
+/// Sets aside an authority that was replaced from another inventory. It then counts as missing.
+pub fn retire(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), AuthorityError> {
+    if rotation(root, cluster, id)? != Rotation::None {
+        return Err(AuthorityError::Rotating { cluster: cluster.clone() });
+    }
+    let dir = root.join(cluster.as_str());
+    write_atomically(&dir.join(RETIRED_CERTIFICATE), &read(&dir.join(CERTIFICATE))?, 0o644)?;
+    rename(&dir, KEY, RETIRED_KEY)
 }
 
 /// Creates an authority whose rotation has reached its second step, with `anchors_pem` as the previous one.
