@@ -13,9 +13,6 @@ use crate::words::spellings::{VERBS_WITH_KEY, has};
 use crate::words::syntax::Mark;
 use crate::words::target::Entity;
 
-/// The words that may precede the name.
-const INTRODUCTIONS: &str = "app application --app";
-
 /// Returns `app show shop` as `show app shop`.
 pub fn with_verb_first(words: &[String]) -> Option<Words> {
     let [noun, verb, rest @ ..] = words else { return None };
@@ -24,6 +21,11 @@ pub fn with_verb_first(words: &[String]) -> Option<Words> {
 
 pub fn is_noun(word: &str) -> bool {
     has("app apps application applications", word)
+}
+
+/// Returns whether the word may precede the name.
+fn is_introduction(word: &str) -> bool {
+    is_noun(word) || word == "--app"
 }
 
 /// Returns the error for `--app NAME` in a line that would be right if that application existed.
@@ -47,12 +49,12 @@ pub fn read(
     let named_cluster = own.iter().find(|word| resolver.is_cluster(word)).and_then(|word| word.parse().ok());
     let cluster = named_cluster.as_ref().or(context.cluster.as_ref());
     let (at, app) = own.iter().enumerate().skip(1).find_map(|(at, word)| {
-        let is_introduced = has(INTRODUCTIONS, &own[at - 1]);
+        let is_introduced = is_introduction(&own[at - 1]);
         let is_free = !resolver.is_name(word) && !own[at - 1].starts_with('-');
         let [app] = <[App; 1]>::try_from(applications::named(&context.inventory, cluster, word)).ok()?;
         (is_introduced || is_free).then_some((at, app))
     })?;
-    let start = at - usize::from(at > 1 && has(INTRODUCTIONS, &words[at - 1]));
+    let start = at - usize::from(at > 1 && is_introduction(&words[at - 1]));
     let (before, after) = (&words[..start], &words[at + 1..]);
     let with = |replacement: Words| [before, &replacement, after].concat();
     let outline = path::recognise(before, context);
