@@ -91,7 +91,7 @@ pub fn upgrade_with_parameters(
     plan.base = inventory.generation;
     let nodes = plan.nodes();
     if let Some(server) = servers.iter().find(|server| starts_hold && !nodes.contains(server)) {
-        let message = format!("the hold would not reach {server}, which this upgrade leaves as it is");
+        let message = format!("{server} needs no upgrade to this program, so the hold would not reach it");
         let advice = format!("modify config -c {name} hold_formats=RELEASE, then apply config -c {name}");
         return Err(Refusal::new(error_ids::PARAMETERS, message).advise([advice]).into());
     }
