@@ -371,7 +371,11 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
             Err(error) => place.warn_skipped(session, &error.what),
         }
     }
-    if at.from.is_none() && !is_complete {
+    if at.from.is_some() && listing.rows.is_empty() && session.settings.output.is_none() {
+        session
+            .ui
+            .say(&format!("note: there is no backup in {first}; without --from, dkc names the known places"));
+    } else if at.from.is_none() && !is_complete {
         places::mention_others(session, "list", None)?;
     }
     Ok(())

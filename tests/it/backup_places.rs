@@ -26,6 +26,7 @@ fn backups_are_found_and_stay_encrypted_on_a_new_admin_host() {
     fs::write(original, &recipient).unwrap();
     first.ok("data set -n c0 k v");
     create(&first, "one", &a);
+    first.dkc(&format!("backup list --from {b}")).ok().says(&format!("there is no backup in {b}"));
 
     second.ok("unregister host 127.0.0.1");
     let fetch = format!("fetch --local --data-dir {} 127.0.0.1", first.data());
