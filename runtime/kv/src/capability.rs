@@ -80,7 +80,8 @@ capabilities! {
     LargeElements { wire: 20, state: 12, catalog: Some("large-elements"), marker: Some(b'l') },
     /// `XACKDEL`, `XDELEX` and `DELEX`, the log entry that sets a tablet's clock back, and Redis's order of
     /// aggregation in `ZUNIONSTORE` and `ZINTERSTORE`. Transactions also wait for an imminent flush, a write
-    /// that changes nothing keeps its key's version, and renewing a huge string's expiry gives it pages.
+    /// that changes nothing keeps its key's version, and renewing a huge string's expiry gives it pages. A
+    /// script may return the largest value twice.
     ConditionalDeletes { wire: 21, state: 13, catalog: Some("conditional-deletes"), marker: Some(b'd') },
 }
 

@@ -467,7 +467,7 @@ async fn connect(
         NetError::Refused(refusal) => NetError::Refused(refusal),
         other => at(other.to_string()),
     })?;
-    frames.allow_large_frames();
+    frames.allow_frames_of_server();
     let shared = Arc::new(Shared {
         sender: sender.clone(),
         pending: Default::default(),

@@ -19,8 +19,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{
-    APPEND_FRAME_MAX_BYTES, BadFrame, FRAME_MAX_BYTES, FRAME_MAX_BYTES_BEFORE_HELLO, Frame, FrameDecoder,
-    HEADER_BYTES, Kind, encode_with, header,
+    APPEND_FRAME_MAX_BYTES, BadFrame, DOUBLE_ANSWER_FRAME_MAX_BYTES, FRAME_MAX_BYTES,
+    FRAME_MAX_BYTES_BEFORE_HELLO, Frame, FrameDecoder, HEADER_BYTES, Kind, WIRE_VERSION_DOUBLE_ANSWERS,
+    encode_with, header,
 };
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
@@ -306,7 +307,13 @@ fn append_frame(
     let (start, out, mut tail) = (queue.buffer.len(), &mut queue.buffer, None);
     encode_with(wire, kind, id, group, out, |out| tail = body(out));
     let bytes = out.len() - start + tail.as_ref().map_or(0, Bytes::len);
-    let max = if kind == Kind::RaftAppend { APPEND_FRAME_MAX_BYTES } else { FRAME_MAX_BYTES };
+    let max = match kind {
+        Kind::RaftAppend | Kind::RaftSnapshot | Kind::Answer if wire >= WIRE_VERSION_DOUBLE_ANSWERS => {
+            DOUBLE_ANSWER_FRAME_MAX_BYTES
+        }
+        Kind::RaftAppend => APPEND_FRAME_MAX_BYTES,
+        _ => FRAME_MAX_BYTES,
+    };
     if bytes > max {
         out.truncate(start);
         return Err(NetError::not_sent(BadFrame::TooLong { length: bytes, max }));
@@ -415,9 +422,9 @@ impl FrameReader {
         self.decoder.set_max(FRAME_MAX_BYTES);
     }
 
-    /// Raises the limit further, for the Raft appends of another server.
-    pub(crate) fn allow_large_appends(&mut self) {
-        self.decoder.set_max(APPEND_FRAME_MAX_BYTES);
+    /// Raises the limit further, for the appends, snapshots and answers of a server.
+    pub(crate) fn allow_frames_of_server(&mut self) {
+        self.decoder.set_max(DOUBLE_ANSWER_FRAME_MAX_BYTES);
     }
 
     fn decode(&mut self) -> Result<Vec<Frame>, BadFrame> {

@@ -220,8 +220,8 @@ impl Handshake {
             self.members.learn(address.ip());
         }
         let place = self.hello(&mut frames, &sender, (&peer, alpn, address), admit).await?;
-        if alpn == Alpn::Peer {
-            frames.allow_large_appends()
+        if matches!(alpn, Alpn::Peer | Alpn::Snapshot) {
+            frames.allow_frames_of_server()
         } else {
             frames.allow_large_frames()
         }

@@ -4,7 +4,7 @@
 //! with the entries that precede it in that request. A tablet therefore never has an entry that cannot be
 //! sent.
 
-use dkc_cluster::wire::{APPEND_FRAME_MAX_BYTES, FRAME_MAX_BYTES};
+use dkc_cluster::wire::{APPEND_FRAME_MAX_BYTES, DOUBLE_ANSWER_FRAME_MAX_BYTES, FRAME_MAX_BYTES};
 use dkc_kv::{KEY_MAX_BYTES, OPERATIONS_MAX_BYTES, VALUE_MAX_BYTES_LIMIT};
 pub use dkc_tablet::batch::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 
@@ -23,4 +23,10 @@ const LOGGED_REPLY_MAX_BYTES: usize = OPERATIONS_MAX_BYTES;
 const _: () = assert!(
     READ_BYTES_MAX + ENTRY_MAX_BYTES + LOGGED_REPLY_MAX_BYTES + APPEND_OVERHEAD_MAX_BYTES
         <= APPEND_FRAME_MAX_BYTES
+);
+/// From state format 13 on, a script's reply can have this size (`dkc_tablet::double_answer_max_bytes`).
+const DOUBLE_REPLY_MAX_BYTES: usize = OPERATIONS_MAX_BYTES + VALUE_MAX_BYTES_LIMIT;
+const _: () = assert!(
+    READ_BYTES_MAX + ENTRY_MAX_BYTES + DOUBLE_REPLY_MAX_BYTES + APPEND_OVERHEAD_MAX_BYTES
+        <= DOUBLE_ANSWER_FRAME_MAX_BYTES
 );

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dkc_base::ids::GroupId;
-use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Kind, REPLY_BOUNDED_MAX_BYTES, encode_answers};
+use dkc_cluster::wire::{
+    Answer, FRAME_MAX_BYTES, Kind, REPLY_BOUNDED_MAX_BYTES, WIRE_VERSION_DOUBLE_ANSWERS, encode_answers,
+};
 use dkc_kv::kind::ReplyKind;
 use dkc_kv::standby::{FENCED, Mode, READ_ONLY};
 use dkc_kv::{Reply, Value};
@@ -95,7 +97,8 @@ impl Answers {
     }
 
     fn send_run(&self, mut answers: Vec<Answer>, has_room: bool) {
-        let mut left_bytes = RUN_ANSWERS_MAX_BYTES;
+        // A script's double answer exceeds the limit by itself, and its frame may be larger.
+        let mut left_bytes = answers.iter().map(value_bytes).fold(RUN_ANSWERS_MAX_BYTES, usize::max);
         for answer in &mut answers {
             match left_bytes.checked_sub(value_bytes(answer)) {
                 Some(left) => left_bytes = left,
@@ -151,6 +154,16 @@ impl ReplySender {
 
     pub(crate) fn accepts_no_entry(&self) -> bool {
         self.accepts_no_entry
+    }
+
+    /// Returns whether the destination can receive a script's double answer.
+    pub(crate) fn accepts_double_answer(&self) -> bool {
+        let sender = match &self.destination {
+            Some(Destination::Connection { sender, .. }) => sender,
+            Some(Destination::Part { all, .. }) => &all.sender,
+            _ => return false,
+        };
+        sender.wire_version() >= WIRE_VERSION_DOUBLE_ANSWERS
     }
 
     pub fn connection(sender: Sender, id: u64, group: GroupId) -> ReplySender {

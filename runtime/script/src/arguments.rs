@@ -1,6 +1,6 @@
 //! Provides the arguments, results and size checks for the Lua libraries that are written in Rust.
 
-use dkc_kv::VALUE_MAX_BYTES_LIMIT;
+use dkc_kv::OPERATIONS_MAX_BYTES;
 use mlua::{Error, FromLua, IntoLua, Lua, LuaString, Result, Table, Value};
 
 use crate::MEMORY_MAX_BYTES;
@@ -122,9 +122,9 @@ impl Drop for LiftedLimit<'_> {
 }
 
 /// Fails if a buffer would be too large. Lua's memory limit does not cover buffers that Rust builds, and a
-/// table may refer to one large string many times.
+/// table may refer to one large string many times. The limit fits a command with the largest value.
 pub fn check_size(bytes: usize) -> Result<()> {
-    if bytes > VALUE_MAX_BYTES_LIMIT { Err(Error::MemoryError(String::new())) } else { Ok(()) }
+    if bytes > OPERATIONS_MAX_BYTES { Err(Error::MemoryError(String::new())) } else { Ok(()) }
 }
 
 /// Appends bytes if the result stays within the limit of `check_size`.

@@ -55,7 +55,7 @@ mod tests;
 mod values;
 mod watch;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
@@ -77,6 +77,9 @@ use watch::{Watch, check_time, end};
 pub const STACK_BYTES: usize = 8 * 1024 * 1024;
 /// The memory limit of one interpreter, including uncollected garbage.
 const MEMORY_MAX_BYTES: usize = 128 * 1024 * 1024;
+/// A script that gets a larger string from a command may exceed that limit by twice the string's size. Job
+/// queues decode a job and encode it again, which takes three copies.
+const LARGE_TEXT_BYTES: usize = MEMORY_MAX_BYTES / 8;
 /// An interpreter that uses more memory than this after a script is discarded.
 const REUSE_MAX_BYTES: usize = 8 * 1024 * 1024;
 const INSTRUCTIONS_PER_CHECK: u32 = 1000;
@@ -215,8 +218,8 @@ impl Interpreter {
             Err(reason) => return Ok(Value::error(reason)),
         };
         let (keys, arguments) = (values::texts(lua, &script.keys)?, values::texts(lua, &script.arguments)?);
-        let host = RefCell::new(host);
-        let (returned, is_resp3): (mlua::Value, bool) = lua.scope(|scope| {
+        let (host, largest_text_bytes) = (RefCell::new(host), Cell::new(LARGE_TEXT_BYTES));
+        let result: mlua::Result<(mlua::Value, bool)> = lua.scope(|scope| {
             let call = scope.create_function(|lua, (is_resp3, all, count, is_permission_check)| {
                 check_time(lua)?;
                 let command = match (all, count) {
@@ -229,6 +232,12 @@ impl Interpreter {
                     Ok(Err(reason)) => Value::error(reason),
                     Err(error) => return raised_by_lua(lua, Err(error)),
                 };
+                if let Value::Text(text) = &answer
+                    && text.len() > largest_text_bytes.get()
+                {
+                    largest_text_bytes.set(text.len());
+                    lua.set_memory_limit(MEMORY_MAX_BYTES + 2 * text.len())?;
+                }
                 raised_by_lua(lua, values::to_lua(lua, answer, is_resp3))
             })?;
             self.run.call((
@@ -239,8 +248,10 @@ impl Interpreter {
                 call,
                 script.caller.function.is_some(),
             ))
-        })?;
-        values::from_lua(lua, returned, is_resp3)
+        });
+        let answer = result.and_then(|(returned, is_resp3)| values::from_lua(lua, returned, is_resp3));
+        lua.set_memory_limit(MEMORY_MAX_BYTES)?;
+        answer
     }
 }
 

@@ -104,8 +104,8 @@ fn memory_is_bounded_inside_and_outside_lua() {
         ("return cmsgpack.pack(t)", "bytes of memory"),
         ("return redis.call(unpack(t))", "bytes of memory"),
         ("return t", "answer is too large"),
-        ("s = table.concat(t, '', 1, 33) return {s, s}", "answer is too large"),
-        ("s = table.concat(t, '', 1, 33) return {s, {err = s}}", "answer is too large"),
+        ("s = table.concat(t, '', 1, 33) return {s, s, s, s}", "answer is too large"),
+        ("s = table.concat(t, '', 1, 33) return {s, s, s, {err = s}}", "answer is too large"),
     ] {
         let source = format!("local s, t = ('x'):rep(2^20), {{}} for i = 1, 5000 do t[i] = s end {rest}");
         let Err(ScriptAbort(reason)) = run(&source, vec![], LONG) else { panic!("{rest} was not ended") };

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dkc_kv::decimal::score_text;
 use dkc_kv::{SCRIPT_DEPTH_MAX, Score, VALUE_MAX_BYTES_LIMIT, Value as Answer};
-use dkc_tablet::answer_max_bytes;
+use dkc_tablet::double_answer_max_bytes;
 use mlua::{Either, Lua, LuaString, Result, Table, Value};
 
 use crate::arguments::{Arguments, build_values, check_size, fail, number_of};
@@ -126,7 +126,7 @@ impl ReturnConverter<'_> {
     fn reserve(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
         // The tablet then applies the limit of the cluster's `value_max_bytes`.
-        if self.bytes > answer_max_bytes(VALUE_MAX_BYTES_LIMIT) {
+        if self.bytes > double_answer_max_bytes(VALUE_MAX_BYTES_LIMIT) {
             fail("its answer is too large")
         } else {
             Ok(())

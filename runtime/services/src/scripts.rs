@@ -64,6 +64,7 @@ struct BatchEvaluation {
     space: Space,
     batch: Batch,
     terms: EntryTerms,
+    delivers_double_answers: bool,
     interpreters: Interpreters,
     interpreters_max: usize,
     abandoned: usize,
@@ -106,6 +107,7 @@ impl ScriptEvaluator {
         BatchEvaluation {
             batch,
             terms,
+            delivers_double_answers: false,
             host: self.host.clone(),
             space: self.space.clone(),
             abandoned: Arc::strong_count(&self.interpreters) - 1,
@@ -130,7 +132,18 @@ impl ScriptEvaluator {
     /// during the evaluation. A batch with a script runs on a blocking thread. If a script cannot be stopped,
     /// that thread is abandoned and the entry holds only the script's timeout error.
     pub async fn rehearse(&self, batch: Batch, terms: EntryTerms) -> EvaluatedBatch {
-        let evaluation = Arc::new(self.begin(batch, terms));
+        self.rehearse_with(batch, terms, false).await
+    }
+
+    /// Like [`Self::rehearse`], with the value for [`Leader::delivers_double_answers`].
+    #[doc(hidden)]
+    pub async fn rehearse_with(
+        &self,
+        batch: Batch,
+        terms: EntryTerms,
+        delivers_double_answers: bool,
+    ) -> EvaluatedBatch {
+        let evaluation = Arc::new(BatchEvaluation { delivers_double_answers, ..self.begin(batch, terms) });
         if !evaluation.batch.items.iter().any(|item| item.write.has_script()) {
             return evaluation.evaluate();
         }
@@ -209,6 +222,10 @@ impl Leader for BatchEvaluation {
 
     fn postpone_for(&self, need: Need) -> bool {
         self.host.postpone_for(need)
+    }
+
+    fn delivers_double_answers(&self) -> bool {
+        self.delivers_double_answers
     }
 
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64 {

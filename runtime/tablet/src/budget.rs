@@ -41,6 +41,12 @@ pub fn answer_max_bytes(value_max_bytes: usize) -> usize {
     ANSWER_MAX_BYTES.max(value_max_bytes.saturating_add(OPERATIONS_ROOM_BYTES))
 }
 
+/// Returns the limit on the answer of a script in one tablet, from state format 13 on. This *double answer*
+/// fits a value twice, because Laravel's queue pops a job together with its reserved copy.
+pub fn double_answer_max_bytes(value_max_bytes: usize) -> usize {
+    answer_max_bytes(value_max_bytes.saturating_mul(2))
+}
+
 /// The memory budget of one command, and the bytes that its current operation has used.
 pub struct Meter {
     /// False for log entries without a budget, which are applied as earlier releases apply them, and for the

@@ -79,6 +79,8 @@ impl Need {
     pub const DELAYED_FLUSH: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
     /// The expiry of a very large string is renewed, which should not write its value again.
     pub const RENEWED_STRING: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
+    /// A script's answer exceeds the limit of other commands (`double_answer_max_bytes`).
+    pub const DOUBLE_ANSWER: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
     /// The tablet's clock is ahead of the servers' time.
     pub const CLOCK_SET_BACK: Need = Need { capability: Capability::ConditionalDeletes, is_required: false };
 

@@ -110,7 +110,7 @@ use std::sync::Arc;
 
 use apply::ApplyContext;
 pub use batch::{EntryTerms, Layout};
-pub use budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, WORK_MAX_BYTES, answer_max_bytes};
+pub use budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, WORK_MAX_BYTES, answer_max_bytes, double_answer_max_bytes};
 use bytes::Bytes;
 pub use capabilities::{Need, refusal_before_large_elements};
 pub use clock::CLOCK_AHEAD_MAX_MS;

@@ -8,8 +8,8 @@ use bytes::BytesMut;
 use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
 use dkc_cluster::config::{Parameters, Protocol};
 use dkc_cluster::control::{ControlReply, DataRequest};
-use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Request};
-use dkc_kv::operation::{Act, End, ListAct};
+use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Request, WIRE_VERSION_DOUBLE_ANSWERS};
+use dkc_kv::operation::{Act, End, ListAct, Script};
 use dkc_kv::{Capability, Command, Operation, Operations, Reply, VALUE_MAX_BYTES_LIMIT, Value};
 use uuid::Uuid;
 
@@ -18,6 +18,7 @@ use crate::lab::{Lab, Server, wait_for};
 use crate::misbehaving_slaves::{ask, request, try_connect};
 use crate::rolling_upgrade::start_with_wire;
 use crate::scripts::redis;
+use crate::service::purged_index;
 use crate::slave::Application;
 
 const FORMAT: u32 = Capability::LargeElements.state_format();
@@ -143,14 +144,10 @@ fn a_retried_pop_gets_its_large_job_from_the_next_leader_before_the_new_format()
 
 #[test]
 fn a_script_whose_writes_and_reply_exceed_an_ordinary_frame_is_replicated() {
-    let change = |all: &mut Parameters| {
-        (all.value_max_bytes, all.script_timeout_ms) = (VALUE_MAX_BYTES_LIMIT as u64, 20_000);
-        all.log_segment_bytes = all.value_max_bytes + (1 << 20);
-    };
     // With two servers, no entry commits without the follower.
-    let lab = Lab::bootstrapped(2, 1, change);
+    let lab = Lab::bootstrapped(2, 1, with_largest_values);
     lab.wait_for_leaders();
-    let (_slave, listen) = lab.slave_of(Protocol::Redis, change, None);
+    let (_slave, listen) = lab.slave_of(Protocol::Redis, with_largest_values, None);
     let (mut application, bytes) = (Application::connect(&listen), FRAME_MAX_BYTES / 3 + 1);
     let bulk = format!("${bytes}\r\n{}\r\n", "j".repeat(bytes));
     application.check(&format!("*3\r\n$5\r\nRPUSH\r\n$1\r\nq\r\n{bulk}"), ":1\r\n");
@@ -159,6 +156,77 @@ fn a_script_whose_writes_and_reply_exceed_an_ordinary_frame_is_replicated() {
         "local job = redis.call('lpop', 'q') redis.call('set', '{q}reserved', job) return {job, job}";
     application.check(&format!("EVAL \"{script}\" 1 q\r\n"), &format!("*2\r\n{bulk}{bulk}"));
     application.check("LLEN q\r\nSTRLEN {q}reserved\r\n", &format!(":0\r\n:{bytes}\r\n"));
+}
+
+/// Reserves a job as Laravel does, and returns both the job and its reserved copy.
+const RESERVE: &str = "local job = redis.call('lpop', KEYS[1]) local reserved = cjson.decode(job) \
+    reserved[1] = reserved[1] + 1 reserved = cjson.encode(reserved) \
+    redis.call('zadd', '{q}reserved', 1, reserved) return {job, reserved}";
+
+/// Returns a job of this size in JSON, with its number of attempts.
+fn json_job(attempts: u8, bytes: usize) -> String {
+    format!("[{attempts},\"{}\"]", "j".repeat(bytes - 6))
+}
+
+fn push_json_job(application: &mut Application, bytes: usize) {
+    let job = json_job(0, bytes);
+    application.check(&format!("*3\r\n$5\r\nRPUSH\r\n$1\r\nq\r\n${bytes}\r\n{job}\r\n"), ":1\r\n");
+}
+
+fn with_largest_values(all: &mut Parameters) {
+    (all.value_max_bytes, all.script_timeout_ms) = (VALUE_MAX_BYTES_LIMIT as u64, 20_000);
+    (all.log_segment_bytes, all.persist_interval_ms) = (all.value_max_bytes + (1 << 20), 100);
+}
+
+#[test]
+fn a_script_reserves_the_largest_job_and_returns_it_twice() {
+    // With two servers, no entry commits without the follower.
+    let lab = Lab::bootstrapped(2, 1, with_largest_values);
+    lab.wait_for_leaders();
+    let (_slave, listen) = lab.slave_of(Protocol::Redis, with_largest_values, None);
+    let (mut application, bytes) = (Application::connect(&listen), VALUE_MAX_BYTES_LIMIT);
+    push_json_job(&mut application, bytes);
+    let [job, reserved] = [0, 1].map(|attempts| format!("${bytes}\r\n{}\r\n", json_job(attempts, bytes)));
+    application.check(&format!("EVAL \"{RESERVE}\" 1 q\r\n"), &format!("*2\r\n{job}{reserved}"));
+    application.check("LLEN q\r\nZCARD {q}reserved\r\n", ":0\r\n:1\r\n");
+    let format = Capability::ConditionalDeletes.state_format();
+    wait_for("the new format", || lab.servers.iter().all(|server| formats_of(server).state == format));
+}
+
+#[test]
+fn a_double_answer_is_refused_without_effect_for_an_older_slave_and_survives_a_snapshot() {
+    let mut lab = Lab::bootstrapped(3, 1, with_largest_values);
+    lab.wait_for_leaders();
+    lab.servers[2].kill();
+    let (mut slave, listen) = lab.slave_of(Protocol::Redis, with_largest_values, None);
+    slave.stop();
+    start_with_wire(&mut slave, WIRE_VERSION_DOUBLE_ANSWERS - 1);
+    wait_for("the slave answers", || slave.try_node_status().is_some());
+    let (mut application, bytes) = (Application::connect(&listen), FRAME_MAX_BYTES / 2 + 1);
+    push_json_job(&mut application, bytes);
+    let refusal = application.line(&format!("EVAL \"{RESERVE}\" 1 q\r\n"));
+    assert!(refusal.starts_with("-TOOLARGE"), "{refusal}");
+
+    let (digest, source) = (dkc_script::digest(RESERVE.as_bytes()), RESERVE.into());
+    let script = Script { digest, source, keys: vec!["q".into()], ..Script::default() };
+    let reserve = Operation { key: "q".into(), act: Act::Script(Box::new(script)) };
+    let reserve = Operations::one(Namespace::default(), reserve).into_command();
+    let jobs = [0, 1].map(|attempts| Value::Text(json_job(attempts, bytes).into()));
+    let wanted = Reply::Value(Script::answer(Value::Array(jobs.into()), Vec::new()));
+    assert!(write_in_session(&lab, reserve.clone(), 1, false).1 == wanted);
+
+    // The server that was away gets the session's reply in a snapshot.
+    let reserved_at = lab.servers[0].status().tablets[0].last_index;
+    let filler = "f".repeat(8 << 20);
+    wait_for("both purge their logs", || {
+        lab.servers[0].set("filler", &filler);
+        lab.servers[..2].iter().all(|server| purged_index(server) >= reserved_at)
+    });
+    lab.servers[2].start();
+    lab.servers[2].wait_until_responsive();
+    wait_for("the snapshot", || lab.servers[2].status().tablets[0].applied_index > reserved_at);
+    lab.servers[0].kill();
+    assert!(write_in_session(&lab, reserve, 1, true).1 == wanted);
 }
 
 #[test]

@@ -197,6 +197,13 @@ fn a_rolling_restart_moves_leaders_first_each_time_and_spreads_them_again() {
     });
 }
 
+/// Returns the index up to which the server has purged the log of tablet 0.
+pub fn purged_index(server: &Server) -> u64 {
+    let ControlReply::Text(text) = server.ask(&ControlRequest::Metrics) else { panic!("no metrics") };
+    let line = text.lines().find(|line| line.starts_with("dkc_raft_purged_index{group=\"1\"}"));
+    line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("the purged index")
+}
+
 #[test]
 fn a_server_that_was_away_while_the_log_was_purged_gets_a_snapshot() {
     let change = |parameters: &mut dkc_cluster::config::Parameters| {
@@ -211,12 +218,7 @@ fn a_server_that_was_away_while_the_log_was_purged_gets_a_snapshot() {
     for number in 0..count {
         assert!(is_stored(&lab.servers[0].set(&format!("big-{number}"), &value)));
     }
-    let purged = |server: &Server| -> u64 {
-        let ControlReply::Text(text) = server.ask(&ControlRequest::Metrics) else { panic!("no metrics") };
-        let line = text.lines().find(|line| line.starts_with("dkc_raft_purged_index{group=\"1\"}"));
-        line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("the purged index")
-    };
-    wait_for("both purge their logs", || purged(&lab.servers[0]) > 20 && purged(&lab.servers[1]) > 20);
+    wait_for("both purge their logs", || lab.servers[..2].iter().all(|server| purged_index(server) > 20));
 
     lab.servers[2].start();
     lab.servers[2].wait_until_responsive();

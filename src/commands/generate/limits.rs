@@ -90,6 +90,10 @@ pub static LIMITS: &[Limit] = &[
         "One Redis reply, unless `value_max_bytes` is larger (for `KEYS`, only above 100,000 keys)",
         dkc_tablet::ANSWER_MAX_BYTES,
     ),
+    byte_limit(
+        "Reply of a script in one slot, with the highest `value_max_bytes`",
+        2 * dkc_kv::VALUE_MAX_BYTES_LIMIT,
+    ),
     byte_limit("Data that one Redis command loads", dkc_tablet::WORK_MAX_BYTES),
     byte_limit("Rows that one Redis command, transaction or script changes", dkc_tablet::WORK_MAX_BYTES),
     byte_limit(

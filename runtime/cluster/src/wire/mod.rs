@@ -94,6 +94,8 @@ pub const WIRE_VERSION_MAINTENANCE: u8 = 18;
 pub const WIRE_VERSION_AGREED_TIME: u8 = 21;
 /// From this version on, a slave accepts that a write without effect is answered without a log entry.
 pub const WIRE_VERSION_NO_EFFECT: u8 = 21;
+/// From this version on, a node accepts frames of up to [`DOUBLE_ANSWER_FRAME_MAX_BYTES`].
+pub const WIRE_VERSION_DOUBLE_ANSWERS: u8 = Capability::ConditionalDeletes.wire_version();
 /// The body of the `PeerControl` request with which a slave asks for the servers' time. The `PeerAnswer` has
 /// the Unix time in milliseconds as a u64, or is empty while the server has not compared clocks.
 pub const AGREED_TIME: &[u8] = b"\x01agreed-time";
@@ -110,6 +112,9 @@ pub const FRAME_MAX_BYTES: usize = 80 * 1024 * 1024;
 /// The largest Raft append. From state format 12 on, an entry can have the largest reply beside the largest
 /// write. Releases before that format accept only [`FRAME_MAX_BYTES`].
 pub const APPEND_FRAME_MAX_BYTES: usize = FRAME_MAX_BYTES + dkc_kv::VALUE_MAX_BYTES_LIMIT;
+/// The largest append, chunk of a snapshot or answer from [`WIRE_VERSION_DOUBLE_ANSWERS`] on. Each may carry
+/// the reply of a script that returns the largest value twice.
+pub const DOUBLE_ANSWER_FRAME_MAX_BYTES: usize = APPEND_FRAME_MAX_BYTES + dkc_kv::VALUE_MAX_BYTES_LIMIT;
 /// The largest value in a reply if [`Request::reply_is_bounded`] is set. For a larger value, only its size is
 /// returned.
 pub const REPLY_BOUNDED_MAX_BYTES: usize = 64 * 1024;

@@ -346,9 +346,10 @@ impl Proposer {
         if batch.items.iter().any(|item| item.needs_evaluation()) {
             self.machine.prefetch_batch(&batch).await;
             doubts.extend(batch.items.iter().map(Item::watches_in_doubt));
+            let delivers_double_answers = taken.iter().all(|it| it.respond.accepts_double_answer());
             let first;
             EvaluatedBatch { first, batch, large_answers, unlogged } =
-                self.evaluator.rehearse(batch, terms).await;
+                self.evaluator.rehearse_with(batch, terms, delivers_double_answers).await;
             doubts.drain(..first);
             let rest = taken.split_off(first + batch.items.len());
             taken.drain(..first).chain(rest).for_each(|left_out| left_out.respond.send(Answer::Busy));

@@ -105,6 +105,20 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         Ok(Value::Integer(count))
     }
 
+    /// Aborts a script whose answer exceeds the limit of other commands, unless it may have a double answer.
+    pub fn admit_double_answer(&mut self, bytes: usize) -> Result<(), ScriptAbort> {
+        if self.command.all.len() == 1
+            && bytes <= crate::double_answer_max_bytes(self.context.tablet.value_max_bytes)
+            && self.leader.delivers_double_answers()
+        {
+            if self.context.tablet.meets(Need::DOUBLE_ANSWER) {
+                return Ok(());
+            }
+            self.postpone_for(Need::DOUBLE_ANSWER)?;
+        }
+        Err(ScriptAbort::because("has too large an answer"))
+    }
+
     /// Aborts the script if the leader will meet the need and then run it again.
     fn postpone_for(&mut self, need: Need) -> Result<(), ScriptAbort> {
         self.usage.is_postponed = self.leader.postpone_for(need);

@@ -95,6 +95,10 @@ pub trait Leader {
     fn postpone_for(&self, _need: Need) -> bool {
         false
     }
+    /// Whether all senders of the batch can receive an answer of [`crate::double_answer_max_bytes`].
+    fn delivers_double_answers(&self) -> bool {
+        false
+    }
     /// Returns the number of clients that will receive a message.
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64;
     /// Answers `PUBSUB` for a script. Returns `None` if the leader cannot.
@@ -412,7 +416,7 @@ fn evaluate_command<R: Rows>(
         bytes += answer.size_bytes();
         match (&operation.act, Value::Fault(Fault::AnswerTooLarge)) {
             (Act::Script(_), _) if bytes > answer_max_bytes => {
-                Err(ScriptAbort::because("has too large an answer"))
+                calls.admit_double_answer(bytes).map(|()| answer)
             }
             (_, error) if bytes > answer_max_bytes || answer == error => {
                 Err(ScriptAbort(abort_text(operations, &error)))
