@@ -8,10 +8,16 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use dkc_base::ids::TabletId;
 use dkc_cluster::control::{ControlRequest, DataRequest};
+use dkc_cluster::layout::LayoutRecord;
+use dkc_cluster::ring::{founding_slots, slot_of};
+use dkc_kv::Key;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::applications::slaves;
+use crate::backup::client::Client;
 use crate::export::{content, records};
 use crate::kill_and_resume::kill_after_each_step_with;
 use crate::loopback::Loopback;
@@ -256,6 +262,67 @@ fn recover_applies_the_prepared_parts_of_a_commit_and_warns_of_one_that_fails() 
     for key in &keys[..2] {
         assert!(loopback.ok(&format!("data print -n c0 {key}")).contains("=> \"whole\""), "{key}");
     }
+}
+
+#[test]
+fn recover_keeps_the_twin_that_served_last_although_the_record_and_the_inventory_are_older() {
+    let ring = Ring { loopback: Loopback::bare(4), servers: 4 };
+    let (loopback, all) = (&ring.loopback, [0, 1, 2, 3]);
+    let members = all.map(|number| format!("127.0.0.1:{}", loopback.port(number))).join(" ");
+    loopback.ok(&format!("register cluster -n c0 --replicas 1 --tablets 4 {members}"));
+    let [port] = slaves(loopback, [("c0", "{app}")]);
+    let set_all = |value: &str| {
+        let mut client = Client::to(&port);
+        (0..100).for_each(|key| drop(client.ok(vec!["SET".into(), format!("k{key}").into(), value.into()])));
+    };
+    set_all("old");
+    let server_of = |key: &Key| {
+        let has_key = |number: &usize| {
+            let status = loopback.ask(*number, r#"{"do":"status"}"#)["status"]["role"]["server"].take();
+            let tablet = TabletId(status["tablets"][0]["tablet"].as_u64().unwrap() as _);
+            founding_slots(tablet, 4).contains(&slot_of(&key.namespace, &key.bytes))
+        };
+        all.into_iter().find(has_key).unwrap()
+    };
+    let old_key = Key { namespace: "{app}".parse().unwrap(), bytes: "k0".into() };
+    let outdated = BTreeSet::from([server_of(&old_key), server_of(&LayoutRecord::key())]);
+    let mut saved = Vec::from_iter(outdated.iter().map(|number| ring.dir(*number).join("data")));
+    saved.push(loopback.stage.inventory().to_owned());
+    loopback.ok("stop slave --id 0 --yes");
+    loopback.ok("stop cluster -n c0 --yes");
+    for path in &saved {
+        assert!(
+            Command::new("cp")
+                .arg("-a")
+                .arg(path)
+                .arg(path.with_extension("old"))
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+    loopback.ok("start cluster -n c0 --yes");
+    loopback.ok("start slave --id 0 --yes");
+    loopback.ok("modify namespace app --spread --yes");
+    set_all("new");
+    ring.kill(&all);
+    for path in &saved {
+        fs::remove_dir_all(path).unwrap();
+        fs::rename(path.with_extension("old"), path).unwrap();
+    }
+    ring.wipe(all.into_iter().find(|number| !outdated.contains(number)).unwrap());
+
+    let plan = loopback.ok("recover -n c0 --dry-run");
+    let output = loopback.run(&format!("recover -n c0 --backup all --confirm {}", word(&plan)));
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let advice = "--into-live --namespace '{app}' --as-namespace NEW";
+    assert!(output.status.success() && said.contains(advice), "{said}");
+    let count =
+        |name, value| loopback.ok(&format!("data export -n c0 --namespace {name}")).matches(value).count();
+    assert!(count("app", "\"new\"") > 0 && count("app", "\"old\"") == 0);
+    loopback.ok("backup verify all");
+    loopback.ok("restore -n c0 --backup all --into-live --namespace {app} --as-namespace older --yes");
+    assert_eq!(count("older", "\"old\""), 100);
 }
 
 /// Damages a record in the middle of the log, so that other records follow it.

@@ -3,22 +3,41 @@
 //! A backup has the rows of both twins ([`dkc_kv::layout`]), because a continuous backup builds on the
 //! unfinished copy. Its layout record says which twin had the data at the backup's moment.
 //!
+//! The tablets of a recovery are from different moments, so its record may be outdated or lost. Such a backup
+//! also has the link that each tablet stored, and the link of the newest driver decides.
+//!
 //! *Invariant:* neither the record nor the rows of a hidden twin are restored.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_base::ids::Namespace;
-use dkc_cluster::control::{ExportedContent, ExportedRecord};
+use dkc_base::ids::{Namespace, TabletId};
+use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord, SnapshotPage};
 use dkc_cluster::layout::{LayoutRecord, Link};
 use dkc_inventory::twins::{MovedNamespace, recorded_moves};
-use dkc_kv::layout::{Serving, records};
+use dkc_kv::change::Attributes;
+use dkc_kv::layout::{Link as TabletLink, Serving, records};
 
 use crate::released::manifests;
 use crate::{ArchiveError, Backup, Chunk, Manifest, Selection};
 
-/// A recovery prefers the hidden twin only if it has more than this many times the keys of the serving twin.
-/// A smaller difference may come from deletions, and the serving twin has the newer values.
-const FRAGMENT_RATIO: u64 = 2;
+/// The start of the keys beside the record that hold the links of a recovery's tablets, in JSON.
+const LINKS_PREFIX: &str = "links-";
+
+/// Returns the page that keeps a tablet's links in the backup of a recovery.
+#[doc(hidden)]
+pub fn page_of_links(tablet: TabletId, links: &[TabletLink]) -> SnapshotPage {
+    let key = Blob::from_bytes(format!("{LINKS_PREFIX}{tablet}").as_bytes());
+    let json = serde_json::to_vec(links).expect("links have no map");
+    let record = ExportedRecord::new(
+        key,
+        ExportedContent::String(Blob::from_bytes(&json)),
+        Attributes::default(),
+        false,
+    );
+    let stored = Vec::from_iter((!links.is_empty()).then_some(record));
+    SnapshotPage { namespace: records().clone(), records: stored, next: None }
+}
 
 /// The old names that forward to their twins.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,22 +49,40 @@ impl Moves {
         Moves(record.links.iter().map(moved).collect())
     }
 
-    /// Chooses the twins for a backup from `recover`. If it has lost writes, the record may lack a switch,
-    /// and either twin may be a fragment.
-    fn of_recovery(record: &LayoutRecord, manifest: &Manifest) -> Moves {
+    /// Returns the moves that the newest link of each pair of twins shows. A link in the middle of a switch
+    /// shows none.
+    fn of_tablets(links: &[TabletLink]) -> Moves {
+        let mut newest: Vec<&TabletLink> = Vec::new();
+        let mut by_age = Vec::from_iter(links);
+        by_age.sort_by_key(|link| Reverse(link.epoch));
+        for link in by_age {
+            if !newest.iter().any(|newer| newer.twins.overlaps(&link.twins)) {
+                newest.push(link);
+            }
+        }
+        let moves = newest.into_iter().filter_map(|link| {
+            let serving = link.serving.filter(|serving| *serving != Serving::Neither)?;
+            Some(MovedNamespace::towards(&link.twins, serving))
+        });
+        Moves(moves.collect())
+    }
+
+    /// Chooses the twins that served last, for a backup from `recover`. If such a twin has lost all its
+    /// keys, the other one takes its place.
+    fn of_recovery(record: &LayoutRecord, links: &[TabletLink], manifest: &Manifest) -> Moves {
         let is_complete = manifests::is_complete_recovery(manifest);
         let in_inventory = manifest.parameters.as_ref().map(recorded_moves).unwrap_or_default();
         // The inventory records a move only after its switch.
-        let running = record.running().map(MovedNamespace::from);
-        let switched = running.filter(|moved| !is_complete && in_inventory.contains(moved));
-        let mut moves = Moves(Vec::from_iter(switched)).or(Moves::of(record).0).or(in_inventory);
-        let hidden_keys = |moved: &MovedNamespace| -> u64 {
-            let hidden = manifest.chunks.iter().filter(|chunk| moved.rename(&chunk.namespace).is_some());
-            hidden.map(|chunk| chunk.keys).sum()
+        let switched =
+            record.running().map(MovedNamespace::from).filter(|moved| in_inventory.contains(moved));
+        let newer = if is_complete { Moves::default() } else { Moves::of_tablets(links).or(switched) };
+        let mut moves = newer.or(Moves::of(record).0).or(in_inventory);
+        let hides_keys = |moved: &MovedNamespace| {
+            manifest.chunks.iter().any(|chunk| chunk.keys > 0 && moved.rename(&chunk.namespace).is_some())
         };
         for moved in &mut moves.0 {
             let is_certain = is_complete && record.link_of(&moved.to).is_some();
-            if !is_certain && hidden_keys(moved) > FRAGMENT_RATIO * hidden_keys(&moved.reversed()) {
+            if !is_certain && hides_keys(moved) && !hides_keys(&moved.reversed()) {
                 *moved = moved.reversed();
             }
         }
@@ -86,25 +123,32 @@ pub struct BackupTwins {
 impl BackupTwins {
     /// Reads the layout record, if the backup has one.
     pub fn read(backup: &Backup) -> Result<BackupTwins, ArchiveError> {
-        let (key, mut stored) = (LayoutRecord::key(), None);
+        let (key, mut stored, mut stored_links) = (LayoutRecord::key(), None, Vec::new());
         for chunk in backup.manifest.chunks.iter().filter(|chunk| chunk.namespace == key.namespace) {
             backup.read_each(chunk, Selection::default(), &mut |record: &ExportedRecord| {
-                if let ExportedContent::String(value) = &record.content
-                    && record.key.to_bytes().is_ok_and(|name| name == key.bytes)
-                {
-                    stored = value.to_bytes().ok();
+                if let (Ok(name), ExportedContent::String(value)) = (record.key.to_bytes(), &record.content) {
+                    if name == key.bytes {
+                        stored = value.to_bytes().ok();
+                    } else if name.starts_with(LINKS_PREFIX.as_bytes()) {
+                        stored_links.extend(value.to_bytes());
+                    }
                 }
             })?;
         }
-        let record = stored.map(|bytes| LayoutRecord::decode(&bytes)).transpose();
-        let record = record.map_err(|why| ArchiveError::Damaged { path: backup.place().shown(), why })?;
-        Ok(BackupTwins::new(&record.unwrap_or_default(), &backup.manifest))
+        let damaged = |why| ArchiveError::Damaged { path: backup.place().shown(), why };
+        let record = stored.map(|bytes| LayoutRecord::decode(&bytes)).transpose().map_err(damaged)?;
+        let links: Result<Vec<Vec<TabletLink>>, _> =
+            stored_links.iter().map(|json| serde_json::from_slice(json)).collect();
+        let links =
+            links.map_err(|error| damaged(format!("the links of a tablet are unreadable: {error}")))?;
+        Ok(BackupTwins::new(&record.unwrap_or_default(), &links.concat(), &backup.manifest))
     }
 
-    fn new(record: &LayoutRecord, manifest: &Manifest) -> BackupTwins {
+    fn new(record: &LayoutRecord, links: &[TabletLink], manifest: &Manifest) -> BackupTwins {
         let unused = record.running().filter(|change| change.is_first).map(|change| change.to.clone());
         let is_uncertain = manifest.has_several_moments();
-        let moves = if is_uncertain { Moves::of_recovery(record, manifest) } else { Moves::of(record) };
+        let moves =
+            if is_uncertain { Moves::of_recovery(record, links, manifest) } else { Moves::of(record) };
         BackupTwins { moves, unused, stored: manifest.namespaces(), is_uncertain }
     }
 
@@ -211,11 +255,21 @@ mod tests {
     }
 
     fn twins_in(phase: Option<Phase>, manifest: &Manifest) -> BackupTwins {
+        twins_with_links(phase, &[], manifest)
+    }
+
+    /// Each of `links` is the epoch of one tablet, and the twin that served there.
+    fn twins_with_links(phase: Option<Phase>, links: &[(u64, Serving)], manifest: &Manifest) -> BackupTwins {
+        let link = |&(epoch, serving): &(u64, Serving)| TabletLink {
+            twins: spread().0[0].twins(),
+            serving: Some(serving),
+            epoch,
+        };
         let (serving, other) = if phase == Some(Phase::Copying) { ("{a}", "b") } else { ("b", "{a}") };
         let change = json!({"from": "{a}", "to": "b", "phase": phase, "is_first": true, "copied_keys": 0, "total_keys": 0});
         let record = json!({"links": [{"serving": serving, "other": other}], "change": change});
         let record: Option<LayoutRecord> = phase.map(|_| serde_json::from_value(record).unwrap());
-        BackupTwins::new(&record.unwrap_or_default(), manifest)
+        BackupTwins::new(&record.unwrap_or_default(), &Vec::from_iter(links.iter().map(link)), manifest)
     }
 
     #[test]
@@ -273,20 +327,27 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_keeps_the_newer_twin_unless_losses_have_left_only_a_fragment() {
+    fn a_recovery_keeps_the_twin_that_served_last_unless_it_has_lost_all_keys() {
+        use Serving::{Neither, OneSlot, Spread};
         let (copying, done) = (Some(Phase::Copying), Some(Phase::Done));
-        for (phase, stored, loss, in_inventory, kept) in [
-            (copying, "b", "LOST", "none", "b"),
-            (copying, "{a} b", "LOST", "none", "{a}"),
-            (copying, "{a} b b b", "LOST", "none", "b"),
-            (copying, "{a} b", "LOST", "{a}:b", "b"),
-            (copying, "{a} b b b", NOTHING_LOST, "{a}:b", "{a}"),
-            (done, "{a} {a} b", "LOST", "{a}:b", "b"),
-            (done, "{a} {a} {a} b", "LOST", "{a}:b", "{a}"),
-            (None, "{a}", NOTHING_LOST, "{a}:b", "{a}"),
+        let (no_links, before, after): (&[_], &[_], &[_]) =
+            (&[], &[(4, OneSlot)], &[(4, OneSlot), (8, Spread)]);
+        for (phase, links, stored, loss, in_inventory, kept) in [
+            (copying, before, "b", "LOST", "none", "b"),
+            (copying, no_links, "{a} b", "LOST", "none", "{a}"),
+            (copying, before, "{a} b b b", "LOST", "none", "{a}"),
+            (copying, after, "{a} b b b", "LOST", "none", "b"),
+            (copying, after, "{a} {a} {a} b", "LOST", "none", "b"),
+            (copying, no_links, "{a} b", "LOST", "{a}:b", "b"),
+            (copying, before, "{a} b b b", NOTHING_LOST, "{a}:b", "{a}"),
+            (done, no_links, "{a} {a} b", "LOST", "{a}:b", "b"),
+            (done, &[(4, OneSlot), (5, Neither)], "{a} {a} {a} b", "LOST", "none", "b"),
+            (done, &[(16, OneSlot), (8, Spread)], "{a} b b b", "LOST", "{a}:b", "{a}"),
+            (None, after, "{a} {a} {a} b", "LOST", "none", "b"),
+            (None, no_links, "{a}", NOTHING_LOST, "{a}:b", "{a}"),
         ] {
-            let twins = twins_in(phase, &recovery(stored, loss, in_inventory));
-            assert_eq!(Vec::from_iter(twins.namespaces()), [&name(kept)], "{phase:?}, {stored}, {loss}");
+            let twins = twins_with_links(phase, links, &recovery(stored, loss, in_inventory));
+            assert_eq!(Vec::from_iter(twins.namespaces()), [&name(kept)], "{phase:?}, {links:?}, {stored}");
         }
     }
 

@@ -51,6 +51,8 @@ pub enum Call {
     SalvageCommits(Vec<TabletId>),
     /// Makes later pages of `dkcd salvage` include the prepared parts of these attempts. Idempotent.
     SalvageResolve(Vec<String>),
+    /// Asks `dkcd salvage` which twins served in this tablet.
+    SalvageLinks(TabletId),
 }
 
 /// The reply to a [`Call`].
@@ -76,6 +78,8 @@ pub enum CallReply {
     Commits(Vec<String>),
     /// The tablets in which [`Call::SalvageResolve`] has failed.
     Unresolved(Vec<TabletId>),
+    /// The reply to [`Call::SalvageLinks`].
+    Links(Vec<dkc_kv::layout::Link>),
     /// The node does not know the call, because of its role or its release. Nothing has changed.
     Unknown,
     /// The call has failed. The text is only for people.

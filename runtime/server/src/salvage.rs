@@ -18,6 +18,7 @@ use dkc_cluster::config::{NodeConfig, Role, ServerRole, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::ring::{ALL_SLOTS, founding_slots};
 use dkc_cluster::salvage::{SalvagedReplica, SalvagedServer, SlotRange};
+use dkc_kv::layout::Link;
 use dkc_kv::operation::transaction::AttemptId;
 use dkc_log::SharedLog;
 use dkc_node::config::ConfigError;
@@ -29,6 +30,7 @@ use dkc_raft::read::consistent_snapshot::{FrozenTablet, FrozenTabletReader};
 use dkc_raft::repair::salvage::{SalvageError, replay_meta, replay_tablet, resolve_parts};
 use dkc_raft::{Machine, TabletBounds};
 use dkc_storage::Storage;
+use dkc_tablet::{NamespaceRead, NamespaceReply};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -167,6 +169,13 @@ impl Salvager {
         failed
     }
 
+    fn links(&self, tablet: TabletId) -> Result<Vec<Link>, String> {
+        match self.reader_for(tablet)?.read_namespace(&NamespaceRead::Summary) {
+            Ok(NamespaceReply::Summary(_, _, report)) => Ok(report.links),
+            _ => Err(format!("tablet {tablet} has no summary")),
+        }
+    }
+
     async fn page(&self, tablet: TabletId, slots: &[SlotRange], cursor: Option<&str>) -> ControlReply {
         match self.reader_for(tablet) {
             Ok(open) => {
@@ -263,6 +272,9 @@ impl Handler for Salvager {
                 Call::SalvageCommits(tablets) => CallReply::Commits(self.commits(&tablets)),
                 Call::SalvageResolve(names) => {
                     CallReply::Unresolved(self.resolve(&names.iter().map(String::as_str).gather()))
+                }
+                Call::SalvageLinks(tablet) => {
+                    self.links(tablet).map_or_else(CallReply::Failed, CallReply::Links)
                 }
                 _ => CallReply::Unknown,
             }

@@ -12,6 +12,7 @@
 use std::path::{Path, PathBuf};
 
 use dkc_archive::seal::{self, Identities};
+use dkc_archive::twins::page_of_links;
 use dkc_archive::{
     Backup, BackupProgress, ChunkOptions, Manifest, Selection, TabletWriter, UnfinishedBackup,
 };
@@ -202,6 +203,12 @@ impl Servers<'_> {
             if cursor.is_none() {
                 break;
             }
+        }
+        // A release up to 0.4.0 does not know the call.
+        if let CallReply::Links(links) =
+            salvager.client.call(&Call::SalvageLinks(part.tablet), PAGE_TIMEOUT).await?
+        {
+            copy.take(&page_of_links(part.tablet, &links))?;
         }
         progress.manifest.chunks.extend(copy.finish()?);
         progress.done.push(part.tablet);
