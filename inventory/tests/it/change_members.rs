@@ -632,7 +632,7 @@ fn a_subcommand_that_the_ring_would_refuse_is_refused_before_confirmation() {
         &stage,
         RingSubcommand::Merge,
         &[],
-        "MERGE is not possible: no member is [Pending]; next: SERVICEIN or SERVICEOUT",
+        "MERGE is not possible: the tablets are already balanced, and no member is [Pending]; next: SERVICEIN or SERVICEOUT",
     );
     check(&stage, RingSubcommand::CompleteMerge, &[], &format!("COMPMERGE is not possible: {idle}"));
     check(&stage, RingSubcommand::AbortMerge, &[], &format!("ABORTMERGE is not possible: {idle}"));

@@ -139,7 +139,11 @@ impl MetaState {
         }
         self.bootstrapped_ring()?;
         if !self.needs_merge() {
-            return refuse_in_state("MERGE", "no member is [Pending]".into(), "SERVICEIN or SERVICEOUT");
+            return refuse_in_state(
+                "MERGE",
+                "the tablets are already balanced, and no member is [Pending]".into(),
+                "SERVICEIN or SERVICEOUT",
+            );
         }
         self.begin_merge(plan)
     }

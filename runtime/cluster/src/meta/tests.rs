@@ -329,7 +329,7 @@ fn a_change_in_the_wrong_state_is_refused_with_the_state_and_the_next_step() {
     check(
         &mut state,
         MemberChange::Merge,
-        "MERGE is not possible: no member is [Pending]; next: SERVICEIN or SERVICEOUT",
+        "MERGE is not possible: the tablets are already balanced, and no member is [Pending]; next: SERVICEIN or SERVICEOUT",
     );
     check(&mut state, node_in(9), "no member has node id 9");
     check(&mut state, node_in(1), "done");
