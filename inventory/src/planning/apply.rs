@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::ClusterName;
+use dkc_cluster::config::FormatHold;
+use dkc_kv::Capability;
 
 use super::authority::{Authorities, AuthorityView, issue_certificate, lacks_access};
 use super::deploy::{
@@ -20,7 +22,7 @@ use super::revoke_access::revocation_steps;
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::timeouts::{timeouts_refusal, wanted_timeouts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, grants};
-use crate::deployment::config_drift::{ConfigAction, closed_by_reload};
+use crate::deployment::config_drift::{ConfigAction, closed_by_reload, file_in_use};
 use crate::deployment::render;
 use crate::edit::record_deployed;
 use crate::facts::observed::ObservedState;
@@ -87,7 +89,15 @@ pub(super) fn apply_to(
     }
     let mut rolling =
         RollingApply { inventory, observed, request, authorities, steps: Steps::default(), next_turn: 0 };
+    let mut ends_hold = false;
     for (name, nodes) in by_cluster {
+        if let Some(hold) = nodes.iter().find_map(|(place, _)| ended_hold(inventory, place)) {
+            ends_hold = true;
+            plan.impact.push(format!(
+                "{name} no longer holds its disk formats, so the next write can prevent a rollback to {}",
+                hold.release()
+            ));
+        }
         refusals.extend(rolling.cluster(name, nodes, &mut plan));
     }
     PlanRefusals::unless_empty(refusals).map_err(|refused| refused.with_silent_hint(&request.operation))?;
@@ -98,7 +108,18 @@ pub(super) fn apply_to(
     plan.target =
         record_deployed(inventory, &plan.recorded(super::RecordedFact::Deployed)).inventory.generation;
     plan.undo = "undo the inventory change, then apply config again".into();
+    if ends_hold {
+        plan.undo += "; a newer disk format that has started meanwhile stays";
+    }
     Ok(plan)
+}
+
+/// Returns the hold of a running server, if the inventory allows a format that this hold forbids.
+fn ended_hold(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<FormatHold> {
+    let held = file_in_use(&place.view()).filter(|_| place.node.is_server())?.added.format_hold()?;
+    let wanted = inventory.added_parameters_of(inventory.clusters.get(place.node.cluster())?).format_hold();
+    let is_freed = |format| !held.allows_state(format) && wanted.is_none_or(|hold| hold.allows_state(format));
+    Capability::ALL.iter().any(|capability| is_freed(capability.state_format())).then_some(held)
 }
 
 /// Builds the steps of a rolling configuration change. `next_turn` numbers the next free phase.
