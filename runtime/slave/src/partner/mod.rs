@@ -180,6 +180,8 @@ impl Follower {
                 let directory = self.directory.clone();
                 run_blocking_io(move || saved::remove(&directory)).await
             }
+            // A slave without pairs, such as a backup node, has no application that could follow.
+            Some(_) if granted.is_empty() && self.slave.in_use.config().pairs().is_empty() => Ok(()),
             Some(_) if is_same && !known.is_some_and(is_usable) => self.obtain_certificate(own_cluster).await,
             Some(_) if !is_same && own_cluster.role != ClusterRole::Standby => {
                 self.obtain_certificate(own_cluster).await
