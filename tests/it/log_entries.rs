@@ -34,6 +34,8 @@ fn idle_workers_and_a_pipeline_that_is_ordered_by_slot_need_few_log_entries() {
     let loopback = Loopback::registered(1);
     loopback.ok("modify config -n c0 pipelines_by_slot=other,{fast}");
     let [strict, fast] = slaves(&loopback, [("c0", "strict"), ("c0", "fast")]);
+    let repeated = loopback.dkc("modify config -n c0 pipelines_by_slot=other,{fast}");
+    repeated.ok().says("has the namespace other").never_says("has the namespace {fast}");
     let scripts = (0..100).map(|key| format!("eval \"return redis.call('incr', KEYS[1])\" 1 k{}", key % 50));
     let scripts = Vec::from_iter(scripts);
     let [in_order, by_slot] = [&strict, &fast].map(|port| {

@@ -7,6 +7,7 @@ use dkc_base::ids::{
 };
 use dkc_base::ordering::{Gather, Order};
 use dkc_base::text::join;
+use dkc_cluster::config::{AddedParameters, Setting};
 use dkc_cluster::ring::{REPLICAS_MAX, SERVERS_MAX, tablets_wanted};
 
 use super::parameters::{apply_hint, change, check_cluster, check_new, prefer_group};
@@ -329,8 +330,25 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
     keep_memcached_limit(inventory, &mut after, &request.name);
     lines.extend(fit_segments(&mut after, &request.name, &request.set));
     check_cluster(inventory, &after, &request.name)?;
+    lines.extend(unused_namespace_notes(&after, request));
     lines.extend(apply_hint(&after, &request.name).filter(|_| *inventory != after));
     Ok(EditOutcome::from(inventory, after, lines))
+}
+
+/// Returns a note for each new name in `pipelines_by_slot` that may be a typing error. It is no refusal,
+/// because a slave that has joined with a token may use the namespace.
+fn unused_namespace_notes(inventory: &Inventory, request: &ModifyCluster) -> Vec<String> {
+    let Some(Setting::Text(list)) = request.set.get(AddedParameters::PIPELINES_BY_SLOT) else {
+        return Vec::new();
+    };
+    let bare = |name: &str| name.replace(['{', '}'], "");
+    let is_used = |name: &str| {
+        inventory.pairs_of(&request.name).any(|pair| bare(pair.namespace.as_str()) == bare(name))
+    };
+    let unused = list.split([',', ' ', ';']).filter(|name| !matches!(*name, "" | "none") && !is_used(name));
+    unused
+        .map(|name| format!("note: no registered pair of {} has the namespace {name}", request.name))
+        .collect()
 }
 
 /// Removes a cluster from the inventory. Refused while slaves use it or it is installed.
