@@ -67,7 +67,7 @@ impl Dialect for MemcacheDialect {
         let (key, binary) = encode_key(key);
         let left_s = |until_ms: u64| until_ms.saturating_sub(now_ms).div_ceil(1000);
         match held {
-            Some(UpstreamRecord { content: Content::String(value), flags, expires_at_ms })
+            Some(UpstreamRecord { content: Content::String(value), flags, expires_at_ms, .. })
                 if expires_at_ms.is_none_or(|until_ms| until_ms > now_ms) =>
             {
                 let exptime = match expires_at_ms.map(left_s) {
@@ -139,7 +139,7 @@ mod tests {
         let now_ms = 1_700_000_000_000;
         let encode_write = |key: &'static [u8], expires_at_ms| {
             let key = UpstreamKey { database: 0, bytes: key.into() };
-            let held = UpstreamRecord { content: Content::String("v".into()), flags: 3, expires_at_ms };
+            let held = UpstreamRecord::new(Content::String("v".into()), 3, expires_at_ms);
             let mut out = BytesMut::new();
             MemcacheDialect.put_write(&key, Some(&held), now_ms, &mut out);
             String::from_utf8(out.to_vec()).unwrap()

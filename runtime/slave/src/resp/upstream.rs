@@ -3,6 +3,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dkc_base::ids::HostAddress;
+use dkc_kv::model::FieldExpiries;
 use dkc_kv::operation::Content;
 use dkc_kv::rdb;
 use dkc_resp::reply::{ServerReply, parse, parse_many};
@@ -129,8 +130,11 @@ impl Dialect for RedisDialect {
         if is_no_database(&all[0]) { Ok(Some(false)) } else { check_no_error(&all).map(|()| Some(true)) }
     }
 
-    fn unpack(&self, payload: &Bytes) -> Result<Content, String> {
-        rdb::decode_any(payload).map_err(|_| "its type is unknown to dkc".into())
+    fn unpack(&self, payload: &Bytes) -> Result<(Content, FieldExpiries), String> {
+        match rdb::file::decode_dump(payload) {
+            Ok((Some(content), field_expiries)) => Ok((content, field_expiries)),
+            _ => Err("its type is unknown to dkc".into()),
+        }
     }
 
     fn put_write(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut) {

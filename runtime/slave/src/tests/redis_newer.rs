@@ -7,7 +7,7 @@ use super::differential::{Random, commands};
 use super::redis::{Answers, Redis, RespReply, both, comparable, encode};
 use super::*;
 
-const SERVERS: [&str; 2] = [
+pub(super) const SERVERS: [&str; 2] = [
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/redis/bin/redis-server"),
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/valkey/bin/valkey-server"),
 ];

@@ -42,11 +42,14 @@ impl Upstream {
             }
         };
         let now_ms = of_servers::now_ms();
+        let expires_at_ms = |left_ms: Option<u64>| left_ms.map(|left_ms| now_ms.saturating_add(left_ms));
         let held = |answer: Lookup| match answer {
-            Lookup::Found { content, flags, left_ms } => Some(UpstreamRecord {
-                content,
-                flags,
-                expires_at_ms: left_ms.map(|left_ms| now_ms.saturating_add(left_ms)),
+            Lookup::Found { content, flags, left_ms } => {
+                Some(UpstreamRecord::new(content, flags, expires_at_ms(left_ms)))
+            }
+            Lookup::Unpacked { content, field_expiries, left_ms } => Some(UpstreamRecord {
+                field_expiries,
+                ..UpstreamRecord::new(content, 0, expires_at_ms(left_ms))
             }),
             Lookup::Missing | Lookup::Collection => None,
         };
@@ -91,12 +94,13 @@ impl Upstream {
     }
 
     fn unpack_dump(&self, dump: Lookup) -> Result<Lookup, String> {
-        let Lookup::Found { content: Content::String(payload), flags, left_ms } = dump else {
+        let Lookup::Found { content: Content::String(payload), left_ms, .. } = dump else {
             // The key was deleted in the upstream between the first lookup and this second one.
             return Ok(Lookup::Missing);
         };
-        let content = self.dialect.unpack(&payload).map_err(|reason| self.import_error(&reason))?;
-        Ok(Lookup::Found { content, flags, left_ms })
+        let (content, field_expiries) =
+            self.dialect.unpack(&payload).map_err(|reason| self.import_error(&reason))?;
+        Ok(Lookup::Unpacked { content, field_expiries, left_ms })
     }
 
     fn fetch_error(&self, reason: &str) -> String {

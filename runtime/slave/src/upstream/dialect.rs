@@ -2,6 +2,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use dkc_base::ids::HostAddress;
+use dkc_kv::model::FieldExpiries;
 use dkc_kv::operation::Content;
 pub(crate) use dkc_resp::reply::{block, line, spoken};
 pub(crate) use dkc_resp::topology::Topology;
@@ -25,7 +26,7 @@ pub(crate) trait Dialect: Send + Sync {
     fn put_collection_lookup(&self, _key: &UpstreamKey, _out: &mut BytesMut) {}
 
     /// Decodes the payload of a reply to [`Self::put_collection_lookup`].
-    fn unpack(&self, _payload: &Bytes) -> Result<Content, String> {
+    fn unpack(&self, _payload: &Bytes) -> Result<(Content, FieldExpiries), String> {
         Err("it has no collections".into())
     }
 
@@ -94,6 +95,15 @@ pub(crate) struct UpstreamRecord {
     pub flags: u32,
     /// The expiry time in milliseconds since the Unix epoch, or `None` if the key does not expire.
     pub expires_at_ms: Option<u64>,
+    /// The expiry times of a fetched hash's fields.
+    pub field_expiries: FieldExpiries,
+}
+
+impl UpstreamRecord {
+    /// Returns a record without expiring fields.
+    pub fn new(content: Content, flags: u32, expires_at_ms: Option<u64>) -> UpstreamRecord {
+        UpstreamRecord { content, flags, expires_at_ms, field_expiries: Vec::new() }
+    }
 }
 
 /// The result of looking up a key in the upstream.
@@ -108,6 +118,12 @@ pub(crate) enum Lookup {
     },
     /// The key exists but is not a string, so a second request must fetch it.
     Collection,
+    /// The result of that second request.
+    Unpacked {
+        content: Content,
+        field_expiries: FieldExpiries,
+        left_ms: Option<u64>,
+    },
 }
 
 /// Removes a completely parsed reply from the input and returns it. `read` holds the reply and its end

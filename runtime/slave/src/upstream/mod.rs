@@ -482,8 +482,7 @@ impl Upstream {
                 Reply::Record(record) if record.recache != Recache::default() => (record.version, None),
                 Reply::Record(record) => {
                     let content = Content::String(record.value);
-                    let held =
-                        UpstreamRecord { content, flags: record.flags, expires_at_ms: record.expires_at_ms };
+                    let held = UpstreamRecord::new(content, record.flags, record.expires_at_ms);
                     (record.version, Some(held))
                 }
                 Reply::WrongType => self.read_cluster_collection(key).await?,
@@ -507,10 +506,7 @@ impl Upstream {
                 // that no outdated value remains.
                 let content = content.filter(|_| field_expiries.is_empty());
                 let expires_at_ms = u64::try_from(*until_ms).ok();
-                Some((
-                    *version as u64,
-                    content.map(|content| UpstreamRecord { content, flags: 0, expires_at_ms }),
-                ))
+                Some((*version as u64, content.map(|content| UpstreamRecord::new(content, 0, expires_at_ms))))
             }
             // Release 0.2.0 refuses to dump a hash with expiring fields.
             [Value::Integer(version), _, Value::Error(_)] => Some((*version as u64, None)),

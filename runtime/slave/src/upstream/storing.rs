@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_cluster::ring::companion;
-use dkc_kv::operation::{Act, Content, KeyAct};
+use dkc_kv::operation::{Act, CompoundAct, Content, KeyAct};
 use dkc_kv::{Command, Expiry, Key, Operation, Operations, Refusal, Reply, StoreMode, Value, Write};
 use dkc_platform::clock::of_servers;
 use dkc_router::{Call, RouteError};
@@ -137,8 +137,14 @@ fn store_if_absent(
             };
             vec![Operation { key: name.clone(), act: rename }, on_key(expire)]
         }
-        None => {
+        None if held.field_expiries.is_empty() => {
             vec![on_key(KeyAct::Restore { content: held.content.clone(), expiry, replaces: false })]
+        }
+        None => {
+            let (content, field_expiries) = (held.content.clone(), held.field_expiries.clone());
+            let act =
+                CompoundAct::RestoreExpiringHash { content, field_expiries, expiry, replaces: false }.into();
+            vec![Operation { key: wanted.key.bytes.clone(), act }]
         }
     };
     write_call(Operations { key: wanted.key.clone(), watched: Some(watched), all })

@@ -300,6 +300,23 @@ async fn keys_that_cannot_be_migrated_stay_in_the_upstream() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis 8 and Valkey 9 from tests/install"]
+async fn a_hash_migrates_with_the_expiry_times_of_its_fields() {
+    for program in super::redis_newer::SERVERS {
+        let server = Redis::start_program(program, &[]);
+        let mut upstream = Answers::new(server.connect().await);
+        for line in ["HSET h a 1 b 2", "HPEXPIREAT h 4000000000000 FIELDS 1 a", "EXPIRE h 1000"] {
+            redis(&mut upstream, line).await;
+        }
+        let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Cluster).await;
+        let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+        for line in ["HPEXPIRETIME h FIELDS 2 a b", "HMGET h a b", "PERSIST h"] {
+            assert_eq!(redis(&mut client, line).await, redis(&mut upstream, line).await, "{program}: {line}");
+        }
+    }
+}
+
+#[tokio::test]
 #[ignore = "needs Redis"]
 async fn a_database_that_the_upstream_lacks_is_empty_and_stays_separate() {
     let server = Redis::start_with(&["--databases", "1"]);
