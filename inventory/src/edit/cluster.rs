@@ -335,18 +335,16 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
     Ok(EditOutcome::from(inventory, after, lines))
 }
 
-/// Returns a note for each new name in `pipelines_by_slot` that may be a typing error. It is no refusal,
-/// because a slave that has joined with a token may use the namespace.
+/// Returns a note for each name in a new value of `pipelines_by_slot` that no registered pair uses. The edit
+/// still succeeds, because a slave that has joined with a token may use the namespace.
 fn unused_namespace_notes(inventory: &Inventory, request: &ModifyCluster) -> Vec<String> {
     let Some(Setting::Text(list)) = request.set.get(AddedParameters::PIPELINES_BY_SLOT) else {
         return Vec::new();
     };
-    let bare = |name: &str| name.replace(['{', '}'], "");
-    let is_used = |name: &str| {
-        inventory.pairs_of(&request.name).any(|pair| bare(pair.namespace.as_str()) == bare(name))
-    };
-    let unused = list.split([',', ' ', ';']).filter(|name| !matches!(*name, "" | "none") && !is_used(name));
-    unused
+    let is_used =
+        |name| inventory.pairs_of(&request.name).any(|pair| AddedParameters::is_namespace_of(name, pair));
+    AddedParameters::names_in(list)
+        .filter(|name| *name != "none" && !is_used(name))
         .map(|name| format!("note: no registered pair of {} has the namespace {name}", request.name))
         .collect()
 }

@@ -132,11 +132,22 @@ impl AddedParameters {
     /// Returns whether a pair keeps a pipeline's order only within each slot. The list may name either layout
     /// of the namespace.
     pub fn orders_by_slot(&self, pair: &Pair) -> bool {
-        let bare = |name: &str| name.replace(['{', '}'], "");
-        let own = bare(pair.namespace.as_str());
         pair.protocol == Protocol::Redis
             && self.changed.contains_key(AddedParameters::PIPELINES_BY_SLOT)
-            && self.pipelines_by_slot.split([',', ' ', ';']).any(|name| bare(name) == own)
+            && Self::names_in(&self.pipelines_by_slot).any(|name| Self::is_namespace_of(name, pair))
+    }
+
+    /// Returns the names in a value of `pipelines_by_slot`.
+    #[doc(hidden)]
+    pub fn names_in(list: &str) -> impl Iterator<Item = &str> {
+        list.split([',', ' ', ';']).filter(|name| !name.is_empty())
+    }
+
+    /// Returns whether this name is the pair's namespace, in either layout.
+    #[doc(hidden)]
+    pub fn is_namespace_of(name: &str, pair: &Pair) -> bool {
+        let bare = |name: &str| name.replace(['{', '}'], "");
+        bare(name) == bare(pair.namespace.as_str())
     }
 
     /// Returns the number of a server's worker threads, if it is set.
