@@ -28,7 +28,7 @@ pub struct Overlay {
     hasher: RandomState,
     /// The rows that existed at the last scan.
     by_order: Mutex<BTreeMap<Vec<u8>, usize>>,
-    /// The size of all changes, including those of the running command.
+    /// The size of all changed rows, whether or not the command that changed them has finished.
     bytes: usize,
     /// Present between `begin` and `commit` or `roll_back`.
     command: Option<RunningCommand>,

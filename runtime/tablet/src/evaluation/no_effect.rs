@@ -1,5 +1,6 @@
 //! Finds out whether a batch of plain writes would change nothing, so that the leader can answer it without a
-//! log entry. The rules for retries, sessions and expiry are those of scripts (see `unlogged.rs`).
+//! log entry. As with a script (`unlogged.rs`), a write still needs an entry if it is a retry, starts a
+//! session, or meets an expired key.
 //!
 //! The trial runs on a copy of the tablet's state, and ends at the first change. It loads little data, so a
 //! batch with an effect pays little for it.
