@@ -31,6 +31,17 @@ const SHORT_LOG_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 100
 const SHORTEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Group {
+    /// Lets the next [`Group::purge`] reach the entries that are applied now. It does not wait for that.
+    pub async fn prepare_purge(&self) {
+        let has_new_entries = {
+            let metrics = self.metrics.borrow_watched();
+            metrics.snapshot < metrics.last_applied
+        };
+        if has_new_entries {
+            let _ = self.raft.trigger().snapshot().await;
+        }
+    }
+
     /// Purges the log, at most up to `persisted`, the last entry that the state store has made durable.
     ///
     /// Normally the log must have grown by `PURGE_ENTRIES` first, and keeps its last `KEEP_ENTRIES`. If
@@ -55,8 +66,8 @@ impl Group {
             // purge.
             let _ = self.raft.trigger().snapshot().await;
         }
-        // openraft never purges beyond the recorded index, and under load that index is always behind `upto`.
-        // Each call therefore purges up to the index that the previous call recorded.
+        // openraft never purges beyond the recorded index. Without `prepare_purge`, a call therefore purges
+        // only up to the index that the previous call recorded.
         if snapshot > purged {
             let _ = self.raft.trigger().purge_log(upto).await;
             let target = upto.min(snapshot);

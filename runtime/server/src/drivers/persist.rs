@@ -42,6 +42,12 @@ impl Persister {
                 () = worker::idle(self.wait_to_persist()) => {}
                 () = self.disk.store().wait_until_full() => {}
             }
+            // Otherwise the entries of this ingestion would stay in the log until the next one.
+            if self.is_pressed() {
+                for group in self.replicas.all() {
+                    group.prepare_purge().await;
+                }
+            }
             match self.disk.store().ingest().await {
                 Ok(()) => self.purge().await,
                 // The log still holds these writes, because nothing is purged until an ingestion succeeds.
@@ -68,10 +74,14 @@ impl Persister {
         }
     }
 
+    /// Returns whether every group must purge as much as it can.
+    fn is_pressed(&self) -> bool {
+        let bytes_max = FORCE_PURGE_SEGMENTS * self.local.parameters().log_segment_bytes;
+        self.disk.is_full() || self.disk.log_usage().live_bytes > bytes_max
+    }
+
     async fn purge(&self) {
-        let log_bytes = self.disk.log_usage().live_bytes;
-        let is_pressed = self.disk.is_full()
-            || log_bytes > FORCE_PURGE_SEGMENTS * self.local.parameters().log_segment_bytes;
+        let (log_bytes, is_pressed) = (self.disk.log_usage().live_bytes, self.is_pressed());
         let may_wait =
             self.disk.free_bytes().is_ok_and(|free_bytes| log_bytes < free_bytes / FREE_SPACE_DIVISOR);
         for group in self.replicas.all() {
