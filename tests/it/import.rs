@@ -82,6 +82,7 @@ fn redis_files_and_hand_written_json_are_imported_and_exported() {
     an_export_for_redis_keeps_pending_entries_that_were_trimmed(&target);
     append_only_files_give_the_data_that_redis_has(&target);
     a_replay_keeps_prolonged_keys_and_reports_keys_that_it_cannot_follow(&target);
+    function_libraries_are_loaded_or_reported(&target);
     compressed_and_old_rdb_files_are_read(&target);
     hand_written_json_is_read_or_the_line_and_field_are_reported(&target);
     an_import_over_a_quota_warns_and_reports_the_evictions(&target);
@@ -177,6 +178,39 @@ fn a_replay_keeps_prolonged_keys_and_reports_keys_that_it_cannot_follow(target: 
         "{output}"
     );
     assert_eq!(ask(&target.port, "keys *"), "prolonged");
+}
+
+fn function_libraries_are_loaded_or_reported(target: &Target) {
+    let load = |name: &str, result: u8| {
+        let code = format!("redis.register_function('{name}', function() return {result} end)");
+        format!("function load replace \"#!lua name={name}\n{code}\"")
+    };
+    let redis = Redis::with_config("appendonly yes\nappendfsync always");
+    run_commands(&redis, &[load("changed", 1), load("deleted", 1), "set k v; save".into()].join("; "));
+    run_commands(
+        &redis,
+        &[load("changed", 2), load("added", 3), "function delete deleted".into()].join("; "),
+    );
+    let [snapshot, log] = ["dump.rdb", "appendonlydir"].map(|name| redis.directory.path().join(name));
+    let import = |path: &Path, options: &str| format!("data import -n c0 {} {options}", path.display());
+    let call = |name: &str| ask(&target.port, &format!("fcall {name} 0"));
+
+    target.loopback.dkc(&import(&log, "--dry-run")).ok().says("would load 2 function libraries");
+    assert!(call("changed").contains("not found"));
+    assert!(target.import(&log, 0).contains("2 function libraries loaded"));
+    assert_eq!([call("changed"), call("added")], ["2", "3"]);
+    assert!(call("deleted").contains("not found"));
+    target.loopback.dkc(&import(&snapshot, "--keep-existing")).ok().says("1 function library loaded");
+    assert_eq!([call("changed"), call("deleted")], ["2", "1"]);
+    target.import(&snapshot, 0);
+    assert_eq!(call("changed"), "1");
+
+    target.loopback.dkc(&import(&snapshot, "--namespace other")).exits(1).says("a Redis pair for other");
+    ask(&target.port, "function flush");
+    ask(&target.port, &load("changed", 4).replace("name=changed", "name=rival"));
+    assert!(target.import(&snapshot, 1).contains("\"changed\": ERR Function changed already exists"));
+    assert_eq!([call("changed"), call("deleted")], ["4", "1"]);
+    ask(&target.port, "function flush");
 }
 
 fn compressed_and_old_rdb_files_are_read(target: &Target) {

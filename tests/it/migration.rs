@@ -99,7 +99,13 @@ fn a_redis_under_writes_is_migrated_despite_a_kill_and_exported_again() {
     let long_member = "local m = ('m'):rep(200000) redis.call('zadd', 'long', 1, m .. 2, 1, m .. 1) \
                        return redis.call('hset', 'longer', m, m)";
     assert_eq!(run_command(&redis, &format!("eval \"{long_member}\" 0")), "1");
-    assert!(loopback.ok(&format!("{line} --dry-run")).contains("of database 1 into namespace default-1"));
+    run_command(
+        &redis,
+        "function load \"#!lua name=kept\nredis.register_function('seven', function() return 7 end)\"",
+    );
+    let preview = loopback.ok(&format!("{line} --dry-run"));
+    assert!(preview.contains("of database 1 into namespace default-1"), "{preview}");
+    assert!(preview.contains("would load 1 function library"), "{preview}");
     loopback.exits(&migrate(&redis, "--keep-existing"), 4);
     ask(&port, "set mine 1");
     assert!(loopback.exits(&line, 5).contains("--confirm c0"));
@@ -118,10 +124,7 @@ fn a_redis_under_writes_is_migrated_despite_a_kill_and_exported_again() {
     let stats = run_command(&redis, "info stats");
     assert!(stats.contains("sync_full:1\r") && stats.contains("sync_partial_ok:1\r"), "it resumes: {stats}");
 
-    ask(
-        &port,
-        "function load \"#!lua name=kept\nredis.register_function('seven', function() return 7 end)\"",
-    );
+    assert_eq!(ask(&port, "fcall seven 0"), "7");
     let loaded = load("redis-server", &export(&loopback, "default", "rdb", 0));
     assert_equal(2, &port, &[&loaded]);
     assert_eq!(run_command(&loaded, "fcall seven 0"), "7");

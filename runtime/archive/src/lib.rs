@@ -52,6 +52,8 @@ mod finished;
 pub mod growth;
 pub mod import;
 mod increment;
+#[doc(hidden)]
+pub mod libraries;
 pub mod lines;
 pub mod live;
 pub mod login_shell;

@@ -22,6 +22,7 @@ use dkc_platform::retry::Retry;
 
 use self::room::RoomCheck;
 use super::Server;
+use super::redis::libraries;
 use super::server::{evicted_count, word};
 use crate::errors::{CommandError, codes};
 use crate::execution::operation::load::LoadTarget;
@@ -88,7 +89,10 @@ pub async fn run(
         (!fits).then(|| RoomCheck { target: observed, meter: GrowthMeter::new(args.keep_existing, now_ms) });
     if session.settings.dry_run {
         let total = check_room(session, server, &mut source, room).await?;
-        return show_dry_run(session, &format!("{}, {target}", server.cluster), &args, &source, total);
+        let libraries = source.take_libraries();
+        let unloaded = libraries::load(session, server, &libraries, args.keep_existing).await?;
+        show_dry_run(session, &format!("{}, {target}", server.cluster), &args, &source, total, unloaded);
+        return session.exit_if_pending(total > 0);
     }
     if bound.is_some() && !fits {
         check_room(session, server, &mut source, room.take()).await?;
@@ -109,7 +113,9 @@ pub async fn run(
     }
     source.warnings().iter().for_each(|warning| session.ui.warn(warning));
     stored?;
-    let left_out = source.left_out();
+    let libraries = source.take_libraries();
+    let mut left_out = source.left_out();
+    left_out.extend(libraries::load(session, server, &libraries, args.keep_existing).await?);
     if left_out.is_empty() {
         return Ok(());
     }
@@ -212,16 +218,18 @@ fn show_dry_run(
     args: &Args,
     source: &Source<'_>,
     total: u64,
-) -> Result<(), CommandError> {
+    unloaded_libraries: Vec<String>,
+) {
     source.warnings().iter().for_each(|warning| session.ui.warn(warning));
-    source.left_out().iter().for_each(|line| session.ui.say(&format!("would leave out {line}")));
+    for line in source.left_out().into_iter().chain(unloaded_libraries) {
+        session.ui.say(&format!("would leave out {line}"));
+    }
     let except = if args.keep_existing { ", except keys that exist" } else { "" };
     session.ui.say(&format!(
         "would store {} in {place}{}{except}",
         numbers::count(total, "record"),
         expired_text(source)
     ));
-    session.exit_if_pending(total > 0)
 }
 
 async fn import_records(

@@ -2,9 +2,10 @@
 //! [`dkc_archive::migrate`] on a thread of its own. This file serves that thread's requests.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, mpsc as blocking};
+use std::sync::{Arc, Mutex, PoisonError, mpsc as blocking};
 use std::time::Duration;
 
+use dkc_archive::libraries::Libraries;
 use dkc_archive::migrate::{
     self, DatabaseToMigrate, MigrateError, Options, Preview, Report, Settings, Shell, SourceUrl,
 };
@@ -16,6 +17,7 @@ use dkc_inventory::planning::forecast::Growth;
 use dkc_platform::secrets;
 use tokio::sync::mpsc;
 
+use super::redis::libraries;
 use super::server::{self, Server, word};
 use crate::errors::{Advice, CommandError, State, codes, remedy};
 use crate::execution::operation::load::LoadTarget;
@@ -92,6 +94,7 @@ enum Call {
     Request(Box<ControlRequest>, blocking::SyncSender<Result<ControlReply, MigrateError>>),
     Confirm(String, blocking::SyncSender<Result<(), MigrateError>>),
     KeepCopy(String),
+    Libraries(Libraries),
     Begin(&'static str, u64),
     Advance(u64, String),
     End(String),
@@ -133,6 +136,10 @@ impl Shell for Channel {
     fn keep_copy(&self, reason: String) -> MigrateError {
         self.send(Call::KeepCopy(reason));
         MigrateError::Stopped
+    }
+
+    fn accept_libraries(&self, libraries: Libraries) {
+        self.send(Call::Libraries(libraries));
     }
 
     fn check_stop(&self) -> Result<(), MigrateError> {
@@ -185,10 +192,11 @@ pub async fn run(session: &mut Session, server: &mut Server, args: Args) -> Resu
     let options = options(session, server, args)?;
     check_no_upstream(session, &server.cluster, &options)?;
     check_accepts_writes(server).await?;
-    let job = &Arc::new(Job { options, client_certificate, starts_over });
+    let job = &Arc::new(Job { options, client_certificate, starts_over, libraries: Mutex::default() });
     if session.settings.dry_run {
         let (preview, growth) =
             run_migration_thread(session, server, job, Pass::DryRun, migrate::dry_run_with_growth).await?;
+        load_libraries(session, server, job).await?;
         show_dry_run(session, &server.cluster, &preview)?;
         admit(session, &server.cluster, &preview.databases, &growth, keeps_existing).await?;
         return session.exit_if_pending(!preview.databases.is_empty() || !preview.at_risk.is_empty());
@@ -198,7 +206,20 @@ pub async fn run(session: &mut Session, server: &mut Server, args: Args) -> Resu
     std::fs::create_dir_all(&directory).map_err(|error| file_error("create", &directory, &error))?;
     session.store.keep_out_of_git(DIRECTORY)?;
     let report = run_migration_thread(session, server, job, Pass::Copy, migrate::run_with).await?;
+    load_libraries(session, server, job).await?;
     finish(session, &server.namespace, report, keeps_existing)
+}
+
+/// Loads the source's function libraries. One that is left out only causes a warning, because the keys need
+/// not be copied again for it.
+async fn load_libraries(session: &mut Session, server: &Server, job: &Job) -> Result<(), CommandError> {
+    let found = std::mem::take(&mut *job.libraries.lock().unwrap_or_else(PoisonError::into_inner));
+    let left_out = libraries::load(session, server, &found, job.options.keeps_existing).await?;
+    left_out.iter().for_each(|line| session.ui.warn(&format!("left out: {line}")));
+    if !left_out.is_empty() {
+        session.ui.warn("before an application calls FCALL, load what is left out with FUNCTION LOAD");
+    }
+    Ok(())
 }
 
 /// Checks the quotas and the disks before any key is deleted. That reads every key, so it is skipped if
@@ -267,6 +288,8 @@ struct Job {
     options: Options,
     client_certificate: Option<(PathBuf, PathBuf)>,
     starts_over: bool,
+    /// The function libraries that the thread has read from the source.
+    libraries: Mutex<Libraries>,
 }
 
 /// Runs the migration or its dry run on a thread, and serves its calls until it ends.
@@ -279,7 +302,7 @@ async fn run_migration_thread<T: Send + 'static>(
 ) -> Result<T, CommandError> {
     let (calls, mut called) = mpsc::unbounded_channel();
     let channel = Channel { calls, interrupt: session.interrupt.clone() };
-    let (url, job) = (&job.options.url, job.clone());
+    let (url, libraries, job) = (&job.options.url, &job.libraries, job.clone());
     let thread = tokio::task::spawn_blocking(move || {
         let mut settings = Settings::from(&job.options);
         (settings.client_certificate, settings.starts_over) =
@@ -295,6 +318,7 @@ async fn run_migration_thread<T: Send + 'static>(
             Call::Request(request, answer) => drop(answer.send(requests.send(&request).await)),
             Call::Confirm(warning, answer) => drop(answer.send(requests.confirm(&warning))),
             Call::KeepCopy(reason) => requests.failure = Some(source_loss_error(reason)),
+            Call::Libraries(found) => *libraries.lock().unwrap_or_else(PoisonError::into_inner) = found,
             Call::Begin(name, total) => {
                 // The migration has recovered from whatever ended the previous phase.
                 phase

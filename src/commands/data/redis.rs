@@ -6,6 +6,7 @@
 //! *Invariant:* a command that was sent but not answered is never sent again.
 
 mod console;
+pub(super) mod libraries;
 pub(crate) mod reply;
 mod syntax;
 mod without_pair;

@@ -25,6 +25,7 @@ use super::database::Database;
 use super::input::{Format, Input, invalid};
 use super::saved::{ImportLimits, UNSUPPORTED_TYPE};
 use super::step::{self, Step};
+use crate::libraries::Libraries;
 
 /// A key with its content, or a lost key: its database, its name and the reason.
 pub type ReplayedKey = Result<SavedKey, (u64, Bytes, String)>;
@@ -70,7 +71,7 @@ pub struct Replay {
     /// Maps a database number in the snapshot to its number after all `SWAPDB` commands. Only databases with
     /// a keyspace are listed.
     destinations: BTreeMap<u64, u64>,
-    pub libraries: u64,
+    pub libraries: Libraries,
     /// Describes the unfinished end of the last file.
     pub truncation: Option<String>,
 }
@@ -79,7 +80,7 @@ pub struct Replay {
 enum Event {
     File,
     Key(SavedKey),
-    Libraries(u64),
+    Libraries(Vec<Bytes>),
     Command(Command),
 }
 
@@ -102,7 +103,7 @@ impl Replay {
             selected: 0,
             is_snapshot_flushed: false,
             destinations: BTreeMap::new(),
-            libraries: 0,
+            libraries: Libraries::default(),
             truncation: None,
         };
         replay.truncation = read_all_files(inputs, &mut |event| replay.take(event))?;
@@ -162,7 +163,7 @@ impl Replay {
     fn take(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::File => self.selected = 0,
-            Event::Libraries(count) => self.libraries += count,
+            Event::Libraries(sources) => self.libraries.add(sources),
             Event::Key(saved) if self.held.contains(&saved.key) => {
                 self.keyspace(saved.database)?.store(saved)
             }
@@ -182,7 +183,7 @@ impl Replay {
             |reason: String| format!("changed by {}, which failed here ({reason})", step::name_of(command));
         match step {
             Step::Select(number) => self.selected = number,
-            Step::LoadLibrary => self.libraries += 1,
+            Step::ChangeLibraries => self.libraries.replay(&command[1..])?,
             Step::FlushAll => (self.keyspaces, self.is_snapshot_flushed) = (BTreeMap::new(), true),
             Step::FlushDatabase => *self.keyspace(selected)? = Keyspace::new(self.limits, None)?,
             Step::Swap(one, other) => {
@@ -345,7 +346,7 @@ fn read_file(
     while has_snapshot && let Some(saved) = file.next_key()? {
         visit(Event::Key(saved))?;
     }
-    visit(Event::Libraries(file.libraries))?;
+    visit(Event::Libraries(file.take_libraries()))?;
     let (at, rest) = file.rest();
     let mut commands = Commands::new(BufReader::new(rest), at);
     while let Some(command) = commands.next()? {

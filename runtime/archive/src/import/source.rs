@@ -16,6 +16,7 @@ use super::saved::{Converter, ImportLimits};
 use super::{ImportError, manifest};
 use crate::batches::BATCH_BYTES;
 use crate::growth::add_as_new;
+use crate::libraries::Libraries;
 
 /// One file or pipe, or the files that a manifest lists.
 pub struct Files {
@@ -118,7 +119,7 @@ impl Files {
             replayed: Box::new(self.replay.iter().flat_map(Replay::keys)),
             converter: Converter::new(self.limits),
             pieces: Default::default(),
-            libraries: self.replay.as_ref().map_or(0, |replay| replay.libraries),
+            libraries: self.replay.as_ref().map(|replay| replay.libraries.clone()).unwrap_or_default(),
             has_commands: false,
             held: None,
             expired: 0,
@@ -136,7 +137,7 @@ pub struct Source<'r> {
     converter: Converter,
     /// Records that were read and not returned yet.
     pieces: std::vec::IntoIter<ExportedRecord>,
-    libraries: u64,
+    libraries: Libraries,
     /// True if the snapshot is followed by commands that were not replayed.
     has_commands: bool,
     /// The result that ended the previous batch.
@@ -221,7 +222,7 @@ impl Source<'_> {
                 }
                 (None, Some(_)) => self.snapshot = None,
                 (None, None) => {
-                    self.libraries = snapshot.libraries;
+                    self.libraries.add(snapshot.take_libraries());
                     let (at, rest) = snapshot.rest();
                     let mut commands = Commands::new(BufReader::new(rest), at);
                     self.has_commands = commands.next()?.is_some() || commands.truncation().is_some();
@@ -242,13 +243,20 @@ impl Source<'_> {
         self.json.as_ref().map(JsonRecords::warnings).unwrap_or_default()
     }
 
+    /// Returns the function libraries, after the last record was read. The caller must load or report them,
+    /// because [`Source::left_out`] then no longer does.
+    #[doc(hidden)]
+    pub fn take_libraries(&mut self) -> Libraries {
+        std::mem::take(&mut self.libraries)
+    }
+
     /// Describes the data that is not imported, with a line for each reason.
     pub fn left_out(&self) -> Vec<String> {
         let mut lines = self.converter.left_out();
-        if self.libraries > 0 {
+        if !self.libraries.is_empty() {
             lines.push(format!(
                 "{} of its libraries: move them with FUNCTION DUMP and FUNCTION RESTORE",
-                self.libraries
+                self.libraries.iter().count()
             ));
         }
         if self.files.is_incomplete {

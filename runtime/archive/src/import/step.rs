@@ -19,8 +19,8 @@ pub enum Step {
     Swap(u64, u64),
     FlushDatabase,
     FlushAll,
-    /// `FUNCTION LOAD` or `FUNCTION RESTORE`.
-    LoadLibrary,
+    /// A `FUNCTION` command.
+    ChangeLibraries,
     Run(Operation),
     Restore {
         key: Bytes,
@@ -57,9 +57,11 @@ impl Step {
             | Step::Unsupported { key } => {
                 vec![key]
             }
-            Step::Select(_) | Step::Swap(..) | Step::FlushDatabase | Step::FlushAll | Step::LoadLibrary => {
-                Vec::new()
-            }
+            Step::Select(_)
+            | Step::Swap(..)
+            | Step::FlushDatabase
+            | Step::FlushAll
+            | Step::ChangeLibraries => Vec::new(),
         }
     }
 }
@@ -82,8 +84,8 @@ pub fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
         ("SWAPDB", [one, other]) => Some(vec![Step::Swap(database(one)?, database(other)?)]),
         ("FLUSHDB", _) => Some(vec![Step::FlushDatabase]),
         ("FLUSHALL", _) => Some(vec![Step::FlushAll]),
-        ("FUNCTION", [verb, ..]) if is_any(verb, &["load", "restore"]) => Some(vec![Step::LoadLibrary]),
-        ("FUNCTION" | "SCRIPT" | "PUBLISH" | "SPUBLISH" | "PING", _) => Some(Vec::new()),
+        ("FUNCTION", _) => Some(vec![Step::ChangeLibraries]),
+        ("SCRIPT" | "PUBLISH" | "SPUBLISH" | "PING", _) => Some(Vec::new()),
         // These only configure the detection of duplicates by `XADD IDMP`.
         ("XCFGSET" | "XIDMPRECORD", _) => Some(Vec::new()),
         ("EVAL" | "EVALSHA" | "FCALL" | "SELECT" | "SWAPDB", _) | (_, []) => {

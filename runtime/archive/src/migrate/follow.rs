@@ -192,7 +192,7 @@ impl Follower {
                         "an application has run SWAPDB on the source".into(),
                     ));
                 }
-                Step::Swap(..) | Step::LoadLibrary => continue,
+                Step::Swap(..) | Step::ChangeLibraries => continue,
                 // The cluster may run an earlier release, or hold its formats.
                 Step::Run(Operation { key, act }) if act.capability().is_added() => {
                     self.handle_unreplayable_change(migration, (database, key), offset)?;

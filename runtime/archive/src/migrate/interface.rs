@@ -9,6 +9,7 @@ use dkc_cluster::config::DATABASES;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 
 use super::address::SourceUrl;
+use crate::libraries::Libraries;
 
 /// A key of the source, with the number of its database.
 pub type SourceKey = (u64, Bytes);
@@ -100,6 +101,12 @@ pub trait Shell {
     /// Returns the error that ends the migration because the cluster may hold the last copy of some keys.
     fn keep_copy(&self, reason: String) -> MigrateError {
         MigrateError::Refused(reason)
+    }
+    /// Receives the function libraries of the source, to load them once the migration has ended.
+    #[doc(hidden)]
+    fn accept_libraries(&self, libraries: Libraries) {
+        let libraries = libraries.count();
+        self.warn(&format!("the source has {libraries}; copy them with FUNCTION DUMP and FUNCTION RESTORE"));
     }
     /// Fails if the operator has interrupted the migration.
     fn check_stop(&self) -> Result<(), MigrateError>;

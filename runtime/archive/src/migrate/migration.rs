@@ -332,7 +332,7 @@ impl<'m> Migration<'m> {
         self.target.finish()
     }
 
-    /// Describes the data of the source that has not moved.
+    /// Describes the keys of the source that have not moved, and gives its function libraries to the shell.
     pub fn left_out(&mut self) -> Result<Vec<String>, MigrateError> {
         let mut lines = self.target.describe_left_out();
         for (database, keys) in self.source.databases()? {
@@ -342,11 +342,12 @@ impl<'m> Migration<'m> {
                 ));
             }
         }
-        if let libraries @ 1.. = self.source.libraries()? {
-            let libraries = count(libraries, "function library");
-            self.shell.warn(&format!(
-                "the source has {libraries}; copy them with FUNCTION DUMP and FUNCTION RESTORE"
-            ));
+        match self.source.libraries()? {
+            Some(libraries) if libraries.is_empty() => {}
+            Some(libraries) => self.shell.accept_libraries(libraries),
+            None => self.shell.warn(
+                "function libraries are not copied, because the source does not allow FUNCTION LIST for this user",
+            ),
         }
         Ok(lines)
     }

@@ -13,6 +13,7 @@ use dkc_resp::topology::{QUERIED_MAX, Topology, cluster_slot};
 use super::health::Health;
 use super::interface::{MigrateError, Settings, SourceKey};
 use super::link::{CONNECT_MAX, Link, refusal};
+use crate::libraries::Libraries;
 
 /// The most keys that one round trip reads. Their values wait in the source's memory, so a round trip has
 /// fewer keys if the previous values were large.
@@ -211,9 +212,19 @@ impl Source {
         self.shards.iter_mut().map(used).sum()
     }
 
-    /// Returns the number of function libraries, or 0 if the source does not tell.
-    pub fn libraries(&mut self) -> Result<usize, MigrateError> {
-        Ok(self.shards[0].link.request(&[b"FUNCTION", b"LIST"])?.items().len())
+    /// Returns the function libraries, or `None` if dkc's user may not read them. A source without the
+    /// command has none.
+    pub fn libraries(&mut self) -> Result<Option<Libraries>, MigrateError> {
+        let reply = self.shards[0].link.request(&[b"FUNCTION", b"LIST", b"WITHCODE"])?;
+        if matches!(&reply, ServerReply::Error(reason) if reason.starts_with("NOPERM")) {
+            return Ok(None);
+        }
+        let mut libraries = Libraries::default();
+        libraries.add(reply.items().iter().filter_map(|library| match library.field("library_code") {
+            Some(ServerReply::Text(source)) => source.clone(),
+            _ => None,
+        }));
+        Ok(Some(libraries))
     }
 
     /// Returns the current end of each shard's replication stream.

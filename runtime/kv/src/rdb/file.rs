@@ -76,8 +76,9 @@ pub struct SaveFile<'r> {
     database: u64,
     stream_database: u64,
     unknown: Option<u8>,
-    /// The number of function libraries that were skipped so far.
+    /// The number of function libraries that were read so far.
     pub libraries: u64,
+    library_sources: Vec<Bytes>,
 }
 
 impl<'r> SaveFile<'r> {
@@ -92,6 +93,7 @@ impl<'r> SaveFile<'r> {
             stream_database: 0,
             unknown: None,
             libraries: 0,
+            library_sources: Vec::new(),
         }
     }
 
@@ -105,6 +107,12 @@ impl<'r> SaveFile<'r> {
     #[doc(hidden)]
     pub fn stream_database(&self) -> u64 {
         self.stream_database
+    }
+
+    /// Returns the source code of the function libraries that were read since the last call.
+    #[doc(hidden)]
+    pub fn take_libraries(&mut self) -> Vec<Bytes> {
+        std::mem::take(&mut self.library_sources)
     }
 
     /// Returns the number of bytes read so far, and the unread bytes. After the last key these are the
@@ -177,7 +185,7 @@ impl<'r> SaveFile<'r> {
                 SLOT_INFO => from.skip_numbers(3)?,
                 MODULE_AUX => skip_module(from)?,
                 kind::LIBRARY => {
-                    from.text()?;
+                    self.library_sources.push(from.text()?);
                     self.libraries += 1;
                 }
                 kind => {

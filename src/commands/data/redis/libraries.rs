@@ -1,0 +1,93 @@
+//! Loads the function libraries of an import or a migration. It sends `FUNCTION LOAD` to a Redis pair, so the
+//! slave applies the same checks and limits as for an application.
+
+use bytes::Bytes;
+use dkc_archive::libraries::Libraries;
+
+use super::console::{self, Connection, Replies};
+use super::reply::Reply;
+use crate::commands::data::server::Server;
+use crate::errors::CommandError;
+use crate::errors::changes::{self, Change};
+use crate::execution::session::Session;
+use crate::ui::numbers;
+
+/// Loads the libraries for the server's namespace, or announces that in a dry run. They replace libraries of
+/// the same name, unless `keeps_existing` is set. Returns the ones that are left out, with a line for each
+/// reason.
+pub(in crate::commands::data) async fn load(
+    session: &mut Session,
+    server: &Server,
+    libraries: &Libraries,
+    keeps_existing: bool,
+) -> Result<Vec<String>, CommandError> {
+    if libraries.is_empty() {
+        return Ok(Vec::new());
+    }
+    if session.settings.dry_run {
+        if !console::has_pair(&session.inventory()?, &server.cluster, &server.namespace) {
+            return Ok(vec![describe_without_pair(server, libraries)]);
+        }
+        session.ui.say(&format!("would load {}", libraries.count()));
+        return Ok(Vec::new());
+    }
+    // The operator's own connection may be in a transaction, or logged in as another user.
+    let own_console = std::mem::take(&mut session.console);
+    let left_out = load_each(session, server, libraries, keeps_existing).await;
+    session.console = own_console;
+    left_out
+}
+
+async fn load_each(
+    session: &mut Session,
+    server: &Server,
+    libraries: &Libraries,
+    keeps_existing: bool,
+) -> Result<Vec<String>, CommandError> {
+    let words: &[&'static str] =
+        if keeps_existing { &["FUNCTION", "LOAD"] } else { &["FUNCTION", "LOAD", "REPLACE"] };
+    let (mut loaded, mut left_out) = (0_u64, Vec::new());
+    for (name, source) in libraries.iter() {
+        if keeps_existing && exists(session, server, name).await? {
+            continue;
+        }
+        changes::note(Change::Write);
+        match request(session, server, words, source.clone()).await? {
+            None => return Ok(vec![describe_without_pair(server, libraries)]),
+            Some(Reply::Error(reason)) => left_out.push(format!("the function library {name:?}: {reason}")),
+            Some(_) => loaded += 1,
+        }
+    }
+    if loaded > 0 {
+        session.ui.say(&format!("{} loaded", numbers::count(loaded, "function library")));
+    }
+    Ok(left_out)
+}
+
+async fn exists(session: &mut Session, server: &Server, name: &str) -> Result<bool, CommandError> {
+    let words = ["FUNCTION", "LIST", "LIBRARYNAME"];
+    let Some(Reply::List(found)) = request(session, server, &words, name.to_owned().into()).await? else {
+        return Ok(false);
+    };
+    // The pattern ignores case, but the names of libraries do not.
+    let wanted = Reply::Text(name.into());
+    Ok(found.iter().any(|library| matches!(library, Reply::List(fields) if fields.get(1) == Some(&wanted))))
+}
+
+/// Sends one command to a pair of the namespace. Returns `None` if no slave with such a pair answers.
+async fn request(
+    session: &mut Session,
+    server: &Server,
+    words: &[&'static str],
+    last: Bytes,
+) -> Result<Option<Reply>, CommandError> {
+    let Some(connection) = Connection::find(session, &server.cluster, &server.namespace).await? else {
+        return Ok(None);
+    };
+    let arguments = Vec::from_iter(words.iter().copied().map(Bytes::from).chain([last]));
+    connection.request(session, &arguments, Replies::One, &|_, _| ()).await.map(Some)
+}
+
+fn describe_without_pair(server: &Server, libraries: &Libraries) -> String {
+    format!("{}: loading needs a running slave with a Redis pair for {}", libraries.count(), server.namespace)
+}
