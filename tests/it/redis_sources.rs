@@ -89,6 +89,24 @@ fn keys_come_from_every_master_of_a_cluster_and_from_the_one_that_a_sentinel_nam
         run_command(&sentinel, &format!("sentinel monitor main 127.0.0.1 {} 1", master.port));
         wait_for_reply(&watched, &format!("get {number}"), "there");
     }
+
+    // A restarted slave finds the other node although the configured one is gone. That node has the key `a`.
+    let saved = || {
+        let files = fs::read_dir(loopback.dir("c0-slave0").join("data")).unwrap().flatten();
+        let files = files.filter(|file| file.file_name().to_string_lossy().starts_with("upstream-"));
+        files.filter_map(|file| fs::read_to_string(file.path()).ok()).collect::<String>()
+    };
+    let [configured, other] = nodes;
+    let other_address = format!("\"127.0.0.1:{}\"", other.port);
+    wait_for("the saved nodes", LIMIT, || saved().contains(&other_address).then_some(()));
+    run_command(&other, "config set cluster-require-full-coverage no");
+    assert_eq!(run_command(&other, "set {a}later there"), "OK");
+    drop(configured);
+    loopback.ok("restart slave --id 0 --yes");
+    wait_for_reply(&spread, "get {a}later", "there");
+    loopback.ok(&format!("modify pair --id 0 --listen 127.0.0.1:{spread} --reset upstream"));
+    loopback.ok("deploy --yes");
+    assert!(!saved().contains(&other_address) && !saved().is_empty(), "{}", saved());
 }
 
 /// Each type in its small and its large encoding.

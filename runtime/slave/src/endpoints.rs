@@ -1,5 +1,6 @@
 //! Opens a pair with its configured protocol. This is the only module that knows all protocols.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Instant;
@@ -35,6 +36,7 @@ use crate::upstream::Upstream;
 
 /// The resources that all pairs of a slave share.
 pub(super) struct SharedResources {
+    pub data_directory: PathBuf,
     pub router: Router,
     pub tls: Arc<Tls>,
     pub in_use: ActiveConfig,
@@ -113,7 +115,8 @@ fn listen<P: Protocol<Statistics: Default>>(
         shared.workers.spawn(&mut probes, &name, sibling_probe::run(emulation.clone()));
     }
     let upstream = pair.upstream.clone().map(|configured| {
-        Arc::new(Upstream::new(pair, configured, P::UPSTREAM, shared.router.clone(), &shared.workers))
+        let SharedResources { router, workers, data_directory, .. } = shared;
+        Arc::new(Upstream::new(pair, configured, P::UPSTREAM, router.clone(), workers, data_directory))
     });
     let is_atomic = Arc::new(AtomicBool::new(needs_atomic_commands(pair)));
     let service = Arc::new(Service::<P> {

@@ -227,6 +227,7 @@ impl Slave {
         let in_use =
             ActiveConfig::of_file(directory, NodeFile { config: config.clone(), added: added.clone() });
         let shared = Arc::new(SharedResources {
+            data_directory: directory.join(layout::DATA_DIR),
             router: router.clone(),
             tls: tls.clone(),
             in_use: in_use.clone(),

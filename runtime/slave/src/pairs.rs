@@ -31,7 +31,7 @@ use crate::endpoints::{Endpoint, SharedResources};
 use crate::listener::Socket;
 use crate::statistics::{counts, sum_by_name};
 use crate::twin_pairs::databases;
-use crate::{SlaveError, endpoints, second_sentinel};
+use crate::{SlaveError, endpoints, second_sentinel, upstream};
 
 /// How long a reload waits for the servers to confirm twins. Without an answer, it reopens a renamed pair.
 const TWINS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -168,6 +168,7 @@ impl Pairs {
         in_flight_max: Duration,
         ready: &ReadyFuture,
     ) -> ClosingPairs {
+        upstream::forget_removed_upstreams(&self.shared.data_directory, wanted);
         let mut state = self.state.lock();
         while state.tasks.try_join_next().is_some() {}
         self.shared.router.set_configured_names(wanted.iter().map(|pair| pair.namespace.clone()).collect());

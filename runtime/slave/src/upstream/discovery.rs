@@ -5,10 +5,11 @@
 //! Sentinel or node that was down or cut off during a failover still names the old primary, under a lower
 //! epoch.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dkc_base::ids::NodeAddress;
-use dkc_base::ordering::Order;
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::UpstreamAccess;
 use dkc_platform::concurrent::join_all;
 use dkc_resp::topology::QUERIED_MAX;
@@ -109,7 +110,12 @@ impl Discovery {
         link.exchange(&self.dialect.locate(name), 1, read).await?.remove(0)
     }
 
-    fn learn(&mut self, addresses: &[NodeAddress]) {
+    /// Returns the addresses of the known Sentinels or cluster nodes.
+    pub fn addresses(&self) -> BTreeSet<NodeAddress> {
+        self.known.iter().map(|link| link.address.clone()).gather()
+    }
+
+    pub fn learn<'a>(&mut self, addresses: impl IntoIterator<Item = &'a NodeAddress>) {
         for address in addresses {
             if self.known.len() < ADDRESSES_MAX && self.known.iter().all(|link| link.address != *address) {
                 self.known.push(Link::new(address.clone(), self.access.clone()));

@@ -29,9 +29,11 @@ mod dialect;
 mod discovery;
 mod link;
 mod nodes;
+mod saved_nodes;
 mod storing;
 
 use std::collections::{HashMap, HashSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -53,6 +55,7 @@ use dkc_router::{Call, Outcome, RouteError, Router};
 use futures::future::join_all;
 use nodes::Nodes;
 use parking_lot::Mutex;
+pub(super) use saved_nodes::forget_removed_upstreams;
 
 use crate::key_access::{KeyAccess, all_uses_of, uses_of};
 use crate::statistics::{add, counters};
@@ -145,9 +148,10 @@ impl Upstream {
         dialect: &'static dyn Dialect,
         router: Router,
         workers: &Workers,
+        data_directory: &Path,
     ) -> Upstream {
         Upstream {
-            nodes: Nodes::start(pair, configured.address.clone(), dialect, workers),
+            nodes: Nodes::start(pair, configured.address.clone(), dialect, workers, data_directory),
             configured,
             listen: pair.listen.clone(),
             namespace: pair.namespace.clone(),

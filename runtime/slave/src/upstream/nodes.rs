@@ -8,6 +8,7 @@
 //! Redis's Sentinel client specification requires.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 use super::dialect::{Dialect, Topology, UpstreamKey};
 use super::discovery::Discovery;
 use super::link::Link;
+use super::saved_nodes::SavedNodes;
 
 /// Before a request, the slave asks the Sentinels or cluster nodes for the primaries again if its last
 /// attempt ended at least this long ago.
@@ -56,12 +58,16 @@ struct State {
     error: Option<String>,
 }
 
-/// Refreshes the primaries periodically until the pair is removed.
-async fn refresh_while_idle(nodes: Weak<Nodes>) {
+/// Refreshes the primaries and saves the known Sentinels or cluster nodes, until the pair is removed.
+async fn refresh_while_idle(nodes: Weak<Nodes>, mut saved: SavedNodes) {
     while let Some(nodes) = nodes.upgrade() {
         nodes.refresh_unless_recent(|_, ended| ended.elapsed() < REFRESH_INTERVAL).await;
         if let Some(error) = &nodes.state.lock().error {
             worker::record_error(error);
+        }
+        if let Some(discovery) = &nodes.discovery {
+            let addresses = discovery.lock().await.addresses();
+            saved.update(addresses).await;
         }
         drop(nodes);
         worker::sleep(IDLE_REFRESH_INTERVAL).await;
@@ -76,6 +82,7 @@ impl Nodes {
         address: NodeAddress,
         dialect: &'static dyn Dialect,
         workers: &Workers,
+        data_directory: &Path,
     ) -> Arc<Nodes> {
         let access = *pair.upstream_access.clone().unwrap_or_default();
         if !access.cluster && access.sentinel.is_none() {
@@ -83,10 +90,13 @@ impl Nodes {
             let state = Mutex::new(State { primaries, ..State::default() });
             return Arc::new(Nodes { access, dialect, discovery: None, state });
         }
-        let discovery = Some(Discovery::new(address, &access, dialect).into());
+        let (mut discovery, saved) =
+            (Discovery::new(address, &access, dialect), SavedNodes::load(data_directory, pair));
+        discovery.learn(&saved.addresses);
+        let discovery = Some(discovery.into());
         let nodes = Arc::new(Nodes { access, dialect, discovery, state: Mutex::default() });
         let name = format!("upstream {}", pair.listen);
-        dkc_platform::task::spawn(workers.register(&name, refresh_while_idle(Arc::downgrade(&nodes))));
+        dkc_platform::task::spawn(workers.register(&name, refresh_while_idle(Arc::downgrade(&nodes), saved)));
         nodes
     }
 
