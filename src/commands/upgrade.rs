@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 
 use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::planning::{self, Evidence, UpgradeRequest, UpgradeTarget};
+use dkc_inventory::ring_facts::RingFacts;
 
 use super::apply;
 use super::deploy::own_program;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
-use crate::hosts::observe::Scope;
+use crate::hosts::observe::{self, Scope};
 use crate::hosts::world::builds;
 use crate::hosts::world::program::{Program, SHORT_DIGEST};
 use crate::words::arguments::NamedCluster;
@@ -94,6 +95,14 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     nodes.retain(|node| node.is_server() || !request.without_slaves);
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused("upgrade"))?;
+    let partner =
+        RingFacts::of(&inventory, &observed, &request.cluster).and_then(|it| it.partner(&inventory));
+    if let Some(partner) = partner.filter(|_| !plan.is_empty()) {
+        let hosts = inventory.hosts_of(inventory.servers_of(partner));
+        let scope = Scope { wants_programs: true, ..Scope::of(hosts, session.timeout()) };
+        let of_partner = observe::observe(&session.world, &inventory, &scope).await;
+        plan.impact.extend(planning::upgrade_order_warning(&inventory, &observed, &of_partner, &request));
+    }
     let mut changes = InventoryChanges::default();
     if edited.is_changed {
         // The plan writes the edited parameters, so a node that was up to date stays so.

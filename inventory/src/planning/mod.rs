@@ -98,6 +98,7 @@ mod tls;
 mod token;
 mod trial;
 mod upgrade;
+mod upgrade_order;
 mod value_limit;
 mod waves;
 
@@ -165,6 +166,8 @@ pub use tls::{NamedSlave, RevokeRequest, RotateRequest, revoke, rotate};
 pub use token::{IssueTokenRequest, RevokeTokenRequest, issue_token, revoke_token};
 pub use trial::upgrade_with_parameters;
 pub use upgrade::{PROGRAMS_KEPT, UpgradeRequest, UpgradeTarget, upgrade};
+#[doc(hidden)]
+pub use upgrade_order::upgrade_order_warning;
 
 use crate::wanted::generation::Generation;
 use crate::wanted::model::NodeName;

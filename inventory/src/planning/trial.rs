@@ -140,7 +140,10 @@ fn move_out_of_group(inventory: &Inventory, change: &ModifyCluster) -> (Inventor
 }
 
 /// Returns the versions of the program that an upgrade installs. Returns `None` for a rollback.
-fn target_versions<'a>(observed: &'a ObservedState, to: &'a UpgradeTarget) -> Option<&'a ProgramVersions> {
+pub(super) fn target_versions<'a>(
+    observed: &'a ObservedState,
+    to: &'a UpgradeTarget,
+) -> Option<&'a ProgramVersions> {
     match to {
         UpgradeTarget::Program { versions, .. } => Some(versions),
         UpgradeTarget::Kept { digest } => {
@@ -150,7 +153,7 @@ fn target_versions<'a>(observed: &'a ObservedState, to: &'a UpgradeTarget) -> Op
     }
 }
 
-fn installed_versions<'a>(
+pub(super) fn installed_versions<'a>(
     inventory: &Inventory,
     observed: &'a ObservedState,
     node: &NodeName,

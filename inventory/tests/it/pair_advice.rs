@@ -8,10 +8,13 @@ use dkc_cluster::feed::{PartnerLink, StandbyStatus, link_token_id};
 use dkc_cluster::meta::{EnrolledSlave, InitialMember, MetaCommand, MetaState, MetaView, TokenView};
 use dkc_cluster::promotion::OrderStage::{CatchingUp, ChangingRole, Paused, TakingOver};
 use dkc_cluster::promotion::{OpenOrder, OrderStage};
+use dkc_cluster::versions::{ProgramVersions, VersionRange};
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{ObservedState, RunState};
-use dkc_inventory::planning::{self, ClusterAction, Plan, PlanRefusals, StandbyRequest};
+use dkc_inventory::planning::{
+    self, ClusterAction, Plan, PlanRefusals, StandbyRequest, UpgradeRequest, UpgradeTarget,
+};
 use dkc_inventory::status::{SlaveReport, State};
 use dkc_inventory::troubles::troubles_of;
 use uuid::Uuid;
@@ -381,4 +384,34 @@ fn a_separation_revokes_the_link_tokens_that_no_application_needs() {
     assert_eq!(revoked_links(never_promoted, 1), [11, 12, 2]);
     assert_eq!(revoked_links([note(Fenced, 1), note(Primary, 1)], 2), [1, 2]);
     assert_eq!(revoked_links([note(Primary, 2), note(Standby, 2)], 2), [11, 12]);
+}
+
+#[test]
+fn an_upgrade_warns_if_the_standby_would_run_an_earlier_release_than_its_primary() {
+    let notes = [Some(note(Primary, 1)), Some(note(Standby, 1))];
+    let (inventory, pair) = (inventory(), Pair { notes, power: [Power::Up; 2], is_partitioned: false });
+    let versions =
+        |newest| ProgramVersions { wire: VersionRange::new(1, newest), ..ProgramVersions::own("") };
+    // The program "new" has the later wire version, and each server has had the other program before.
+    let warning = |installed: [&str; 2], side: usize, to: UpgradeTarget| {
+        let mut observed = pair.observed(&inventory);
+        for (side, program) in installed.into_iter().enumerate() {
+            let facts = lab::facts_mut(&mut observed, &format!("h{side}"));
+            facts.program_versions = [("old".into(), versions(20)), ("new".into(), versions(21))].into();
+            let view = facts.nodes.get_mut(&inventory.servers_of(&name(side))[0]).unwrap();
+            view.program = Some(program.into());
+            view.program_before = Some(if program == "new" { "old" } else { "new" }.into());
+        }
+        let operation = lab::operation("upgrade");
+        let request =
+            UpgradeRequest { operation, cluster: name(side), to, without_slaves: false, allow_silent: false };
+        planning::upgrade_order_warning(&inventory, &observed, &observed, &request)
+    };
+    let new = || UpgradeTarget::Kept { digest: "new".into() };
+    assert!(warning(["old", "old"], 0, new()).unwrap().ends_with("upgrade c1 first"));
+    assert!(warning(["new", "new"], 1, UpgradeTarget::Before).unwrap().ends_with("roll back c0 first"));
+    assert_eq!(warning(["old", "old"], 1, new()), None);
+    assert_eq!(warning(["old", "new"], 0, new()), None);
+    assert_eq!(warning(["new", "new"], 0, UpgradeTarget::Before), None);
+    assert_eq!(warning(["old", "new"], 1, UpgradeTarget::Before), None);
 }
