@@ -101,6 +101,10 @@ pub fn upgrade_with_parameters(
     let lost = change.unset.iter().filter(|parameter| !change.set.contains_key(*parameter));
     plan.impact.extend(lost.map(|parameter| format!("{name} loses the parameter {parameter}")));
     plan.impact.extend(group_notes);
+    // A rollback removes the hold, which the return to the present program must set again.
+    if request.to == UpgradeTarget::Before && present.is_some() && !plan.is_empty() {
+        plan.undo += " --hold-formats";
+    }
     let Some(target) = target.filter(|_| !plan.is_empty()) else { return Ok((plan, edited)) };
     if let Some(hold) = present.or(possible.filter(|_| starts_hold)) {
         plan.impact.push(format!(

@@ -620,6 +620,7 @@ fn a_rollback_ends_the_hold_of_a_group_only_for_its_own_cluster() {
         let (plan, edited) =
             planning::upgrade_with_parameters(&inventory, &observed, &rollback, false).unwrap();
         assert!(plan.impact.iter().any(|line| line.starts_with("the group trial loses")));
+        assert_eq!(plan.undo.strip_suffix(" --hold-formats").is_some(), value != "off", "{}", plan.undo);
         assert_eq!(edited.before, inventory);
         let clusters = edited.inventory.clusters.values();
         let holds = clusters.map(|it| edited.inventory.overrides_of(it).remove("hold_formats"));
