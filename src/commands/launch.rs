@@ -135,8 +135,10 @@ pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(),
             (*backup, args.backup_from) =
                 find(session, backup, args.backup_from.as_ref(), Whose::ToFill(&args.of.name))?;
         }
-        return Box::pin(launch(session, args, added)).await;
+        let hosts = LaunchHosts::checked(session, &args, added)?;
+        return Box::pin(launch(session, args, hosts)).await;
     };
+    let hosts = LaunchHosts::checked(session, &args, added)?;
     let wanted = at::Wanted {
         into: &args.of.name,
         is_live: false,
@@ -149,20 +151,21 @@ pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(),
     };
     let computed = at::compute(session, &wanted, moment, &Default::default())?;
     (args.backup, args.backup_from) = (Some(computed.name.clone()), None);
-    let outcome = Box::pin(launch(session, args, added)).await;
+    let outcome = Box::pin(launch(session, args, hosts)).await;
     computed.discard(session, outcome.is_ok());
     outcome
 }
 
-async fn launch(session: &mut Session, args: ClusterArgs, added: &Added) -> Result<(), CommandError> {
+async fn launch(
+    session: &mut Session,
+    args: ClusterArgs,
+    mut hosts: LaunchHosts,
+) -> Result<(), CommandError> {
     let source = args.backup.as_ref().map(|backup| {
         let selection = Selection::default();
         Source { backup, from: args.backup_from.as_ref(), key: &args.key, selection }.open(session)
     });
     let source = source.transpose()?;
-    let mut hosts = LaunchHosts::of(session, &args, added)?;
-    // A mistake in the request is reported before any login.
-    edit_inventory(session, &args, &hosts)?;
     hosts.new.meet(session, "launch").await?;
     let mut edited = edit_inventory(session, &args, &hosts)?;
     let records = source.map(|source| source.check(session, &edited.inventory, &args.of.name)).transpose()?;
@@ -306,6 +309,13 @@ struct LaunchHosts {
 }
 
 impl LaunchHosts {
+    /// Returns the hosts, and reports a mistake in the request before any login or replay of a backup.
+    fn checked(session: &Session, args: &ClusterArgs, added: &Added) -> Result<LaunchHosts, CommandError> {
+        let hosts = LaunchHosts::of(session, args, added)?;
+        edit_inventory(session, args, &hosts)?;
+        Ok(hosts)
+    }
+
     fn of(session: &Session, args: &ClusterArgs, added: &Added) -> Result<LaunchHosts, CommandError> {
         let (inventory, options) = (session.inventory()?, added.get::<NewHostArgs>()?);
         let listed = added.get::<HostsFileArgs>()?.hosts()?;

@@ -29,6 +29,8 @@ fn a_launch_killed_after_each_step_resumes_to_a_serving_cluster() {
     loopback.exits("deploy --dry-run --exit-code", 0);
     let taken = loopback.exits("launch cluster -n c1 --servers 1 --from 127.0.0.1 --yes", 4);
     assert!(taken.contains("DKC-E0409") && taken.contains("127.0.0.1 has c0-0"), "{taken}");
+    // The hosts are counted before a backup is read.
+    loopback.dkc("launch cluster -n c1 --from 127.0.0.1 --at latest --yes").exits(4).says("DKC-E0409");
 }
 
 fn hosts_are_checked_before_they_are_registered(lab: &Lab) {
