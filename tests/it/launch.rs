@@ -43,6 +43,14 @@ fn hosts_are_checked_before_they_are_registered(lab: &Lab) {
     let refused = shell.run("check host admin@10.77.0.11 --long", || "n".into());
     assert!(!refused.contains("over SSH") && refused.contains("is not trusted yet"), "{refused}");
     shell.line("quit").ends();
+    for (directory, cause) in [("/etc", "files that are not dkc's"), ("/opt/dkc", "cannot write to /opt/dkc")]
+    {
+        lab.dkc(&format!("launch c9 dkc@10.77.0.11 --accept-new --yes --data-dir {directory}"))
+            .exits(4)
+            .says(cause)
+            .says("--yes --data-dir /another/directory")
+            .never_says("modify host");
+    }
     lab.dkc("list host").ok().prints("");
 }
 

@@ -5,6 +5,7 @@ use dkc_cluster::config::layout::CONTROL_SOCKET;
 
 use super::Refusal;
 use crate::deployment::render::SOCKET_PATH_MAX_BYTES;
+use crate::facts::observed::HostFacts;
 use crate::wanted::model::{Inventory, NodeName};
 use crate::words::error_ids;
 use crate::words::remedy::Remedy;
@@ -32,6 +33,29 @@ impl Refusal {
             format!("on {host}: mkdir -p {root} && chown {user} {root}"),
             format!("or: modify host --data-dir DIR {host}"),
         ])
+    }
+
+    /// Refuses the root of a host that is not registered yet, for which `modify host` would not work.
+    #[doc(hidden)]
+    pub fn root_of_new_host(host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
+        let (refusal, repair) = if facts.root_is_foreign {
+            (Refusal::foreign_root(host, &facts.root), None)
+        } else if !facts.root_is_writable {
+            let refusal = Refusal::root_not_writable(host, &facts.root, &facts.user);
+            let repair = refusal.advice.first().cloned();
+            (refusal, repair)
+        } else {
+            (Refusal::noexec_root(host, facts)?, None)
+        };
+        let other_directory = Remedy::Set("--data-dir", "/another/directory".into())
+            .described(format!("choose another directory for {host}, with --data-dir"));
+        Some(refusal.offer(repair.into_iter().chain([other_directory])))
+    }
+
+    pub(super) fn noexec_root(host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
+        let message = format!("{host} cannot run the program: {} is mounted with noexec", facts.root);
+        let advice = format!("modify host --data-dir /another/directory {host}");
+        facts.root_is_noexec.then(|| Refusal::new(error_ids::ARCHITECTURE, message).advise([advice]))
     }
 
     /// Refuses a node's directory whose control socket SSH could not forward. A local host has no such limit.

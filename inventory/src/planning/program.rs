@@ -59,8 +59,7 @@ impl Program {
             let what = format!("{host} is {own}, but this program was built for {}", build.architecture);
             (what, format!("put the same release for {own} beside the program, as dkc-{own}"))
         } else if facts.root_is_noexec {
-            let what = format!("{host} cannot run the program: {} is mounted with noexec", facts.root);
-            (what, format!("modify host --data-dir /another/directory {host}"))
+            return Refusal::noexec_root(host, facts);
         } else {
             let (major, minor) = build.glibc.filter(|needed| glibc_of(&facts.libc) < Some(*needed))?;
             let reason = format!("it needs glibc {major}.{minor}, and the host has {}", facts.libc);

@@ -10,7 +10,7 @@ use dkc_cluster::control::NodeStatus;
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{HostView, ObservedState, Silence};
-use dkc_inventory::planning::{self, Action, ClusterAction, Endpoint, Plan};
+use dkc_inventory::planning::{self, Action, ClusterAction, Endpoint, Plan, PlanRefusals, Refusal};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
@@ -74,6 +74,7 @@ pub async fn observe_planned(
     let (now, mut inventory, observed) = observe_provisional(session, &edited.inventory, scope).await?;
     planning::check_unchanged(&edited.before, &now).map_err(super::refused(verb))?;
     refuse_unknown_logins(verb, &now, &observed)?;
+    refuse_new_roots(verb, &now, &observed)?;
     inventory.generation = now.generation.next_if(edited.is_changed);
     Ok((EditOutcome { before: now, inventory, ..edited }, observed))
 }
@@ -101,6 +102,17 @@ fn refuse_unknown_logins(
         return Err(error.now_unchanged().next(advice));
     }
     Ok(())
+}
+
+/// Refuses new hosts whose data directory is unusable, with advice that works before they are registered.
+fn refuse_new_roots(verb: &str, saved: &Inventory, observed: &ObservedState) -> Result<(), CommandError> {
+    let new = observed.hosts.keys().filter(|host| saved.host(host).is_none());
+    let reasons =
+        Vec::from_iter(new.filter_map(|host| Refusal::root_of_new_host(host, observed.facts(host)?)));
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    Err(CommandError::refused(verb, &PlanRefusals { reasons, instead: Vec::new() }))
 }
 
 /// Observes the hosts for an inventory that has not been saved. Returns the inventory on disk, `planned` with
