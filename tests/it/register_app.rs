@@ -137,8 +137,9 @@ fn an_application_is_used_limited_and_removed_by_its_name() {
     loopback.ok("data shop set cart full");
     loopback.dkc("-c 'use shop; data print cart'").ok().says("full").never_says("warning");
     loopback.dkc("-c 'use namespace shop; data count'").ok().says("shop is another namespace than {shop}");
-    loopback.ok("modify app shop --quota 64MiB:lru --yes");
-    loopback.ok("modify app blog --quota 32MiB --yes");
+    loopback.dkc("modify app shop --quota 64MiB:lru --yes").ok().never_says("other pending changes");
+    loopback.ok("modify config -c c0 log_level=warn");
+    loopback.dkc("modify app blog --quota 32MiB --yes").ok().says("other pending changes of c0-0");
     loopback.ok("apply config -c c0 --dry-run --exit-code");
     loopback.prompt().line("list apps").expect("32 MiB (refuse)").expect("64 MiB (lru)");
     loopback.dkc("status shop --short").ok().says("slave 0: running");

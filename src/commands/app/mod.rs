@@ -342,6 +342,13 @@ async fn apply_quota(
     let mut plan = planning::apply_with_replicas(&edited.inventory, &observed, &request, &new_lock())
         .map_err(operation::refused(MODIFY))?;
     plan.base = edited.before.generation;
+    // A node has one file, so the quota cannot be written without the rest of its configuration.
+    let mut pending = edited.before.undeployed();
+    pending.retain(|node| plan.nodes().contains(node));
+    if !pending.is_empty() {
+        let nodes = join(pending, ", ");
+        plan.impact.push(format!("this also applies the other pending changes of {nodes}; diff shows them"));
+    }
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await
 }
