@@ -174,3 +174,28 @@ fn unreadable_or_swapped_data_is_not_called_lost() {
     .ok();
     lab.dkc("data get kept").ok().says("yes");
 }
+
+#[test]
+#[ignore = "needs root for a lab"]
+fn hosts_that_have_swapped_their_addresses_serve_again() {
+    let lab = Lab::up(3, &[]);
+    preinstall_on(&lab, &["h1", "h2", "h3"]);
+    lab.dkc("launch c0 dkc@10.77.0.11 dkc@10.77.0.12 dkc@10.77.0.13 --no-slaves --accept-new --yes").ok();
+    lab.dkc("--yes -c 'data set kept yes; stop c0'").ok();
+    for (host, old, new) in [("h2", 12, 13), ("h3", 13, 12)] {
+        let line = format!("ip addr del 10.77.0.{old}/24 dev eth0 && ip addr add 10.77.0.{new}/24 dev eth0");
+        lab.sh(host, &line).ok();
+    }
+    for host in ["admin", "h1"] {
+        assert!(lab.in_network_of(host, "ip").args(["neigh", "flush", "all"]).status().unwrap().success());
+    }
+    lab.dkc("status c0").says("trust update 10.77.0.12").never_says("lost its data");
+    lab.dkc("--yes -c 'trust update 10.77.0.12; trust update 10.77.0.13'").ok();
+    let repair = "modify host 10.77.0.12 10.77.0.13 --address 10.77.0.13,10.77.0.12";
+    lab.dkc("status c0").says(repair).never_says("lost its data");
+    lab.dkc(&format!(
+        "--yes -c '{repair}; trust update 10.77.0.12; trust update 10.77.0.13; deploy c0; start c0'"
+    ))
+    .ok();
+    lab.dkc("data get kept").ok().says("yes");
+}
