@@ -135,6 +135,11 @@ fn an_application_is_used_limited_and_removed_by_its_name() {
         loopback.ok(&format!("register app {name} --on 127.0.0.1 --listen {port} --yes"));
     }
     loopback.ok("data shop set cart full");
+    loopback
+        .dkc("data shop user set web 'on >word ~cart +get'")
+        .ok()
+        .says(&format!("modify pair --id 0 --listen 127.0.0.1:{} --password", ports[0]))
+        .never_says(&ports[1].to_string());
     loopback.dkc("-c 'use shop; data print cart'").ok().says("full").never_says("warning");
     loopback.dkc("-c 'use namespace shop; data count'").ok().says("shop is another namespace than {shop}");
     loopback.dkc("modify app shop --quota 64MiB:lru --yes").ok().never_says("other pending changes");

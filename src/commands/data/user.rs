@@ -2,12 +2,13 @@
 //! command manages.
 
 use bytes::Bytes;
+use dkc_cluster::config::Pair;
 use dkc_kv::Value;
 use dkc_resp::acl::{User, user_name};
 use dkc_resp::settings::USERS;
 use serde::Serialize;
 
-use super::server::{Server, refused};
+use super::server::{Server, refused, word};
 use super::{reply_integer, reply_strings, resp_args};
 use crate::commands::register::{NewPassword, print_password};
 use crate::errors::{CommandError, remedy};
@@ -120,6 +121,23 @@ async fn set(
         }
     }
     password.into_iter().for_each(|password| print_password(session, &password.0));
+    warn_of_open_pairs(session, server)
+}
+
+/// Warns of the pairs through which a client has all permissions without a password.
+fn warn_of_open_pairs(session: &Session, server: &Server) -> Result<(), CommandError> {
+    let (inventory, cluster) = (session.inventory()?, &server.cluster);
+    let settings = inventory.serving_namespace(cluster, &server.namespace);
+    for (id, slave) in inventory.slaves.iter().filter(|(_, slave)| slave.cluster == *cluster) {
+        let is_open = |pair: &&Pair| pair.namespace.settings() == settings && pair.password_sha256.is_none();
+        for Pair { listen, .. } in slave.pairs.iter().filter(is_open) {
+            session.ui.warn(&format!(
+                "clients of {listen} on slave {id} have all permissions, because that pair has no password; to \
+                 require one, and TLS on a TCP port: modify pair --id {id} --listen {} --password",
+                word(listen)
+            ));
+        }
+    }
     Ok(())
 }
 
