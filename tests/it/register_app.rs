@@ -140,6 +140,14 @@ fn an_application_is_used_limited_and_removed_by_its_name() {
         .ok()
         .says(&format!("modify pair --id 0 --listen 127.0.0.1:{} --password", ports[0]))
         .never_says(&ports[1].to_string());
+    loopback.ok("data --namespace {shop}-2 set other yes");
+    loopback
+        .dkc("data shop export")
+        .ok()
+        .says("lacks another database")
+        .says("lacks the users")
+        .says("{shop}-2");
+    loopback.dkc("data blog export").ok().never_says("lacks");
     loopback.dkc("-c 'use shop; data print cart'").ok().says("full").never_says("warning");
     loopback.dkc("-c 'use namespace shop; data count'").ok().says("shop is another namespace than {shop}");
     loopback.dkc("modify app shop --quota 64MiB:lru --yes").ok().never_says("other pending changes");

@@ -8,7 +8,7 @@ use dkc_cluster::control::{BadBase64, Blob, ControlReply, ControlRequest, Export
 use dkc_kv::rdb::file_writer::Audience;
 
 use super::export_sink::{Sink, warn_of_flags};
-use super::namespaces::warn_of_empty_export;
+use super::namespaces::{warn_of_empty_export, warn_of_unexported_parts};
 use super::{Server, export_rdb};
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
@@ -141,6 +141,9 @@ async fn export_records(
     }
     if records == 0 {
         warn_of_empty_export(session, server, &args.prefix).await;
+    }
+    if args.format == ExportFormat::Json && args.prefix.is_empty() {
+        warn_of_unexported_parts(session, server).await;
     }
     warn_of_flags(session, redis.with_flags);
     check_complete(redis.lost, left_out)
