@@ -1,13 +1,16 @@
-//! Finds quotas that miss their namespace because of braces. `jobs` and `{jobs}` are two namespaces, and
-//! `--one-slot` turns the first into the second without the operator typing any braces.
+//! Finds two mistakes in the parameter `quotas`. A quota can miss its namespace because of braces: `jobs` and
+//! `{jobs}` are two namespaces, and `--one-slot` turns the first into the second without the operator typing
+//! any braces. And a new value lifts every quota that it does not repeat.
 
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::ordering::Gather;
+use dkc_base::text::join;
 use dkc_base::units::Unit;
 
-use crate::wanted::model::Inventory;
+use crate::wanted::model::{Inventory, Overrides};
+use crate::wanted::twins::spell_quotas;
 
 /// Starts the description of a misnamed quota, and so identifies its note among the lines of an edit.
 const SUBJECT: &str = "the quota for";
@@ -59,4 +62,25 @@ pub(super) fn update_notes(before: &Inventory, after: &Inventory, lines: &mut Ve
         let new = found.iter().filter(|quota| !known.contains(quota));
         lines.extend(new.map(|quota| format!("note: {quota}; to correct it: {command}")));
     }
+}
+
+/// Returns a note if `set` has a new list of quotas that omits some of the cluster's present ones.
+pub(super) fn lifted_note(
+    before: &Inventory,
+    after: &Inventory,
+    name: &ClusterName,
+    set: &Overrides,
+) -> Option<String> {
+    let mut all = Some(after.quotas_of(name)).filter(|new| set.contains_key("quotas") && !new.is_empty())?;
+    let misnamed = MisnamedQuota::of_cluster(before, name).unwrap_or_default().0;
+    let mut lifted = before.quotas_of(name);
+    lifted.retain(|namespace, _| {
+        !all.keys()
+            .any(|kept| after.serving_namespace(name, kept) == after.serving_namespace(name, namespace))
+            && misnamed.iter().all(|quota| quota.named != *namespace)
+    });
+    let names = Some(join(lifted.keys(), ", ")).filter(|names| !names.is_empty())?;
+    all.extend(lifted);
+    let command = format!("modify config -c {name} quotas='{}'", spell_quotas(&all));
+    Some(format!("note: the new list lifts the quota of {names}; to keep that: {command}"))
 }

@@ -289,3 +289,24 @@ fn an_exceeded_quota_is_named_by_status_and_not_by_unrelated_plans() {
     assert!(problems(&filled("app", Policy::Lru, 11 * MIB)).is_empty());
     assert!(!restart(&full).0.contains("quota"));
 }
+
+#[test]
+fn a_new_list_of_quotas_names_those_that_it_lifts() {
+    let mut stage = running();
+    configure(&mut stage, "cache:2GiB:lru,{shop}:1GiB:refuse");
+    let note = |quotas: &str| {
+        let set = [("quotas".to_owned(), Setting::Text(quotas.into()))].into();
+        let change = ModifyCluster::parameters("c0".parse().unwrap(), set, Vec::new());
+        edit::modify_cluster(&stage.inventory, &change)
+            .unwrap()
+            .lines
+            .into_iter()
+            .find(|it| it.contains("lifts"))
+    };
+    assert_eq!(
+        note("cache:3GiB:lru").unwrap(),
+        "note: the new list lifts the quota of {shop}; to keep that: \
+         modify config -c c0 quotas='cache:3GiB:lru,{shop}:1GiB:refuse'"
+    );
+    assert_eq!([note("none"), note("cache:1GiB:ttl,{shop}:1GiB:refuse,new:1GiB:lru")], [None, None]);
+}
