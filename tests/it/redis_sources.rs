@@ -76,6 +76,12 @@ fn keys_come_from_every_master_of_a_cluster_and_from_the_one_that_a_sentinel_nam
     };
     let spread = before(&nodes[0], "--namespace spread --upstream-cluster");
     let watched = before(&sentinel, "--namespace watched --upstream-sentinel main");
+    let second = format!("--id 0 --listen 127.0.0.1:{}", free_port());
+    let register = format!("register pair {second} --protocol redis --namespace spread");
+    loopback.dkc(&register).ok().says("has an upstream for spread, so only its clients find the keys");
+    loopback.dkc(&format!("modify pair {second} --upstream 127.0.0.1:1")).ok().never_says("not copied");
+    loopback.dkc(&format!("modify pair {second} --reset upstream")).ok().says("not copied");
+    loopback.ok(&format!("unregister pair {second}"));
     loopback.ok("deploy --yes");
     nodes.iter().for_each(|node| wait_for_reply(&node.port.to_string(), "cluster info", "cluster_state:ok"));
     ["a", "b", "c", "{a}x"]

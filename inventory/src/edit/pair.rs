@@ -136,6 +136,7 @@ pub fn register_pair_with_options(
     let (mut after, mut lines) = (inventory.clone(), deploy_note(slave, request.id));
     lines.extend(database_notes(inventory, slave, &pair));
     lines.extend(needless_atomic_note(&pair));
+    lines.extend(partial_upstream_note(inventory, slave, request.id, &pair));
     if named != pair.namespace {
         lines.push(format!("note: {named} has moved to {}, so the pair uses that name", pair.namespace));
     }
@@ -148,6 +149,27 @@ pub fn register_pair_with_options(
         )
     }));
     Ok(EditOutcome::from(inventory, after, lines))
+}
+
+/// Returns a note if only some of the pairs for a namespace and protocol have an upstream. The others would
+/// not find a key that is still there.
+fn partial_upstream_note(inventory: &Inventory, slave: &Slave, id: SlaveId, pair: &Pair) -> Option<String> {
+    let differs = |other_id: SlaveId, other: &Pair| {
+        (other_id != id || other.listen != pair.listen)
+            && (&other.namespace, other.protocol) == (&pair.namespace, pair.protocol)
+            && other.upstream.is_some() != pair.upstream.is_some()
+    };
+    let mut slaves = inventory.slaves.iter().filter(|(_, other)| other.cluster == slave.cluster);
+    let (other_id, Pair { listen, namespace, .. }) =
+        slaves.find_map(|(id, other)| Some((id, other.pairs.iter().find(|it| differs(*id, it))?)))?;
+    let (has, result) = match pair.upstream {
+        Some(_) => ("no upstream", "its clients miss"),
+        None => ("an upstream", "only its clients find"),
+    };
+    Some(format!(
+        "note: the pair {listen} of slave {other_id} has {has} for {namespace}, so {result} the keys that are not \
+         copied yet"
+    ))
 }
 
 fn needless_atomic_note(pair: &Pair) -> Option<String> {
@@ -344,12 +366,17 @@ pub fn modify_pair_with_options(
     let listen = pair.listen.clone();
     let atomic_note =
         needless_atomic_note(&pair).filter(|_| needless_atomic_note(&present.pairs[index]).is_none());
+    let former = &present.pairs[index];
+    let upstream_note = partial_upstream_note(inventory, present, request.id, &pair).filter(|_| {
+        former.upstream.is_some() != pair.upstream.is_some() || former.namespace != pair.namespace
+    });
     changed.pairs[index] = pair;
     validate_pairs(changed, request.id)?;
     check_free(&after, request.id, &listen)?;
     let mut lines = deploy_note(present, request.id);
     lines.extend(sibling_notes);
     lines.extend(atomic_note);
+    lines.extend(upstream_note);
     if old == OldPassword::Keep {
         let (id, next) = (request.id, "once all applications use the new password");
         lines.push(format!("{next}: modify pair --id {id} --listen {listen} --reset old-password"));
