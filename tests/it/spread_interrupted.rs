@@ -95,6 +95,12 @@ fn a_move_after_a_promotion_counts_the_former_primarys_slave_and_keeps_its_quota
     let (loopback, mut client) = cluster(2, 100);
     loopback.ok(&format!("standby create -n c0 --as c1 127.0.0.1:{} --yes", loopback.port(1)));
     wait_until_slave_reaches_standby(|line| loopback.ok(line));
+    loopback.ok("modify config -c c0 log_level=warn");
+    loopback.dkc("apply config -c c0 --dry-run").ok().never_says("the standby c1");
+    loopback.ok("undo --yes");
+    loopback.ok("modify config -c c0 quotas={app}:2MiB:refuse");
+    loopback.dkc("apply config -c c0 --dry-run").ok().says("modify config -c c1 quotas='{app}:2MiB:refuse'");
+    loopback.ok("undo --yes");
     loopback.ok("standby promote -n c1 --yes");
     let script =
         ["EVAL", "return redis.call('incr', 'undeclared')", "1", "k"].map(|word| word.into()).to_vec();

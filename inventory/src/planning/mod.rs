@@ -84,6 +84,7 @@ mod slaves;
 mod splitting;
 mod staleness;
 mod standby;
+mod standby_limits;
 mod start;
 mod status;
 mod steps;
@@ -154,6 +155,8 @@ pub use standby::{
     StandbyRequest, create_standby, create_standby_with_revocations, link_token_label, promote_standby,
     remove_standby,
 };
+#[doc(hidden)]
+pub use standby_limits::standby_limit_differences;
 pub use start::{StartRequest, start, start_with_revocations};
 pub use status::{DriftCause, DriftRequest, FileDrift, drift, drift_text};
 pub use stop::{StopRequest, stop};

@@ -39,6 +39,9 @@ pub fn apply_with_replicas(
 ) -> Result<Plan, PlanRefusals> {
     let mut plan = draft_apply(inventory, observed, request)?;
     for cluster in &request.clusters {
+        if plan.nodes().iter().any(|node| node.cluster() == cluster) {
+            plan.impact.extend(super::standby_limit_differences(inventory, observed, cluster));
+        }
         let change = ReplicaChange { operation: &request.operation, lock, cluster, members: None };
         if let Some(stage) = change.plan_with_zones(inventory, observed)? {
             plan.append(stage);

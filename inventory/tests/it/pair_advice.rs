@@ -2,6 +2,7 @@
 //! the real ones, and a small model plays the servers.
 
 use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
+use dkc_cluster::config::Setting;
 use dkc_cluster::control::{RoleStatus, ServerLink, TokensView};
 use dkc_cluster::feed::ClusterRole::{self, Fenced, Primary, Standby};
 use dkc_cluster::feed::{PartnerLink, StandbyStatus, link_token_id};
@@ -414,4 +415,19 @@ fn an_upgrade_warns_if_the_standby_would_run_an_earlier_release_than_its_primary
     assert_eq!(warning(["old", "new"], 0, new()), None);
     assert_eq!(warning(["new", "new"], 0, UpgradeTarget::Before), None);
     assert_eq!(warning(["old", "new"], 1, UpgradeTarget::Before), None);
+}
+
+#[test]
+fn apply_config_names_a_standby_that_cannot_store_the_largest_values() {
+    let notes = [Some(note(Primary, 1)), Some(note(Standby, 1))];
+    let pair = Pair { notes, power: [Power::Up; 2], is_partitioned: false };
+    let differences = |limits: [u64; 2], side| {
+        let mut inventory = inventory();
+        for (cluster, limit) in inventory.clusters.values_mut().zip(limits) {
+            cluster.parameters.insert("value_max_bytes".into(), Setting::Number(limit << 20));
+        }
+        planning::standby_limit_differences(&inventory, &pair.observed(&inventory), &name(side)).concat()
+    };
+    assert!(differences([2, 1], 0).contains("first: modify config -c c1 value_max_bytes=2MiB"));
+    assert_eq!([differences([2, 2], 0), differences([1, 2], 0), differences([1, 2], 1)], [""; 3]);
 }
