@@ -101,6 +101,10 @@ fn a_move_after_a_promotion_counts_the_former_primarys_slave_and_keeps_its_quota
     loopback.ok("modify config -c c0 quotas={app}:2MiB:refuse");
     loopback.dkc("apply config -c c0 --dry-run").ok().says("modify config -c c1 quotas='{app}:2MiB:refuse'");
     loopback.ok("undo --yes");
+    for cluster in ["c0", "c1"] {
+        let rotate = format!("tls rotate -n {cluster} --ca --dry-run");
+        loopback.dkc(&rotate).ok().says("renew the link: standby create -n c0 --as c1");
+    }
     loopback.ok("standby promote -n c1 --yes");
     let script =
         ["EVAL", "return redis.call('incr', 'undeclared')", "1", "k"].map(|word| word.into()).to_vec();

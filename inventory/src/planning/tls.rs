@@ -12,7 +12,7 @@ use std::str::FromStr;
 use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
 use dkc_cluster::certificate::LEAF_DAYS;
 use dkc_cluster::config::layout;
-use dkc_cluster::feed::is_link;
+use dkc_cluster::feed::{ClusterRole, is_link};
 use dkc_cluster::meta::TokenView;
 
 use super::authority::{AuthorityView, issue_certificate, replaced_authorities};
@@ -187,10 +187,14 @@ fn disconnection_impact(inventory: &Inventory, observed: &ObservedState, name: &
             counted(connected.len() as u64, "connected slave")
         ));
     }
-    if let Some(partner) = RingFacts::of(inventory, observed, name).and_then(|facts| facts.partner(inventory))
+    if let Some(facts) = RingFacts::of(inventory, observed, name)
+        && let Some(partner) = facts.partner(inventory)
     {
+        let is_primary = facts.standby().is_some_and(|it| it.role == ClusterRole::Primary);
+        let (primary, standby) = if is_primary { (name, partner) } else { (partner, name) };
         lines.push(format!(
-            "the servers and slaves of {partner} cannot reach {name} until you run standby create again"
+            "the servers and slaves of {partner} cannot reach {name} until you renew the link: \
+             standby create -n {primary} --as {standby}"
         ));
     }
     lines
