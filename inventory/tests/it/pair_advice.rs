@@ -6,9 +6,12 @@ use dkc_cluster::config::Setting;
 use dkc_cluster::control::{RoleStatus, ServerLink, TokensView};
 use dkc_cluster::feed::ClusterRole::{self, Fenced, Primary, Standby};
 use dkc_cluster::feed::{PartnerLink, StandbyStatus, link_token_id};
-use dkc_cluster::meta::{EnrolledSlave, InitialMember, MetaCommand, MetaState, MetaView, TokenView};
+use dkc_cluster::meta::{
+    EnrolledSlave, InitialMember, MetaCommand, MetaState, MetaView, TOKEN_USES_UNLIMITED, TokenView,
+};
 use dkc_cluster::promotion::OrderStage::{CatchingUp, ChangingRole, Paused, TakingOver};
 use dkc_cluster::promotion::{OpenOrder, OrderStage};
+use dkc_cluster::token::TokenId;
 use dkc_cluster::versions::{ProgramVersions, VersionRange};
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
@@ -17,7 +20,7 @@ use dkc_inventory::planning::{
     self, ClusterAction, Plan, PlanRefusals, StandbyRequest, UpgradeRequest, UpgradeTarget,
 };
 use dkc_inventory::status::{SlaveReport, State};
-use dkc_inventory::troubles::troubles_of;
+use dkc_inventory::troubles::{Details, Kind, problems_of, troubles_of};
 use uuid::Uuid;
 
 use crate::lab;
@@ -430,4 +433,48 @@ fn apply_config_names_a_standby_that_cannot_store_the_largest_values() {
     };
     assert!(differences([2, 1], 0).contains("first: modify config -c c1 value_max_bytes=2MiB"));
     assert_eq!([differences([2, 2], 0), differences([1, 2], 0), differences([1, 2], 1)], [""; 3]);
+}
+
+#[test]
+fn a_long_lived_token_is_reported_before_it_expires_unless_it_has_a_successor() {
+    const DAY_MS: u64 = 86_400_000;
+    let notes = [Some(note(Primary, 1)), Some(note(Standby, 1))];
+    let (inventory, pair) = (inventory(), Pair { notes, power: [Power::Up; 2], is_partitioned: false });
+    let reusable = |namespace: &str, days: u64| TokenView {
+        id: TokenId(Uuid::from_u128(days.into())),
+        namespaces: vec![namespace.parse().unwrap()],
+        uses: TOKEN_USES_UNLIMITED,
+        uses_left: TOKEN_USES_UNLIMITED,
+        issued_at_ms: 0,
+        expires_at_ms: days * DAY_MS,
+        end: None,
+        label: String::new(),
+        by: String::new(),
+    };
+    let advice = |tokens: &[TokenView], day: u64| {
+        let (mut observed, mut details) = (pair.observed(&inventory), Details::default());
+        let view =
+            lab::facts_mut(&mut observed, "h1").nodes.get_mut(&inventory.servers_of(&name(1))[0]).unwrap();
+        view.tokens = Some(Box::new(TokensView {
+            tokens: tokens.to_vec(),
+            enrolled: Default::default(),
+            connected: Default::default(),
+            certificates_until_s: Default::default(),
+        }));
+        details.now_ms = day * DAY_MS;
+        let problems = problems_of(&inventory, &observed, &details, &name(1)).into_iter();
+        problems.filter(|it| it.kind == Kind::TokenExpires).filter_map(|it| it.advice).collect::<String>()
+    };
+    let is_reported = |tokens: &[TokenView], day| !advice(tokens, day).is_empty();
+    let shop = reusable("shop", 400);
+    assert_eq!(
+        [369, 370, 401].map(|day| is_reported(std::slice::from_ref(&shop), day)),
+        [false, true, false]
+    );
+    assert_eq!([5, 6].map(|day| is_reported(&[reusable("shop", 8)], day)), [false, true]);
+    assert!(!is_reported(&[shop.clone(), reusable("shop", 800)], 399));
+    assert!(is_reported(&[shop.clone(), reusable("blog", 800)], 399));
+    assert!(!is_reported(&[TokenView { uses: 1, ..shop.clone() }], 399));
+    let link = TokenView { id: link_token_id(Uuid::nil()), ..shop };
+    assert_eq!(advice(&[link], 399), "standby create -n c0 --as c1");
 }

@@ -28,6 +28,7 @@ mod screen;
 mod server;
 mod slave;
 mod slow;
+mod tokens;
 mod unreachable;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -171,6 +172,7 @@ pub fn problems_of(
         found.extend(backup_node::backup_node(&context, id));
     }
     found.extend(slave::unknown_slave_problems(&context));
+    found.extend(tokens::expiring_tokens(&context));
     found.extend(quotas::misnamed_quotas(&context));
     found.extend(leader_zone::unmatched_leader_zone(&context));
     // Skip a measured problem if the same server already has a problem of equal or higher severity.
