@@ -18,12 +18,17 @@ fn field<'a>(connection: &'a Value, name: &str) -> &'a str {
 
 /// Returns whether a client can log in with the printed address and CA file.
 fn accepts(connection: &Value, password: &str) -> bool {
+    while_logged_in(connection, password, || ()).is_some()
+}
+
+/// Calls `work` while a client is logged in. Returns `None` if the password is refused.
+fn while_logged_in<T>(connection: &Value, password: &str, work: impl FnOnce() -> T) -> Option<T> {
     let pem = std::fs::read(field(connection, "ca_file")).expect("the CA file");
     let tls = ClientTls::with_trusted(&pem).expect("a certificate");
     let address = field(connection, "address").parse().expect("an address");
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(async {
         let mut stream = connect(&address, Some(tls)).await.expect("a connection");
-        log_in(&mut stream, Some("default"), password.as_bytes()).await.expect("a reply").is_none()
+        log_in(&mut stream, Some("default"), password.as_bytes()).await.expect("a reply").is_none().then(work)
     })
 }
 
@@ -68,6 +73,8 @@ fn one_command_connects_an_application_and_its_password_rotates_on_all_hosts() {
     assert_eq!(Vec::from_iter(rotated.iter().map(|it| field(it, "test"))), ["passed"; 2]);
     let new = field(&rotated[0], "password");
     assert_eq!([accepted(old), accepted(new)], [[true; 2]; 2]);
+    let plan = || loopback.ok("modify app shop --reset old-password --dry-run");
+    assert!(while_logged_in(&first, old, plan).unwrap().contains("with an old password; this closes"));
     connections("modify app shop --reset old-password");
     std::fs::write(field(&first, "ca_file"), "damaged").expect("written");
     assert!(loopback.exits("modify app shop", 1).contains("the connection test failed"));

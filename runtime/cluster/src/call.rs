@@ -113,6 +113,8 @@ pub struct Figures {
     pub backup_findings: Option<Box<Findings>>,
     /// A slave's refusals of commands that Redis would accept, by the label of their reason.
     pub refusals: BTreeMap<String, Refusals>,
+    /// The number of a slave's connections that have logged in with the old password of any pair.
+    pub old_password_connections: u64,
 }
 
 /// The refusals for one reason since a slave has started.

@@ -29,6 +29,7 @@ impl Handler for Slave {
                 Call::Figures => {
                     let mut figures = Figures::default();
                     figures.refusals = self.shared.traffic.refusals.by_reason();
+                    figures.old_password_connections = self.pairs.old_password_use().0;
                     figures.backup_findings = self.backup_service.findings().await.map(Box::new);
                     CallReply::Figures(figures)
                 }

@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use dkc_base::ids::Namespace;
 use dkc_base::ordering::Gather;
-use dkc_base::text::join;
+use dkc_base::text::{count, join};
 use dkc_inventory::edit::{self, App, EditOutcome, OldPassword, RegisterApp};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
@@ -317,7 +317,20 @@ pub(crate) async fn modify(session: &mut Session, args: ModifyArgs) -> Result<()
         None => OldPassword::Unchanged,
     };
     let edited = edit::modify_app(&inventory, &app, password.as_ref().map(NewPassword::hash), old)?;
-    let (edited, observed) = observe(session, MODIFY, &app, edited).await?;
+    let (mut edited, observed) = observe(session, MODIFY, &app, edited).await?;
+    if old == OldPassword::Drop && edited.is_changed {
+        for (node, figures) in
+            operation::figures_of(&session.world, &inventory, &observed, slaves.clone()).await
+        {
+            if let connections @ 1.. = figures.old_password_connections {
+                let connections = count(connections, "connection");
+                edited.lines.push(format!(
+                    "{node} still has {connections} with an old password; this closes those of {}",
+                    app.namespace
+                ));
+            }
+        }
+    }
     let (inactive, allow_silent) = (InactiveSlaves::Leave, args.allow_silent);
     let rollout = Rollout { verb: MODIFY, app, slaves, inactive, allow_silent, password, undo: None };
     rollout.run(session, edited, &observed).await

@@ -11,7 +11,8 @@ use crate::call::{Call, CallReply, Figures, UNREADABLE};
 use crate::control::{ControlReply, ControlRequest, RestartProgress};
 use crate::layout::{LayoutError, LayoutReply, LayoutRequest};
 use crate::metrics::{
-    BACKUP_TIME, COMPACTION_DEBT, COMPACTION_SLOWING, SLAVE_LAST_REFUSAL, SLAVE_REFUSALS, TABLETS_SLOWED,
+    BACKUP_TIME, COMPACTION_DEBT, COMPACTION_SLOWING, SLAVE_LAST_REFUSAL, SLAVE_OLD_PASSWORD, SLAVE_REFUSALS,
+    TABLETS_SLOWED,
 };
 
 /// The word of [`Call::FirstStart`].
@@ -152,6 +153,7 @@ fn figures_in(metrics: &str) -> Figures {
             _ if series == COMPACTION_DEBT.name => figures.compaction_debt_bytes = Some(value),
             _ if series == COMPACTION_SLOWING.name => figures.is_slowed_by_compaction = value > 0,
             _ if series == TABLETS_SLOWED.name => figures.slowed_tablets = value,
+            _ if series == SLAVE_OLD_PASSWORD.name => figures.old_password_connections = value,
             _ => {}
         }
     }
