@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::errors::CommandError;
 use crate::execution::session::Session;
+use crate::local::store::RECIPIENTS_FILE;
 use crate::ui::{Format, Listing};
 use dkc_archive::{ArchiveError, seal};
 
@@ -39,5 +40,9 @@ pub fn run(session: &Session, args: &KeyArgs) -> Result<(), CommandError> {
     })?;
     let key = NewKeyOutput { recipient, identity: args.file.display().to_string() };
     session.show(Format::Table, &Listing::of(&["recipient", "identity"], [key]));
+    if session.is_on_screen() {
+        let file = session.store.dir().join(RECIPIENTS_FILE).display().to_string();
+        session.ui.say(&format!("no backup uses this key until you add its recipient to {file}"));
+    }
     Ok(())
 }

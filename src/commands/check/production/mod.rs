@@ -29,6 +29,7 @@ use self::item::Item;
 use crate::errors::CommandError;
 use crate::execution::preflight;
 use crate::execution::session::Session;
+use crate::local::store::RECIPIENTS_FILE;
 use crate::services::backup_node::place;
 use crate::ui::numbers;
 
@@ -97,6 +98,14 @@ pub async fn findings(
         let report = details.backup_reports.get(&record.id).cloned().flatten();
         let place = place::for_admin(inventory, &record.node(), &record.settings.to)?.to_string();
         backup_node = Some(node::Node { record, report, place });
+    }
+    if let Some(node) = &backup_node {
+        let file = session.store.dir().join(RECIPIENTS_FILE);
+        let item = match session.store.backup_recipients() {
+            Ok(listed) => node.outdated_keys(&listed, &file),
+            Err(error) => Some(Item::warn(error.what, format!("correct or remove {}", file.display()))),
+        };
+        item.into_iter().for_each(|item| list.add("backups", item));
     }
     let own_alerts = backup_node.as_ref().map(node::Node::alerts).unwrap_or_default();
     let has_webhook = !own_alerts.is_empty();

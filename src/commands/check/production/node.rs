@@ -1,11 +1,14 @@
 //! Judges a cluster's backup node by its report, which covers regular backups, their tests and alerts.
 
+use std::path::Path;
+
 use dkc_cluster::backup_node::{Job, Report};
 use dkc_inventory::backup_node::BackupNode;
 use dkc_inventory::troubles::troubles_of_backup_node;
 
 use super::item::Item;
 use crate::local::store::BackupTest;
+use crate::ui::word;
 
 pub struct Node {
     pub record: BackupNode,
@@ -37,6 +40,14 @@ impl Node {
         } else {
             Item::ok(format!("slave {id} makes the backups"))
         }
+    }
+
+    /// Warns if the node does not encrypt to the `listed` keys of the recipients file. The node got its keys
+    /// when it was enabled, so an edit of that file does not reach it.
+    pub fn outdated_keys(&self, listed: &[String], file: &Path) -> Option<Item> {
+        let advice = self.command(&format!("--encrypt-to {}", word(&file.to_string_lossy())));
+        (!listed.is_empty() && listed != self.record.settings.encrypt_to)
+            .then(|| Item::warn("the backup node does not use the keys in your recipients file", advice))
     }
 
     /// Returns the failure of the node's last test.
@@ -95,6 +106,15 @@ mod tests {
         });
         let (record, report) = (serde_json::from_value(record), serde_json::from_value(report));
         Node { record: record.unwrap(), report: report.unwrap(), place: "/b".into() }
+    }
+
+    #[test]
+    fn keys_that_the_backup_node_lacks_cause_a_warning() {
+        let (mut node, file) = (node(serde_json::Value::Null), Path::new("/keys.txt"));
+        let listed = ["age1new".to_owned()];
+        node.outdated_keys(&listed, file).unwrap().assert(Grade::Warn, "does not use the keys");
+        node.record.settings.encrypt_to = listed.to_vec();
+        assert!(node.outdated_keys(&listed, file).or(node.outdated_keys(&[], file)).is_none());
     }
 
     #[test]
