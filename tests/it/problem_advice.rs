@@ -12,6 +12,7 @@ use dkc_inventory::troubles::{Kind, Problem};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
+use crate::clients::runs;
 use crate::loopback::Loopback;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
@@ -19,7 +20,7 @@ use crate::support::{exchange, send_signal, wait_for_slowly};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const VERBS: &str =
-    "apply backup deploy destroy grow maintenance modify register rescue restart start unregister";
+    "apply backup deploy destroy fetch grow maintenance modify register rescue restart start unregister";
 
 fn problems_in(loopback: &Loopback, line: &str) -> Vec<Problem> {
     let documents: Vec<Value> = serde_json::from_str(&loopback.dkc(line).stdout).expect("JSON");
@@ -115,6 +116,46 @@ fn the_advice_for_a_damaged_node_works() {
 }
 
 #[test]
+fn the_advice_for_a_hanging_server_and_a_host_in_maintenance_works() {
+    let loopback = Loopback::running(1);
+    send_signal(loopback.pid(0), Signal::SIGSTOP);
+    follow(&loopback, Kind::NodeHangs);
+    preinstall(&loopback.register_second_host());
+    loopback.ok(&format!("register app shop --on 127.0.0.2 --listen {} --yes", free_port()));
+    loopback.ok("maintenance enter 127.0.0.2 --yes");
+    follow(&loopback, Kind::Maintenance);
+}
+
+#[test]
+fn the_advice_for_a_slave_and_its_pairs_works() {
+    let (loopback, port) = (Loopback::running(1), free_port());
+    loopback.ok(&format!("register app shop --on 127.0.0.1 --listen {port} --yes"));
+    loopback.ok("modify config -c c0 quotas=shop:1GiB:lru");
+    follow(&loopback, Kind::MisnamedQuota);
+    loopback.ok(&format!("unregister pair --id 0 --listen 127.0.0.1:{port}"));
+    loopback.ok("apply config -c c0 --yes");
+    follow_with(&loopback, Kind::NoListener, &[("11211", &free_port().to_string())]);
+    loopback.ok("tls revoke slave 0 --yes");
+    // This problem takes two steps, and keeps its id in between.
+    loopback.dkc("status").says("destroy slave --id 0");
+    loopback.ok("destroy slave --id 0 --yes");
+    follow(&loopback, Kind::SlaveRevoked);
+}
+
+#[test]
+fn the_advice_for_the_changes_of_another_operator_works() {
+    let loopback = Loopback::running(1);
+    let other = loopback.stage.state().join("other");
+    runs("cp", &["-a", &format!("{}/.", loopback.stage.inventory().display()), &other.to_string_lossy()]);
+    let as_other = |line: &str| loopback.ok(&format!("--inventory {} {line}", other.display()));
+    as_other("modify config -c c0 log_level=warn");
+    as_other("apply config -c c0 --yes");
+    follow(&loopback, Kind::InventoryOutdated);
+    as_other(&format!("register app shop --on 127.0.0.1 --listen {} --yes", free_port()));
+    follow(&loopback, Kind::UnknownSlave);
+}
+
+#[test]
 fn the_advice_for_a_full_share_of_a_quota_works() {
     let (loopback, port) = Loopback::bootstrapped();
     loopback.ok("modify config -c c0 quotas=default:4MiB:refuse");
@@ -168,10 +209,9 @@ const WITHOUT_COMMAND: &str = "no_quorum node_restarted node_waits disk_low refu
     backup_behind backup_service backup_failed backup_stopped backup_test_failed backup_prune_failed backup_audit_failed \
     token_expires unknown";
 /// The advice for these has a command that no test pastes yet. Do not add to this list.
-const UNTESTED: &str = "maintenance node_crashed node_hangs wrong_directory wrong_address disk_slow over_memory high_latency \
-    tablet_stopped tablet_unreadable replica_stopped replica_differs misnamed_quota large_namespace layout_moving \
-    layout_differs inventory_outdated unknown_slave slave_revoked slave_switched no_listener standby_behind promotion \
-    webhook heartbeat";
+const UNTESTED: &str = "node_crashed wrong_directory wrong_address disk_slow over_memory high_latency tablet_stopped \
+    tablet_unreadable replica_stopped replica_differs large_namespace layout_moving layout_differs slave_switched \
+    standby_behind promotion webhook heartbeat";
 
 #[test]
 fn every_kind_is_followed_or_listed() {

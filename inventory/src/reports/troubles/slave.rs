@@ -105,7 +105,10 @@ fn connectivity_problem(
 ) -> Option<Problem> {
     let subject = format!("slave {}", status.id);
     if status.listeners.is_empty() && !context.inventory.is_backup_node(status.id) {
-        let advice = format!("register pair --id {} --listen 127.0.0.1:11211", status.id);
+        let advice = format!(
+            "register pair --id {} --listen 127.0.0.1:11211, then deploy -n {}",
+            status.id, context.cluster
+        );
         return Some(
             Problem::new(Kind::NoListener, Severity::Outage, subject, "has no listener").advise(advice),
         );
