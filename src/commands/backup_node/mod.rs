@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 
 use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
 use dkc_cluster::backup_node::Settings;
+use dkc_cluster::feed::ClusterRole;
 use dkc_inventory::backup_node::{OFF, default_settings, parse_interval, parse_optional_interval};
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::planning::{self, ConvergeRequest};
+use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::spec::{BackupSpec, ClusterSpec};
 use dkc_platform::secrets;
 use uuid::Uuid;
@@ -22,7 +24,7 @@ use super::backup::create::EncryptTo;
 use crate::commands::launch::destinations;
 use crate::commands::launch::hosts::NewHostArgs;
 use crate::commands::{change_members, deploy};
-use crate::errors::{CommandError, codes};
+use crate::errors::{CommandError, codes, remedy};
 use crate::execution::new_hosts::NewHosts;
 use crate::execution::operation;
 use crate::execution::partner;
@@ -326,6 +328,13 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
         let message = format!("{host}, the host of the backup node, does not answer");
         return Err(CommandError::unchanged(&codes::UNREACHABLE, message)
             .next(format!("check host {host}\nif it is lost: backup enable -n {cluster} --on HOST")));
+    }
+    let pairing = RingFacts::of(&inventory, &observed, &cluster).and_then(|ring| ring.standby());
+    if pairing.is_some_and(|it| it.role == ClusterRole::Standby) && recorded(&edited)?.settings.is_continuous
+    {
+        let message = format!("{cluster} is a standby, and only its primary can have a continuous backup");
+        let advice = remedy::add(&["--no-continuous"], "for regular backups and alerts, add --no-continuous");
+        return Err(CommandError::unchanged(&codes::BACKUP_NODE, message).next(advice));
     }
     let plan_for = |edited: &EditOutcome| {
         planning::enable_backup_node(&edited.inventory, &observed, &request, &recorded(edited)?)

@@ -386,3 +386,22 @@ fn a_distant_site_is_promoted_without_loss_and_loses_only_the_newest_writes_in_a
     let arrived = prefix.len().min(written.len());
     assert!(prefix.len() <= written.len() + 1 && prefix[..arrived] == written[..arrived], "{prefix:?}");
 }
+
+#[test]
+fn a_standby_gets_a_backup_node_only_without_a_continuous_backup() {
+    let loopback = Loopback::bare(2);
+    loopback.ok(&format!("launch c0 127.0.0.1 --port {} --no-slaves --yes", loopback.port(0)));
+    loopback.ok("data set kept yes");
+    loopback.ok(&format!("standby create -n c0 --as c1 127.0.0.1:{} --yes", loopback.port(1)));
+    loopback.dkc("check -n c1 --production").says("backup enable -n c1 --to PLACE --no-continuous");
+    let enable = |cluster: &str| {
+        let place = loopback.stage.state().join(cluster);
+        format!("backup enable {cluster} --to {} --test-every off --yes", place.display())
+    };
+    loopback.dkc(&enable("c1")).exits(1).says("nothing changed").says("--yes --no-continuous");
+    loopback.dkc(&format!("{} --no-continuous", enable("c1"))).ok().says("are enabled");
+
+    // A backup node has no applications, so it needs no certificate for the partner.
+    loopback.ok(&enable("c0"));
+    loopback.dkc("logs --id 1").ok().never_says("promotion").never_says("partner");
+}

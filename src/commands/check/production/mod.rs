@@ -161,6 +161,8 @@ async fn add_nodes(
         Some((host, units))
     }));
     let enabled: BTreeMap<HostAddress, String> = replies.await.into_iter().flatten().gather();
+    let is_standby =
+        RingFacts::of(inventory, observed, name).as_ref().and_then(backups::of_standby).is_some();
     for node in &nodes {
         let host = inventory.host_of(node).unwrap_or_else(this_machine);
         let Some(facts) = observed.facts(&host) else {
@@ -181,7 +183,8 @@ async fn add_nodes(
             list.add_for(node, "alerts", alerts::judge(name, metrics, facts, is_shared));
         } else if !has_webhook {
             let place = if inventory.backup_node_of(name).is_some() { "" } else { " --to PLACE" };
-            let advice = format!("backup enable -n {name}{place} --webhook URL");
+            let regular = if is_standby { " --no-continuous" } else { "" };
+            let advice = format!("backup enable -n {name}{place}{regular} --webhook URL");
             list.add_for(node, "alerts", Item::fail("no webhook or metrics would report a problem", advice));
         }
         list.add_for(node, "boot", boot::judge(node, &host, facts, enabled.get(&host).map(String::as_str)));
