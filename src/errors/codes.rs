@@ -465,8 +465,8 @@ codes! {
         "No server of the cluster answers. `status` shows the state of each server.",
         "クラスタのどのサーバも応答しないため、読み書きできません。`status` で各サーバの状態を確認してください。";
     DATA_REFUSED = 722, Failed,
-        "The cluster refused the operation; the error shows the reason. Nothing was changed.",
-        "クラスタが操作を拒否しました。理由が表示されます。何も変更されていません。";
+        "The operation, or a part of it, was refused. The error shows the reason, and says whether anything was changed.",
+        "操作の全部または一部が拒否されました。理由と、変更の有無が表示されます。";
     OUTCOME_UNKNOWN = 723, OutcomeUnknown,
         "The request was sent but not answered; it may have been applied. Read the key before you write it again.",
         "要求は送信されましたが応答がありません。実行されたかどうか不明です。再度書き込む前にキーの値を確認してください。";

@@ -168,6 +168,9 @@ fn an_rdb_file_is_imported_and_skipped_data_is_reported() {
             assert!(ask(&port, &line) == run_command(&redis, &line), "{line}");
         }
     }
+    let advice = output.lines().find_map(|line| line.trim().strip_prefix("try:")).expect("advice");
+    loopback.ok(advice.trim());
+    assert_eq!([ask(&port, "-n 2 get far"), ask(&port, "exists far")], ["v", "0"]);
     loopback.ok(&format!("{import} --database 2"));
     assert_eq!([ask(&port, "get far"), ask(&port, "dbsize")], ["v", "13"]);
 }

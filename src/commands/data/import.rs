@@ -24,7 +24,7 @@ use self::room::RoomCheck;
 use super::Server;
 use super::redis::libraries;
 use super::server::{evicted_count, word};
-use crate::errors::{CommandError, codes};
+use crate::errors::{Advice, CommandError, codes};
 use crate::execution::operation::load::LoadTarget;
 use crate::execution::session::Session;
 use crate::ui::numbers;
@@ -119,8 +119,16 @@ pub async fn run(
     if left_out.is_empty() {
         return Ok(());
     }
+    // Without its own namespace, another database would be merged into database 0.
+    let import_database = |number: u32| {
+        let (file, namespace) = (word(&args.file.to_string_lossy()), server.namespace.database(number).ok()?);
+        let (cluster, keep) = (&server.cluster, if args.keep_existing { " --keep-existing" } else { "" });
+        let namespace = word(namespace.as_str());
+        Some(format!("data import -n {cluster} --namespace {namespace} {file} --database {number}{keep}"))
+    };
     Err(CommandError::new(&codes::DATA_REFUSED, "a part of the file is left out")
         .now("all other keys are stored")
+        .next(Advice::from_iter(source.other_databases().filter_map(import_database)))
         .causes(left_out))
 }
 

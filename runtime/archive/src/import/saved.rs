@@ -1,8 +1,9 @@
 //! Converts the keys of Redis into the records of an export, and lists the keys that have to be left out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::text::quoted;
+use dkc_cluster::config::DATABASES;
 use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord};
 use dkc_kv::change::Attributes;
 use dkc_kv::model::{InvalidContent, ValuePart};
@@ -74,11 +75,13 @@ pub struct Converter {
     limits: ImportLimits,
     /// For each reason, the number of skipped keys and the names of the first ones.
     left_out: BTreeMap<String, (u64, Vec<String>)>,
+    /// The skipped databases that a namespace can have too. It is empty if the operator has selected one.
+    pub other_databases: BTreeSet<u64>,
 }
 
 impl Converter {
     pub fn new(limits: ImportLimits) -> Converter {
-        Converter { limits, left_out: BTreeMap::new() }
+        Converter { limits, left_out: BTreeMap::new(), other_databases: BTreeSet::new() }
     }
 
     /// Returns the records of a key, or none if the key is left out.
@@ -103,6 +106,7 @@ impl Converter {
     fn is_wanted(&mut self, database: u64, key: &[u8]) -> bool {
         if self.limits.database.is_none() && database != 0 {
             self.note(key, format!("in database {database} (--database {database} imports it)"));
+            self.other_databases.extend((database < DATABASES.into()).then_some(database));
         }
         database == self.limits.database.unwrap_or(0)
     }

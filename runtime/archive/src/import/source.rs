@@ -250,6 +250,12 @@ impl Source<'_> {
         std::mem::take(&mut self.libraries)
     }
 
+    /// Returns the numbers of the databases that were left out, as far as a namespace can have them.
+    #[doc(hidden)]
+    pub fn other_databases(&self) -> impl Iterator<Item = u32> {
+        self.converter.other_databases.iter().map(|number| *number as u32)
+    }
+
     /// Describes the data that is not imported, with a line for each reason.
     pub fn left_out(&self) -> Vec<String> {
         let mut lines = self.converter.left_out();
