@@ -154,6 +154,9 @@ fn an_application_is_used_limited_and_removed_by_its_name() {
         .says("lacks another database")
         .says("lacks the users")
         .says("{shop}-2");
+    loopback.dkc("data shop export --format redis").ok().says("lacks another database");
+    let rdb = format!("export --format rdb --to {}", loopback.stage.state().join("dump.rdb").display());
+    loopback.dkc(&format!("data shop {rdb}")).ok().says("lacks the users").never_says("database");
     loopback.dkc("data blog export").ok().never_says("lacks");
     loopback.dkc("-c 'use shop; data print cart'").ok().says("full").never_says("warning");
     loopback.dkc("-c 'use namespace shop; data count'").ok().says("shop is another namespace than {shop}");

@@ -142,7 +142,7 @@ async fn export_records(
     if records == 0 {
         warn_of_empty_export(session, server, &args.prefix).await;
     }
-    if args.format == ExportFormat::Json && args.prefix.is_empty() {
+    if args.format != ExportFormat::Memcached && args.prefix.is_empty() {
         warn_of_unexported_parts(session, server).await;
     }
     warn_of_flags(session, redis.with_flags);

@@ -9,6 +9,7 @@ use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::config::DATABASES;
 use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, SnapshotPart};
 use dkc_inventory::model::{Inventory, NodeName};
+use dkc_resp::settings::USERS;
 
 use super::export_sink::{Sink, warn_of_flags};
 use super::namespaces::warn_of_empty_export;
@@ -70,6 +71,9 @@ pub async fn run(
             })
             .await?;
         export.add_settings(&settings).map_err(CommandError::bug)?;
+        if settings.iter().any(|record| record.key.to_bytes().is_ok_and(|key| key == USERS.as_bytes())) {
+            session.ui.warn(&format!("the export lacks the users of {namespace}; data user list shows them"));
+        }
         // A name that is too long for the suffix has no other databases.
         for (number, database) in
             (0..DATABASES).map_while(|number| Some((number, namespace.database(number).ok()?)))
