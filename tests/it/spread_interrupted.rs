@@ -103,7 +103,11 @@ fn a_move_after_a_promotion_counts_the_former_primarys_slave_and_keeps_its_quota
     loopback.ok("undo --yes");
     for cluster in ["c0", "c1"] {
         let rotate = format!("tls rotate -n {cluster} --ca --dry-run");
-        loopback.dkc(&rotate).ok().says("renew the link: standby create -n c0 --as c1");
+        loopback
+            .dkc(&rotate)
+            .ok()
+            .says("renew the link: standby create -n c0 --as c1")
+            .never_says("issue another");
     }
     loopback.ok("standby promote -n c1 --yes");
     let script =

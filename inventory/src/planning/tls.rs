@@ -134,6 +134,7 @@ pub fn rotate(
         plan.impact.extend(disconnection_impact(inventory, observed, name));
     }
     let known = tokens(inventory, observed, name).into_iter().flat_map(|view| view.tokens);
+    let known = known.filter(|token| !is_link(NodeUuid(token.id.0)));
     for token in known.filter(|token| request.ca && token.is_reusable() && token.end.is_none()) {
         plan.impact
             .push(format!("no new slave can join with the reusable token {}; issue another one", token.id));
