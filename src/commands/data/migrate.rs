@@ -217,7 +217,9 @@ async fn load_libraries(session: &mut Session, server: &Server, job: &Job) -> Re
     let left_out = libraries::load(session, server, &found, job.options.keeps_existing).await?;
     left_out.iter().for_each(|line| session.ui.warn(&format!("left out: {line}")));
     if !left_out.is_empty() {
-        session.ui.warn("before an application calls FCALL, load what is left out with FUNCTION LOAD");
+        session
+            .ui
+            .warn("before an application calls these functions, remove the cause and run FUNCTION LOAD");
     }
     Ok(())
 }

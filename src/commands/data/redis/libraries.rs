@@ -28,7 +28,8 @@ pub(in crate::commands::data) async fn load(
         if !console::has_pair(&session.inventory()?, &server.cluster, &server.namespace) {
             return Ok(vec![describe_without_pair(server, libraries)]);
         }
-        session.ui.say(&format!("would load {}", libraries.count()));
+        let except = if keeps_existing { ", except those that exist" } else { "" };
+        session.ui.say(&format!("would load {}{except}", libraries.count()));
         return Ok(Vec::new());
     }
     // The operator's own connection may be in a transaction, or logged in as another user.
