@@ -309,3 +309,16 @@ fn leftovers_of_a_removed_server_are_reported() {
     let want = "c0-1 was removed from c0: delete /var/lib/dkc/c0-1 when its data is not needed";
     assert_eq!(check_text(&observed, "10.77.0.12").as_deref(), Some(want));
 }
+
+#[test]
+fn a_silent_host_without_nodes_can_be_unregistered() {
+    let inventory = lab::register_hosts(&lab::three_servers(), "10.77.0.19").unwrap().inventory;
+    let mut observed = lab::bare_hosts(&inventory);
+    let advises_removal = ["10.77.0.19", "10.77.0.13"].map(|host| {
+        lab::silence(&mut observed, host);
+        let findings =
+            check::check(&inventory, &observed, &[lab::host(host)].into(), &lab::deploy_request().program);
+        format!("{findings:?}").contains(&format!("if it is gone: unregister host {host}"))
+    });
+    assert_eq!(advises_removal, [true, false]);
+}

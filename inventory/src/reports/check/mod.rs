@@ -111,7 +111,7 @@ pub fn check_with_details(
         match observed.hosts.get(address) {
             None => findings.push(finding(address, Grade::Fail, "login", "not queried")),
             Some(HostView::Silent { kind, message }) => {
-                findings.push(unreachable_finding(address, *kind, message))
+                findings.push(unreachable_finding(inventory, address, *kind, message))
             }
             Some(HostView::Facts(facts)) => {
                 let entry = inventory.host(address);
@@ -147,11 +147,22 @@ pub fn worst(findings: &[Finding]) -> Grade {
     findings.iter().map(|finding| finding.grade).max().unwrap_or(Grade::Ok)
 }
 
-fn unreachable_finding(address: &HostAddress, kind: Silence, message: &str) -> Finding {
+fn unreachable_finding(
+    inventory: &Inventory,
+    address: &HostAddress,
+    kind: Silence,
+    message: &str,
+) -> Finding {
     let topic = match kind {
         Silence::HostKeyUnknown | Silence::HostKeyChanged => "host key",
         _ => "login",
     };
     let refusal = Refusal::silent(address, kind, message);
-    Finding::from_refusal(address, topic, &refusal).advise(silent_advice(address, kind, message))
+    let mut advice = silent_advice(address, kind, message);
+    // `replace` leaves the dead server's host registered.
+    let is_unused = inventory.hosts.contains_key(address) && inventory.nodes_on(address).is_empty();
+    if is_unused && matches!(kind, Silence::Unreachable | Silence::Timeout) {
+        advice += &format!("; if it is gone: unregister host {}", inventory.name_of(address));
+    }
+    Finding::from_refusal(address, topic, &refusal).advise(advice)
 }
