@@ -199,7 +199,10 @@ fn a_cluster_a_sentinel_and_a_redis_without_psync_are_migrated() {
         old.port
     );
     assert!(loopback.exits(&elsewhere, 4).contains("fetches from database 0"));
-    loopback.ok(&migrate(&old, "--namespace rest --keep-existing"));
+    let output = loopback.ok(&migrate(&old, "--namespace rest --keep-existing"));
+    let resets = output.lines().find_map(|line| line.split_once("need their upstream: ")).expect("advice").1;
+    loopback.ok(&format!("--yes -c '{resets}'"));
+    assert!(!loopback.ok("show slave").contains("upstream"));
     ["set changed new", "del deleted"].iter().for_each(|line| drop(run_command(&old, line)));
     assert_equal(1, &fetching, &[&old]);
 }

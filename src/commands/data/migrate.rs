@@ -13,6 +13,7 @@ use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::units::format_size;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest};
+use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::forecast::Growth;
 use dkc_platform::secrets;
 use tokio::sync::mpsc;
@@ -207,7 +208,7 @@ pub async fn run(session: &mut Session, server: &mut Server, args: Args) -> Resu
     session.store.keep_out_of_git(DIRECTORY)?;
     let report = run_migration_thread(session, server, job, Pass::Copy, migrate::run_with).await?;
     load_libraries(session, server, job).await?;
-    finish(session, &server.namespace, report, keeps_existing)
+    finish(session, server, report, keeps_existing)
 }
 
 /// Loads the source's function libraries. One that is left out only causes a warning, because the keys need
@@ -455,11 +456,11 @@ fn source_loss_error(reason: String) -> CommandError {
 
 fn finish(
     session: &Session,
-    namespace: &Namespace,
+    server: &Server,
     report: Report,
     keeps_existing: bool,
 ) -> Result<(), CommandError> {
-    let keys = numbers::count(report.keys, "key");
+    let (keys, namespace) = (numbers::count(report.keys, "key"), &server.namespace);
     if !report.left_out.is_empty() {
         return Err(CommandError::new(&codes::DATA_REFUSED, "a part of the source is left out")
             .now("all other keys have moved; switch only if the applications do not need these")
@@ -470,7 +471,8 @@ fn finish(
         return Ok(());
     }
     session.ui.say(&if keeps_existing {
-        format!("{keys} stored in namespace {namespace}. Its pairs no longer need their upstream: modify pair --reset upstream")
+        let resets = upstream_resets(&session.inventory()?, server);
+        format!("{keys} stored in namespace {namespace}. Its pairs no longer need their upstream: {resets}")
     } else {
         format!(
             "both sides are equal: {keys}. If the applications have stopped writing, point them at namespace {namespace} now. \
@@ -478,6 +480,18 @@ fn finish(
         )
     });
     Ok(())
+}
+
+/// Returns the commands that remove the upstream from each pair of the server's namespace.
+fn upstream_resets(inventory: &Inventory, server: &Server) -> String {
+    let mut commands = String::new();
+    for (id, slave) in inventory.slaves.iter().filter(|(_, slave)| slave.cluster == server.cluster) {
+        for pair in slave.pairs.iter().filter(|it| it.upstream.is_some() && it.namespace == server.namespace)
+        {
+            commands += &format!("modify pair --id {id} --listen {} --reset upstream; ", word(&pair.listen));
+        }
+    }
+    format!("{commands}deploy -n {}", server.cluster)
 }
 
 fn show_dry_run(session: &Session, cluster: &ClusterName, preview: &Preview) -> Result<(), CommandError> {
