@@ -94,7 +94,14 @@ fn the_advice_for_a_cluster_and_its_settings_works() {
 fn the_advice_for_a_damaged_node_works() {
     let (loopback, _) = Loopback::bootstrapped();
     let node = loopback.dir("c0-1");
-    loopback.kill_node("c0-1");
+    // The servers look at their members every two seconds, so a shorter life or absence leaves no event.
+    wait_for_slowly("the event of the absence", LIMIT, || {
+        loopback.ok("start cluster -n c0 --yes");
+        std::thread::sleep(Duration::from_millis(2500));
+        loopback.kill_node("c0-1");
+        std::thread::sleep(Duration::from_millis(2500));
+        loopback.dkc("status --since 1h").stdout.contains("server No.1 stopped answering").then_some(())
+    });
     follow(&loopback, Kind::NodeStopped);
     let config = fs::read_to_string(node.join("node.yaml")).expect("a configuration");
     fs::write(node.join("node.yaml"), config + "# by hand\n").expect("written");
@@ -112,7 +119,6 @@ fn the_advice_for_a_damaged_node_works() {
     loopback.kill_node("c0-1");
     fs::remove_dir_all(&node).expect("removed");
     follow(&loopback, Kind::LostData);
-    loopback.dkc("status --since 1h").says("server No.1 stopped answering");
 }
 
 #[test]
