@@ -205,6 +205,16 @@ fn a_cluster_a_sentinel_and_a_redis_without_psync_are_migrated() {
     assert!(!loopback.ok("show slave").contains("upstream"));
     ["set changed new", "del deleted"].iter().for_each(|line| drop(run_command(&old, line)));
     assert_equal(1, &fetching, &[&old]);
+
+    // The marks of the two keys stay hidden without the upstream, but an application's keys of such names do not.
+    for line in
+        ["set {a}:moved ''", "set {b}:moved '' ex 1000", "set {c}:moved v ex 7776000", "sadd {d}:moved m"]
+    {
+        ask(&fetching, line);
+    }
+    let listed = ask(&fetching, "keys *}:moved");
+    let listed = std::collections::BTreeSet::from_iter(listed.lines());
+    assert_eq!(listed, ["{a}:moved", "{b}:moved", "{c}:moved", "{d}:moved"].into());
 }
 
 /// A migration that runs in the background.

@@ -15,7 +15,7 @@ use dkc_resp::Cursor;
 use dkc_router::RouteError;
 
 use crate::protocol::{Outcome, Protocol, Service};
-use crate::upstream::Upstream;
+use crate::upstream::{Upstream, without_leftover_marks};
 
 /// The timeout of cluster queries for statistics. Many clients request statistics when they connect and wait
 /// for the reply, so a tablet without a leader must not block them.
@@ -129,9 +129,16 @@ impl<P: Protocol> Service<P> {
         }
     }
 
-    /// Returns whether listings must omit the key, because the pair has an upstream and the key is internal
-    /// to the migration, such as a mark.
-    pub fn is_hidden(&self, key: &[u8]) -> bool {
-        self.upstream.is_some() && Upstream::is_own(key)
+    /// Removes the keys that listings must omit, because they are internal to a migration from an upstream.
+    pub async fn without_hidden(
+        &self,
+        namespace: &Namespace,
+        mut keys: Vec<Bytes>,
+    ) -> Result<Vec<Bytes>, RouteError> {
+        if self.upstream.is_none() {
+            return without_leftover_marks(&self.router, namespace, keys).await;
+        }
+        keys.retain(|key| !Upstream::is_own(key));
+        Ok(keys)
     }
 }

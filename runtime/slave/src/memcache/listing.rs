@@ -68,7 +68,8 @@ async fn write_page(
     }
     let (mut keys, next) = service.keys_behind(&namespace, walk.after.clone(), PAGE_KEYS).await?;
     // Skip keys that are too long for memcached, and the internal keys of a migration.
-    keys.retain(|key| key.len() <= KEY_MAX_BYTES && !service.is_hidden(key));
+    keys.retain(|key| key.len() <= KEY_MAX_BYTES);
+    let keys = service.without_hidden(&namespace, keys).await?;
     let outcomes =
         service.router.execute_all(keys.iter().map(|key| metadata_command(service, key).into()).collect());
     for (key, outcome) in keys.iter().zip(outcomes.await) {

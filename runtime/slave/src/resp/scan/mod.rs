@@ -40,12 +40,10 @@ const KEY_OVERHEAD_BYTES: usize = 16;
 impl Resp {
     pub(super) async fn scan(&self, scan: Scan) -> Result<Value, RouteError> {
         let format = self.cursor_format(scan.cursor).await?;
-        let (keys, next) = self.step(format, format.parse(scan.cursor), scan.count.min(COUNT_MAX)).await?;
-        let mut keys: Vec<Bytes> = keys
-            .into_iter()
-            .filter(|key| scan.pattern.as_ref().is_none_or(|pattern| matches(pattern, key)))
-            .filter(|key| !self.service.is_hidden(key))
-            .collect();
+        let (mut keys, next) =
+            self.step(format, format.parse(scan.cursor), scan.count.min(COUNT_MAX)).await?;
+        keys.retain(|key| scan.pattern.as_ref().is_none_or(|pattern| matches(pattern, key)));
+        keys = self.service.without_hidden(&self.namespace, keys).await?;
         if let Some(kind) = &scan.kind {
             keys = self.of_kind(keys, kind).await?;
         }
@@ -90,8 +88,9 @@ impl Resp {
         let (mut found, mut after) = (Vec::new(), Some(Bytes::new()));
         let mut bytes = 0;
         while let Some(row) = after {
-            let (keys, next) = self.service.keys_behind(&self.namespace, row, COUNT_MAX).await?;
-            for key in keys.into_iter().filter(|key| matches(pattern, key) && !self.service.is_hidden(key)) {
+            let (mut keys, next) = self.service.keys_behind(&self.namespace, row, COUNT_MAX).await?;
+            keys.retain(|key| matches(pattern, key));
+            for key in self.service.without_hidden(&self.namespace, keys).await? {
                 bytes += key.len() + KEY_OVERHEAD_BYTES;
                 // Copy the key, because a slice would keep the tablet's whole reply alive.
                 found.push(Bytes::copy_from_slice(&key));
@@ -121,10 +120,12 @@ impl Resp {
             let draws = Operations { key, watched: Some(Vec::new()), all: (0..count).map(draw).collect() };
             // If the draws find no key, the namespace may have been spread meanwhile. The scan finds out.
             match self.service.router.execute(draws.into_command()).await {
-                Ok(Reply::Value(Value::Array(mut keys))) => {
-                    keys.retain(|key| matches!(key, Value::Text(key) if !self.service.is_hidden(key)));
+                Ok(Reply::Value(Value::Array(drawn))) => {
+                    let name = |drawn| if let Value::Text(key) = drawn { Some(key) } else { None };
+                    let keys = drawn.into_iter().filter_map(name).collect();
+                    let keys = self.service.without_hidden(&self.namespace, keys).await?;
                     if !keys.is_empty() {
-                        return Ok(keys);
+                        return Ok(keys.into_iter().map(Value::Text).collect());
                     }
                 }
                 Ok(_) | Err(RouteError::Refused(_)) => {}
@@ -134,8 +135,8 @@ impl Resp {
         let slot = (unique_u64() % u64::from(SLOTS)) as u32;
         for mut after in [Some(Cursor { slot, hash: 0 }.row()), Some(Bytes::new())] {
             while let Some(row) = after {
-                let (mut keys, next) = self.service.keys_behind(&self.namespace, row, SAMPLE_KEYS).await?;
-                keys.retain(|key| !self.service.is_hidden(key));
+                let (keys, next) = self.service.keys_behind(&self.namespace, row, SAMPLE_KEYS).await?;
+                let keys = self.service.without_hidden(&self.namespace, keys).await?;
                 if !keys.is_empty() {
                     let draw = |_| Value::Text(keys[(unique_u64() % keys.len() as u64) as usize].clone());
                     return Ok((0..count).map(draw).collect());
