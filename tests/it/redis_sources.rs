@@ -97,14 +97,27 @@ fn keys_come_from_every_master_of_a_cluster_and_from_the_one_that_a_sentinel_nam
     }
 
     // A restarted slave finds the other node although the configured one is gone. That node has the key `a`.
-    let saved = || {
-        let files = fs::read_dir(loopback.dir("c0-slave0").join("data")).unwrap().flatten();
-        let files = files.filter(|file| file.file_name().to_string_lossy().starts_with("upstream-"));
-        files.filter_map(|file| fs::read_to_string(file.path()).ok()).collect::<String>()
+    let files = || {
+        let all = fs::read_dir(loopback.dir("c0-slave0").join("data")).unwrap().flatten();
+        all.filter(|file| file.file_name().to_string_lossy().starts_with("upstream-")).map(|file| file.path())
     };
+    let saved = || files().filter_map(|file| fs::read_to_string(file).ok()).collect::<String>();
     let [configured, other] = nodes;
     let other_address = format!("\"127.0.0.1:{}\"", other.port);
     wait_for("the saved nodes", LIMIT, || saved().contains(&other_address).then_some(()));
+    // A saved address that now belongs to another cluster is ignored, although that has a higher epoch.
+    let foreign = Redis::with_config(&format!("cluster-enabled yes\ncluster-port {}", free_port()));
+    run_command(&foreign, "cluster set-config-epoch 100");
+    run_command(&foreign, "cluster addslotsrange 0 16383");
+    wait_for_reply(&foreign.port.to_string(), "set {a}own foreign", "OK");
+    run_command(&other, "set {a}own ours");
+    loopback.ok("stop slave --id 0 --yes");
+    let file = files().find(|file| fs::read_to_string(file).unwrap().contains(&other_address)).unwrap();
+    fs::write(file, format!("[\"127.0.0.1:{}\"]", foreign.port)).unwrap();
+    loopback.ok("start slave --id 0 --yes");
+    wait_for_reply(&spread, "get {a}own", "ours");
+    wait_for("the saved nodes", LIMIT, || saved().contains(&other_address).then_some(()));
+
     run_command(&other, "config set cluster-require-full-coverage no");
     assert_eq!(run_command(&other, "set {a}later there"), "OK");
     drop(configured);

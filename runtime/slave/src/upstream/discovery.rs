@@ -36,12 +36,19 @@ pub(super) struct Discovery {
     /// The known Sentinels or cluster nodes, in the order in which they are asked. A server that fails moves
     /// to the end.
     known: Vec<Link>,
+    /// The addresses that the slave knew before its restart. They are not in `known` until the first refresh.
+    saved: BTreeSet<NodeAddress>,
     /// Redis's configuration epoch in the last accepted answer, and when it was seen.
     accepted: Option<(u64, Instant)>,
 }
 
 impl Discovery {
-    pub fn new(address: NodeAddress, access: &UpstreamAccess, dialect: &'static dyn Dialect) -> Discovery {
+    pub fn new(
+        address: NodeAddress,
+        access: &UpstreamAccess,
+        dialect: &'static dyn Dialect,
+        saved: BTreeSet<NodeAddress>,
+    ) -> Discovery {
         let seeds: Vec<_> = std::iter::once(address).chain(access.seeds.iter().cloned()).collect();
         let primary_name = access.sentinel.clone();
         let access = match &access.sentinel_password_file {
@@ -61,6 +68,7 @@ impl Discovery {
             dialect,
             seeds: seeds.clone(),
             known: Vec::new(),
+            saved,
             accepted: None,
         };
         discovery.learn(&seeds);
@@ -71,6 +79,9 @@ impl Discovery {
     /// list of known ones. Returns the answer with the highest configuration epoch, or the reason why there
     /// is none.
     pub async fn newest_topology(&mut self) -> Result<Topology, String> {
+        if !self.saved.is_empty() {
+            self.restore_known().await;
+        }
         let queried = &self.known[..self.known.len().min(QUERIED_MAX)];
         let answers = join_all(queried.iter().map(|link| self.query(link))).await;
         let recent = self.accepted.filter(|(_, at)| at.elapsed() < EPOCH_TTL).map(|(epoch, _)| epoch);
@@ -104,6 +115,15 @@ impl Discovery {
         Ok(view)
     }
 
+    /// Uses the saved addresses only if no configured server names its peers, because an address may have
+    /// passed to another Redis while the slave was down.
+    async fn restore_known(&mut self) {
+        let answers = join_all(self.known.iter().take(QUERIED_MAX).map(|link| self.query(link))).await;
+        let peers = Vec::from_iter(answers.into_iter().flatten().flat_map(|view| view.peers));
+        let saved = std::mem::take(&mut self.saved);
+        if peers.is_empty() { self.learn(&saved) } else { self.learn(&peers) }
+    }
+
     async fn query(&self, link: &Link) -> Result<Topology, String> {
         let name = self.primary_name.as_deref();
         let read = |input: &mut _| self.dialect.parse_location(input, &link.address.host, name.is_some());
@@ -115,7 +135,7 @@ impl Discovery {
         self.known.iter().map(|link| link.address.clone()).gather()
     }
 
-    pub fn learn<'a>(&mut self, addresses: impl IntoIterator<Item = &'a NodeAddress>) {
+    fn learn<'a>(&mut self, addresses: impl IntoIterator<Item = &'a NodeAddress>) {
         for address in addresses {
             if self.known.len() < ADDRESSES_MAX && self.known.iter().all(|link| link.address != *address) {
                 self.known.push(Link::new(address.clone(), self.access.clone()));

@@ -90,10 +90,8 @@ impl Nodes {
             let state = Mutex::new(State { primaries, ..State::default() });
             return Arc::new(Nodes { access, dialect, discovery: None, state });
         }
-        let (mut discovery, saved) =
-            (Discovery::new(address, &access, dialect), SavedNodes::load(data_directory, pair));
-        discovery.learn(&saved.addresses);
-        let discovery = Some(discovery.into());
+        let saved = SavedNodes::load(data_directory, pair);
+        let discovery = Some(Discovery::new(address, &access, dialect, saved.addresses.clone()).into());
         let nodes = Arc::new(Nodes { access, dialect, discovery, state: Mutex::default() });
         let name = format!("upstream {}", pair.listen);
         dkc_platform::task::spawn(workers.register(&name, refresh_while_idle(Arc::downgrade(&nodes), saved)));
