@@ -192,23 +192,26 @@ fn function_libraries_are_loaded_or_reported(target: &Target) {
         &[load("changed", 2), load("added", 3), "function delete deleted".into()].join("; "),
     );
     let [snapshot, log] = ["dump.rdb", "appendonlydir"].map(|name| redis.directory.path().join(name));
-    let import = |path: &Path, options: &str| format!("data import -n c0 {} {options}", path.display());
+    let import = |path: &Path, options: &str| {
+        target.loopback.dkc(&format!("data import -n c0 {} --with-functions {options}", path.display()))
+    };
     let call = |name: &str| ask(&target.port, &format!("fcall {name} 0"));
 
-    target.loopback.dkc(&import(&log, "--dry-run")).ok().says("would load 2 function libraries");
+    import(&log, "--dry-run").ok().says("would load 2 function libraries");
+    assert!(target.import(&log, 1).contains("2 function libraries: add --with-functions"));
     assert!(call("changed").contains("not found"));
-    assert!(target.import(&log, 0).contains("2 function libraries loaded"));
+    import(&log, "").ok().says("2 function libraries loaded");
     assert_eq!([call("changed"), call("added")], ["2", "3"]);
     assert!(call("deleted").contains("not found"));
-    target.loopback.dkc(&import(&snapshot, "--keep-existing")).ok().says("1 function library loaded");
+    import(&snapshot, "--keep-existing").ok().says("1 function library loaded");
     assert_eq!([call("changed"), call("deleted")], ["2", "1"]);
-    target.import(&snapshot, 0);
+    import(&snapshot, "").ok();
     assert_eq!(call("changed"), "1");
 
-    target.loopback.dkc(&import(&snapshot, "--namespace other")).exits(1).says("a Redis pair for other");
+    import(&snapshot, "--namespace other").exits(1).says("a Redis pair for other");
     ask(&target.port, "function flush");
     ask(&target.port, &load("changed", 4).replace("name=changed", "name=rival"));
-    assert!(target.import(&snapshot, 1).contains("\"changed\": ERR Function changed already exists"));
+    import(&snapshot, "").exits(1).says("\"changed\": ERR Function changed already exists");
     assert_eq!([call("changed"), call("deleted")], ["4", "1"]);
     ask(&target.port, "function flush");
 }

@@ -51,6 +51,9 @@ pub struct Args {
     /// Leave keys alone that exist; otherwise they are replaced
     #[arg(long)]
     keep_existing: bool,
+    /// Also load the function libraries of an RDB or append-only file; they replace those of the same name
+    #[arg(long)]
+    with_functions: bool,
     /// The database of an RDB or append-only file (default: 0)
     #[arg(long, value_name = "NUMBER")]
     database: Option<u64>,
@@ -89,8 +92,7 @@ pub async fn run(
         (!fits).then(|| RoomCheck { target: observed, meter: GrowthMeter::new(args.keep_existing, now_ms) });
     if session.settings.dry_run {
         let total = check_room(session, server, &mut source, room).await?;
-        let libraries = source.take_libraries();
-        let unloaded = libraries::load(session, server, &libraries, args.keep_existing).await?;
+        let unloaded = load_libraries(session, server, &args, &mut source).await;
         show_dry_run(session, &format!("{}, {target}", server.cluster), &args, &source, total, unloaded);
         return session.exit_if_pending(total > 0);
     }
@@ -113,9 +115,8 @@ pub async fn run(
     }
     source.warnings().iter().for_each(|warning| session.ui.warn(warning));
     stored?;
-    let libraries = source.take_libraries();
-    let mut left_out = source.left_out();
-    left_out.extend(libraries::load(session, server, &libraries, args.keep_existing).await?);
+    let unloaded = load_libraries(session, server, &args, &mut source).await;
+    let left_out = [source.left_out(), unloaded].concat();
     if left_out.is_empty() {
         return Ok(());
     }
@@ -130,6 +131,20 @@ pub async fn run(
         .now("all other keys are stored")
         .next(Advice::from_iter(source.other_databases().filter_map(import_database)))
         .causes(left_out))
+}
+
+/// Loads the function libraries if the operator wants them, and describes those that are left out.
+async fn load_libraries(
+    session: &mut Session,
+    server: &Server,
+    args: &Args,
+    source: &mut Source<'_>,
+) -> Vec<String> {
+    let found = source.take_libraries();
+    if args.with_functions || found.is_empty() {
+        return libraries::load(session, server, &found, args.keep_existing).await;
+    }
+    vec![format!("{}: add --with-functions", found.count())]
 }
 
 /// Reads all records without storing them, and returns their number. With `room`, they must pass its check.

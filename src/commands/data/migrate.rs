@@ -83,6 +83,9 @@ pub struct Args {
     /// Delete the keys that the namespace has now, even if the source has lost them, and copy it again
     #[arg(long, conflicts_with = "keep_existing")]
     start_over: bool,
+    /// Also load the source's function libraries; they replace those of the same name
+    #[arg(long)]
+    with_functions: bool,
 }
 
 /// Returns whether the URL must be kept out of logs. That holds for anything but a plain address.
@@ -190,14 +193,15 @@ pub async fn run(session: &mut Session, server: &mut Server, args: Args) -> Resu
     let client_certificate =
         args.cert_file.clone().map(|chain| (chain.clone(), args.key_file.clone().unwrap_or(chain)));
     let (starts_over, keeps_existing) = (args.start_over, args.keep_existing);
+    let with_functions = args.with_functions;
     let options = options(session, server, args)?;
     check_no_upstream(session, &server.cluster, &options)?;
     check_accepts_writes(server).await?;
     let job = &Arc::new(Job { options, client_certificate, starts_over, libraries: Mutex::default() });
     if session.settings.dry_run {
-        let (preview, growth) =
+        let (mut preview, growth) =
             run_migration_thread(session, server, job, Pass::DryRun, migrate::dry_run_with_growth).await?;
-        load_libraries(session, server, job).await?;
+        preview.left_out.extend(load_libraries(session, server, job, with_functions).await);
         show_dry_run(session, &server.cluster, &preview)?;
         admit(session, &server.cluster, &preview.databases, &growth, keeps_existing).await?;
         return session.exit_if_pending(!preview.databases.is_empty() || !preview.at_risk.is_empty());
@@ -206,23 +210,22 @@ pub async fn run(session: &mut Session, server: &mut Server, args: Args) -> Resu
     let directory = session.store.dir().join(DIRECTORY);
     std::fs::create_dir_all(&directory).map_err(|error| file_error("create", &directory, &error))?;
     session.store.keep_out_of_git(DIRECTORY)?;
-    let report = run_migration_thread(session, server, job, Pass::Copy, migrate::run_with).await?;
-    load_libraries(session, server, job).await?;
+    let mut report = run_migration_thread(session, server, job, Pass::Copy, migrate::run_with).await?;
+    report.left_out.extend(load_libraries(session, server, job, with_functions).await);
     finish(session, server, report, keeps_existing)
 }
 
-/// Loads the source's function libraries. One that is left out only causes a warning, because the keys need
-/// not be copied again for it.
-async fn load_libraries(session: &mut Session, server: &Server, job: &Job) -> Result<(), CommandError> {
+/// Loads the source's function libraries if they are wanted, and describes those that are left out.
+async fn load_libraries(session: &mut Session, server: &Server, job: &Job, is_wanted: bool) -> Vec<String> {
     let found = std::mem::take(&mut *job.libraries.lock().unwrap_or_else(PoisonError::into_inner));
-    let left_out = libraries::load(session, server, &found, job.options.keeps_existing).await?;
-    left_out.iter().for_each(|line| session.ui.warn(&format!("left out: {line}")));
-    if !left_out.is_empty() {
-        session
-            .ui
-            .warn("before an application calls these functions, remove the cause and run FUNCTION LOAD");
+    if is_wanted || found.is_empty() {
+        return libraries::load(session, server, &found, job.options.keeps_existing).await;
     }
-    Ok(())
+    session.ui.warn(&format!(
+        "the source has {}; add --with-functions, or copy them with FUNCTION DUMP and FUNCTION RESTORE",
+        found.count()
+    ));
+    Vec::new()
 }
 
 /// Checks the quotas and the disks before any key is deleted. That reads every key, so it is skipped if

@@ -343,11 +343,9 @@ impl<'m> Migration<'m> {
             }
         }
         match self.source.libraries()? {
-            Some(libraries) if libraries.is_empty() => {}
-            Some(libraries) => self.shell.accept_libraries(libraries),
-            None => self.shell.warn(
-                "function libraries are not copied, because the source does not allow FUNCTION LIST for this user",
-            ),
+            Ok(libraries) if libraries.is_empty() => {}
+            Ok(libraries) => self.shell.accept_libraries(libraries),
+            Err(reason) => self.shell.warn(&format!("cannot read the source's function libraries: {reason}")),
         }
         Ok(lines)
     }

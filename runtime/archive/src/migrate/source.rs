@@ -212,19 +212,21 @@ impl Source {
         self.shards.iter_mut().map(used).sum()
     }
 
-    /// Returns the function libraries, or `None` if dkc's user may not read them. A source without the
-    /// command has none.
-    pub fn libraries(&mut self) -> Result<Option<Libraries>, MigrateError> {
+    /// Returns the function libraries, or the source's refusal to list them. A source without the command has
+    /// none.
+    pub fn libraries(&mut self) -> Result<Result<Libraries, String>, MigrateError> {
         let reply = self.shards[0].link.request(&[b"FUNCTION", b"LIST", b"WITHCODE"])?;
-        if matches!(&reply, ServerReply::Error(reason) if reason.starts_with("NOPERM")) {
-            return Ok(None);
+        if let ServerReply::Error(reason) = &reply
+            && !reason.starts_with("ERR unknown command")
+        {
+            return Ok(Err(reason.clone()));
         }
         let mut libraries = Libraries::default();
         libraries.add(reply.items().iter().filter_map(|library| match library.field("library_code") {
             Some(ServerReply::Text(source)) => source.clone(),
             _ => None,
         }));
-        Ok(Some(libraries))
+        Ok(Ok(libraries))
     }
 
     /// Returns the current end of each shard's replication stream.

@@ -1,5 +1,8 @@
 //! Loads the function libraries of an import or a migration. It sends `FUNCTION LOAD` to a Redis pair, so the
 //! slave applies the same checks and limits as for an application.
+//!
+//! That needs `--with-functions`, because older scripts run `FUNCTION RESTORE` afterwards, which refuses a
+//! library that exists.
 
 use bytes::Bytes;
 use dkc_archive::libraries::Libraries;
@@ -14,29 +17,30 @@ use crate::ui::numbers;
 
 /// Loads the libraries for the server's namespace, or announces that in a dry run. They replace libraries of
 /// the same name, unless `keeps_existing` is set. Returns the ones that are left out, with a line for each
-/// reason.
+/// reason. It has no other error, so that the command still reports what has happened to the keys.
 pub(in crate::commands::data) async fn load(
     session: &mut Session,
     server: &Server,
     libraries: &Libraries,
     keeps_existing: bool,
-) -> Result<Vec<String>, CommandError> {
+) -> Vec<String> {
     if libraries.is_empty() {
-        return Ok(Vec::new());
+        return Vec::new();
     }
     if session.settings.dry_run {
-        if !console::has_pair(&session.inventory()?, &server.cluster, &server.namespace) {
-            return Ok(vec![describe_without_pair(server, libraries)]);
+        let has_pair = |inventory| console::has_pair(&inventory, &server.cluster, &server.namespace);
+        if !session.inventory().is_ok_and(has_pair) {
+            return vec![describe_without_pair(server, libraries)];
         }
         let except = if keeps_existing { ", except those that exist" } else { "" };
         session.ui.say(&format!("would load {}{except}", libraries.count()));
-        return Ok(Vec::new());
+        return Vec::new();
     }
     // The operator's own connection may be in a transaction, or logged in as another user.
     let own_console = std::mem::take(&mut session.console);
     let left_out = load_each(session, server, libraries, keeps_existing).await;
     session.console = own_console;
-    left_out
+    left_out.unwrap_or_else(|error| vec![format!("{}, or some of them: {}", libraries.count(), error.what)])
 }
 
 async fn load_each(
