@@ -74,7 +74,7 @@ fn one_command_connects_an_application_and_its_password_rotates_on_all_hosts() {
     let new = field(&rotated[0], "password");
     assert_eq!([accepted(old), accepted(new)], [[true; 2]; 2]);
     let plan = || loopback.ok("modify app shop --reset old-password --dry-run");
-    assert!(while_logged_in(&first, old, plan).unwrap().contains("with an old password; this closes"));
+    assert!(while_logged_in(&first, old, plan).unwrap().contains("with the old password of any"));
     connections("modify app shop --reset old-password");
     std::fs::write(field(&first, "ca_file"), "damaged").expect("written");
     assert!(loopback.exits("modify app shop", 1).contains("the connection test failed"));

@@ -330,7 +330,7 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
     keep_memcached_limit(inventory, &mut after, &request.name);
     lines.extend(fit_segments(&mut after, &request.name, &request.set));
     check_cluster(inventory, &after, &request.name)?;
-    lines.extend(super::quotas::lifted_note(inventory, &after, &request.name, &request.set));
+    lines.extend(super::quotas::removal_note(inventory, &after, &request.name, &request.set));
     lines.extend(unused_namespace_notes(&after, request));
     lines.extend(apply_hint(&after, &request.name).filter(|_| *inventory != after));
     Ok(EditOutcome::from(inventory, after, lines))

@@ -76,7 +76,7 @@ pub fn modify_config(inventory: &Inventory, request: &ModifyConfig) -> Result<Ed
         lines.extend(keep_initial_limits(inventory, &mut after, cluster, &request.set));
         keep_memcached_limit(inventory, &mut after, cluster);
         check_cluster(inventory, &after, cluster)?;
-        lines.extend(super::quotas::lifted_note(inventory, &after, cluster, &request.set));
+        lines.extend(super::quotas::removal_note(inventory, &after, cluster, &request.set));
     }
     if *inventory != after {
         lines.extend(attached.into_iter().filter_map(|cluster| apply_hint(&after, cluster)));

@@ -1,6 +1,6 @@
 //! Finds two mistakes in the parameter `quotas`. A quota can miss its namespace because of braces: `jobs` and
 //! `{jobs}` are two namespaces, and `--one-slot` turns the first into the second without the operator typing
-//! any braces. And a new value lifts every quota that it does not repeat.
+//! any braces. And a new value removes every quota that it does not repeat.
 
 use std::collections::BTreeSet;
 
@@ -65,7 +65,7 @@ pub(super) fn update_notes(before: &Inventory, after: &Inventory, lines: &mut Ve
 }
 
 /// Returns a note if `set` has a new list of quotas that omits some of the cluster's present ones.
-pub(super) fn lifted_note(
+pub(super) fn removal_note(
     before: &Inventory,
     after: &Inventory,
     name: &ClusterName,
@@ -73,14 +73,14 @@ pub(super) fn lifted_note(
 ) -> Option<String> {
     let mut all = Some(after.quotas_of(name)).filter(|new| set.contains_key("quotas") && !new.is_empty())?;
     let misnamed = MisnamedQuota::of_cluster(before, name).unwrap_or_default().0;
-    let mut lifted = before.quotas_of(name);
-    lifted.retain(|namespace, _| {
+    let mut removed = before.quotas_of(name);
+    removed.retain(|namespace, _| {
         !all.keys()
             .any(|kept| after.serving_namespace(name, kept) == after.serving_namespace(name, namespace))
             && misnamed.iter().all(|quota| quota.named != *namespace)
     });
-    let names = Some(join(lifted.keys(), ", ")).filter(|names| !names.is_empty())?;
-    all.extend(lifted);
+    let names = Some(join(removed.keys(), ", ")).filter(|names| !names.is_empty())?;
+    all.extend(removed);
     let command = format!("modify config -c {name} quotas='{}'", spell_quotas(&all));
-    Some(format!("note: the new list lifts the quota of {names}; to keep that: {command}"))
+    Some(format!("note: the new list removes the quota of {names}; to keep it: {command}"))
 }

@@ -291,7 +291,7 @@ fn an_exceeded_quota_is_named_by_status_and_not_by_unrelated_plans() {
 }
 
 #[test]
-fn a_new_list_of_quotas_names_those_that_it_lifts() {
+fn a_new_list_of_quotas_names_those_that_it_removes() {
     let mut stage = running();
     configure(&mut stage, "cache:2GiB:lru,{shop}:1GiB:refuse");
     let note = |quotas: &str| {
@@ -301,11 +301,11 @@ fn a_new_list_of_quotas_names_those_that_it_lifts() {
             .unwrap()
             .lines
             .into_iter()
-            .find(|it| it.contains("lifts"))
+            .find(|it| it.contains("removes"))
     };
     assert_eq!(
         note("cache:3GiB:lru").unwrap(),
-        "note: the new list lifts the quota of {shop}; to keep that: \
+        "note: the new list removes the quota of {shop}; to keep it: \
          modify config -c c0 quotas='cache:3GiB:lru,{shop}:1GiB:refuse'"
     );
     assert_eq!([note("none"), note("cache:1GiB:ttl,{shop}:1GiB:refuse,new:1GiB:lru")], [None, None]);

@@ -325,7 +325,7 @@ pub(crate) async fn modify(session: &mut Session, args: ModifyArgs) -> Result<()
             if let connections @ 1.. = figures.old_password_connections {
                 let connections = count(connections, "connection");
                 edited.lines.push(format!(
-                    "{node} still has {connections} with an old password; this closes those of {}",
+                    "{node} still has {connections} with the old password of any application; only those of {} are closed",
                     app.namespace
                 ));
             }

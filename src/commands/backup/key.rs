@@ -42,7 +42,9 @@ pub fn run(session: &Session, args: &KeyArgs) -> Result<(), CommandError> {
     session.show(Format::Table, &Listing::of(&["recipient", "identity"], [key]));
     if session.is_on_screen() {
         let file = session.store.dir().join(RECIPIENTS_FILE).display().to_string();
-        session.ui.say(&format!("no backup uses this key until you add its recipient to {file}"));
+        session.ui.say(&format!(
+            "to use this key, add its recipient to {file}; for a backup node, then run backup enable --encrypt-to FILE"
+        ));
     }
     Ok(())
 }

@@ -333,7 +333,11 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
     if pairing.is_some_and(|it| it.role == ClusterRole::Standby) && recorded(&edited)?.settings.is_continuous
     {
         let message = format!("{cluster} is a standby, and only its primary can have a continuous backup");
-        let advice = remedy::add(&["--no-continuous"], "for regular backups and alerts, add --no-continuous");
+        let advice = if args.continuous {
+            "for regular backups and alerts, replace --continuous with --no-continuous".into()
+        } else {
+            remedy::add(&["--no-continuous"], "for regular backups and alerts, add --no-continuous")
+        };
         return Err(CommandError::unchanged(&codes::BACKUP_NODE, message).next(advice));
     }
     let plan_for = |edited: &EditOutcome| {

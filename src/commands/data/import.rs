@@ -121,8 +121,10 @@ pub async fn run(
         return Ok(());
     }
     // Without its own namespace, another database would be merged into database 0.
+    let is_pipe = !args.file.is_file() && !args.file.is_dir();
+    let file = if is_pipe { "FILE".to_owned() } else { word(&args.file.to_string_lossy()).to_string() };
     let import_database = |number: u32| {
-        let (file, namespace) = (word(&args.file.to_string_lossy()), server.namespace.database(number).ok()?);
+        let namespace = server.namespace.database(number).ok()?;
         let (cluster, keep) = (&server.cluster, if args.keep_existing { " --keep-existing" } else { "" });
         let namespace = word(namespace.as_str());
         Some(format!("data import -n {cluster} --namespace {namespace} {file} --database {number}{keep}"))

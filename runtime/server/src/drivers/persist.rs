@@ -42,7 +42,7 @@ impl Persister {
                 () = worker::idle(self.wait_to_persist()) => {}
                 () = self.disk.store().wait_until_full() => {}
             }
-            // Otherwise the entries of this ingestion would stay in the log until the next one.
+            // Record the position first, so that this ingestion's entries can be purged right after it.
             if self.is_pressed() {
                 for group in self.replicas.all() {
                     group.prepare_purge().await;
