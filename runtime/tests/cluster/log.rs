@@ -6,13 +6,18 @@ use std::time::{Duration, Instant};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 
 use crate::lab::{Lab, Server, wait_for};
+use crate::slave::metric;
 
 const VALUE_BYTES: usize = 250_000;
 const SEGMENT_BYTES: u64 = 2 << 20;
+/// The most that the test writes between two ingestions, so that the log's size does not depend on the speed
+/// of the machine.
+const ROUND_BYTES: usize = 5 << 20;
 /// Far more than the log may keep, which is four segments, the writes between two ingestions, and two spare
 /// segments.
 const WRITTEN_MIN: usize = 80 << 20;
 const LOG_MAX: u64 = 32 << 20;
+const INGESTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn log_bytes(server: &Server) -> u64 {
     let files = std::fs::read_dir(server.directory.join("data/log")).expect("the log's directory");
@@ -28,12 +33,26 @@ fn the_log_is_purged_during_continuous_writes() {
     });
     let server = &lab.servers[0];
     let value = "v".repeat(VALUE_BYTES);
-    let (mut written, mut largest, started) = (0, 0, Instant::now());
-    // Write for at least a second, so that even a fast run has several rounds.
-    while written < WRITTEN_MIN || started.elapsed() < Duration::from_secs(1) {
-        assert!(matches!(server.set(&format!("k{}", written % 7), &value), ControlReply::Data(_)));
-        written += VALUE_BYTES;
+    let (mut written, mut largest) = (0, 0);
+    let mut write = |key: &str, value: &str| {
+        assert!(matches!(server.set(key, value), ControlReply::Data(_)));
         largest = largest.max(log_bytes(server));
+    };
+    let is_ingested = || {
+        let in_memory = metric(server, "dkc_state_growing_bytes") + metric(server, "dkc_state_frozen_bytes");
+        in_memory < VALUE_BYTES as u64
+    };
+    while written < WRITTEN_MIN {
+        for _ in 0..ROUND_BYTES / VALUE_BYTES {
+            write(&format!("k{}", written % 7), &value);
+            written += VALUE_BYTES;
+        }
+        // Small writes go on, because a purge must not need a pause.
+        let until = Instant::now() + INGESTION_TIMEOUT;
+        while !is_ingested() {
+            assert!(Instant::now() < until, "no ingestion at {} MB written", written >> 20);
+            (0..10).for_each(|_| write("small", "v"));
+        }
     }
     assert!(largest < LOG_MAX, "{} MB of log at {} MB written", largest >> 20, written >> 20);
 }
