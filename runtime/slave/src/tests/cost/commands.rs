@@ -80,14 +80,14 @@ impl Case {
 
     /// Returns the cost of the last command, or the reason why the case does not test what it should.
     async fn run(&self, database: &mut Database, size: usize) -> Result<Cost, String> {
-        // The cost of a random choice depends on the chosen elements, so such a case reports its median.
+        // The cost of a random choice depends on the chosen elements, so such a case reports its worst
+        // draw. A median would not be stable, because the draws of `RANDOMKEY` are either cheap or expensive.
         let is_random = ["rand", "spop"].iter().any(|word| self.line.contains(word));
         let mut costs = Vec::new();
         for _ in 0..if is_random { RANDOM_DRAWS } else { 1 } {
             costs.push(self.run_once(database, size).await?);
         }
-        costs.sort_by_key(|cost| cost.bytes_read);
-        Ok(costs[costs.len() / 2])
+        Ok(costs.into_iter().max_by_key(|cost| cost.bytes_read).unwrap())
     }
 
     async fn run_once(&self, database: &mut Database, size: usize) -> Result<Cost, String> {
