@@ -174,6 +174,11 @@ fn plan_pairing(
         format!("the servers of both clusters and the slaves of {primary} must reach the servers of both"),
         "neither cluster can be rolled back to a release without standby clusters afterwards".into(),
     ]);
+    if target.is_some_and(|status| status.role == ClusterRole::Standby) {
+        for (issuer, partner) in [(primary, standby), (standby, primary)] {
+            plan.impact.extend(link::notes_on_earlier_tokens(inventory, observed, issuer, partner));
+        }
+    }
     plan.undo = format!("standby remove -n {standby}");
     let follow = ClusterAction::BecomeStandby {
         cluster: standby.clone(),

@@ -202,7 +202,12 @@ fn a_standby_survives_an_interrupted_setup_and_ca_rotation_and_the_only_copy_is_
     for cluster in ["c0", "c1"] {
         loopback.ok(&format!("tls rotate -n {cluster} --ca --yes"));
     }
-    loopback.ok("standby create -n c0 --as c1 --yes");
+    let renewal = loopback.ok("standby create -n c0 --as c1 --yes");
+    // The link does not depend on the earlier tokens that the plan names.
+    for cluster in ["c0", "c1"] {
+        let revoke = format!("token revoke -n {cluster} ");
+        loopback.ok(&format!("{revoke}{} --yes", crate::host_variants::word_after(&renewal, &revoke)));
+    }
     loopback.ok("restart cluster -n c1 --yes");
     pass(&first, &second, "renewed");
     apply_revokes_a_removed_slave_in_the_partner(&loopback);

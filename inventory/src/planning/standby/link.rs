@@ -1,7 +1,8 @@
-//! Ends the access that the slaves of a revoked reusable token have to the partner cluster.
+//! Decides what becomes of the earlier link tokens when the link with a partner cluster is renewed.
 //!
-//! The partner knows them only by the link token through which they got their certificates. So the link is
-//! renewed and its old tokens are revoked. The other slaves then get new certificates from their own cluster.
+//! The partner knows a cluster's slaves only by the link token through which they got their certificates. So
+//! an ordinary renewal leaves that token valid. To end the access of the slaves of a revoked reusable token,
+//! the old link tokens are revoked too. The other slaves then get new certificates from their own cluster.
 
 use dkc_base::ids::ClusterName;
 use dkc_cluster::feed::ClusterRole;
@@ -13,6 +14,24 @@ use crate::facts::ring_facts::RingFacts;
 use crate::planning::header::endpoints;
 use crate::planning::{ClusterAction, Plan};
 use crate::wanted::model::Inventory;
+
+/// Returns a line for each token that `issuer` gave to `partner` and that stays valid after a renewal.
+pub(super) fn notes_on_earlier_tokens(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    issuer: &ClusterName,
+    partner: &ClusterName,
+) -> Vec<String> {
+    let valid =
+        link_tokens(inventory, observed, issuer, partner).into_iter().filter(|token| token.end.is_none());
+    let note = |id| {
+        format!(
+            "an earlier link token stays valid, because slaves of {partner} may use it; if it has leaked, run \
+             afterwards: token revoke -n {issuer} {id}"
+        )
+    };
+    valid.map(|token| note(token.id)).collect()
+}
 
 /// Appends the steps to a plan that revokes a reusable token of `cluster`. If the pair is not in working
 /// order, it adds only advice, because the revocation itself must not wait.
