@@ -72,6 +72,7 @@ mod package;
 mod password_rotation;
 mod power_cuts;
 mod preflight;
+mod previous_release;
 mod problem_advice;
 mod procedures;
 mod production;

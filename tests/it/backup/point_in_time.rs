@@ -71,7 +71,7 @@ pub fn rows(loopback: &Loopback, line: &str) -> Vec<Value> {
 }
 
 /// Returns the start and the end of each window in the JSON output of `backup list`.
-fn windows_in(listed: &str) -> Vec<(String, String)> {
+pub fn windows_in(listed: &str) -> Vec<(String, String)> {
     let window =
         |row: &Value| Some((row["window"]["from"].as_str()?.into(), row["window"]["to"].as_str()?.into()));
     let rows: Vec<Value> = serde_json::from_str(listed).unwrap_or_else(|_| panic!("{listed}"));
