@@ -174,12 +174,16 @@ fn plan_pairing(
         format!("the servers of both clusters and the slaves of {primary} must reach the servers of both"),
         "neither cluster can be rolled back to a release without standby clusters afterwards".into(),
     ]);
-    if target.is_some_and(|status| status.role == ClusterRole::Standby) {
+    plan.undo = format!("standby remove -n {standby}");
+    if let Some(paired) = target {
+        plan.impact.push("the link is renewed with new tokens".into());
         for (issuer, partner) in [(primary, standby), (standby, primary)] {
-            plan.impact.extend(link::notes_on_earlier_tokens(inventory, observed, issuer, partner));
+            plan.impact.extend(link::note_on_replaced_token(inventory, observed, issuer, partner));
+        }
+        if paired.role == ClusterRole::Standby {
+            plan.undo = "not needed, because both clusters keep their roles".into();
         }
     }
-    plan.undo = format!("standby remove -n {standby}");
     let follow = ClusterAction::BecomeStandby {
         cluster: standby.clone(),
         primary: primary.clone(),

@@ -10,7 +10,7 @@ use dkc_cluster::token::TokenId;
 
 use super::backup::{serving_ring, set_only_step};
 use super::forecast::Draft;
-use super::standby::link::cut_off_from_partner;
+use super::standby::link::{cut_off_from_partner, describe_revocation};
 use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal};
 use crate::edit::counted;
 use crate::facts::enrolled::tokens;
@@ -105,7 +105,11 @@ pub fn revoke_token(
     }
     let joined = (token.uses - token.uses_left.min(token.uses)) as usize;
     plan.impact = vec!["the token is permanently revoked".into()];
-    if token.is_reusable() {
+    plan.undo = format!("not possible; for another one: token issue -n {cluster}");
+    if let Some((impact, undo)) = describe_revocation(inventory, observed, cluster, id) {
+        plan.impact.push(impact);
+        plan.undo = undo;
+    } else if token.is_reusable() {
         plan.impact
             .push("all slaves that joined with it are cut off, and their applications get errors".into());
     } else if joined > 0 {
@@ -115,7 +119,6 @@ pub fn revoke_token(
             if joined == 1 { "stays" } else { "stay" },
         ));
     }
-    plan.undo = format!("not possible; for another one: token issue -n {cluster}");
     let action = ClusterAction::RevokeToken { id, by: request.holder.clone() };
     set_only_step(&mut plan, inventory, observed, cluster, action);
     if token.is_reusable() && !is_link(NodeUuid(id.0)) {

@@ -181,6 +181,39 @@ fn a_standby_copies_every_type_and_fails_over_and_back() {
     assert!(rows(&loopback, "standby status").is_empty());
 }
 
+/// Follows the advice in the plan that has renewed the link between c0 and c1.
+fn revoke_replaced_link_tokens(loopback: &Loopback, renewal: &str) {
+    for (cluster, partner) in [("c0", "c1"), ("c1", "c0")] {
+        let revoke = format!("token revoke -n {cluster} ");
+        let revoked = loopback.dkc(&format!("{revoke}{} --yes", word_after(renewal, &revoke)));
+        revoked.ok().says(&format!("get new certificates from {partner}"));
+    }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_link_survives_the_revocation_of_its_replaced_tokens_but_not_of_its_current_one() {
+    let loopback = Loopback::registered(2);
+    let [(first, _), (second, _)] = two_clusters(&loopback);
+    loopback.dkc("standby create -n c0 --as c1 --yes").ok().never_says("token revoke");
+    wait_until_slave_reaches_standby(|line| loopback.ok(line));
+    loopback.ok("standby promote -n c1 --yes");
+    pass(&first, &second, "promoted");
+
+    // The slave of c0 now sends its commands to c1, with a certificate from the replaced token.
+    revoke_replaced_link_tokens(&loopback, &loopback.ok("standby create -n c1 --as c0 --yes"));
+    wait_for("a new certificate", LIMIT, || (ask(&first, "set k v") == "OK").then_some(()));
+
+    let preview = loopback.ok("standby create -n c1 --as c0 --dry-run");
+    let current = word_after(&preview, "token revoke -n c1 ");
+    let revoked = loopback.dkc(&format!("token revoke -n c1 {current} --yes")).ok();
+    let renew = "standby create -n c1 --as c0";
+    revoked.says("of c0 cannot use c1 until you renew the link").says(renew);
+    wait_for("the slave to be cut off", LIMIT, || (ask(&first, "set k w") != "OK").then_some(()));
+    loopback.ok(&format!("{renew} --yes"));
+    wait_for("the slave to return", LIMIT, || (ask(&first, "set k x") == "OK").then_some(()));
+}
+
 #[test]
 #[ignore = "needs Redis"]
 fn a_standby_survives_an_interrupted_setup_and_ca_rotation_and_the_only_copy_is_protected() {
@@ -203,11 +236,8 @@ fn a_standby_survives_an_interrupted_setup_and_ca_rotation_and_the_only_copy_is_
         loopback.ok(&format!("tls rotate -n {cluster} --ca --yes"));
     }
     let renewal = loopback.ok("standby create -n c0 --as c1 --yes");
-    // The link does not depend on the earlier tokens that the plan names.
-    for cluster in ["c0", "c1"] {
-        let revoke = format!("token revoke -n {cluster} ");
-        loopback.ok(&format!("{revoke}{} --yes", crate::host_variants::word_after(&renewal, &revoke)));
-    }
+    assert!(renewal.contains("both clusters keep their roles"), "{renewal}");
+    revoke_replaced_link_tokens(&loopback, &renewal);
     loopback.ok("restart cluster -n c1 --yes");
     pass(&first, &second, "renewed");
     apply_revokes_a_removed_slave_in_the_partner(&loopback);

@@ -5,8 +5,10 @@
 //! the old link tokens are revoked too. The other slaves then get new certificates from their own cluster.
 
 use dkc_base::ids::ClusterName;
+use dkc_base::ordering::Order;
 use dkc_cluster::feed::ClusterRole;
-use dkc_cluster::meta::TokenEnd;
+use dkc_cluster::meta::{TokenEnd, TokenView};
+use dkc_cluster::token::TokenId;
 
 use super::{append_phase, is_partner, link_tokens};
 use crate::facts::observed::ObservedState;
@@ -15,22 +17,65 @@ use crate::planning::header::endpoints;
 use crate::planning::{ClusterAction, Plan};
 use crate::wanted::model::Inventory;
 
-/// Returns a line for each token that `issuer` gave to `partner` and that stays valid after a renewal.
-pub(super) fn notes_on_earlier_tokens(
+/// Returns the valid link tokens that `issuer` has given to `partner`. The last one is the current one.
+fn valid_tokens(
     inventory: &Inventory,
     observed: &ObservedState,
     issuer: &ClusterName,
     partner: &ClusterName,
-) -> Vec<String> {
-    let valid =
-        link_tokens(inventory, observed, issuer, partner).into_iter().filter(|token| token.end.is_none());
-    let note = |id| {
+) -> Vec<TokenView> {
+    let mut tokens = link_tokens(inventory, observed, issuer, partner);
+    tokens.retain(|token| token.end.is_none());
+    tokens.order_by_key(|token| token.issued_at_ms);
+    tokens
+}
+
+/// Says that the token which `issuer` has given to `partner` outlives a renewal.
+pub(super) fn note_on_replaced_token(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    issuer: &ClusterName,
+    partner: &ClusterName,
+) -> Option<String> {
+    let tokens = valid_tokens(inventory, observed, issuer, partner);
+    let (current, older) = tokens.split_last()?;
+    let others =
+        if older.is_empty() { String::new() } else { format!(" (token list -n {issuer} shows older ones)") };
+    Some(format!(
+        "the replaced token stays valid for the slaves of {partner}{others}; if it has leaked, revoke it after \
+         this command: token revoke -n {issuer} {}",
+        current.id
+    ))
+}
+
+/// Returns the impact and the undo line for revoking a token, if it links `cluster` with its partner.
+pub(in crate::planning) fn describe_revocation(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    id: TokenId,
+) -> Option<(String, String)> {
+    let own = RingFacts::of(inventory, observed, cluster)?.standby()?;
+    let tokens = valid_tokens(inventory, observed, cluster, &own.partner);
+    let is_current = tokens.iter().position(|token| token.id == id)? + 1 == tokens.len();
+    let partner = inventory.name_of_cluster(own.partner_id).unwrap_or(&own.partner);
+    let (primary, standby) =
+        if own.role == ClusterRole::Primary { (cluster, partner) } else { (partner, cluster) };
+    let impact = if is_current {
+        format!("the servers and slaves of {partner} cannot use {cluster} until you renew the link")
+    } else {
+        // Only a promotion makes slaves switch, so only then can they outlive their own cluster.
+        let orphans = if own.generation > 0 {
+            format!("; slaves of an earlier {partner} are cut off")
+        } else {
+            String::new()
+        };
         format!(
-            "an earlier link token stays valid, because slaves of {partner} may use it; if it has leaked, run \
-             afterwards: token revoke -n {issuer} {id}"
+            "slaves that still use it get new certificates from {partner}; if they have switched to {cluster}, \
+             their applications get errors for a few seconds{orphans}"
         )
     };
-    valid.map(|token| note(token.id)).collect()
+    Some((impact, format!("not possible; to renew the link: standby create -n {primary} --as {standby}")))
 }
 
 /// Appends the steps to a plan that revokes a reusable token of `cluster`. If the pair is not in working
