@@ -130,7 +130,7 @@ pub async fn run(
         Some(format!("data import -n {cluster} --namespace {namespace} {file} --database {number}{keep}"))
     };
     Err(CommandError::new(&codes::DATA_REFUSED, "a part of the file is left out")
-        .now("all other keys are stored")
+        .now("everything else is stored")
         .next(Advice::from_iter(source.other_databases().filter_map(import_database)))
         .causes(left_out))
 }

@@ -221,10 +221,13 @@ async fn load_libraries(session: &mut Session, server: &Server, job: &Job, is_wa
     if is_wanted || found.is_empty() {
         return libraries::load(session, server, &found, job.options.keeps_existing).await;
     }
-    session.ui.warn(&format!(
-        "the source has {}; add --with-functions, or copy them with FUNCTION DUMP and FUNCTION RESTORE",
-        found.count()
-    ));
+    // A second migration would delete and copy all keys again.
+    let advice = if session.settings.dry_run {
+        "add --with-functions"
+    } else {
+        "without --with-functions, you must copy libraries with FUNCTION DUMP and FUNCTION RESTORE"
+    };
+    session.ui.warn(&format!("the source has {}; {advice}", found.count()));
     Vec::new()
 }
 
@@ -466,7 +469,7 @@ fn finish(
     let (keys, namespace) = (numbers::count(report.keys, "key"), &server.namespace);
     if !report.left_out.is_empty() {
         return Err(CommandError::new(&codes::DATA_REFUSED, "a part of the source is left out")
-            .now("all other keys have moved; switch only if the applications do not need these")
+            .now("everything else has moved; switch only if the applications do not need these")
             .causes(report.left_out));
     }
     if report.keys == 0 && !keeps_existing {
