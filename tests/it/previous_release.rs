@@ -60,14 +60,17 @@ impl Shell<'_> {
         self.run("status");
     }
 
+    #[track_caller]
+    fn counter_in(&self, cluster: &str, namespace: &str, key: &str) -> usize {
+        let line = format!("data print -n {cluster} --namespace '{namespace}' {key} -o jsonl");
+        let record: Value = serde_json::from_str(&self.run_quietly(&line).ok().stdout).unwrap();
+        record["value"].as_str().unwrap().parse().unwrap()
+    }
+
     /// Reads the two counters of `ledger.py`, which must be equal.
     #[track_caller]
     fn transactions_in(&self, cluster: &str, namespace: &str) -> usize {
-        let [left, right] = ["left", "right"].map(|key| {
-            let line = format!("data print -n {cluster} --namespace '{namespace}' {key} -o jsonl");
-            let record: Value = serde_json::from_str(&self.run_quietly(&line).ok().stdout).unwrap();
-            record["value"].as_str().unwrap().parse().unwrap()
-        });
+        let [left, right] = ["left", "right"].map(|key| self.counter_in(cluster, namespace, key));
         assert_eq!(left, right, "a part of a transaction is missing in {namespace} of {cluster}");
         left
     }
@@ -131,6 +134,9 @@ fn applications_and_backups_continue_through_an_upgrade_a_rollback_and_another_u
     assert!(windows.len() == 1 && windows[0].0 < moment::text(ledgers[0][0].0), "{windows:?}");
     for ((namespace, port), times_ms) in APPLICATIONS.into_iter().zip(ledgers) {
         assert_eq!(new.transactions_in("c0", namespace), times_ms.len());
+        wait_for_slowly("the standby to catch up", STATE_WAIT_MAX, || {
+            (new.counter_in("c1", namespace, "left") == times_ms.len()).then_some(())
+        });
         assert_eq!(new.transactions_in("c1", namespace), times_ms.len());
         let slowest_ms = times_ms.iter().map(|(sent, answered)| answered - sent).max().unwrap();
         println!("{namespace}: {} transactions, and the slowest took {slowest_ms} ms", times_ms.len());
