@@ -607,9 +607,12 @@ fn show_hosts(session: &Session, observed: &ObservedState, wanted: &StatusScope)
     session.show(Format::Table, &listing);
 }
 
-/// Redis's `WAIT` takes two numbers.
+/// Redis's `WAIT` takes two numbers, and its `INFO` has the sections `all` and `modules`.
 fn owner(name: &str, arguments: &[String], context: &Context) -> Owner {
     match name {
+        "info" if arguments == ["all"] || arguments == ["all", "modules"] => {
+            Owner::redis_if(context.resolver().meanings("all").is_empty())
+        }
         "wait" => Owner::redis_if(matches!(arguments, [replicas, _] if replicas.parse::<i64>().is_ok())),
         _ => shared_forms::redis_without_target(name, arguments, context),
     }
