@@ -1,7 +1,5 @@
 //! The admin shell `dkc`, which deploys and operates clusters of the dkc key-value store over SSH.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! The shell runs one command, a batch or an interactive prompt. It also links the daemon: invoked as `dkcd`
 //! or `dkc daemon`, the same executable runs a node, so the shell can deploy itself. The executable only
 //! calls [`main()`], so that tests can use this library. A release build does not optimise it. The loops that
@@ -49,8 +47,6 @@
 //! 4. `commands::stop` is a typical command that changes hosts. Follow it into `execution::operation`.
 //!
 //! To add a verb or a subcommand, follow "Adding a shell command" in `CONTRIBUTING.md`.
-
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod commands;
 mod errors;

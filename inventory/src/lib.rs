@@ -1,8 +1,6 @@
 //! The administration logic of dkc: the wanted state, the observed state, and the plans that lead from one to
 //! the other.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! The *inventory* is the operator's description of hosts, clusters and slaves (the proxies that applications
 //! connect to). This crate edits the inventory and compares it with facts collected from the hosts. The
 //! result is a plan or a report. The crate only computes. The shell (the `dkc` crate) reads and writes the
@@ -69,7 +67,6 @@
 //! The tests in `inventory/tests/it` need no hosts. `symbolic_executor.rs` there runs a plan against an
 //! [`observed::ObservedState`] value instead of real machines.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
 
 mod deployment;

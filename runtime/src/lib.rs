@@ -1,7 +1,5 @@
 //! The daemon `dkcd`, which runs one node of a dkc cluster as either a server or a slave.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! Servers store the data and replicate it with Raft. A slave is a proxy that runs beside applications and
 //! speaks the Redis and memcached protocols. This crate is only the process around them: the command line,
 //! the start sequence, a supervisor, and joining a cluster with a token. The `dkc` executable links it and
@@ -62,7 +60,6 @@
 //! 4. [`supervise`] keeps the daemon running on hosts without systemd.
 //! 5. `container/` runs a whole store or a sidecar in the foreground.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "a simulation does not start processes"))]
 
 pub mod before_start;

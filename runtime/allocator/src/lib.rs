@@ -1,8 +1,6 @@
 //! The global allocator of the programs: the system's allocator, behind a cache of freed blocks in each
 //! thread. A program gets it with `use dkc_allocator as _`.
 //!
-//! This crate is not meant for other programs.
-//!
 //! A node allocates hundreds of small blocks for a log entry and then frees them together, and so does Lua's
 //! collector. glibc keeps only seven blocks of each size for a thread. It merges the others with their
 //! neighbours, and splits them again for the next entry. mimalloc avoids this, but its heaps for each thread
@@ -18,7 +16,6 @@
 //! *Invariant:* every thread gets a cache, which keeps less than 1.1 MB and ends with the thread. The depot
 //! keeps at most `DEPOT_MAX_BYTES`.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![expect(unsafe_code, reason = "an allocator works with raw memory")]
 
 mod depot;

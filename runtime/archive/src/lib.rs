@@ -1,8 +1,6 @@
 //! Reads and writes the files in which data leaves and enters a cluster: exports, backups and the files of
 //! Redis.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! An export is a file of JSON lines. A backup is a manifest and a set of compressed, optionally encrypted
 //! exports, called chunks. Only the shell uses this crate, which it re-exports as `dkc::archive`. The crate
 //! never contacts a node: the shell fetches and sends the records. Every record passes through this code, so
@@ -35,8 +33,6 @@
 //! 5. [`migrate`] explains how a live Redis is copied and followed.
 //! 6. [`continuous`] stores the change feed, and computes the state at a past moment from it.
 //! 7. [`audit`] notices when stored backups can no longer be restored.
-
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 #[doc(hidden)]
 pub mod audit;

@@ -1,7 +1,5 @@
 //! Defines the identifiers, units, text escaping and fault-injection switches that the crates of dkc share.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! This crate is at the bottom of the dependency graph. The shell (`dkc`) and the daemon both use it, so a
 //! name, an address or a size is validated by the same rules wherever it is entered. The crate only parses
 //! and formats. It does not resolve host names, generate UUIDs or allocate node ids. Keys and values belong
@@ -37,7 +35,6 @@
 //! 4. [`mutant::Mutant`] lists the bugs that the simulation must detect, which is also a good overview of the
 //!    ways in which a replicated store can fail.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
 
 pub mod ids;

@@ -1,7 +1,5 @@
 //! Defines the shared state of a dkc cluster and the formats in which its nodes communicate, without any I/O.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! Servers, slaves (the proxies beside applications) and the admin shell must agree on where a key is stored,
 //! who the members are, and what each message and configuration file means. This crate holds those
 //! definitions as plain data and pure functions, so the shell can predict a change with the same code that
@@ -54,7 +52,6 @@
 //! 5. [`config::NodeConfig`] and [`control::ControlRequest`], the two interfaces between the shell and a
 //!    node.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
 
 pub mod backup_node;

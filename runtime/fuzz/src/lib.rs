@@ -1,11 +1,7 @@
 //! Limits the processor time of a fuzzer's input.
 //!
-//! This crate is not meant for other programs.
-//!
 //! libFuzzer's own limit counts elapsed time, so it must be generous on a busy machine, and only catches an
 //! input that never ends. This limit catches an input that is merely slow, however busy the machine is.
-
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Defines the key-value commands and replies of dkc, and their binary encodings.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! Every client protocol is translated into this one vocabulary. `dkc-memcache` and `dkc-resp` create
 //! commands, `dkc-router` sends them to a server, the Raft log stores the writes, and `dkc-tablet` executes
 //! them. This crate executes nothing itself and knows nothing about slots, tablets or sockets. [`Read`] and
@@ -46,7 +44,6 @@
 //! 7. [`operation::transaction`] defines the steps that commit a transaction across slots.
 //! 8. `layout/mod.rs` defines the writes that spread a namespace or bring it into one slot.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
 
 pub mod borrowed;

@@ -1,7 +1,5 @@
 //! Implements the load generator of `dkc bench`.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! It opens many connections, each with a fixed number of requests in flight. It speaks the memcached text
 //! protocol and RESP, so it can also measure memcached and Redis. Only the shell uses this crate. It is
 //! optimised in a release build, unlike the shell, so that the generator does not limit what it measures.
@@ -21,8 +19,6 @@
 //! 1. [`Load`] holds the parameters of a run, and [`Figures`] holds its results.
 //! 2. [`run`] starts the connections and adds up their counts.
 //! 3. [`subprocess`] runs the same load on a slave's host.
-
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod cleanup;
 mod histogram;

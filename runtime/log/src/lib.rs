@@ -1,7 +1,5 @@
 //! The Raft log that all groups of a server share.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! A server hosts many Raft groups, and a log file for each would need one `fdatasync` for each group. This
 //! crate appends the records of all groups to one sequence of segment files instead. A single writer thread
 //! takes everything that is queued and makes it durable with one `fdatasync`. That unit of group commit is
@@ -43,7 +41,6 @@
 //! 4. `disk/recover.rs` rebuilds the state of every group when the log is opened.
 //! 5. `disk/segment.rs` creates, recycles and deletes the files.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "the simulated log has no files"))]
 
 #[cfg(not(feature = "simulation"))]

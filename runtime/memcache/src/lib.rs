@@ -1,7 +1,5 @@
 //! Implements the server side of memcached 1.6's text, meta and binary protocols without any I/O.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! The parsers turn a client's bytes into the commands of `dkc-kv`, and the `write_*` functions encode the
 //! replies. `dkc-slave` uses the crate for its memcached connections, and is responsible for sockets,
 //! routing, statistics and checking passwords. Messages, limits and edge cases follow memcached 1.6.18. The
@@ -51,7 +49,6 @@
 //! 4. `meta/recache.rs` explains why one `mg` can need several commands.
 //! 5. [`binary`] maps the binary protocol to the same commands.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
 
 mod access_table;

@@ -1,7 +1,5 @@
 //! Provides the authenticated connections between the nodes of a cluster, and keeps their certificates valid.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! A connection uses TLS 1.3 with a certificate on both sides. It starts with an exchange of Hello frames and
 //! then carries many concurrent requests. `dkc-raft` uses it between servers, `dkc-router` uses it to reach
 //! the leader of a tablet, and `dkc-server` accepts it. The frame format is defined in [`dkc_cluster::wire`].
@@ -49,7 +47,6 @@
 //! 5. [`tls`] and [`identity`] define which certificates are accepted.
 //! 6. [`certificates`] renews the node's certificate and signs the certificates of slaves.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "a simulation has no certificates"))]
 
 pub mod certificates;

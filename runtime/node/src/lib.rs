@@ -1,8 +1,6 @@
 //! The operator-facing parts that a server and a slave have in common: configuration, control socket, logging
 //! and metrics.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! A node is one `dkcd` process with its own directory. This crate lets the shell and a monitoring system
 //! treat both roles alike. `dkc-server` and `dkc-slave` each implement [`control::Handler`] and pass it to
 //! the listeners here. `dkcd` uses the directory lock and starts the logger.
@@ -43,8 +41,6 @@
 //! 3. [`history`] is a small example of a handler, and wraps the handler of the role.
 //! 4. [`directory_lock`] explains how the supervisor finds a running node and how a node detects an earlier
 //!    crash.
-
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 pub mod config;
 pub mod control;

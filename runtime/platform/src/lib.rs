@@ -1,7 +1,5 @@
 //! Tasks, clocks, files and processes for the daemon of dkc, and their simulated versions.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! The other runtime crates spawn tasks, read the time of day and draw random numbers through this crate.
 //! With the feature `simulation`, those calls go to a deterministic world instead, in which a whole cluster
 //! runs on one thread from one seed. The crate also has the daemon's small Linux helpers, some of which the
@@ -43,8 +41,6 @@
 //! 3. [`clock`] has the time of day, the cluster's agreed time and the detection of suspended hosts.
 //! 4. [`fatal`] lists the ways in which the daemon exits, with their statuses.
 //! 5. `simulation/mod.rs` lists what the simulation replaces, and what it does not cover.
-
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 // A simulation accepts identities without proof. Only tests enable it, and they keep debug assertions on.
 #[cfg(all(feature = "simulation", not(debug_assertions)))]

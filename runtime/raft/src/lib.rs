@@ -1,7 +1,5 @@
 //! Runs one Raft group by connecting openraft to the shared log, the state store and the network.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! A server opens one [`Group`] for each replica of a tablet that it holds, and one for the meta group.
 //! openraft elects leaders and replicates the log. This crate adds write batching, lease reads, streamed
 //! snapshots, hibernation and the repair of replicas. `dkc-server` decides which groups to open, and when to
@@ -66,7 +64,6 @@
 //! 6. [`repair`] handles replicas that have stopped or that differ from the others.
 //! 7. `write/lock_queue.rs` and `read/locked.rs` make requests wait for keys that a transaction has locked.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "a simulation has no files"))]
 
 pub mod codec;

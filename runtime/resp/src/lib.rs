@@ -1,8 +1,6 @@
 //! Implements the server side of the Redis protocol (RESP2 and RESP3) without any I/O. For migrations,
 //! [`reply`] and [`topology`] also read the replies of a real Redis.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! The crate splits a client's bytes into commands, translates each command into a [`Request`], checks it
 //! against ACL rules and encodes the reply. Error messages follow Redis 7.0. `dkc-slave` uses the crate for
 //! its Redis connections, and `dkc-tablet` uses it for the commands that scripts call. The crate executes
@@ -83,7 +81,6 @@
 //! 4. [`Parser`] in `parse.rs` handles framing, size limits and partial input.
 //! 5. [`write_value`] in `encode.rs` shows how replies differ between RESP2 and RESP3.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
 
 pub mod acl;

@@ -1,8 +1,6 @@
 //! Sends each key-value command to the leader of its tablet, and retries it until it has a reply or reaches
 //! its deadline.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! The [`Router`] hides leader changes, server failures and ring changes from its caller. Slaves use it for
 //! the commands of applications, and servers use it for their control socket. It does not parse client
 //! protocols, and it leaves connections to [`dkc_net`]. The tablets detect duplicate writes, using the
@@ -47,8 +45,6 @@
 //! 6. `watch.rs` keeps a slave's ring map up to date.
 //! 7. `partner.rs` sends the commands to another cluster after a standby was promoted.
 //! 8. `names.rs` and `in_flight/moved.rs` follow a namespace that has changed its layout.
-
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod batch;
 mod cached_reads;

@@ -1,7 +1,5 @@
 //! Runs the Lua scripts and functions of Redis clients in a sandbox.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! Scripts see the environment of Redis 7.0: Lua 5.1 with `redis`, `cjson`, `cmsgpack`, `struct` and `bit`. A
 //! tablet's leader runs them through `dkc-services`. Slaves use [`check`], [`digest`] and [`library()`] to
 //! validate code when a client loads it. The crate knows nothing about data or replication. It passes each
@@ -39,8 +37,6 @@
 //! 3. `values.rs` converts between Redis replies and Lua values.
 //! 4. `watch.rs` shows how a script is aborted.
 //! 5. `arguments.rs` has the calling convention and size checks of the libraries written in Rust.
-
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod arguments;
 mod bit;

@@ -1,8 +1,6 @@
 //! The server role of dkc, which holds replicas, answers requests for them, and carries out changes of the
 //! ring.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! `dkcd` starts a server through [`ServerProcess`], and the simulation starts the same code through
 //! [`RunningServer`]. The crate connects the lower crates and runs the background loops. It leaves consensus
 //! to `dkc-raft`, the execution of commands to `dkc-tablet`, and the placement of data to `dkc-cluster`.
@@ -121,7 +119,6 @@
 //! 4. `drivers/follow_meta.rs` shows how a server follows the meta state, as most drivers do.
 //! 5. `drivers/merge_driver.rs` moves replicas between servers.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 // The futures of the export nest deeper than the default limit of 128 allows in an optimised build.
 #![recursion_limit = "256"]
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "a simulation has no certificates or files"))]

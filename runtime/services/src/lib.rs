@@ -1,8 +1,6 @@
 //! Provides the services that a tablet's replica offers besides reads and writes: publish/subscribe, blocked
 //! clients, quotas, client-side caching and scripts.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! These services need state that is not replicated, such as subscribers, waiters and Lua interpreters. That
 //! state is kept in memory, mostly on the leader. `dkc-raft` owns it, reports applied entries to it, and
 //! checks the leader's lease before it passes on a query. This crate knows nothing about consensus and
@@ -51,8 +49,6 @@
 //! 3. [`pubsub`] and [`wait_queues`] hold the state behind those queries.
 //! 4. [`scripts`] runs Lua on the leader and enforces its time limits.
 //! 5. [`space`] decides whether a write may add data.
-
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 pub mod changed_keys;
 pub mod feed_buffer;

@@ -1,7 +1,5 @@
 //! The slave role of dkc: a proxy that speaks the Redis and memcached protocols to applications.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! A slave runs next to the applications and holds no data. It listens on one address for each *pair* (an
 //! address with a protocol and a namespace), turns requests into `dkc_kv` commands, and writes the replies in
 //! request order. It also owns all per-connection state, such as logins, transactions and subscriptions. The
@@ -107,8 +105,6 @@
 //! 7. `activity/mod.rs` finds the slow commands, hot keys and busy clients that `dkc top` shows.
 //! 8. `partner/mod.rs` makes the slave follow when a standby cluster is promoted.
 //! 9. `restart.rs` hands the ports and connections over to a new program.
-
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod activity;
 mod admission;

@@ -1,7 +1,5 @@
 //! The state store, which holds the applied rows of all replicas of a server.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! The store is an LSM tree (fjall, the *engine*) without a write-ahead log of its own, because the Raft log
 //! already has every write. A *commit* here is not a Raft commit: it stores the row changes of applied
 //! entries in the group's memtable. The memtables of all groups form a *generation*. When the generation is
@@ -55,7 +53,6 @@
 //! 5. `space/` decides when to compact tables and move values to free disk space.
 //! 6. `disk/repair/` checks the engine's files before the engine opens them.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "the simulated engine has no files"))]
 
 pub mod catalog;

@@ -1,7 +1,5 @@
 //! The replicated state machine of one tablet: it turns committed log entries into row changes and replies.
 //!
-//! This crate is not meant for other programs. Even so, every public item of a release keeps working.
-//!
 //! The crate implements the memcached and Redis commands, expiry, flushes, sessions and splits on top of an
 //! ordered key-value store, which it sees through the [`Rows`] trait. `dkc-raft` keeps one [`Tablet`] for
 //! each replica and calls it for every committed entry and every read. The crate does no I/O, reads no clock
@@ -59,7 +57,6 @@
 //! 9. `across/mod.rs` evaluates commands and scripts whose keys span slots.
 //! 10. `links.rs` records which name of a namespace serves during and after a change of its layout.
 
-#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
 
 #[doc(hidden)]
