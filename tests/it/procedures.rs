@@ -103,7 +103,7 @@ impl Operator {
 
     /// Writes a copy of the hosts' program that reports another release.
     fn make_release(&self, file: &str) {
-        const NEXT: &str = "0.6.0";
+        const NEXT: &str = "0.7.0";
         let (from, to) = (RELEASE_JSON, RELEASE_JSON.replace(env!("CARGO_PKG_VERSION"), NEXT));
         let get =
             "ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new dkc@h1 cat /var/lib/dkc/c0-0/dkcd";

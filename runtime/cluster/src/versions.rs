@@ -230,12 +230,12 @@ mod tests {
     #[test]
     fn published_versions_stay_supported_and_get_no_new_features() {
         let own = ProgramVersions::own("0.9.0");
-        for (range, published) in [(own.wire, 20), (own.state, 12), (own.log, 1), (own.meta, 10)] {
+        for (range, published) in [(own.wire, 21), (own.state, 13), (own.log, 1), (own.meta, 10)] {
             assert!(range.contains(1) && range.contains(published), "{own:?}");
         }
-        assert!(own.vocabulary.0 >= 9, "{own:?}");
-        for capability in Capability::ALL.iter().filter(|it| **it > Capability::LargeElements) {
-            assert!(capability.wire_version() > 20, "{capability:?}");
+        assert!(own.vocabulary.0 >= 10, "{own:?}");
+        for capability in Capability::ALL.iter().filter(|it| **it > Capability::ConditionalDeletes) {
+            assert!(capability.wire_version() > 21, "{capability:?}");
         }
     }
 

@@ -12,10 +12,11 @@ pub struct FormatHold {
 }
 
 /// The releases whose formats can be held, oldest first.
-const HOLDS: [FormatHold; 3] = [
+const HOLDS: [FormatHold; 4] = [
     FormatHold { release: "0.2.0", state_newest: 9, meta_newest: 8 },
     FormatHold { release: "0.3.0", state_newest: 11, meta_newest: 10 },
     FormatHold { release: "0.4.0", state_newest: 12, meta_newest: 10 },
+    FormatHold { release: "0.5.0", state_newest: 13, meta_newest: 10 },
 ];
 
 impl FormatHold {
@@ -25,7 +26,7 @@ impl FormatHold {
     pub(super) const OFF: &'static str = "off";
     /// All values of the parameter.
     pub(super) const WORDS: &'static [&'static str] =
-        &[FormatHold::OFF, HOLDS[0].release, HOLDS[1].release, HOLDS[2].release];
+        &[FormatHold::OFF, HOLDS[0].release, HOLDS[1].release, HOLDS[2].release, HOLDS[3].release];
 
     pub(super) fn named(release: &str) -> Option<FormatHold> {
         HOLDS.into_iter().find(|hold| hold.release == release)
@@ -69,7 +70,7 @@ mod tests {
     fn a_hold_allows_only_the_formats_of_its_release() {
         let release = |state, meta| FormatHold::within(state, meta).map(FormatHold::release);
         assert_eq!([release(6, 6), release(9, 8), release(10, 10)], [None, Some("0.2.0"), Some("0.2.0")]);
-        assert_eq!(release(12, 10), Some("0.4.0"));
+        assert_eq!([release(12, 10), release(13, 10)], [Some("0.4.0"), Some("0.5.0")]);
         let hold = FormatHold::within(11, 10).unwrap();
         assert_eq!((FormatHold::named("0.3.0"), FormatHold::named("off")), (Some(hold), None));
         assert!(hold.allows_state(11) && !hold.allows_state(12));

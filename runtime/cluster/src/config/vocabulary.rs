@@ -71,6 +71,8 @@ const NINTH: &[&str] = &[
 ];
 /// The values of `hold_formats` in the ninth vocabulary.
 const NINTH_HOLDS: &[&str] = &["off", "0.2.0", "0.3.0"];
+/// Parameters that the tenth vocabulary added.
+const TENTH: &[&str] = &["apps_without_tls", "pipelines_by_slot"];
 /// The fields of a pair in the first release.
 const FIRST_PAIR_FIELDS: &[&str] = &["listen", "protocol", "namespace"];
 /// Fields of a pair that the second release added.
@@ -125,8 +127,10 @@ impl Vocabulary {
     pub const EIGHTH: Vocabulary = Vocabulary(8);
     /// The vocabulary of release 0.4.0.
     pub const NINTH: Vocabulary = Vocabulary(9);
+    /// The vocabulary of release 0.5.0.
+    pub const TENTH: Vocabulary = Vocabulary(10);
     /// The vocabulary of this program.
-    pub const NEWEST: Vocabulary = Vocabulary(10);
+    pub const NEWEST: Vocabulary = Vocabulary(11);
 
     /// Returns whether this vocabulary includes `word`. `added` lists the words that each release added,
     /// oldest first.
@@ -167,7 +171,7 @@ impl Vocabulary {
 
     /// Returns whether a program with this vocabulary knows the parameter.
     pub fn has_parameter(self, name: &str) -> bool {
-        self.has(&[FIRST, SECOND, THIRD, &[], &METRICS_ACCESS, &[], SEVENTH, &[], NINTH], name)
+        self.has(&[FIRST, SECOND, THIRD, &[], &METRICS_ACCESS, &[], SEVENTH, &[], NINTH, TENTH], name)
             || (self == Vocabulary::FIRST && name == CACHE_BYTES)
     }
 
@@ -178,7 +182,9 @@ impl Vocabulary {
     }
 
     fn has_hold(self, release: &str) -> bool {
-        self >= Vocabulary::NEWEST || NINTH_HOLDS.contains(&release)
+        self >= Vocabulary::NEWEST
+            || NINTH_HOLDS.contains(&release)
+            || (self == Vocabulary::TENTH && release == "0.4.0")
     }
 
     /// Returns whether a program with this vocabulary knows the parameters, the pairs and the `moved` section
@@ -419,6 +425,16 @@ mod tests {
         assert!(Vocabulary::NINTH.reads(held) && !Vocabulary::EIGHTH.reads(held));
         for later in ["parameters: {later: 1}", "parameters: {hold_formats: 0.4.0}"] {
             assert!(!Vocabulary::NINTH.reads(later) && Vocabulary::NEWEST.reads(later), "{later}");
+        }
+    }
+
+    #[test]
+    fn the_tenth_vocabulary_has_the_settings_of_0_5_0_and_no_later_ones() {
+        let known = Parameter::all().filter(|row| Vocabulary::TENTH.has_parameter(row.name));
+        assert_eq!(known.count(), 48, "0.5.0 has 48 parameters");
+        assert!(Vocabulary::TENTH.reads("parameters: {hold_formats: 0.4.0, pipelines_by_slot: a}"));
+        for later in ["parameters: {later: 1}", "parameters: {hold_formats: 0.5.0}"] {
+            assert!(!Vocabulary::TENTH.reads(later) && Vocabulary::NEWEST.reads(later), "{later}");
         }
     }
 
