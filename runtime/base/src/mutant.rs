@@ -264,6 +264,10 @@ newer_mutants! {
     NoEffectWithoutLease,
     /// A leader answers a retry without effect from its state, although the first attempt had an effect.
     NoEffectIgnoresSession,
+    /// A new leader resolves the watches of absent keys before it has applied the entries of earlier terms.
+    WatchResolvedTooEarly,
+    /// A leader counts a voter as a witness of a read, whatever term that voter reports.
+    WitnessTermIgnored,
 }
 
 impl AnyMutant {

@@ -91,3 +91,8 @@ pub fn first_log_id() -> LogId {
 pub fn log_id(term: u64, index: u64) -> LogId {
     LogId::new_term_index(term, index)
 }
+
+/// Returns whether the node has applied an entry of its current term, and so all entries of earlier terms.
+pub(crate) fn is_established(metrics: &openraft::RaftMetrics<Types>) -> bool {
+    metrics.last_applied.is_some_and(|applied| applied.leader_id.term == metrics.current_term)
+}

@@ -42,7 +42,8 @@ impl Group {
             }
             Verdict::Wait => Some(Answer::Busy),
             Verdict::Short(Shortage::Quota(_)) if may_free => Some(Answer::Busy),
-            Verdict::Short(Shortage::Quota(reason) | Shortage::Disk(reason)) => Some(Answer::Refused(reason)),
+            Verdict::Short(Shortage::Quota(reason)) => Some(self.refusal_from_state(Answer::Refused(reason))),
+            Verdict::Short(Shortage::Disk(reason)) => Some(Answer::Refused(reason)),
         }
     }
 }

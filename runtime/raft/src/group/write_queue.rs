@@ -115,7 +115,7 @@ impl Group {
         // tablet then returns the stored reply.
         let mode = self.machine.mode();
         if mode != Mode::Primary && !is_retry && write.needs_primary() {
-            return Err(write_refusal(mode));
+            return Err(self.refusal_from_state(write_refusal(mode)));
         }
         // Writes during a layout switch must not fill the log, which the last round of the copy needs.
         if !is_retry
@@ -151,7 +151,7 @@ impl Group {
             && !can_start(&self.machine, &self.transport, need_for_admission(write))
             && !self.machine.has_large_elements()
         {
-            return Err(Answer::Refused(refusal));
+            return Err(self.refusal_from_state(Answer::Refused(refusal)));
         }
         let queued = self.proposer.writes.max_capacity() - self.proposer.writes.capacity() + before;
         self.tuning.write_budget.take(bytes).filter(|_| self.tuning.has_room(queued)).ok_or(Answer::Busy)

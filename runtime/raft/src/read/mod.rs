@@ -53,7 +53,7 @@ use crate::group::Group;
 use crate::machine::transactions::{LOCKED, Locks};
 use crate::machine::{ReadState, is_driver_read};
 use crate::respond::{ReplySender, answer_with, limit_answer_size};
-use crate::types::{LogId, Types};
+use crate::types::{LogId, Types, is_established};
 
 /// The pause before a check is repeated, for example one that a new leader cannot pass yet.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(5);
@@ -366,11 +366,19 @@ impl Group {
 
     /// Returns whether this server leads, and has applied the entries of all earlier leaders. It checks no
     /// lease.
-    #[doc(hidden)]
     pub fn is_established_leader(&self) -> bool {
-        self.is_leader() && {
-            let metrics = self.metrics.borrow_watched();
-            metrics.last_applied.is_some_and(|applied| applied.leader_id.term == metrics.current_term)
+        self.is_leader() && is_established(&self.metrics.borrow_watched())
+    }
+
+    /// Returns a refusal that follows from the applied state. Only an established leader gives it, because
+    /// another replica may lack an acknowledged write that has removed its cause.
+    pub(crate) fn refusal_from_state(&self, refusal: Answer) -> Answer {
+        if self.is_established_leader() {
+            refusal
+        } else if self.is_leader() {
+            Answer::Busy
+        } else {
+            self.not_leader(self.leader())
         }
     }
 

@@ -8,6 +8,10 @@
 //!
 //! *Invariant (O1):* a run is never divided among entries. An entry applies a prefix of its items, so a write
 //! of a run is never applied before its predecessor.
+//!
+//! *Invariant (W1):* an entry is planned and evaluated on a state that has all entries of earlier terms, and
+//! is appended only in the term in which it was planned. A new leader's log may hold committed writes that it
+//! has not applied yet, such as the write to a watched key.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,6 +30,7 @@ use dkc_tablet::evaluation::EvaluatedBatch;
 use dkc_tablet::{Batch, EntryTerms, Item, Outcome};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
 use openraft::impls::OneshotResponder;
@@ -49,7 +54,7 @@ use crate::replication::transport::Transport;
 use crate::respond::{ReplySender, answer_with, limit_answer_size, write_refusal};
 use crate::ring_version::RingVersionSource;
 use crate::tuning::Tuning;
-use crate::types::{ApplyOutcome, LogId, Proposal, Types};
+use crate::types::{ApplyOutcome, LogId, Proposal, Types, is_established};
 use crate::write_budget::WriteReservation;
 
 /// The maximum number of writes in one entry. Readers wait while an entry is applied, so it must stay small.
@@ -127,8 +132,15 @@ impl Proposer {
         // An entry that changes locks is alone too, because the next one is planned from its result. The flag
         // stays set for one more pass of the loop after that entry has finished, for the check below.
         let mut is_alone = false;
+        let mut metrics = self.raft.metrics();
         loop {
             let held_until = self.pause.held_until();
+            let (base, is_new_leader) = {
+                let metrics = metrics.borrow_and_update();
+                (metrics.last_applied, metrics.state == ServerState::Leader && !is_established(&metrics))
+            };
+            let awaits_term =
+                is_new_leader && !waiting.is_empty() && !AnyMutant::WatchResolvedTooEarly.is_active();
             // Entries with evaluated writes can follow each other without a gap, and no other entry may start
             // beside them, so expired records would never be removed. The entry that removes them is
             // therefore proposed here, between two such entries.
@@ -139,7 +151,7 @@ impl Proposer {
                 && self.is_something_expired()
             {
                 pace.removal_started();
-                in_flight.push(self.propose(Batch::default(), Vec::new(), None));
+                in_flight.push(self.propose(Batch::default(), Vec::new(), base, None));
             }
             if held_until.is_some() && in_flight.is_empty() {
                 self.pause.say_drained();
@@ -153,12 +165,13 @@ impl Proposer {
             while held_until.is_none()
                 && slowed_until.is_none()
                 && !awaits_time
+                && !awaits_term
                 && lingers_until.is_none()
                 && let Some((batch, taken, permit)) =
                     self.next_entry(&mut waiting, &mut locks, &pace, in_flight.is_empty(), &mut is_alone)
             {
                 pace.entry_started();
-                in_flight.push(self.propose(batch, taken, permit));
+                in_flight.push(self.propose(batch, taken, base, permit));
             }
             is_alone &= !in_flight.is_empty();
             let time_at = awaits_time.then(|| Instant::now() + LEASE_PAUSE);
@@ -183,10 +196,12 @@ impl Proposer {
                 () = wait_until(next_check_at), if next_check_at.is_some() => {}
                 () = self.lock_signals.has_reader.notified(), if lingers_until.is_some() => locks.stop_lingering(),
                 Ok(()) = holds.changed() => {}
+                Ok(()) = metrics.changed(), if awaits_term => {}
                 () = self.wait_for_expiry(&mut poll_timer), if held_until.is_none() && pace.may_begin_removal() && !is_alone => {
                     if self.is_something_expired() {
                         pace.removal_started();
-                        in_flight.push(self.propose(Batch::default(), Vec::new(), None));
+                        let base = self.raft.metrics().borrow_watched().last_applied;
+                        in_flight.push(self.propose(Batch::default(), Vec::new(), base, None));
                     }
                 }
             }
@@ -288,7 +303,15 @@ impl Proposer {
     /// If the batch has a script or another write that needs evaluation, the leader evaluates it first.
     /// Writes that the evaluation leaves out are answered with `Busy`, and a batch that changes nothing may
     /// be answered without an entry.
-    async fn propose(&self, mut batch: Batch, taken: PendingReplies, permit: Option<Permit<'_>>) -> usize {
+    ///
+    /// `base` is an entry that was applied before the batch was planned. Only its leader may append the batch.
+    async fn propose(
+        &self,
+        mut batch: Batch,
+        taken: PendingReplies,
+        base: Option<LogId>,
+        _permit: Option<Permit<'_>>,
+    ) -> usize {
         let largest_bytes = taken.iter().map(|write| write.reservation.bytes).max().unwrap_or(0);
         if largest_bytes <= TRIED_WRITE_MAX_BYTES
             && taken.iter().all(|write| write.respond.accepts_no_entry())
@@ -296,7 +319,7 @@ impl Proposer {
         {
             return answer_all(taken, outcomes.into_iter().map(|outcome| self.answer(outcome, None)));
         }
-        run_off_runtime_if_large(largest_bytes, || self.propose_and_answer(batch, taken, permit)).await
+        run_off_runtime_if_large(largest_bytes, || self.propose_and_answer(batch, taken, base)).await
     }
 
     /// Returns the outcomes of a batch of plain writes that change nothing, if they are valid as a read.
@@ -321,12 +344,14 @@ impl Proposer {
         &self,
         mut batch: Batch,
         mut taken: PendingReplies,
-        permit: Option<Permit<'_>>,
+        base: Option<LogId>,
     ) -> usize {
         self.hibernation.touch();
-        if !self.clock.is_known()
-            || self.set_clock_back(&batch).await.is_err()
-            || self.start_capability(&mut batch).await.is_err()
+        let after = base.filter(|_| !AnyMutant::WatchResolvedTooEarly.is_active());
+        if base.is_none()
+            || !self.clock.is_known()
+            || self.set_clock_back(&batch, after).await.is_err()
+            || self.start_capability(&mut batch, after).await.is_err()
         {
             let (count, ring_version) = (taken.len(), self.ring_version.get());
             taken
@@ -361,7 +386,6 @@ impl Proposer {
         let (count, mut large_answers) = (batch.items.len(), large_answers.into_iter());
         let deadline =
             taken.iter().map(|waiting| waiting.until).max().unwrap_or_else(|| Instant::now() + TICK_TIMEOUT);
-        let after = permit.as_ref().map(|permit| permit.applied);
         let records = usize::from(batch.items.iter().any(|item| leaves_transaction_record(&item.write)));
         self.lock_signals.entries.fetch_add(records, Ordering::SeqCst);
         let applied = match self.read_check.confirm(unlogged).await {
@@ -399,7 +423,7 @@ impl Proposer {
     }
 
     /// Sets the tablet's clock back before a client's write, if the clock is ahead of the agreed time.
-    async fn set_clock_back(&self, batch: &Batch) -> Result<(), ProposeError> {
+    async fn set_clock_back(&self, batch: &Batch, after: Option<LogId>) -> Result<(), ProposeError> {
         let clock = self.clock.agreed();
         if layout_upgrade::clock_ahead_ms(&self.machine, clock).is_some()
             && batch.items.iter().any(|item| !item.write.is_from_driver())
@@ -407,19 +431,19 @@ impl Proposer {
             && layout_upgrade::may_set_clock_back(&self.machine, &self.transport, clock)
         {
             let entry = Proposal(Batch::encode_setting_clock_back(clock.now_ms()));
-            Box::pin(propose(&self.raft, entry, Instant::now() + TICK_TIMEOUT)).await?;
+            Box::pin(propose_after(&self.raft, entry, Instant::now() + TICK_TIMEOUT, after)).await?;
         }
         Ok(())
     }
 
     /// Starts the capability that the batch needs, if any, with an entry of its own.
-    async fn start_capability(&self, batch: &mut Batch) -> Result<(), ProposeError> {
+    async fn start_capability(&self, batch: &mut Batch, after: Option<LogId>) -> Result<(), ProposeError> {
         // A need can become impossible while a write is queued. The senders retry, and that write is refused.
         let need = layout_upgrade::need_to_meet(&self.machine, &self.transport, batch);
         if let Some(need) = need.map_err(|_| ProposeError::NotLeader(None))? {
             batch.now_ms = self.clock.now_ms();
             let until = Instant::now() + TICK_TIMEOUT;
-            Box::pin(propose(&self.raft, Proposal(need.entry(batch)), until)).await?;
+            Box::pin(propose_after(&self.raft, Proposal(need.entry(batch)), until, after)).await?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@
 //! refusing its predecessor.
 //!
 //! *Invariant (O1):* such a run enters the log only if no unapplied split precedes it, and only if the tablet
-//! still has all of its slots.
+//! still has all of its slots. A split from an earlier term is applied before any entry is planned (W1).
 
 #[cfg(test)]
 mod tests;
@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard};
 
 use crate::machine::Machine;
-use crate::types::LogId;
 
 /// The state of a pending split, shared by a group and its proposer.
 #[derive(Default)]
@@ -36,9 +35,6 @@ pub struct SplitFence {
 /// Allows one entry to contain runs on several slots.
 pub struct Permit<'a> {
     pub slots: RangeInclusive<SlotId>,
-    /// The last applied entry. Only the leader that wrote it may append the new entry, because the log of a
-    /// later leader may hold an unapplied split.
-    pub applied: LogId,
     _lock: RwLockReadGuard<'a, ()>,
 }
 
@@ -54,9 +50,8 @@ impl SplitFence {
     pub fn permit(&self, machine: &Machine) -> Option<Permit<'_>> {
         let lock = self.permits.try_read().ok()?;
         let splitting = *self.first_slot.lock();
-        // The slots are read last, so that they reflect every split up to `applied`.
-        let (applied, slots) = (machine.applied()?, machine.slots()?);
+        let slots = machine.slots()?;
         let is_splitting = splitting.is_some_and(|first_slot| *slots.end() >= first_slot);
-        (!is_splitting).then_some(Permit { slots, applied, _lock: lock })
+        (!is_splitting).then_some(Permit { slots, _lock: lock })
     }
 }
