@@ -61,9 +61,9 @@ fn cluster_parameters_override_the_group_and_the_group_overrides_the_default() {
     let of_config = |name| shown(inventory.resolved_of_config(&"prod".parse().unwrap()), name);
     assert_eq!(of_cluster("heartbeat_ms"), "60 (config prod)");
     assert_eq!(of_cluster("log_level"), "debug (cluster c0)");
-    assert_eq!(of_cluster("read"), "lease (default)");
+    assert_eq!(of_cluster("read"), "index (default)");
     assert_eq!(of_config("log_level"), "warn (config prod)");
-    assert_eq!(of_config("read"), "lease (default)");
+    assert_eq!(of_config("read"), "index (default)");
     for node in inventory.node_names() {
         let parameters = render::node_config(&inventory, &node).unwrap().parameters;
         assert_eq!((parameters.heartbeat_ms, parameters.log_level.as_str()), (60, "debug"), "{node}");

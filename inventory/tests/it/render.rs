@@ -58,7 +58,7 @@ parameters:
   election_timeout_max_ms: 450
   round_trip_ms: 0
   leader_zone: \"none\"
-  read: lease
+  read: index
   request_deadline_ms: 10000
   value_max_bytes: 1048576
   connections_max: 4096

@@ -181,6 +181,20 @@ impl ReplySender {
         (ReplySender::to(Destination::Withdrawable(sender, claim)), receiver)
     }
 
+    /// Returns whether the answer goes into one frame with other answers.
+    pub(crate) fn shares_frame(&self) -> bool {
+        self.shares_frame_with(self)
+    }
+
+    pub(crate) fn shares_frame_with(&self, other: &ReplySender) -> bool {
+        match (&self.destination, &other.destination) {
+            (Some(Destination::Part { all, .. }), Some(Destination::Part { all: other, .. })) => {
+                Arc::ptr_eq(all, other)
+            }
+            _ => false,
+        }
+    }
+
     pub(crate) fn is_withdrawable(&self) -> bool {
         matches!(self.destination, Some(Destination::Withdrawable(..)))
     }

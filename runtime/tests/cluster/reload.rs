@@ -99,6 +99,7 @@ fn a_slave_applies_reloaded_limits_to_open_connections_too() {
 #[test]
 fn a_reload_switches_from_lease_reads_to_quorum_reads() {
     let lab = Lab::bootstrapped(3, 1, |parameters| {
+        parameters.read = ReadPolicy::Lease;
         // The first vote request may arrive before the replicas are open. The bootstrap leaves enough time
         // for a second one.
         (parameters.heartbeat_ms, parameters.election_timeout_min_ms) = (1_000, 14_000);

@@ -265,7 +265,10 @@ parameters:
         assert_eq!(change.dynamic, ["hold_formats"]);
         assert_eq!(change.restart_needed, ["memcached_value_max_bytes"]);
         let error = with("  hold_formats: always\n").unwrap_err();
-        assert!(error.what.contains("hold_formats is off or 0.2.0 or 0.3.0 or 0.4.0, not always"), "{error}");
+        assert!(
+            error.what.contains("hold_formats is off or 0.2.0 or 0.3.0 or 0.4.0 or 0.5.0, not always"),
+            "{error}"
+        );
     }
 
     #[test]

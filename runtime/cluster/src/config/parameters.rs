@@ -303,9 +303,9 @@ parameters! {
     leader_zone: String = NONE.to_owned(), "", Range::Text { max_bytes: 64 }, Dynamic,
         "Preferred zone for leaders, normally the zone of your applications (`register host --zone`). A \
          tablet is led from there whenever it has a running replica there.";
-    read: ReadPolicy = ReadPolicy::Lease, "", Range::Words(ReadPolicy::WORDS), Dynamic,
-        "How a leader makes reads linearizable. `lease` is faster and assumes bounded clock drift. `index` \
-         asks a majority of the replicas.";
+    read: ReadPolicy = ReadPolicy::Index, "", Range::Words(ReadPolicy::WORDS), Dynamic,
+        "How a leader makes reads linearizable. `index` asks a majority of the replicas. `lease` saves \
+         that round trip, but can return an old value if a host is paused together with its clock.";
     request_deadline_ms: u64 = 10_000, "ms", number(100, 600_000), Dynamic,
         "How long a slave retries before it reports an error to the application.";
     value_max_bytes: u64 = VALUE_MAX_BYTES_DEFAULT as u64, "bytes", number(KIB, VALUE_MAX_BYTES_LIMIT as u64), RestartNeeded,

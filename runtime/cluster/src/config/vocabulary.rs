@@ -10,7 +10,7 @@
 use serde::{Deserialize, Serialize};
 use serde_yaml::Value;
 
-use super::{FormatHold, NodeConfig, Parameter, Parameters, Protocol, Role, Setting};
+use super::{FormatHold, NodeConfig, Parameter, Parameters, Protocol, ReadPolicy, Role, Setting};
 
 /// The set of configuration fields that a program can read. The number rises after each release. Only
 /// development builds between 0.1.0 and 0.2.0 have the numbers 4 to 6.
@@ -246,6 +246,9 @@ impl Parameters {
             && !is_chosen("script_timeout_ms")
         {
             self.script_timeout_ms = SCRIPT_TIMEOUT_THIRD_MS;
+        }
+        if present.read == ReadPolicy::Lease && !is_chosen("read") {
+            self.read = ReadPolicy::Lease;
         }
     }
 

@@ -35,7 +35,7 @@ use dkc_kv::{Command, codec};
 
 use super::{
     Answer, CertifyOutcome, EnrolAnswer, EnrolRequest, Hello, Progress, READS_MAX, RUN_MAX, ReadAny, Reads,
-    Refusal, Relay, Request, Run,
+    Refusal, Relay, Request, Run, UNORDERED_READS_MAX,
 };
 use crate::meta::codec::{decode_versioned, encode_versioned};
 use crate::ring::{RingDifference, RingMap};
@@ -218,7 +218,7 @@ impl Reads {
             1 => true,
             _ => return Err(BadBody::Layout { what, rule: "the tracked flag is 0/1" }),
         };
-        let mut commands = Vec::with_capacity(READS_MAX);
+        let mut commands = Vec::with_capacity(UNORDERED_READS_MAX);
         while !body.is_empty() {
             let command = codec::decode_command(&take_part(&mut body, what)?)?;
             if !matches!(command, Command::Read(_)) || commands.len() == READS_MAX {
@@ -294,7 +294,7 @@ pub fn encode_answers<'a>(answers: impl Iterator<Item = &'a Answer>, out: &mut B
 
 /// Decodes the answers to `Reads` or to a `Run`. Their values are slices of `body`.
 pub fn decode_answers(mut body: Bytes) -> Result<Vec<Answer>, BadBody> {
-    let mut answers = Vec::with_capacity(READS_MAX);
+    let mut answers = Vec::with_capacity(UNORDERED_READS_MAX);
     while !body.is_empty() {
         answers.push(Answer::decode(take_part(&mut body, "answers")?)?);
     }

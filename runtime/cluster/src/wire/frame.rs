@@ -53,7 +53,7 @@ pub enum BadFrame {
 
 impl Kind {
     /// All frame kinds.
-    pub const ALL: [Kind; 31] = [
+    pub const ALL: [Kind; 32] = [
         Kind::Hello,
         Kind::HelloAccepted,
         Kind::Refused,
@@ -85,6 +85,7 @@ impl Kind {
         Kind::ProgressIs,
         Kind::Run,
         Kind::Feed,
+        Kind::TermQuery,
     ];
 
     /// Returns the kind with this number, or `None` if this release does not know it.

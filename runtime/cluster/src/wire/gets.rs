@@ -7,7 +7,7 @@ use dkc_kv::borrowed::{RecordRef, decode_found, decode_get, encode_found, encode
 use dkc_kv::codec::PutFields;
 
 use super::body::{IS_RETRY, REPLY_IS_BOUNDED, put_part, tag};
-use super::{Kind, READS_MAX, Reads};
+use super::{Kind, READS_MAX, Reads, UNORDERED_READS_MAX};
 
 /// The size of the length before each answer to `Reads`. The answer to a `Request` has none.
 pub const ANSWER_PREFIX_BYTES: usize = 4;
@@ -37,7 +37,7 @@ impl<'b> PlainGets<'b> {
         }
         let (epoch, timeout_ms) = (body.try_get_u32().ok()?, body.try_get_u32().ok()?);
         let mut body = body.strip_prefix(&[0]).filter(|_| kind == Kind::Reads)?;
-        let (mut namespace, mut keys) = (None, Vec::with_capacity(READS_MAX));
+        let (mut namespace, mut keys) = (None, Vec::with_capacity(UNORDERED_READS_MAX));
         while !body.is_empty() {
             let (name, key) = decode_get(take_part(&mut body)?)?;
             if *namespace.get_or_insert(name) != name || keys.len() == READS_MAX {

@@ -36,7 +36,7 @@ pub use crate::released::first_version_with;
 /// The newest version of the protocol. The version covers frames, bodies and the meaning of each kind.
 /// It is the version of the newest [`Capability`] or of the newest message, whichever is higher.
 pub const WIRE_VERSION: u8 = {
-    let (feature, message) = (Capability::NEWEST.wire_version(), WIRE_VERSION_MAINTENANCE);
+    let (feature, message) = (Capability::NEWEST.wire_version(), WIRE_VERSION_WITNESSES);
     if feature > message { feature } else { message }
 };
 /// The oldest supported version. It must include the previous release, so that a cluster can be upgraded one
@@ -96,14 +96,21 @@ pub const WIRE_VERSION_AGREED_TIME: u8 = 21;
 pub const WIRE_VERSION_NO_EFFECT: u8 = 21;
 /// From this version on, a node accepts frames of up to [`DOUBLE_ANSWER_FRAME_MAX_BYTES`].
 pub const WIRE_VERSION_DOUBLE_ANSWERS: u8 = Capability::ConditionalDeletes.wire_version();
+/// The first version with `Kind::TermQuery`.
+pub const WIRE_VERSION_WITNESSES: u8 = 22;
+/// From this version on, `Reads` may have [`READS_MAX`] reads, and its replies are from moments in their
+/// order.
+pub const WIRE_VERSION_ORDERED_READS: u8 = 22;
 /// The body of the `PeerControl` request with which a slave asks for the servers' time. The `PeerAnswer` has
 /// the Unix time in milliseconds as a u64, or is empty while the server has not compared clocks.
 pub const AGREED_TIME: &[u8] = b"\x01agreed-time";
 /// The largest number of writes in one `Run`.
 pub const RUN_MAX: usize = 128;
 /// The largest number of reads in one `Reads`. Each value is at most `REPLY_BOUNDED_MAX_BYTES`, so the answer
-/// has at most 2 MiB of values.
-pub const READS_MAX: usize = 32;
+/// has at most 8 MiB of values.
+pub const READS_MAX: usize = 128;
+/// The most reads that a router puts into one `Reads` if they need no order. Every wire version accepts them.
+pub const UNORDERED_READS_MAX: usize = 32;
 /// The size of a frame's header, which consists of length, version, kind, id and group.
 pub const HEADER_BYTES: usize = 4 + 1 + 1 + 8 + 2;
 /// The largest frame after the `Hello` was accepted. It fits the largest value with its headers. Raft
@@ -198,6 +205,9 @@ pub enum Kind {
     /// A [`FeedRequest`](crate::feed::FeedRequest) from a slave or from the other cluster of a primary and
     /// its standby. The `PeerAnswer` holds the reply. Since wire version 15.
     Feed = 37,
+    /// A leader asks another server for its terms. The body lists groups, each as a u16. The `PeerAnswer` has
+    /// a u64 for each, which is 0 if the server takes no part in that group. Since wire version 22.
+    TermQuery = 38,
 }
 
 /// A server's report on a Raft group for which a request is slow.

@@ -46,7 +46,7 @@ fn decode(bytes: &[u8], max: usize) -> Result<Option<Frame>, BadFrame> {
 fn the_encoding_of_a_frame_never_changes() {
     let frame = Frame::new(Kind::Request, 0x0102_0304_0506_0708, GroupId(9), Bytes::from_static(b"ab"));
     let bytes = encoded(|out| frame.encode(out));
-    assert_eq!(hex(&bytes), "0000000e150a010203040506070800096162");
+    assert_eq!(hex(&bytes), "0000000e160a010203040506070800096162");
     let released = |wire| {
         encoded(|out| encode_with(wire, frame.kind, frame.id, frame.group, out, |body| body.put_slice(b"ab")))
     };
@@ -54,6 +54,7 @@ fn the_encoding_of_a_frame_never_changes() {
     assert_eq!(hex(&released(15)), "0000000e0f0a010203040506070800096162");
     assert_eq!(hex(&released(19)), "0000000e130a010203040506070800096162");
     assert_eq!(hex(&released(20)), "0000000e140a010203040506070800096162");
+    assert_eq!(hex(&released(21)), "0000000e150a010203040506070800096162");
     assert_eq!(decode(&bytes, 100), Ok(Some(frame.clone())));
     let written_in_place = encoded(|out| {
         encode_with(WIRE_VERSION, frame.kind, frame.id, frame.group, out, |body| body.put_slice(b"ab"))
@@ -68,7 +69,7 @@ fn the_number_of_each_kind_never_changes() {
         numbers,
         [
             1, 2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31,
-            32, 33, 34, 35, 36, 37
+            32, 33, 34, 35, 36, 37, 38
         ]
     );
     assert!(Kind::ALL.iter().all(|kind| Kind::from_number(*kind as u8) == Some(*kind)));

@@ -3,7 +3,7 @@
 //!
 //! After a suspend, the kernel advances the time of day. After a pause by the hypervisor, a guest agent or a
 //! time service does so. In both cases the time of day jumps relative to `Instant`. A guest cannot detect a
-//! pause before its clock has been set, and only `read: index` protects against that case.
+//! pause before its clock has been set, which is why `read=lease` is not the default.
 //!
 //! *Invariant:* code that relies on a duration measured with `Instant` checks for a standstill after
 //! measuring it.

@@ -101,7 +101,7 @@ impl Group {
         // A leader has no lease just after hibernation. Wait for it briefly, because without a lease openraft
         // refuses the change and logs an error.
         let mut retry = Retry::within(self.read_lease, LEASE_POLL_INTERVAL);
-        while self.is_leader() && self.term_if_leader().await.is_none() && retry.pause().await {}
+        while self.is_leader() && !self.renew_lease().await && retry.pause().await {}
         let guard = [Precondition::LastMembershipLogId { last_membership_log_id: seen.since }];
         let changed = self.raft.change_membership_if(change, keeps_learners, guard).await;
         changed.map(|_| ()).map_err(|error| GroupError::Members { group: self.id, why: error.to_string() })

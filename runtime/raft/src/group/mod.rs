@@ -127,7 +127,7 @@ pub struct GroupContext {
 /// | votes and campaigns | `group/election_state.rs`, `group/succession.rs` |
 /// | voters and learners | `group/members.rs`, `group/apply_lag.rs` |
 /// | admitting writes | `group/write_queue.rs`, `group/space.rs` |
-/// | reads | `read/mod.rs`, `read/follower.rs`, `read/leader_query.rs` |
+/// | reads | `read/mod.rs`, `read/leadership.rs`, `read/follower.rs`, `read/leader_query.rs` |
 /// | scripts that need no log entry | `group/unlogged_check.rs` |
 /// | consistent snapshots | `read/consistent_snapshot.rs` |
 /// | positions for the change feed | `group/feed_report.rs` |
@@ -174,7 +174,7 @@ pub struct Group {
     pub hold: Arc<WritePause>,
 
     // Replication.
-    log_ends: Arc<LogEnds>,
+    pub(super) log_ends: Arc<LogEnds>,
     catch_up: Mutex<CatchUp>,
 
     // Load and space.

@@ -3,15 +3,12 @@
 //!
 //! Two checks make a read safe:
 //!
-//! - After reading, this node still holds its lease, or a new round of heartbeats confirms it. So no later
-//!   leader can have acknowledged a write that the read missed. A check before reading would not notice a
-//!   process that is paused between the check and the read.
+//! - After reading, this node confirms that it still leads (`leadership.rs`). So no later leader can have
+//!   acknowledged a write that the read missed. A check before reading would not notice a process that is
+//!   paused between the check and the read.
 //! - The last entry applied at the time of reading is from the leader's current term. So the state includes
 //!   all writes that earlier leaders acknowledged. It also includes this leader's, because a leader
 //!   acknowledges a write only after applying it.
-//!
-//! The lease is measured with a clock that stops while the host is suspended. After any sign of a suspension
-//! ([`dkc_platform::clock::standstill`]), the leader asks a quorum.
 //!
 //! Expiry follows the clock in the log. If a read finds data that has expired according to the servers'
 //! clock, it triggers an entry that advances the log's clock, and waits for it. A record is therefore never
@@ -28,6 +25,7 @@ mod follower;
 pub mod gets;
 mod large;
 mod leader_query;
+mod leadership;
 mod locked;
 
 use std::sync::atomic::Ordering;
@@ -43,9 +41,6 @@ use dkc_kv::standby::{FENCED, LOADING, Mode};
 use dkc_kv::{Read, Reply};
 use dkc_platform::retry::Retry;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ForwardReason, LinearizableReadError, RaftError};
-use openraft::raft::ReadPolicy as Policy;
-use openraft::raft::linearizable_read::LinearizerOption;
 use openraft::type_config::TypeConfigExt;
 use tokio::time::Instant;
 
@@ -65,9 +60,6 @@ const SLOW_READ_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// quorum for this many lease periods answers that it no longer leads. That time is shorter than the timeout
 /// of the sender's first attempt, so an isolated leader does not delay a failover.
 const QUORUM_SILENCE_MAX_LEASES: u32 = 3;
-
-/// A lease is cached for `read_lease` divided by this number, and only if it stays valid for all that time.
-const LEASE_CACHE_DIVISOR: u32 = 16;
 
 /// Reads that arrived together are executed until the values in their replies reach this size. The remaining
 /// reads wait until the connection has room again. A peer that requests more than its connection can carry
@@ -123,17 +115,18 @@ impl Group {
         self.answer_read_batch(reads).await;
     }
 
-    /// Answers reads in order, except that large reads and reads of locked keys come last.
+    /// Answers reads in order, except that large reads and reads of locked keys come last. Neither gets a
+    /// reply if it shares its frame, so the replies in one frame keep their order.
     async fn answer_read_batch(&self, mut reads: Vec<QueuedRead>) {
         let (mut permit, mut deferred, mut locked) = (None, Vec::new(), Vec::new());
         while !reads.is_empty() {
             let answers = self.answers(&reads).await;
             let rest = reads.split_off(answers.len());
             for (read, answer) in reads.into_iter().zip(answers) {
-                if matches!(answer, Answer::Reply(LOCKED)) {
-                    locked.push(read);
-                } else {
-                    deferred.extend(large::answer_or_defer(read, answer));
+                match answer {
+                    Answer::Reply(LOCKED) if read.respond.shares_frame() => read.respond.send(Answer::Busy),
+                    Answer::Reply(LOCKED) => locked.push(read),
+                    answer => deferred.extend(large::answer_or_defer(read, answer)),
                 }
             }
             drop(permit.take());
@@ -284,62 +277,6 @@ impl Group {
         }
     }
 
-    /// Confirms that this node is the leader now, and returns its term.
-    async fn check_leadership(&self) -> Result<u64, ReadRefusal> {
-        if self.tuning.read_policy() == ReadPolicy::Index {
-            return self.confirm(Policy::ReadIndex.into()).await;
-        }
-        let term = self.check_lease().await?;
-        // The lease's clock stops while the host is suspended. This check comes after the lease check, so
-        // that it also sees a suspension during the lease check. If the lease is in doubt, a quorum must
-        // confirm the leadership.
-        let is_doubtful = self.standstill.is_possible_within(self.read_lease);
-        if (is_doubtful && !mutant::is_active(Mutant::LeaseThroughStandstill)) || self.is_leaving() {
-            return self.confirm(Policy::ReadIndex.into()).await;
-        }
-        Ok(term)
-    }
-
-    async fn check_lease(&self) -> Result<u64, ReadRefusal> {
-        let now = Types::now();
-        let question = match self.held_lease.term_at(now) {
-            Ok(term) => return Ok(term),
-            Err(question) => question,
-        };
-        let younger_than = |age| LinearizerOption::new(Some(age), false).with_wait_timeout(Duration::ZERO);
-        let held = self.read_lease / LEASE_CACHE_DIVISOR;
-        match self.confirm(younger_than(self.read_lease - held)).await {
-            Ok(term) => {
-                self.held_lease.store(question, term, now + held);
-                Ok(term)
-            }
-            Err(ReadRefusal::NotReady) => self.confirm(younger_than(self.read_lease)).await,
-            Err(reason) => Err(reason),
-        }
-    }
-
-    /// Returns whether this leader is being removed from the voters. Its lease is then unsafe, because a sole
-    /// remaining voter elects itself at once, regardless of its promise. The result is already true in the
-    /// joint configuration, one replication round before that can happen.
-    fn is_leaving(&self) -> bool {
-        let metrics = self.metrics.borrow_watched();
-        let next = metrics.membership_config.membership().get_joint_config().last();
-        next.is_some_and(|voters| !voters.contains(&self.node.0))
-            && !mutant::is_active(Mutant::LeaseWithoutVote)
-    }
-
-    async fn confirm(&self, option: LinearizerOption) -> Result<u64, ReadRefusal> {
-        match self.raft.get_read_linearizer(option).await {
-            Ok(linearizer) => Ok(linearizer.read_log_id().committed_leader_id().term),
-            Err(error) => Err(to_refusal(error)),
-        }
-    }
-
-    /// Returns the term if this node is confirmed to be the leader now.
-    pub(super) async fn term_if_leader(&self) -> Option<u64> {
-        self.check_leadership().await.ok()
-    }
-
     /// Returns the progress to report to the sender of a slow request. This is only a hint, so it needs no
     /// lease. It does not lock the tablet's state, which the slow request may hold.
     pub fn request_progress(&self) -> Progress {
@@ -395,17 +332,6 @@ fn refuse_overdue(reads: Vec<QueuedRead>) -> Vec<QueuedRead> {
     let (waited_for, late): (Vec<_>, Vec<_>) = reads.into_iter().partition(|read| now < read.until);
     late.into_iter().for_each(|read| read.respond.send(Answer::Busy));
     waited_for
-}
-
-fn to_refusal(error: RaftError<Types, LinearizableReadError<Types>>) -> ReadRefusal {
-    match error {
-        RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => match forward.reason {
-            ForwardReason::LeaseExpired => ReadRefusal::NotReady,
-            _ => ReadRefusal::NotLeader(forward.leader_id.map(NodeId)),
-        },
-        RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => ReadRefusal::NotReady,
-        RaftError::Fatal(_) => ReadRefusal::NotLeader(None),
-    }
 }
 
 /// Returns whether the read may need a key that a split at `first_slot` gives to the child.

@@ -17,6 +17,8 @@ pub struct LogEnds {
     large: AtomicU64,
     /// The end of the entries that are being purged although a connected follower lacks them.
     abandoned: AtomicU64,
+    /// The term of the last vote. It is raised before any other node can learn of that vote.
+    term: AtomicU64,
     grown: Notify,
     pub(crate) growth: LogGrowth,
     /// Limits how much of the committed part is in memory before it is applied.
@@ -39,6 +41,14 @@ impl LogEnds {
 
     pub fn set_committed(&self, end: u64) {
         self.committed.store(end, Ordering::Relaxed);
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.term.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn raise_term(&self, term: u64) {
+        self.term.fetch_max(term, Ordering::SeqCst);
     }
 
     pub(crate) fn abandon_up_to(&self, index: u64) {

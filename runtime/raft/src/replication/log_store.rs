@@ -109,6 +109,7 @@ impl RaftLogReader<Types> for LogStore {
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         let vote =
             self.0.state().vote.map(|bytes| codec::decode_vote(bytes).map_err(damaged_error)).transpose()?;
+        self.1.raise_term(vote.map_or(0, |vote| vote.leader_id.term));
         // openraft also keeps the promise of a committed vote, so the mutant must hide it there too.
         let is_forgotten = mutant::is_active(Mutant::PromiseForgotten);
         Ok(vote.map(|vote| Vote { committed: vote.committed && !is_forgotten, ..vote }))
@@ -136,6 +137,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.1.raise_term(vote.leader_id.term);
         submit_and_wait(|done| self.0.save_vote(codec::encode_vote(vote), done)).await
     }
 

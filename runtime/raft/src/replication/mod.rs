@@ -8,3 +8,4 @@ mod pacing;
 pub(crate) mod peer_set;
 pub(crate) mod read_ahead;
 pub mod transport;
+pub mod witnesses;

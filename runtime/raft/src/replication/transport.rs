@@ -36,6 +36,7 @@ use tokio::time::Instant;
 use super::log_ends::LogEnds;
 use super::pacing::{Append, AppendResult, Follower, replicate};
 use super::peer_set::PeerSet;
+use super::witnesses::Witnesses;
 use crate::codec::AppendedRange;
 use crate::election::tie_break::PreVoteTieBreak;
 use crate::heartbeat_timeout::APPEND_MAX;
@@ -76,6 +77,7 @@ pub struct Transport {
     /// The parameter `hold_formats`. Like an old server, it keeps this server from starting new formats.
     format_hold: RwLock<Option<FormatHold>>,
     pub sending: SnapshotSends,
+    pub(crate) witnesses: Witnesses,
 }
 
 impl Transport {
@@ -92,6 +94,7 @@ impl Transport {
             oldest_wire_reported,
             format_hold,
             sending,
+            witnesses: Witnesses::default(),
         }
     }
 
@@ -106,6 +109,7 @@ impl Transport {
         self.messages.retain(is_wanted);
         self.snapshots.retain(is_wanted);
         self.relays.retain(is_wanted);
+        self.witnesses.retain(|node| targets.contains_key(node));
         *self.targets.write() = targets;
     }
 

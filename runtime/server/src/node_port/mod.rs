@@ -39,6 +39,7 @@ use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 use dkc_raft::Group;
 use dkc_raft::inbound::{messages, snapshots};
+use dkc_raft::replication::witnesses;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -260,6 +261,12 @@ fn dispatch_frames(
             }
             kind if messages::is_raft_message(kind) => {
                 poll_or_queue(work, handle_raft(port.clone(), frame, connection.sender.clone()));
+            }
+            Kind::TermQuery => {
+                let takes_part = port.rollback_check.takes_part();
+                let term_of = |id| Some(port.replicas.get(id).filter(|_| takes_part)?.voted_term());
+                let terms = witnesses::answer(frame.body, term_of);
+                send(&connection.sender, Kind::PeerAnswer, frame.id, frame.group, &terms);
             }
             Kind::ReadIndex => {
                 poll_or_queue(work, handle_read_index(port.clone(), frame, connection.sender.clone()))
