@@ -8,7 +8,7 @@ use dkc_base::ids::{Namespace, NodeId};
 use dkc_base::mutant::AnyMutant;
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::wire::gets::{encode_gets, take_answer};
-use dkc_cluster::wire::{Frame, Kind, READS_MAX};
+use dkc_cluster::wire::{Frame, Kind, UNORDERED_READS_MAX};
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::{Reply, Value};
 use dkc_net::{ExtensionLimits, NetError, Receive};
@@ -59,7 +59,9 @@ impl Router {
             let place = (of_tablet[0] >> 32) as usize;
             let leader = leader_of(&view, &view.route(place))?;
             frames.extend(
-                of_tablet.chunks(READS_MAX).map(|of_frame| (view.route(place), leader.clone(), of_frame)),
+                of_tablet
+                    .chunks(UNORDERED_READS_MAX)
+                    .map(|of_frame| (view.route(place), leader.clone(), of_frame)),
             );
         }
         let (batch, mut frame_of_key) = (ReplyBatch::new(frames.len(), Some(admit)), vec![0; keys.len()]);

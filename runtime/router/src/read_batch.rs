@@ -1,24 +1,28 @@
 //! Batches reads that were started together and belong to one tablet. They share one request frame and one
 //! reply frame, which makes a multi-get cheaper for both sides. A read that gets no result this way is sent
-//! again individually, with the normal retries.
+//! again individually, with the normal retries, unless the reads must keep their order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
-use dkc_cluster::wire::{Answer, Frame, Kind, READS_MAX, Reads, WIRE_VERSION_READS, decode_answers};
-use dkc_kv::Command;
+use dkc_cluster::wire::{
+    Answer, Frame, Kind, READS_MAX, Reads, UNORDERED_READS_MAX, WIRE_VERSION_ORDERED_READS,
+    WIRE_VERSION_READS, decode_answers,
+};
+use dkc_kv::{Command, Key};
 use dkc_net::{Client, ExtensionLimits, NetError, Receive};
 use dkc_platform::activity::refused;
 use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
 
-use crate::batch::ReplyBatch;
+use crate::batch::{ReplyBatch, all_done};
 use crate::in_flight::{FIRST_ATTEMPT_TIMEOUT, InFlightCommand};
 use crate::routes::{Route, View};
 use crate::session::TabletState;
-use crate::{Call, RouteError, Shared, TOO_SLOW, relay};
+use crate::{AdmitValue, Call, Outcome, RouteError, Router, Shared, TOO_SLOW, relay};
 
 /// A call and its index among the calls that were started together.
 pub(super) type IndexedCall = (usize, Call);
@@ -33,6 +37,8 @@ struct ReadsInFlight {
     deadline: Instant,
     /// The deadline has passed although the leader had just confirmed that it leads.
     is_leader_slow: bool,
+    /// A read without a result fails, because a retry would come after the later reads.
+    is_ordered: bool,
     batch: Arc<ReplyBatch>,
 }
 
@@ -69,7 +75,7 @@ pub(super) fn send(
             Some((node, client)) => {
                 let mut calls = calls.into_iter().peekable();
                 while calls.peek().is_some() {
-                    let some = calls.by_ref().take(READS_MAX).collect();
+                    let some = calls.by_ref().take(UNORDERED_READS_MAX).collect();
                     let (shared, state, batch) = (shared.clone(), route.state.clone(), batch.clone());
                     let deadline = started + shared.deadline();
                     let batched = ReadsInFlight {
@@ -80,6 +86,7 @@ pub(super) fn send(
                         started,
                         deadline,
                         is_leader_slow: false,
+                        is_ordered: false,
                         batch,
                     };
                     let lane = (!batched.are_tracked()).then(|| client.clone().lane_at(started));
@@ -90,6 +97,48 @@ pub(super) fn send(
         }
     }
     rest
+}
+
+impl Router {
+    /// Makes one attempt to execute bounded reads of one tablet in their order. A read that would need a retry
+    /// fails. Returns `None`, and sends nothing, if the reads cannot share a frame or their leader is not ready.
+    pub fn try_reads_in_order(
+        &self,
+        calls: Vec<Call>,
+        admit: Arc<dyn AdmitValue>,
+    ) -> Option<impl Future<Output = Vec<Outcome>> + use<>> {
+        let shared = self.current();
+        let (view, first) = (shared.view()?, calls.first()?.command.key()?);
+        let place = view.place_of_key(first);
+        let is_here = |key: &Key| {
+            key.namespace == first.namespace
+                && (key.namespace.tag_hash().is_some() || view.place_of_key(key) == place)
+        };
+        let fits = |call: &Call| may_batch(call) && call.command.key().is_some_and(is_here);
+        let route = view.route(place);
+        let (node, client) = leader_of(&view, &route)?;
+        if client.wire_version() < WIRE_VERSION_ORDERED_READS
+            || calls.len() > READS_MAX
+            || !calls.iter().all(fits)
+        {
+            return None;
+        }
+        self.shared.operations.fetch_add(calls.len() as u64, Ordering::Relaxed);
+        let (batch, started) = (ReplyBatch::new(calls.len(), Some(admit)), Instant::now());
+        let reads = ReadsInFlight {
+            calls: calls.into_iter().enumerate().collect(),
+            state: route.state.clone(),
+            node,
+            started,
+            deadline: started + shared.deadline(),
+            is_leader_slow: false,
+            is_ordered: true,
+            batch: batch.clone(),
+            shared,
+        };
+        reads.submit(&client.lane_at(started), &route);
+        Some(all_done(batch))
+    }
 }
 
 /// Returns true for a read that goes to the leader of its key and sets `reply_is_bounded`. A read that may
@@ -127,6 +176,10 @@ impl ReadsInFlight {
     }
 
     fn send_alone(&self, (index, call): IndexedCall) {
+        if self.is_ordered {
+            let untried = RouteError::Unreachable { after_ms: 0, why: String::new() };
+            return self.batch.complete(index, Err(untried), false);
+        }
         InFlightCommand::begin(&self.shared, call, self.started, self.batch.clone(), index);
     }
 }

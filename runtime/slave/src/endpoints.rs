@@ -76,10 +76,11 @@ pub(super) struct Endpoint {
     pub console_handler: ConsoleHandler,
 }
 
-/// Returns whether commands such as `MSET` must be atomic across slots. A pair that names a one-slot
-/// namespace keeps them atomic when the namespace is spread.
+/// Returns whether commands such as `MSET` must be atomic across slots. A pair that allows stale reads has
+/// opted out, unless it names a one-slot namespace that was spread.
 pub(super) fn needs_atomic_commands(pair: &Pair) -> bool {
-    pair.is_atomic() || pair.namespace.tag().is_some()
+    let allows_stale_reads = pair.cache.is_some() || pair.follower_staleness_ms().is_some();
+    !allows_stale_reads || pair.is_atomic() || pair.namespace.tag().is_some()
 }
 
 /// Opens a pair on a bound socket. The returned future serves connections until the pair is stopped.
@@ -129,6 +130,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         emulation: emulation.clone(),
         is_atomic: is_atomic.clone(),
         orders_by_slot: shared.added.orders_by_slot(pair),
+        outage: Default::default(),
         upstream: upstream.clone(),
         read_cache: ReadCache::for_pair(pair, &shared.own),
         value_max_bytes: match pair.protocol {

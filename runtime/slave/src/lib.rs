@@ -127,6 +127,7 @@ mod keys;
 mod listener;
 mod memcache;
 mod memory;
+mod outage;
 mod output;
 mod pairs;
 mod partner;

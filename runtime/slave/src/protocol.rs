@@ -28,6 +28,7 @@ use crate::credentials::Credentials;
 use crate::emulation::PairEmulation;
 use crate::handover::Handover;
 use crate::memory::{Memory, MemoryShare};
+use crate::outage::Outage;
 use crate::output::Output;
 use crate::read_cache::ReadCache;
 use crate::statistics::{CounterBaseline, Counters, Traffic};
@@ -54,6 +55,9 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
 
     /// The client side of this protocol, which the pair uses to talk to its upstream.
     const UPSTREAM: &'static dyn Dialect;
+
+    /// Whether all commands of a connection take effect in the order in which they were sent.
+    const KEEPS_ORDER: bool = false;
 
     /// Creates the state of a new connection.
     fn new(service: Arc<Service<Self>>, admission: Admission) -> Self;
@@ -342,6 +346,7 @@ pub(crate) struct Service<P: Protocol> {
     pub is_atomic: Arc<AtomicBool>,
     /// Whether a pipeline keeps its order only within each slot.
     pub orders_by_slot: bool,
+    pub outage: Outage,
     /// The store from which applications are migrating, if any.
     pub upstream: Option<Arc<Upstream>>,
     /// The pair's access to the read cache and to follower reads.

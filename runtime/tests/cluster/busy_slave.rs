@@ -52,14 +52,18 @@ fn a_busy_slave_opens_lanes_to_a_server_with_four_workers() {
     lab.servers[0].start_under(&["env", &format!("DKC_WORKER_THREADS={WORKERS}")]);
     lab.servers[0].wait_until_responsive();
     lab.found();
-    let (_slave, listen) = ready_slave(&lab);
+    // Each memcached command is a request of its own.
+    let (_slave, listen) = lab.slave_of(Protocol::Memcache, |all| all.request_deadline_ms = 30_000, None);
+    let sets = (0..WRITES).map(|key| format!("set k{key} 0 0 1\r\n0\r\n")).collect::<Vec<_>>();
+    wait_for("a leader", || Application::connect(&listen).line(&sets[0]) == "STORED\r\n");
     assert!(connections_to(&lab.servers[0]) < WORKERS, "a quiet slave has no lanes");
 
-    let pipeline = (0..WRITES).map(|key| format!("INCR k{key}\r\n")).collect::<Vec<_>>().concat();
+    let pipeline = (0..WRITES).map(|key| format!("incr k{key} 1\r\n")).collect::<Vec<_>>().concat();
     let (mut application, mut round) = (Application::connect(&listen), 0);
+    application.check(&sets.concat(), &"STORED\r\n".repeat(WRITES));
     let mut increment_all = || {
         round += 1;
-        application.check(&pipeline, &format!(":{round}\r\n").repeat(WRITES));
+        application.check(&pipeline, &format!("{round}\r\n").repeat(WRITES));
     };
     wait_for("a lane for each worker beside the main connection", || {
         increment_all();

@@ -131,11 +131,11 @@ fn mget_returns_values_of_all_kinds_in_the_order_of_its_keys() {
     }
 
     // Only a failed direct attempt reads the keys twice, so the counts show which path the slave took.
-    application.check("RPUSH list x\r\n", ":1\r\n");
-    for (key, want) in [("absent", 2), ("list", 4), ("absent", 2), ("list", 4)] {
-        wait_for(&format!("MGET a {key} takes {want} reads"), || {
+    application.check("RPUSH list x\r\nRPUSH {t}list x\r\n", ":1\r\n:1\r\n");
+    for (key, want) in [("{t}absent", 2), ("{t}list", 4), ("{t}absent", 2), ("{t}list", 4)] {
+        wait_for(&format!("MGET {{t}}a {key} takes {want} reads"), || {
             let before = lab.servers[0].status().served.reads;
-            check_mget(&mut application, &[hit("a", "1"), miss(key)]);
+            check_mget(&mut application, &[hit("{t}a", "1"), miss(key)]);
             lab.servers[0].status().served.reads - before == want
         });
     }

@@ -298,9 +298,10 @@ fn a_pair_with_an_upstream_needs_extra_entries_only_to_migrate_keys() {
 }
 
 #[test]
-fn pipelined_commands_on_independent_keys_share_one_log_entry_per_tablet() {
+fn a_pipeline_over_all_tablets_takes_the_entries_of_one_transaction() {
     let bench = Bench::new(without_time_limits(1, 4), Protocol::Redis);
-    bench.check(33, 4..=8, |n| {
+    // Each tablet prepares and finishes, and one of them also forgets the decision.
+    bench.check(33, 4..=10, |n| {
         (format!("HSET h{n} f v\r\nHLEN h{n}\r\nEXPIRE h{n} 9999\r\n"), ":1\r\n:1\r\n:1\r\n".into())
     });
     bench.check(9, 1..=100, mixture);
@@ -313,8 +314,8 @@ fn an_older_server_gets_the_commands_one_by_one() {
     lab.servers[0].wait_until_responsive();
     lab.found();
     lab.wait_for_leaders();
-    // Six of the twelve commands write.
-    Bench::new(lab, Protocol::Redis).check(3, 18..=18, mixture);
+    // Six of the twelve commands write, and three read before a write.
+    Bench::new(lab, Protocol::Redis).check(3, 27..=27, mixture);
 }
 
 #[test]

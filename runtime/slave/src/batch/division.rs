@@ -13,7 +13,7 @@ use crate::protocol::Protocol;
 impl<P: Protocol> PipelineBatch<P> {
     fn depends(&self, later: usize, earlier: usize) -> bool {
         let key = |place: usize| self.touched[place].key.as_ref();
-        self.roles[later].depends_on(key(later), self.roles[earlier], key(earlier))
+        self.is_sequence || self.roles[later].depends_on(key(later), self.roles[earlier], key(earlier))
     }
 
     /// Returns whether a later command must take effect after the command at this position.
@@ -49,17 +49,17 @@ impl<P: Protocol> PipelineBatch<P> {
 
     /// Stops the batch from using runs, so that [`Self::divide`] separates all commands that depend on each
     /// other.
-    pub fn close_lanes(&mut self) {
-        self.lanes = None;
+    pub fn separate_dependents(&mut self) {
+        (self.lanes, self.must_divide) = (None, true);
     }
 
     /// Splits the batch at the first request that depends on an earlier one and cannot follow it within a
     /// run. Returns the second part, or `None` if there is no such request.
     pub fn divide(&mut self) -> Option<PipelineBatch<P>> {
-        let has_lanes = self.has_lanes();
+        let stays_together = self.has_dependencies();
         let must_wait = |pending: &PendingRequest<P::Answer>| {
             (0..pending.positions.start)
-                .filter(|earlier| !has_lanes || self.roles[*earlier].has_sequel)
+                .filter(|earlier| !stays_together || self.roles[*earlier].has_sequel)
                 .any(|earlier| pending.positions.clone().any(|later| self.depends(later, earlier)))
         };
         let request = self.answers.iter().position(must_wait)?;

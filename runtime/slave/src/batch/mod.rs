@@ -1,19 +1,22 @@
 //! Collects the pipelined requests of one connection into a batch, which is executed together and answered in
 //! order. A batch knows the keys and sizes of its commands, but nothing about the protocol.
 //!
-//! A *lane* consists of the batch's commands for one tablet, and exists only if some of them depend on each
-//! other. The lane's writes, and the reads that must precede them, are sent as a *run*, which the leader
+//! A batch of Redis commands is a *sequence*, whose commands take effect in the order in which they were sent
+//! (`sequence.rs`).
+//!
+//! For memcached, and for a pair that allows stale reads, only some commands depend on each other
+//! (`order.rs`). A *lane* consists of the batch's commands for one tablet, and exists only if some of them
+//! do. The lane's writes, and the reads that must precede them, are sent as a *run*, which the leader
 //! executes in order, normally in one log entry. The lane's other reads are sent after the run. A
 //! transaction across slots belongs to the lane of its first key. It is a barrier, so its batch has no
 //! commands for other tablets.
 //!
-//! *Invariant:* if a command depends on another command of the batch (see `order.rs`), both are in the same
-//! lane and take effect in order, or the batch only reads and is one transaction (`ordered_reads.rs`). All
-//! other commands run concurrently.
+//! *Invariant:* if a command depends on another command of the batch, both are in the same sequence or lane,
+//! and take effect in order. All other commands run concurrently.
 
 mod division;
 mod order;
-mod ordered_reads;
+mod sequence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -51,20 +54,22 @@ pub(super) struct PipelineBatch<P: Protocol> {
     summary: Option<Box<Summary>>,
     answers: Vec<PendingRequest<P::Answer>>,
     has_writes: bool,
-    /// True while all commands only read, and none is a barrier (see `Protocol::is_barrier`).
+    /// True while no command writes, or may do so in a follow-up.
     has_reads_only: bool,
-    /// Whether the batch only reads, and some of its reads must keep their order.
-    has_ordered_reads: bool,
     written_bytes: usize,
     /// Created when a command first depends on another one.
     lanes: Option<Lanes>,
     /// A script or transaction of the batch may produce pub/sub messages that the slave publishes only after
-    /// the batch. A command that publishes directly would overtake them, so it must wait for the next batch.
+    /// the batch. A command that must not overtake them waits for the next batch.
     leaves_messages: bool,
     /// The keys that the commands need have already been fetched from the pair's upstream.
     pub is_prepared: bool,
     /// Whether commands in different slots are independent, whatever their roles.
     pub orders_by_slot: bool,
+    /// Whether every command depends on all earlier ones, as in Redis.
+    pub is_sequence: bool,
+    /// The commands that depend on each other must be executed as separate batches.
+    must_divide: bool,
 }
 
 #[derive(Clone)]
@@ -83,10 +88,11 @@ impl Lanes {
     }
 }
 
-/// The execution plan of a batch with a barrier or with *lanes*, which are groups of commands for one tablet
-/// that must keep their order. All lists hold positions of commands.
+/// The execution plan of a batch with a barrier, sequences or lanes. All lists hold positions of commands.
 #[derive(Default)]
 pub(super) struct Plan {
+    /// Commands that take effect in this order. There are several sequences only with `pipelines_by_slot`.
+    pub sequences: Vec<Vec<usize>>,
     /// For each lane, its writes and the reads that must come before one of them.
     pub runs: Vec<Vec<usize>>,
     /// The commands outside the lanes. They run at the same time as the runs.
@@ -122,12 +128,13 @@ impl<P: Protocol> PipelineBatch<P> {
             answers: Vec::new(),
             has_writes: false,
             has_reads_only: true,
-            has_ordered_reads: false,
             written_bytes: 0,
             lanes: None,
             leaves_messages: false,
             is_prepared: false,
             orders_by_slot: false,
+            is_sequence: false,
+            must_divide: false,
         }
     }
 
@@ -173,7 +180,7 @@ impl<P: Protocol> PipelineBatch<P> {
 
     fn role(&self, command: &Command, answer: &P::Answer) -> Role {
         let mut role = Role::classify(command, P::may_write(answer), P::is_barrier(answer));
-        if self.orders_by_slot && !spans_slots(command) {
+        if self.orders_by_slot && !spans_slots(command) && !order::publishes_to_shard(command) {
             role.slot = command.key().map(|key| slot_of(&key.namespace, &key.bytes));
         }
         // A get-and-touch of a large value and an `mg` of a stale record both need a further write after the
@@ -195,7 +202,7 @@ impl<P: Protocol> PipelineBatch<P> {
     fn push(&mut self, command: Command, answer: &P::Answer) {
         let (mut touched, role) = (target_of(&command), self.role(&command, answer));
         touched.is_write = role.is_write();
-        self.has_reads_only &= role.is_plain_read();
+        self.has_reads_only &= !role.is_write();
         self.leaves_messages |= P::leaves_messages(answer);
         if let Command::Write(write) = &command {
             self.has_writes = true;
@@ -240,11 +247,11 @@ impl<P: Protocol> PipelineBatch<P> {
         needed: &mut Vec<TabletId>,
     ) -> bool {
         let (role, key) = (self.role(command, answer), command.key());
-        if self.has_reads_only && role.is_plain_read() {
-            return true;
+        if self.is_sequence {
+            return self.can_extend_sequence(command, role, router.is_some());
         }
-        if self.has_ordered_reads {
-            return self.can_read_together(command, role);
+        if self.has_reads_only && !role.is_write() {
+            return true;
         }
         if self.leaves_messages && order::may_publish_at_once(command) {
             return false;
@@ -261,10 +268,7 @@ impl<P: Protocol> PipelineBatch<P> {
         // The command depends on an earlier one. If the batch has no write so far, leave a write for the next
         // batch. That costs no extra log entry, whereas a run would put the earlier reads into the log.
         if !self.has_writes {
-            let mut earlier = self.calls.iter().zip(&self.roles);
-            self.has_ordered_reads = self.can_read_together(command, role)
-                && earlier.all(|(call, role)| self.can_read_together(&call.command, *role));
-            return self.has_ordered_reads;
+            return false;
         }
         // A command without a key cannot join a lane.
         let Some(key) = key else { return false };
@@ -293,9 +297,10 @@ impl<P: Protocol> PipelineBatch<P> {
         summary.is_independent(role, key)
     }
 
-    /// Returns whether the batch has a lane, that is, dependent commands that it plans to send as a run.
-    pub fn has_lanes(&self) -> bool {
-        self.lanes.as_ref().is_some_and(|lanes| !lanes.open.is_empty())
+    /// Returns whether the batch has dependent commands that it plans to execute together.
+    pub fn has_dependencies(&self) -> bool {
+        let has_lanes = self.lanes.as_ref().is_some_and(|lanes| !lanes.open.is_empty());
+        !self.must_divide && (has_lanes || (self.is_sequence && self.calls.len() > 1))
     }
 
     pub fn calls(&self) -> &[Call] {
@@ -307,12 +312,15 @@ impl<P: Protocol> PipelineBatch<P> {
         self.answers.iter().map(|pending| pending.positions.clone())
     }
 
-    /// Arranges the commands for execution. Returns `None` if the batch has no lanes and no barrier, so that
-    /// all commands run concurrently.
-    pub fn take_plan(&mut self) -> Option<Plan> {
+    /// Arranges the commands for execution. Returns `None` if the batch has no dependencies and no barrier,
+    /// so that all commands run concurrently.
+    pub fn take_plan(&mut self, router: &Router) -> Option<Plan> {
         let lanes = self.lanes.take().filter(|lanes| !lanes.open.is_empty());
         let has_barrier = self.roles.iter().any(|role| role.is_barrier);
         let mut plan = Plan { has_barrier, ..Plan::default() };
+        if self.is_sequence && self.calls.len() > 1 {
+            return Some(Plan { sequences: self.sequences(router), ..plan });
+        }
         let Some(mut lanes) = lanes else {
             return has_barrier.then(|| Plan { concurrent: (0..self.calls.len()).collect(), ..plan });
         };

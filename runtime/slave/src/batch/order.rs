@@ -1,4 +1,5 @@
 //! Decides which commands of a pipeline depend on earlier ones, and must therefore take effect after them.
+//! These rules serve memcached, pairs that allow stale reads, and the copies of writes in an upstream.
 //!
 //! *Invariant:* two commands on the same key keep their order unless both only read it, so that an
 //! application sees its own writes.
@@ -8,7 +9,8 @@
 //! signals: a job must not appear before its data, and a lock must not disappear before the writes that it
 //! protects.
 //!
-//! *Invariant:* a barrier, such as a script or a transaction, keeps its order with every other command.
+//! *Invariant:* a barrier, such as a script or a transaction, keeps its order with every other command,
+//! unless both only read.
 //!
 //! With the parameter `pipelines_by_slot`, the last two hold only between commands of the same slot, and for
 //! commands across slots.
@@ -55,10 +57,6 @@ impl Role {
         self.kind.is_some()
     }
 
-    pub fn is_plain_read(self) -> bool {
-        !self.is_write() && !self.is_barrier
-    }
-
     pub fn depends_on(self, key: Option<&Key>, earlier: Role, earlier_key: Option<&Key>) -> bool {
         if self.slot.zip(earlier.slot).is_some_and(|(own, other)| own != other) {
             return false;
@@ -67,8 +65,8 @@ impl Role {
             (Some(kind), Some(before)) => kind != WriteKind::Data && kind != before,
             _ => false,
         };
-        let clashes = || (self.is_write() || earlier.is_write()) && key.is_some() && key == earlier_key;
-        self.is_barrier || earlier.is_barrier || is_signal || clashes()
+        (self.is_write() || earlier.is_write())
+            && (self.is_barrier || earlier.is_barrier || is_signal || (key.is_some() && key == earlier_key))
     }
 }
 
@@ -152,6 +150,12 @@ pub(super) fn may_publish_at_once(command: &Command) -> bool {
     operations_of(command).is_some_and(|all| {
         all.has(|act| matches!(act, Act::Publish(_) | Act::Script(_))) && is_in_channels_slot(all)
     })
+}
+
+/// Returns whether the command has an `SPUBLISH`. It is sent to the slot of all channels, but must keep its
+/// order with the commands in the slot of its own channel.
+pub(super) fn publishes_to_shard(command: &Command) -> bool {
+    operations_of(command).is_some_and(|all| all.has(|act| matches!(act, Act::Publish(it) if it.is_sharded)))
 }
 
 fn operations_of(command: &Command) -> Option<&Operations> {

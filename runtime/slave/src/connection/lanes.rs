@@ -1,4 +1,4 @@
-//! Executes a batch that has lanes or a barrier, according to its [`Plan`].
+//! Executes a batch that has sequences, lanes or a barrier, according to its [`Plan`].
 //!
 //! The runs and the commands outside the lanes go first, all at the same time. The lanes' remaining reads
 //! follow. Last, the slave publishes the pub/sub messages of scripts and transactions whose tablets could not
@@ -13,11 +13,12 @@ use super::{Connection, fallback};
 use crate::batch::{BATCH_MAX, PipelineBatch, Plan};
 use crate::protocol::{Outcome, Protocol};
 
-struct Execution<'e, 'a, P: Protocol> {
-    connection: &'e Connection<'a, P>,
-    batch: &'e PipelineBatch<P>,
-    calls: Vec<Call>,
-    has_barrier: bool,
+pub(super) struct Execution<'e, 'a, P: Protocol> {
+    pub connection: &'e Connection<'a, P>,
+    pub batch: &'e PipelineBatch<P>,
+    pub calls: Vec<Call>,
+    /// Finds the memory for replies.
+    pub admit: Arc<dyn AdmitValue>,
 }
 
 /// Executes the plan and returns the outcomes of the calls, after any fallbacks.
@@ -28,21 +29,14 @@ pub(super) async fn execute<P: Protocol>(
     plan: Plan,
 ) -> Vec<Outcome> {
     let mut outcomes = vec![Ok(Reply::NotFound); calls.len()];
-    let execution = Execution { connection, batch, calls, has_barrier: plan.has_barrier };
-    let runs = futures::future::join_all(plan.runs.iter().map(|run| execution.run(run)));
-    let (of_runs, concurrent) = futures::join!(runs, execution.concurrently(&plan.concurrent));
-    let reads = execution.concurrently(&plan.reads).await;
-    let positions = plan.runs.iter().flatten().chain(&plan.concurrent).chain(&plan.reads);
-    for (place, outcome) in positions.zip(of_runs.into_iter().flatten().chain(concurrent).chain(reads)) {
-        outcomes[*place] = outcome;
+    let execution = Execution { connection, batch, calls, admit: connection.share.clone() };
+    if plan.sequences.is_empty() {
+        execution.lanes(&plan, &mut outcomes).await;
+    } else {
+        let sequences = plan.sequences.into_iter().map(|sequence| execution.in_order(sequence));
+        let done = futures::future::join_all(sequences).await;
+        done.into_iter().flatten().for_each(|(place, outcome)| outcomes[place] = outcome);
     }
-    fallback::carry_out(
-        connection,
-        batch,
-        |place| !plan.runs.iter().any(|run| run.contains(&place)),
-        &mut outcomes,
-    )
-    .await;
     if plan.has_barrier {
         execution.publish_messages(&mut outcomes).await;
     }
@@ -50,12 +44,25 @@ pub(super) async fn execute<P: Protocol>(
 }
 
 impl<P: Protocol> Execution<'_, '_, P> {
-    async fn concurrently(&self, positions: &[usize]) -> Vec<Outcome> {
+    async fn lanes(&self, plan: &Plan, outcomes: &mut [Outcome]) {
+        let runs = futures::future::join_all(plan.runs.iter().map(|run| self.run(run)));
+        let (of_runs, concurrent) =
+            futures::join!(runs, self.concurrently(&plan.concurrent, plan.has_barrier));
+        let reads = self.concurrently(&plan.reads, plan.has_barrier).await;
+        let positions = plan.runs.iter().flatten().chain(&plan.concurrent).chain(&plan.reads);
+        for (place, outcome) in positions.zip(of_runs.into_iter().flatten().chain(concurrent).chain(reads)) {
+            outcomes[*place] = outcome;
+        }
+        let is_outside_runs = |place| !plan.runs.iter().any(|run| run.contains(&place));
+        fallback::carry_out(self.connection, self.batch, is_outside_runs, outcomes).await;
+    }
+
+    async fn concurrently(&self, positions: &[usize], has_barrier: bool) -> Vec<Outcome> {
         let calls: Vec<Call> = positions.iter().map(|place| self.calls[*place].clone()).collect();
         if calls.is_empty() {
             return Vec::new();
         }
-        if !self.has_barrier {
+        if !has_barrier {
             return self.connection.execute(calls).await;
         }
         // Bypass the cache and follower reads, because a barrier must see the effects of all earlier
@@ -65,14 +72,14 @@ impl<P: Protocol> Execution<'_, '_, P> {
         outcomes
     }
 
-    fn note_writes(&self, positions: &[usize]) {
+    pub fn note_writes(&self, positions: &[usize]) {
         positions.iter().for_each(|place| self.connection.service.note_write(&self.calls[*place].command));
     }
 
     /// Executes the commands at these positions in order. The router executes nothing after a refused
     /// command, so this function resolves the refusal with `outcome_after_refusal` and sends the remaining
     /// commands as a new run.
-    async fn run(&self, positions: &[usize]) -> Vec<Outcome> {
+    pub async fn run(&self, positions: &[usize]) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(positions.len());
         self.note_writes(positions);
         while outcomes.len() < positions.len() {
@@ -91,8 +98,8 @@ impl<P: Protocol> Execution<'_, '_, P> {
         outcomes
     }
 
-    fn admit(&self) -> Option<Arc<dyn AdmitValue>> {
-        Some(self.connection.share.clone())
+    pub fn admit(&self) -> Option<Arc<dyn AdmitValue>> {
+        Some(self.admit.clone())
     }
 
     /// Returns the final outcome of a run's refused command, after repeating a read or running a write's

@@ -5,6 +5,9 @@
 //! read again. It then reserves memory and reads the values again in order, in groups of at most
 //! `IN_FLIGHT_MAX_BYTES`.
 //!
+//! In a sequence, it drops all later replies and reads each group in order, so that no reply is newer than
+//! the next.
+//!
 //! *Invariant:* only the reply of a pure read is dropped and read again. A get-and-touch whose value is
 //! missing has not run yet (see `touches.rs`), and runs here exactly once.
 
@@ -16,6 +19,7 @@ use std::time::Duration;
 use dkc_kv::{Command, Reply};
 use dkc_router::{AdmitValue, Call, RouteError};
 
+use super::lanes::Execution;
 use super::window::{IN_FLIGHT_MAX_BYTES, value_bytes};
 use super::{Connection, recache};
 use crate::batch::PipelineBatch;
@@ -96,12 +100,12 @@ pub(super) fn is_missing(outcome: &Outcome) -> bool {
     matches!(outcome, Err(RouteError::NoRoom { .. }))
 }
 
-/// Drops the replies from `place` on that can be read again, to free their memory. Tiny replies are kept,
-/// because they need no reservation.
+/// Drops the replies from `place` on that can be read again, to free their memory. Tiny replies need
+/// no reservation, so they are kept unless the order matters.
 fn drop_rereadable<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &mut [Outcome], place: usize) {
     for (at, outcome) in outcomes.iter_mut().enumerate().skip(place) {
-        let bytes = outcome.as_ref().map_or(0, Reply::value_bytes);
-        if bytes > UNCOUNTED_MAX_BYTES && batch.target_at(at).is_repeatable() {
+        let Ok(bytes) = outcome.as_ref().map(Reply::value_bytes) else { continue };
+        if (bytes > UNCOUNTED_MAX_BYTES || batch.is_sequence) && batch.target_at(at).is_repeatable() {
             *outcome = Err(RouteError::NoRoom { bytes });
         }
     }
@@ -124,12 +128,6 @@ pub(crate) async fn read_bounded<P: Protocol>(
         outcome = execute_one(service, call, ValueReservation::new(share.clone(), bytes)).await;
     }
     outcome
-}
-
-/// Executes a single read, and fails if its reply is large.
-pub(super) async fn read_if_small<P: Protocol>(connection: &Connection<'_, P>, command: Command) -> Outcome {
-    let call = Call { reply_is_bounded: true, ..Call::from(command) };
-    execute_one(connection.service, call, connection.share.clone()).await
 }
 
 async fn execute_one<P: Protocol>(service: &Service<P>, call: Call, admit: Arc<dyn AdmitValue>) -> Outcome {
@@ -173,7 +171,14 @@ async fn read_missing_group<P: Protocol>(
     let call = |place: &usize| Call::from(batch.fetch(*place).expect("only these can batch"));
     let calls = positions.iter().map(call).collect();
     let taken = ValueReservation::new(share.clone(), bytes);
-    let read = connection.service.router.execute_admitted(calls, Some(taken)).await;
+    let read = if batch.is_sequence {
+        let execution = Execution { connection, batch, calls, admit: taken };
+        let mut read = Box::pin(execution.in_order((0..positions.len()).collect())).await;
+        read.sort_by_key(|(at, _)| *at);
+        read.into_iter().map(|(_, outcome)| outcome).collect()
+    } else {
+        connection.service.router.execute_admitted(calls, Some(taken)).await
+    };
     let mut writes = Vec::new();
     for (place, outcome) in positions.into_iter().zip(read) {
         outcomes[place] = outcome;

@@ -6,7 +6,9 @@
 //! long (see `sending.rs`).
 
 mod backlog;
+mod combined;
 mod fallback;
+mod in_order;
 mod interrupt;
 mod lanes;
 pub(super) mod large_replies;
@@ -199,6 +201,7 @@ impl<P: Protocol> Connection<'_, P> {
         }
         let mut batch = PipelineBatch::new(self.window.calls_max(), self.window.calls_with_writes_max());
         batch.orders_by_slot = self.service.orders_by_slot;
+        batch.is_sequence = P::KEEPS_ORDER && !self.service.read_cache.may_be_stale();
         let (mut next, mut read_ahead) = (self.fill(&mut batch), ReadAhead::default());
         while let Next::Read(bytes_min) = next
             && batch.has_writes()
@@ -213,11 +216,8 @@ impl<P: Protocol> Connection<'_, P> {
         }
         if let Next::MultiGet = next {
             self.get_directly().await;
-        } else if batch.has_lanes() {
-            Box::pin(self.prepare_and_execute_lanes(batch)).await;
-        } else if batch.has_ordered_reads() {
-            Box::pin(self.execute_ordered_reads(batch)).await;
-            self.failed_multi_get = None;
+        } else if batch.has_dependencies() {
+            Box::pin(self.prepare_and_execute(batch)).await;
         } else {
             self.carry_out(batch).await;
             self.failed_multi_get = None;
@@ -300,39 +300,17 @@ impl<P: Protocol> Connection<'_, P> {
         }
     }
 
-    /// Executes a batch with lanes. It first fetches the keys from the upstream, if any, and probes the
+    /// Executes a batch with dependencies. It first fetches the keys from the upstream, if any, and probes the
     /// records of `mg` and `gat` commands (see `probes.rs`). If either step shows that the commands cannot be
     /// sent as runs, it splits the batch, and executes and answers the parts in turn.
-    async fn prepare_and_execute_lanes(&mut self, mut batch: PipelineBatch<P>) {
+    async fn prepare_and_execute(&mut self, mut batch: PipelineBatch<P>) {
         self.note(WaitReason::NotWaiting);
         if let Some(upstream) = &self.service.upstream {
             upstream_first::prepare(upstream, &mut batch).await;
         }
-        let may_divide = !batch.has_lanes()
+        let may_divide = !batch.has_dependencies()
             || probes::probe(&self.service.router, &mut batch, self.window.calls_max()).await;
         while may_divide && let Some(rest) = batch.divide() {
-            self.carry_out(std::mem::replace(&mut batch, rest)).await;
-            self.write().await;
-        }
-        self.carry_out(batch).await;
-    }
-
-    /// Executes reads that must keep their order as one transaction. If that fails, if its reply is large, or
-    /// if the keys may have to come from an upstream first, it executes them one after the other.
-    async fn execute_ordered_reads(&mut self, mut batch: PipelineBatch<P>) {
-        self.note(WaitReason::NotWaiting);
-        if let Some(read) = batch.combined_read().filter(|_| self.service.upstream.is_none()) {
-            let started = Instant::now();
-            let outcome = large_replies::read_if_small(self, read).await;
-            if let Some(outcomes) = batch.outcomes_of_combined_read(outcome) {
-                self.service.traffic.latency.record(started.elapsed(), 1);
-                self.window.learn(&outcomes);
-                let sizes = Vec::from_iter(outcomes.iter().map(window::value_bytes));
-                let flow = self.answer(&batch, outcomes);
-                return self.finish_batch(&batch, &sizes, started, flow);
-            }
-        }
-        while let Some(rest) = batch.divide() {
             self.carry_out(std::mem::replace(&mut batch, rest)).await;
             self.write().await;
         }
@@ -344,7 +322,7 @@ impl<P: Protocol> Connection<'_, P> {
             return;
         }
         self.note(WaitReason::NotWaiting);
-        let (plan, calls) = (batch.take_plan(), batch.take_calls());
+        let (plan, calls) = (batch.take_plan(&self.service.router), batch.take_calls());
         let has_plan = plan.is_some();
         let (started, mut sizes): (_, Vec<usize>) = (
             self.failed_multi_get.map_or_else(Instant::now, Into::into),

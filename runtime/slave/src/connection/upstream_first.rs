@@ -2,7 +2,7 @@
 //! after a miss. For all other commands the slave first copies the keys that they need from the upstream. If
 //! a key cannot be fetched, the requests that need it are refused and the others are executed.
 //!
-//! The upstream cannot be asked in the middle of a run, so a batch with lanes fetches its keys beforehand.
+//! The upstream cannot be asked in the middle of a run, so a batch with dependencies fetches its keys first.
 
 use std::ops::Range;
 
@@ -32,8 +32,8 @@ pub(super) async fn execute<P: Protocol>(
     outcomes
 }
 
-/// Fetches the keys of a batch with lanes from the upstream. If a command would be refused because that
-/// fails, the batch gives up its lanes and is executed in parts. Each part then tries to fetch its own keys,
+/// Fetches the keys of a batch with dependencies from the upstream. If a command would be refused because that
+/// fails, the batch is executed in parts. Each part then tries to fetch its own keys,
 /// which it may no longer need if an earlier part has overwritten them.
 pub(super) async fn prepare<P: Protocol>(upstream: &Upstream, batch: &mut PipelineBatch<P>) {
     let calls = batch.calls();
@@ -53,7 +53,7 @@ pub(super) async fn prepare<P: Protocol>(upstream: &Upstream, batch: &mut Pipeli
     {
         batch.is_prepared = true;
     } else {
-        batch.close_lanes();
+        batch.separate_dependents();
     }
 }
 
@@ -71,9 +71,8 @@ pub(super) async fn execute_plan<P: Protocol>(
     {
         return vec![Err(reason); calls.len()];
     }
-    let in_runs = plan.runs.concat();
     let mut outcomes = lanes::execute(connection, batch, calls.clone(), plan).await;
-    finish(connection, upstream, &calls, |place| !in_runs.contains(&place), &mut outcomes).await;
+    finish(connection, upstream, &calls, |place| batch.target_at(place).is_repeatable(), &mut outcomes).await;
     outcomes
 }
 

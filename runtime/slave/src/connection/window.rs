@@ -51,6 +51,11 @@ impl Window {
         self.learn_size(outcomes.iter().map(value_bytes).max().unwrap_or(0));
     }
 
+    /// Returns the size of the largest recent value.
+    pub fn recent_bytes(&self) -> usize {
+        self.seen_bytes
+    }
+
     /// Returns whether recent values were so small that the output would have copied them anyway.
     pub fn has_seen_only_small_values(&self) -> bool {
         self.seen_bytes < SHARED_MIN_BYTES

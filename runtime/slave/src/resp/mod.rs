@@ -1,9 +1,9 @@
 //! Serves RESP2 and RESP3 on a pair. It maps the commands that `dkc_resp` parses to operations, and their
 //! outcomes to Redis's replies.
 //!
-//! *Invariant:* a command on keys of one slot is atomic, and a write takes effect in one log entry.
-//! Across slots, commands such as `MSET` run key by key. Any other command goes unchanged to the tablet of
-//! its first key, whose leader runs it atomically.
+//! *Invariant:* every command is atomic. Across slots, the slave turns commands such as `MSET` into a
+//! transaction, and sends any other command unchanged to the tablet of its first key. Only a pair that allows
+//! stale reads runs the former key by key.
 
 mod answer;
 mod barriers;
@@ -248,6 +248,7 @@ impl Protocol for Resp {
 
     const TOO_MANY_CONNECTIONS: &'static [u8] = b"-ERR max number of clients reached\r\n";
     const UPSTREAM: &'static dyn Dialect = &upstream::RedisDialect;
+    const KEEPS_ORDER: bool = true;
 
     fn new(service: Arc<Service<Resp>>, admission: Admission) -> Resp {
         let meter = Meter::new(admission.peer, service.namespace.clone());

@@ -456,7 +456,7 @@ async fn a_popped_element_is_returned_even_without_free_memory() {
 async fn collections_that_do_not_fit_together_are_answered_one_by_one_and_in_order() {
     const PART_BYTES: usize = 64 * 1024;
     const PARTS: usize = 8;
-    let store = Store::default();
+    let store = Store::default().with_tablets(4);
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let parameters = Parameters { slave_memory_bytes: 2 << 20, ..Parameters::default() };
     let slave = TestSlave::start_with(Cluster::start(1, 4, script).await, parameters).await;

@@ -1,6 +1,7 @@
 //! Pipelines whose commands share a run: lost replies, `WATCH`, messages, and stale or large records.
 
 use dkc_base::mutant::AnyMutant;
+use dkc_cluster::config::PairCache;
 
 use super::differential::{Memcached, answers};
 use super::*;
@@ -153,7 +154,7 @@ async fn the_messages_of_a_transaction_need_not_fit_into_one_write() {
 
 /// Pipelines five stores to a one-slot namespace, whose leader refuses the second and the fourth. Returns the
 /// first character of each reply, and the values that the leader has stored.
-async fn send_partly_refused_stores() -> (String, String) {
+async fn send_partly_refused_stores(cache: Option<PairCache>) -> (String, String) {
     let (store, stored) = (Store::default(), Arc::new(Mutex::new(String::new())));
     let recorder = stored.clone();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| {
@@ -166,7 +167,8 @@ async fn send_partly_refused_stores() -> (String, String) {
         store.carry_out(request, tablet)
     };
     let parameters = Parameters { request_deadline_ms: 60_000, ..Parameters::default() };
-    let one_slot = |pairs: &mut Vec<Pair>| pairs[2].namespace = "{app}".parse().unwrap();
+    let one_slot =
+        |pairs: &mut Vec<Pair>| (pairs[2].namespace, pairs[2].cache) = ("{app}".parse().unwrap(), cache);
     let slave = TestSlave::start_pairs(Cluster::start(1, 1, script).await, parameters, one_slot).await;
     let mut redis = TcpStream::connect(&slave.redis).await.unwrap();
     // The slave sends a run only if it is already connected to the leader.
@@ -180,11 +182,15 @@ async fn send_partly_refused_stores() -> (String, String) {
 
 #[tokio::test]
 async fn a_refused_store_does_not_fail_the_later_stores() {
-    assert_eq!(send_partly_refused_stores().await, ("+-+-+".to_owned(), "135".to_owned()));
+    // With a cache, the stores need not keep their order, and take another path.
+    let cache = Some(PairCache { bytes: 1 << 20, ttl_ms: 600_000 });
+    for cache in [None, cache.clone()] {
+        assert_eq!(send_partly_refused_stores(cache).await, ("+-+-+".to_owned(), "135".to_owned()));
+    }
 
     // The mutant's effect also shows that the stores were sent as a run.
     AnyMutant::set_active(Some(AnyMutant::RefusalFailsLaterStores));
-    let with_mutant = send_partly_refused_stores().await;
+    let with_mutant = send_partly_refused_stores(cache).await;
     AnyMutant::set_active(None);
     assert_eq!(with_mutant, ("+----".to_owned(), "1".to_owned()));
 }
@@ -192,27 +198,27 @@ async fn a_refused_store_does_not_fail_the_later_stores() {
 #[tokio::test]
 async fn pipelined_read_only_transactions_share_requests_and_survive_a_failure_of_the_shared_one() {
     for refuses_combined in [false, true] {
-        let (store, reads) = (Store::default(), Arc::new(parking_lot::Mutex::new(0)));
+        let (store, reads) = (Store::default().with_tablets(4), Arc::new(parking_lot::Mutex::new(0)));
         let counted = reads.clone();
-        let slave = start(move |_, request, tablet| {
+        let script = move |_: NodeId, request: &Request, tablet: TabletId| {
             let operations = request.command.operations().filter(|all| !all.key.namespace.is_settings());
             *counted.lock() += usize::from(operations.is_some());
             if refuses_combined && operations.is_some_and(|all| all.all.len() > 2) {
                 return Act::Answer(Answer::Refused("too much".into()));
             }
             store.carry_out(request, tablet)
-        })
-        .await;
+        };
+        let slave = TestSlave::start(Cluster::start(1, 4, script).await, 60_000).await;
         let mut redis = TcpStream::connect(&slave.redis).await.unwrap();
-        check(&mut redis, "SET {t}a 1\r\nHSET {t}h f 2\r\n", "+OK\r\n:1\r\n").await;
+        check(&mut redis, "SET a 1\r\nHSET h f 2\r\n", "+OK\r\n:1\r\n").await;
         *reads.lock() = 0;
-        let sent =
-            "MULTI\r\nGET {t}a\r\nHGET {t}h f\r\nEXEC\r\nGET {t}none\r\nMGET {t}a {t}h\r\nGET {t}h\r\n";
+        let sent = "MULTI\r\nGET a\r\nHGET h f\r\nEXEC\r\nGET none\r\nMGET a h\r\nGET h\r\n";
         let want = "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n$1\r\n1\r\n$1\r\n2\r\n$-1\r\n*2\r\n$1\r\n1\r\n$-1\r\n\
             -WRONGTYPE Operation against a key holding the wrong kind of value\r\n";
-        let (sent, want) = (sent.repeat(20) + "INCR {t}a\r\n", want.repeat(20) + ":2\r\n");
+        let (sent, want) = (sent.repeat(20) + "INCR a\r\n", want.repeat(20) + ":2\r\n");
         check(&mut redis, &sent, &want).await;
-        assert_eq!(*reads.lock() < 10, !refuses_combined, "{} requests", *reads.lock());
+        let requests = *reads.lock();
+        assert_eq!(requests < 10, !refuses_combined, "{requests} requests");
     }
 }
 

@@ -74,7 +74,7 @@ async fn a_transaction_with_too_many_keys_is_refused_when_they_are_queued() {
     assert_eq!(client.ask(&format!("multi; del {}", numbered_keys(OPERATIONS_MAX))).await, "+QUEUED");
     assert!(client.ask("get a").await.contains("counts once for each key"));
     assert!(client.ask("exec").await.starts_with("-EXECABORT"));
-    assert_eq!(client.ask("exists a b").await, ":0");
+    assert_eq!(client.ask("exists a").await, ":0");
     assert_eq!(client.ask("multi; mset {t}a 1 {t}b 2; eval return 1 {t}a; exec").await, "[+OK $-1]");
     assert_eq!(sent.load(Ordering::SeqCst), 0);
 }
@@ -243,7 +243,7 @@ async fn a_flush_is_sent_with_its_transaction() {
     let (slave, sent) = start(|_| {}).await;
     let mut client = Client::of(&slave).await;
     for (line, want, count) in [
-        ("mset a 1 b 1; flushdb; exists a b", ":0", 1),
+        ("mset a 1 b 1; flushdb; exists a b", ":0", 3),
         ("multi; mset a 1 b 1; flushdb; incr a; exists a b; exec", "[+OK +OK :1 :1]", 1),
         ("watch a; multi; flushdb; incr a; exec", "[+OK :1]", 1),
         ("watch a; incr a; multi; flushdb; exec; exists a", ":1", 1),

@@ -1,0 +1,94 @@
+//! Combines consecutive commands of a pipeline into one transaction, and divides its reply among them. They
+//! then keep their order across tablets, and share their round trips.
+
+use dkc_cluster::ring::slot_of;
+use dkc_kv::operation::{Act, KeyAct, SetAnswer, StringAct};
+use dkc_kv::{Command, Fault, Operation, Operations, Read, Reply, StoreMode, Value, Write};
+
+/// The limits of a combined transaction. They keep it short, because it locks its keys.
+const OPERATIONS_MAX: usize = 4096;
+const PAYLOAD_MAX_BYTES: usize = 1024 * 1024;
+
+/// Returns how many of the first commands fit into one transaction.
+pub(super) fn count_fitting<'c>(commands: impl Iterator<Item = &'c Command>) -> usize {
+    let (mut operations, mut bytes, mut namespace) = (0, 0, None);
+    let fits = |command: &&'c Command| {
+        operations += command.operations().map_or(1, |all| all.all.len());
+        bytes += if let Command::Write(write) = command { write.payload_bytes() } else { 0 };
+        operations <= OPERATIONS_MAX
+            && bytes <= PAYLOAD_MAX_BYTES
+            && *namespace.get_or_insert(command.namespace()) == command.namespace()
+            && is_combinable(command)
+    };
+    commands.take_while(fits).count()
+}
+
+/// Returns whether the command means the same in a transaction across slots, and needs no evaluation there.
+fn is_combinable(command: &Command) -> bool {
+    let Some(all) = command.operations() else {
+        return matches!(
+            command,
+            Command::Read(Read::Get { .. })
+                | Command::Write(Write::Store { mode: StoreMode::Set, flags: 0, .. })
+                | Command::Write(Write::Delete { version: None, .. })
+        );
+    };
+    let slot = |key: &[u8]| slot_of(&all.key.namespace, key);
+    let is_in_one_slot = |it: &Operation| it.keys().skip(1).all(|key| slot(key) == slot(&it.key));
+    !all.all.is_empty()
+        && all.watched.as_ref().is_none_or(Vec::is_empty)
+        && all.all.iter().all(|operation| operation.act.may_span_slots() && is_in_one_slot(operation))
+}
+
+/// Returns the transaction for commands that [`count_fitting`] has accepted.
+pub(super) fn transaction(commands: &[&Command]) -> Command {
+    let mut all = Vec::with_capacity(commands.len());
+    for command in commands {
+        let (key, act) = match command {
+            Command::Read(Read::Get { key }) => (key, Act::String(StringAct::Get)),
+            Command::Write(Write::Store { key, value, expiry, .. }) => {
+                let (value, expiry) = (value.clone(), Some(*expiry));
+                (key, Act::String(StringAct::Set { value, condition: None, expiry, answer: SetAnswer::Okay }))
+            }
+            Command::Write(Write::Delete { key, .. }) => {
+                (key, Act::Key(KeyAct::Delete { others: Vec::new() }))
+            }
+            other => {
+                all.extend_from_slice(&other.operations().expect("it is combinable").all);
+                continue;
+            }
+        };
+        all.push(Operation { key: key.bytes.clone(), act });
+    }
+    let key = commands[0].key().expect("it is combinable").clone();
+    let all = Box::new(Operations { key, watched: Some(Vec::new()), all });
+    if commands.iter().any(|command| matches!(command, Command::Write(_))) {
+        Command::Write(Write::Operations(all))
+    } else {
+        Command::Read(Read::Operations(all))
+    }
+}
+
+/// Divides the reply to a [`transaction`] among its commands. Returns `None` if the transaction has had no
+/// effect, because it has met a limit that the commands may not meet one by one.
+pub(super) fn replies(commands: &[&Command], reply: Reply) -> Option<Vec<Reply>> {
+    let Reply::Value(Value::Array(answers)) = reply else { return None };
+    if answers.contains(&Value::Fault(Fault::AnswerTooLarge))
+        && commands.iter().all(|command| matches!(command, Command::Read(_)))
+    {
+        return None;
+    }
+    let mut answers = answers.into_iter();
+    let reply = |command: &&Command| {
+        if let Some(Operations { watched: Some(_), all, .. }) = command.operations() {
+            return Reply::Value(Value::Array(answers.by_ref().take(all.len()).collect()));
+        }
+        // A pair with an upstream looks for these two replies.
+        match (command, answers.next().unwrap_or(Value::Nil)) {
+            (Command::Read(Read::Get { .. }), Value::Nil) => Reply::NotFound,
+            (Command::Write(Write::Store { .. }), Value::Word(_)) => Reply::Stored { version: 0 },
+            (_, answer) => Reply::Value(answer),
+        }
+    };
+    Some(commands.iter().map(reply).collect())
+}

@@ -1,0 +1,232 @@
+//! Executes a sequence of commands in its order, in few round trips.
+//!
+//! The sequence is cut into steps, each of which starts after the previous one has its replies:
+//!
+//! | commands | in one tablet | in several tablets |
+//! |---|---|---|
+//! | up to the last write | a run | a transaction (`combined.rs`) |
+//! | the reads after it | one frame of reads | a read-only transaction |
+//!
+//! *Invariant (O2):* no command takes effect before an earlier one that succeeds.
+//!
+//! *Invariant:* a command fails only for a reason of its own. If a transaction is refused, its commands run
+//! separately. If it reaches its deadline, the commands whose keys are unreachable fail, and the others run.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dkc_base::ids::TabletId;
+use dkc_cluster::wire::REPLY_BOUNDED_MAX_BYTES;
+use dkc_kv::operation::{Act, KeyAct};
+use dkc_kv::{Command, Key, Operation, Operations};
+use dkc_router::{Call, Placement, RouteError};
+use dkc_tablet::transactions::spans_slots;
+use tokio::time::Instant;
+
+use super::combined;
+use super::lanes::Execution;
+use super::large_replies::ValueReservation;
+use crate::protocol::{Outcome, Protocol};
+
+/// A transaction takes two rounds of replication, so writes are combined only if they would take more.
+const ROUNDS_OF_A_TRANSACTION: usize = 2;
+/// How long a key may take to answer a probe after a command has already waited for its whole deadline.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why the commands of a transaction have not run.
+enum Setback {
+    Refused,
+    Unreachable,
+}
+
+type Outcomes = Vec<(usize, Outcome)>;
+
+impl<P: Protocol> Execution<'_, '_, P> {
+    /// Executes the commands at these positions, and returns each position with its outcome.
+    pub(super) async fn in_order(&self, mut rest: Vec<usize>) -> Outcomes {
+        let (service, mut done) = (self.connection.service, Vec::with_capacity(rest.len()));
+        if service.outage.is_recent() && self.stretches(&rest).len() > 1 {
+            done = Box::pin(self.fail_unreachable(&mut rest, service.router.deadline())).await;
+        }
+        // The number of leading commands that have failed as a transaction.
+        let mut uncombined = 0;
+        while !rest.is_empty() {
+            let step = match rest.iter().rposition(|place| matches!(self.command(*place), Command::Write(_)))
+            {
+                Some(last) => self.next_writes(&rest[..=last], uncombined == 0).await,
+                None => self.next_reads(&rest, uncombined == 0).await,
+            };
+            let may_be_down = match step {
+                Ok(outcomes) => {
+                    let has_timed_out = outcomes.iter().any(|outcome| {
+                        matches!(outcome, Err(RouteError::Unreachable { .. } | RouteError::Unknown { .. }))
+                    });
+                    uncombined -= outcomes.len().min(uncombined);
+                    done.extend(rest.drain(..outcomes.len()).zip(outcomes));
+                    has_timed_out
+                }
+                Err(setback) => {
+                    uncombined = self.count_fitting(&rest);
+                    matches!(setback, Setback::Unreachable)
+                }
+            };
+            if may_be_down {
+                let failed = Box::pin(self.fail_unreachable(&mut rest, PROBE_TIMEOUT)).await;
+                uncombined = if failed.is_empty() { uncombined } else { 0 };
+                done.extend(failed);
+            }
+        }
+        done
+    }
+
+    /// Executes one or more of the first commands, the last of which is a write.
+    async fn next_writes(&self, positions: &[usize], may_combine: bool) -> Result<Vec<Outcome>, Setback> {
+        let stretches = self.stretches(positions);
+        if may_combine && stretches.len() > 1 {
+            let fitting = &positions[..self.count_fitting(positions)];
+            let rounds = |place: &usize| if spans_slots(self.command(*place)) { 2 } else { 1 };
+            let separate: usize = self.stretches(fitting).iter().map(|stretch| rounds(&stretch[0])).sum();
+            if separate > ROUNDS_OF_A_TRANSACTION {
+                return Box::pin(self.as_transaction(fitting)).await;
+            }
+        }
+        Ok(self.run(stretches[0]).await)
+    }
+
+    /// Executes one or more of the first commands, which all read.
+    async fn next_reads(&self, positions: &[usize], may_combine: bool) -> Result<Vec<Outcome>, Setback> {
+        let stretch = self.stretches(positions)[0];
+        let count_fitting = || if may_combine { self.count_fitting(positions) } else { 0 };
+        if stretch.len() > 1
+            && (stretch.len() == positions.len() || stretch.len() >= count_fitting())
+            && let outcomes = self.try_one_frame(stretch).await
+            && !outcomes.is_empty()
+        {
+            return Ok(outcomes);
+        }
+        match count_fitting() {
+            0 | 1 => Ok(vec![self.read(self.calls[positions[0]].clone(), 1).await]),
+            count => Box::pin(self.as_transaction(&positions[..count])).await,
+        }
+    }
+
+    /// Returns the outcomes of the reads before the first one that needs another attempt.
+    async fn try_one_frame(&self, positions: &[usize]) -> Vec<Outcome> {
+        if self.connection.window.recent_bytes() > REPLY_BOUNDED_MAX_BYTES {
+            return Vec::new();
+        }
+        let calls = positions.iter().map(|place| self.calls[*place].clone()).collect();
+        let router = &self.connection.service.router;
+        let Some(attempt) = router.try_reads_in_order(calls, self.admit.clone()) else { return Vec::new() };
+        let mut outcomes = attempt.await;
+        let has_answer = |outcome: &&Outcome| matches!(outcome, Ok(_) | Err(RouteError::NoRoom { .. }));
+        outcomes.truncate(outcomes.iter().take_while(has_answer).count());
+        outcomes
+    }
+
+    /// Executes a read that stands for `count` commands. If their replies may be large together, it reserves
+    /// memory for them, which saves a second read.
+    async fn read(&self, mut call: Call, count: usize) -> Outcome {
+        let (connection, mut admit) = (self.connection, self.admit.clone());
+        let bytes = count * connection.window.recent_bytes();
+        let is_large = call.reply_is_bounded && bytes > REPLY_BOUNDED_MAX_BYTES / 2;
+        let turn = is_large.then(|| connection.service.memory.try_acquire_permit(bytes)).flatten();
+        if turn.is_some() && connection.share.try_take(bytes) {
+            (call.reply_is_bounded, admit) = (false, ValueReservation::new(connection.share.clone(), bytes));
+        }
+        connection.service.router.execute_admitted(vec![call], Some(admit)).await.remove(0)
+    }
+
+    async fn as_transaction(&self, positions: &[usize]) -> Result<Vec<Outcome>, Setback> {
+        let commands = Vec::from_iter(positions.iter().map(|place| self.command(*place)));
+        let reply_is_bounded = positions.iter().all(|place| self.calls[*place].reply_is_bounded);
+        let call = Call { reply_is_bounded, ..Call::from(combined::transaction(&commands)) };
+        let outcome = if let Command::Read(_) = call.command {
+            self.read(call, commands.len()).await
+        } else {
+            self.note_writes(positions);
+            let mut outcomes =
+                self.connection.service.router.execute_admitted(vec![call], self.admit()).await;
+            self.note_writes(positions);
+            outcomes.remove(0)
+        };
+        let error_of = |command: &&Command, error: &RouteError| match (command, error.clone()) {
+            (Command::Read(_), RouteError::Unknown { after_ms, why }) => {
+                RouteError::Unreachable { after_ms, why }
+            }
+            // The reads are repeated in groups. If a whole group finds no memory, each is repeated alone.
+            (_, RouteError::NoRoom { bytes }) if reply_is_bounded => {
+                RouteError::NoRoom { bytes: bytes.div_ceil(commands.len()) }
+            }
+            (_, error) => error,
+        };
+        match outcome {
+            Ok(reply) => {
+                Ok(combined::replies(&commands, reply).ok_or(Setback::Refused)?.into_iter().map(Ok).collect())
+            }
+            Err(RouteError::Refused(_)) => Err(Setback::Refused),
+            Err(RouteError::Unreachable { .. }) => Err(Setback::Unreachable),
+            Err(error) => Ok(commands.iter().map(|command| Err(error_of(command, &error))).collect()),
+        }
+    }
+
+    /// Reads one key of each command in each of its tablets, and removes the commands for which that takes
+    /// longer than `timeout`. Returns their errors.
+    async fn fail_unreachable(&self, rest: &mut Vec<usize>, timeout: Duration) -> Outcomes {
+        let service = self.connection.service;
+        let (placement, mut places, mut probes) = (service.router.placement(), Vec::new(), Vec::new());
+        for place in rest.iter() {
+            for key in key_in_each_tablet(self.command(*place), placement.as_ref()) {
+                let exists =
+                    Operation { key: key.bytes, act: Act::Key(KeyAct::Exists { others: Vec::new() }) };
+                let probe = Operations::one(key.namespace, exists).into_command();
+                probes.push(Call { reply_is_bounded: true, ..Call::from(probe) });
+                places.push(*place);
+            }
+        }
+        let (now, spent) = (Instant::now(), service.router.deadline().saturating_sub(timeout));
+        let outcomes =
+            service.router.execute_with_start_time(now.checked_sub(spent).unwrap_or(now), probes, None).await;
+        let is_unreachable =
+            |(_, outcome): &(usize, Outcome)| matches!(outcome, Err(RouteError::Unreachable { .. }));
+        let failed: BTreeMap<usize, Outcome> =
+            places.into_iter().zip(outcomes).filter(is_unreachable).collect();
+        if !failed.is_empty() {
+            service.outage.note(service.router.deadline());
+            rest.retain(|place| !failed.contains_key(place));
+        }
+        failed.into_iter().collect()
+    }
+
+    fn command(&self, place: usize) -> &Command {
+        &self.calls[place].command
+    }
+
+    fn count_fitting(&self, positions: &[usize]) -> usize {
+        combined::count_fitting(positions.iter().map(|place| self.command(*place)))
+    }
+
+    /// Cuts the commands at each change of tablet. A command across slots stands alone.
+    fn stretches<'p>(&self, positions: &'p [usize]) -> Vec<&'p [usize]> {
+        let Some(first) = positions.first().map(|place| self.command(*place)) else { return Vec::new() };
+        let placement =
+            first.namespace().tag_hash().is_none().then(|| self.connection.service.router.placement());
+        let Some(placement) = placement.flatten() else { return vec![positions] };
+        let tablet_of = |place: &usize| -> Option<TabletId> {
+            let command = self.command(*place);
+            command.key().filter(|_| !spans_slots(command)).map(|key| placement.tablet_of(key))
+        };
+        let mut last = tablet_of(&positions[0]);
+        let continues = |_: &usize, next: &usize| {
+            std::mem::replace(&mut last, tablet_of(next)).is_some_and(|it| Some(it) == last)
+        };
+        positions.chunk_by(continues).collect()
+    }
+}
+
+fn key_in_each_tablet(command: &Command, placement: Option<&Placement>) -> impl Iterator<Item = Key> {
+    let named = command.operations().into_iter().flat_map(Operations::named_keys);
+    let named = named.map(|bytes| Key { namespace: command.namespace().clone(), bytes: bytes.clone() });
+    let keys = named.chain(command.key().cloned());
+    BTreeMap::from_iter(keys.map(|key| (placement.map(|it| it.tablet_of(&key)), key))).into_values()
+}

@@ -1,0 +1,21 @@
+//! Remembers that a pair has found unreachable keys. Its pipelines then probe their keys first, because a
+//! transaction that waits for a dead tablet keeps locking its keys in the healthy ones.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+#[derive(Default)]
+pub(crate) struct Outage(Mutex<Option<Instant>>);
+
+impl Outage {
+    /// Records an outage, which counts as recent for `length`.
+    pub fn note(&self, length: Duration) {
+        *self.0.lock() = Some(Instant::now() + length);
+    }
+
+    pub fn is_recent(&self) -> bool {
+        self.0.lock().is_some_and(|until| Instant::now() < until)
+    }
+}
