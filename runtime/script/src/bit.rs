@@ -20,7 +20,12 @@ pub const NATIVES: &[(&str, Native)] = &[
 ];
 
 fn bits(all: &Arguments, place: usize) -> Result<u32> {
-    Ok(all.number(place)?.round_ties_even() as i64 as u32)
+    all.number(place).map(low_bits)
+}
+
+/// Rounds a number as LuaBitOp does, by adding 2^52 + 2^51. That matters for numbers beyond 2^51.
+fn low_bits(number: f64) -> u32 {
+    (number + 6_755_399_441_055_744.0).to_bits() as u32
 }
 
 fn number(bits: u32) -> Result<Value> {
@@ -38,7 +43,7 @@ fn shift(all: &Arguments, shift: fn(u32, u32) -> u32) -> Result<Value> {
 }
 
 fn hex(lua: &Lua, all: &Arguments) -> Result<Value> {
-    let (bits, digits) = (bits(all, 1)?, all.number_or(2, 8.0)?);
-    let text = if digits < 0.0 { format!("{bits:08X}") } else { format!("{bits:08x}") };
-    lua.create_string(&text[8 - (digits.abs() as usize).min(8)..]).map(Value::String)
+    let (bits, digits) = (bits(all, 1)?, low_bits(all.number_or(2, 8.0)?) as i32);
+    let text = if digits < 0 { format!("{bits:08X}") } else { format!("{bits:08x}") };
+    lua.create_string(&text[8 - (digits.unsigned_abs() as usize).min(8)..]).map(Value::String)
 }

@@ -1,4 +1,4 @@
-//! Implements `cjson` with its default settings. serde_json does not fit, because Lua strings may hold any
+//! Implements the encoder and the decoder of `cjson.lua`. serde_json does not fit, because Lua strings may hold any
 //! bytes, and applications compare the output byte for byte.
 
 use dkc_kv::decimal::float_text;
@@ -8,9 +8,6 @@ use crate::arguments::{Arguments, DEPTH_MAX, Native, build_values, check_size, f
 
 pub const NATIVES: &[(&str, Native)] = &[("encode", encode), ("decode", decode)];
 
-const DIGITS: i32 = 14;
-/// A longer array is refused if more than half of its elements are missing.
-const SPARSE_ARRAY_LENGTH_MAX: usize = 10;
 /// The bytes that have a short escape, each with the letter that follows the backslash.
 const ESCAPES: [(u8, u8); 8] = [
     (b'"', b'"'),
@@ -23,36 +20,89 @@ const ESCAPES: [(u8, u8); 8] = [
     (b'\t', b't'),
 ];
 
+/// The settings that a script can change.
+struct Settings {
+    digits: i32,
+    /// An array is too sparse if it is longer than `sparse_safe`, and than `sparse_ratio` times its elements.
+    sparse_ratio: usize,
+    sparse_safe: usize,
+    /// Whether such an array becomes an object instead of an error.
+    converts_sparse: bool,
+    encode_depth: usize,
+    decode_depth: usize,
+    /// A boolean, or the text that replaces NaN and the infinities.
+    encodes_invalid: Value,
+    decodes_invalid: bool,
+}
+
+impl Settings {
+    fn of(all: &Arguments) -> Result<Settings> {
+        let Value::Table(changed) = all.value(2)? else {
+            return Ok(Settings {
+                digits: 14,
+                sparse_ratio: 2,
+                sparse_safe: 10,
+                converts_sparse: false,
+                encode_depth: DEPTH_MAX,
+                decode_depth: DEPTH_MAX,
+                encodes_invalid: Value::Boolean(false),
+                decodes_invalid: true,
+            });
+        };
+        Ok(Settings {
+            digits: changed.get("digits")?,
+            sparse_ratio: changed.get("sparse_ratio")?,
+            sparse_safe: changed.get("sparse_safe")?,
+            converts_sparse: changed.get("converts_sparse")?,
+            encode_depth: DEPTH_MAX.min(changed.get("encode_depth")?),
+            decode_depth: DEPTH_MAX.min(changed.get("decode_depth")?),
+            encodes_invalid: changed.get("encodes_invalid")?,
+            decodes_invalid: changed.get("decodes_invalid")?,
+        })
+    }
+
+    fn number(&self, number: f64) -> Result<String> {
+        match self.encodes_invalid {
+            _ if number.is_finite() => Ok(float_text(number, self.digits)),
+            Value::Boolean(false) => fail("Cannot serialise number: must not be NaN or Inf"),
+            Value::Boolean(true) => Ok(number.to_string().to_ascii_lowercase()),
+            _ => Ok("null".into()),
+        }
+    }
+}
+
 fn encode(lua: &Lua, all: &Arguments) -> Result<Value> {
     let mut out = Vec::new();
-    put(lua, &all.value(1)?, 1, &mut out)?;
+    put(lua, &Settings::of(all)?, &all.value(1)?, 1, &mut out)?;
     lua.create_string(out).map(Value::String)
 }
 
-fn put(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+fn put(lua: &Lua, settings: &Settings, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
     match (value, number_of(value)) {
-        (_, Some(number)) if number.is_finite() => out.extend(float_text(number, DIGITS).bytes()),
-        (_, Some(_)) => return fail("Cannot serialise number: must not be NaN or Inf"),
+        (_, Some(number)) => out.extend(settings.number(number)?.bytes()),
         (Value::Nil | Value::LightUserData(_), _) => out.extend(b"null"),
         (Value::Boolean(is), _) => out.extend(is.to_string().bytes()),
         (Value::String(text), _) => put_text(&text.as_bytes(), out)?,
-        (Value::Table(_), _) if depth > DEPTH_MAX => {
+        (Value::Table(_), _) if depth > settings.encode_depth => {
             return fail(format_args!("Cannot serialise, excessive nesting ({depth})"));
         }
-        (Value::Table(table), _) => put_table(lua, table, depth + 1, out)?,
+        (Value::Table(table), _) => put_table(lua, settings, table, depth + 1, out)?,
         _ => return fail(format_args!("Cannot serialise {}: type not supported", value.type_name())),
     }
     check_size(out.len())
 }
 
-fn put_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    if let (count, Some(length @ 1..)) = shape(lua, table)? {
-        if length > SPARSE_ARRAY_LENGTH_MAX.max(2 * count) {
-            return fail("Cannot serialise table: excessively sparse array");
-        }
+fn put_table(lua: &Lua, settings: &Settings, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+    let (count, length) = shape(lua, table)?;
+    let is_sparse = settings.sparse_ratio > 0
+        && length > Some(settings.sparse_safe.max(settings.sparse_ratio.saturating_mul(count)));
+    if is_sparse && !settings.converts_sparse {
+        return fail("Cannot serialise table: excessively sparse array");
+    }
+    if let Some(length @ 1..) = length.filter(|_| !is_sparse) {
         for index in 1..=length {
             out.push(if index == 1 { b'[' } else { b',' });
-            put(lua, &table.raw_get(index)?, depth, out)?;
+            put(lua, settings, &table.raw_get(index)?, depth, out)?;
         }
         out.push(b']');
         return Ok(());
@@ -61,7 +111,7 @@ fn put_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> Resul
     table.for_each(|name: Value, value: Value| {
         match (&name, number_of(&name)) {
             (Value::String(name), _) => put_text(&name.as_bytes(), out)?,
-            (_, Some(number)) => put_text(float_text(number, DIGITS).as_bytes(), out)?,
+            (_, Some(number)) => put_text(settings.number(number)?.as_bytes(), out)?,
             _ => {
                 return fail(format_args!(
                     "Cannot serialise {}: table key must be a number or string",
@@ -70,7 +120,7 @@ fn put_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> Resul
             }
         }
         out.push(b':');
-        put(lua, &value, depth, out)?;
+        put(lua, settings, &value, depth, out)?;
         out.push(b',');
         Ok(())
     })?;
@@ -99,7 +149,7 @@ fn put_text(text: &[u8], out: &mut Vec<u8>) -> Result<()> {
 fn decode(lua: &Lua, all: &Arguments) -> Result<Value> {
     let text = all.text(1)?;
     let text = text.as_bytes();
-    let mut parser = Parser { lua, rest: &text, length: text.len() };
+    let mut parser = Parser { lua, rest: &text, length: text.len(), settings: Settings::of(all)? };
     let value = build_values(lua, text.len(), || parser.value(1))?;
     if parser.rest.trim_ascii().is_empty() { Ok(value) } else { parser.fail_expecting("the end") }
 }
@@ -108,6 +158,7 @@ struct Parser<'a> {
     lua: &'a Lua,
     rest: &'a [u8],
     length: usize,
+    settings: Settings,
 }
 
 impl Parser<'_> {
@@ -142,13 +193,26 @@ impl Parser<'_> {
         let length =
             self.rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte)).count();
         let (digits, rest) = self.rest.split_at(length);
-        let Ok(number) = String::from_utf8_lossy(digits).parse() else { return self.fail_expecting("value") };
+        let Some(number) = self.number(digits) else { return self.fail_expecting("value") };
         self.rest = rest;
         Ok(Value::Number(number))
     }
 
+    /// Parses a number. By default that includes forms which JSON lacks, such as `nan` and `0x10`.
+    fn number(&self, word: &[u8]) -> Option<f64> {
+        let word = std::str::from_utf8(word).ok()?;
+        let (sign, digits) = word.strip_prefix('-').map_or((1.0, word), |digits| (-1.0, digits));
+        let is_json =
+            matches!(digits.as_bytes(), [b'0'] | [b'0', b'.' | b'e' | b'E', ..] | [b'1'..=b'9', ..]);
+        match digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {
+            _ if !is_json && !self.settings.decodes_invalid => None,
+            Some(hex) => u64::from_str_radix(hex, 16).ok().map(|number| sign * number as f64),
+            None => word.parse().ok(),
+        }
+    }
+
     fn table(&mut self, end: &str, depth: usize) -> Result<Table> {
-        if depth > DEPTH_MAX {
+        if depth > self.settings.decode_depth {
             return fail(format_args!("Found too many nested data structures ({depth})"));
         }
         let (table, mut count) = (self.lua.create_table()?, 0);

@@ -81,6 +81,8 @@ const REUSE_MAX_BYTES: usize = 8 * 1024 * 1024;
 const INSTRUCTIONS_PER_CHECK: u32 = 1000;
 /// The number of stack frames that are searched for the line of an error.
 const FRAMES_MAX: usize = 16;
+/// The size of the state of `math.random`.
+const RANDOM_STATE_BITS: u32 = 48;
 const CHUNK_NAME: &str = "@user_script";
 /// The text of Lua's own out-of-memory error.
 const NO_MEMORY: &str = "not enough memory";
@@ -119,7 +121,12 @@ impl Interpreter {
         let lua = limited_lua(StdLib::TABLE | StdLib::STRING | StdLib::MATH)?;
         let given = lua.create_table()?;
         let sha1: &[(&str, Native)] = &[("sha1hex", |lua, all| {
-            Ok(mlua::Value::String(lua.create_string(digest(&all.text(1)?.as_bytes()))?))
+            if all.count != 1 {
+                return arguments::fail("wrong number of arguments");
+            }
+            // Any other value, such as the `false` of an absent key, counts as the empty string.
+            let digest = all.text(1).map_or_else(|_| digest(b""), |text| digest(&text.as_bytes()));
+            Ok(mlua::Value::String(lua.create_string(digest)?))
         })];
         static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
         let os: &[(&str, Native)] =
@@ -147,14 +154,16 @@ impl Interpreter {
         let check_time = lua.create_function(|lua, ()| check_time(lua))?;
         let parts = lua.create_function(|_, error: mlua::Value| Ok(error.as_error().map(error_message)))?;
         let line = lua.create_function(|lua, ()| Ok(line(lua)))?;
-        let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
-        let (environment, run, register) = sandbox.call((
+        let chunk = |source: &'static str| lua.load(source).set_name("=sandbox");
+        let (environment, run, register) = chunk(include_str!("sandbox.lua")).call((
             given,
             mlua::Value::NULL,
             check_time,
             parts,
             line,
             plain_command::staging_function(&lua)?,
+            chunk(include_str!("cjson.lua")).into_function()?,
+            chunk(include_str!("random.lua")).into_function()?,
         ))?;
         lua.set_global_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK), |lua, _| {
             self::check_time(lua).map(|()| VmState::Continue)
@@ -243,6 +252,7 @@ impl Interpreter {
                 arguments,
                 call,
                 script.caller.function.is_some(),
+                (script.seed % (1 << RANDOM_STATE_BITS)) as f64,
             ))
         });
         let answer = result.and_then(|(returned, is_resp3)| values::from_lua(lua, returned, is_resp3));

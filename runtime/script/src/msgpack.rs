@@ -139,7 +139,7 @@ impl<'a> Parser<'a> {
             0xc2 | 0xc3 => Value::Boolean(mark == 0xc3),
             0xca => Value::Number(f32::from_bits(self.read_unsigned(2)? as u32).into()),
             0xcb => Value::Number(f64::from_bits(self.read_unsigned(3)?)),
-            0xcc..=0xcf => Value::Number(self.read_unsigned(mark - 0xcc)? as f64),
+            0xcc..=0xcf => Value::Number(self.read_unsigned(mark - 0xcc)?.cast_signed() as f64),
             0xd0..=0xd3 => {
                 let unused = 64 - (8 << (mark - 0xd0));
                 Value::Number(((self.read_unsigned(mark - 0xd0)? << unused) as i64 >> unused) as f64)

@@ -1,10 +1,10 @@
 //! Decides from a script's source whether the script may call `PUBLISH`. A slave uses this to keep pipelined
 //! messages in order.
 //!
-//! A script can run a command only through `redis.call` and `redis.pcall`. The sandbox offers four ways to
-//! them, which are the names `redis`, `server`, `_G` and `loadstring`, and it keeps no value from one script
-//! for another. A script therefore cannot publish if it names neither of the last two, and writes out the
-//! name of another command in each call.
+//! A script can run a command only through `redis.call` and `redis.pcall`. The sandbox offers five ways to
+//! them, which are the names `redis`, `server`, `_G`, `load` and `loadstring`, and it keeps no value from one
+//! script for another. A script therefore cannot publish if it names none of the last three, and writes out
+//! the name of another command in each call.
 //!
 //! *Invariant:* the check may report a script that never publishes, but it misses no script that does. It
 //! searches comments and strings like code, which can only cause a false positive.
@@ -15,7 +15,7 @@ pub fn may_publish(source: &[u8]) -> bool {
     let mut rest = source;
     while !rest.is_empty() {
         let (name, after) = split_name(rest);
-        if matches!(name, b"_G" | b"loadstring")
+        if matches!(name, b"_G" | b"load" | b"loadstring")
             || (matches!(name, b"redis" | b"server") && !is_harmless_use(after))
         {
             return true;

@@ -1,5 +1,5 @@
 -- Builds the sandbox. Returns the environment and the functions that run a script and load a library.
-local libraries, null, check_time, words_of, line, stage_plain_command = ...
+local libraries, null, check_time, words_of, line, stage_plain_command, build_cjson, install_random = ...
 
 -- Lua 5.1 matches patterns recursively without a depth limit, so a long pattern could overflow the stack.
 local PATTERN_MAX_BYTES = 4096
@@ -21,7 +21,6 @@ for name in ([[assert collectgarbage error gcinfo getmetatable ipairs next pairs
     setmetatable tonumber tostring type]]):gmatch("%S+") do
   globals[name] = _G[name]
 end
-string.dump, string.gfind = nil, nil
 getmetatable("").__metatable = false
 
 -- Rust's functions return an error as their second result.
@@ -30,6 +29,7 @@ local function checked(result, problem)
   return result
 end
 
+local encode_json, decode_json = libraries.cjson.encode, libraries.cjson.decode
 for name, library in pairs(libraries) do
   globals[name] = library
   for verb, native in pairs(library) do
@@ -42,7 +42,11 @@ for name, library in pairs(libraries) do
     end
   end
 end
-globals.cjson.null = null
+
+globals.cmsgpack._NAME, globals.cmsgpack._VERSION = "cmsgpack", "lua-cmsgpack 0.4.0"
+local reset_json
+globals.cjson, reset_json = build_cjson(encode_json, decode_json, null)
+local seed_random = install_random()
 
 for _, name in ipairs({ "find", "gmatch", "gsub", "match" }) do
   local match = string[name]
@@ -53,6 +57,7 @@ for _, name in ipairs({ "find", "gmatch", "gsub", "match" }) do
     return match(text, pattern, third, fourth)
   end
 end
+string.gfind = string.gmatch
 
 function globals.unpack(list, first, last)
   if not (math.abs(first or 1) < INDEX_MAX and math.abs(last or #list) < INDEX_MAX) then
@@ -70,6 +75,19 @@ function globals.loadstring(source, name)
   if problem == NO_MEMORY then error(problem, 0) end
   if not chunk then return nil, problem end
   return setfenv(chunk, globals._G)
+end
+
+function globals.load(reader, name)
+  if type(reader) ~= "function" then
+    error("bad argument #1 to 'load' (function expected, got " .. type(reader) .. ")")
+  end
+  local pieces = {}
+  for piece in reader do
+    if piece == "" then break end
+    if type(piece) ~= "string" then return nil, "reader function must return a string" end
+    pieces[#pieces + 1] = piece
+  end
+  return globals.loadstring(table.concat(pieces), name or "=(load)")
 end
 
 local redis = globals.redis
@@ -103,6 +121,7 @@ function redis.error_reply(text)
 end
 
 function redis.setresp(version)
+  version = tonumber(version)
   if version ~= 2 and version ~= 3 then error({ err = "ERR RESP version must be 2 or 3." }) end
   is_resp3 = version == 3
 end
@@ -137,6 +156,9 @@ end
 function redis.replicate_commands() return true end
 function redis.set_repl() end
 function redis.log() end
+-- These serve Redis's debugger.
+function redis.breakpoint() return false end
+function redis.debug() end
 
 -- Rewrites an error from this file or from Rust, so that it names the line in the client's script.
 local function own(problem)
@@ -149,26 +171,43 @@ end
 local function caught(is_ok, ...)
   if is_ok then return true, ... end
   check_time()
-  local problem = own((...))
+  return false, own((...))
+end
+
+-- Only `pcall` replaces the error table of a command with its text.
+local function caught_as_text(is_ok, ...)
+  if is_ok then return true, ... end
+  local _, problem = caught(false, ...)
   return false, type(problem) == "table" and type(problem.err) == "string" and problem.err or problem
 end
 
 local resume = coroutine.resume
 function coroutine.resume(...) return caught(resume(...)) end
-function globals.pcall(...) return caught(pcall(...)) end
+function globals.pcall(...) return caught_as_text(pcall(...)) end
 
 function globals.xpcall(body, handler)
   -- Lua runs no hook inside the handler of a hook's error, so the handler is skipped after a timeout.
   return caught(xpcall(body, function(problem) return pcall(check_time) and handler(own(problem)) end))
 end
 
+-- Maps each read-only table to the hidden table with its content.
 local is_frozen = {}
 local function refuse_change() error("Attempt to modify a readonly table") end
 
 local function frozen(content)
   local proxy = setmetatable({}, { __index = content, __newindex = refuse_change, __metatable = false })
-  is_frozen[proxy] = true
+  is_frozen[proxy] = content
   return proxy
+end
+
+local next, pairs, rawget = next, pairs, rawget
+function globals.next(target, name) return next(is_frozen[target] or target, name) end
+function globals.rawget(target, name) return rawget(is_frozen[target] or target, name) end
+
+-- The second result of `pairs` must not be the hidden table.
+function globals.pairs(target)
+  if is_frozen[target] then return globals.next, target, nil end
+  return pairs(target)
 end
 
 function globals.rawset(target, name, value)
@@ -227,12 +266,14 @@ end
 
 local function register(library)
   registered = {}
-  local all, is_ok, problem = registered, caught(pcall(library))
+  local all, is_ok, problem = registered, caught_as_text(pcall(library))
   registered = nil
   return is_ok and all or nil, tostring(problem):sub(1, ERROR_MAX_BYTES)
 end
 
-local function run(script, digest, keys, arguments, host, is_function)
+local function run(script, digest, keys, arguments, host, is_function, seed)
+  seed_random(seed)
+  reset_json()
   if is_collector_changed then reset_collector() end
   globals.KEYS, globals.ARGV, call, is_resp3, failed_at = keys, arguments, host, false, nil
   local is_ok, result = xpcall(is_function and function() return script(keys, arguments) end or script, locate)

@@ -140,7 +140,7 @@ fn sandbox_escapes_and_stack_overflows_are_errors() {
         Ok(Value::Error(message)) if String::from_utf8_lossy(&message).contains(want) => {}
         other => panic!("{source}: {other:?}"),
     };
-    for name in "io debug package require load loadfile dofile getfenv setfenv newproxy print".split(' ') {
+    for name in "io debug package require loadfile dofile getfenv setfenv newproxy print".split(' ') {
         check(&format!("return {name}"), "nonexistent global variable");
     }
     for change in ["x = 1", "redis.call = 1", "rawset(_G, 'x', 1)", "string.len = nil"] {
@@ -194,7 +194,7 @@ fn a_script_cannot_modify_a_library() {
             ("table.remove(L) table.sort(L) error('unchanged')", "unchanged"),
         ] {
             let change = format!("local L = {library} {change}");
-            let [changed, seen] = run_together([&change, &format!("return next({library}) == nil")]);
+            let [changed, seen] = run_together([&change, &format!("return rawget({library}, 1) == nil")]);
             assert!(is_error(&changed, want), "{change}: {changed:?}");
             assert_eq!(seen, Value::Integer(1), "{change}");
         }
@@ -352,7 +352,7 @@ fn loaded_source_runs_in_the_sandbox_and_os_has_only_a_clock() {
 /// `may_publish` relies on this.
 #[test]
 fn the_sandbox_lacks_globals_that_could_reach_redis_call_indirectly() {
-    for name in ["valkey", "getfenv", "setfenv", "load", "debug", "require", "package"] {
+    for name in ["valkey", "getfenv", "setfenv", "debug", "require", "package"] {
         let found = run(&format!("return (pcall(function() return {name} end))"), vec![], LONG);
         assert_eq!(found, Ok(Value::Nil), "{name}");
     }

@@ -111,7 +111,7 @@ fn build_reply(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
 }
 
 pub fn from_lua(lua: &Lua, value: Value, is_resp3: bool) -> Result<Answer> {
-    // The only new Lua values are the names of five fields.
+    // The only new Lua values are the names of a few fields.
     build_values(lua, 0, || ReturnConverter { lua, is_resp3, bytes: 0 }.answer(value, SCRIPT_DEPTH_MAX))
 }
 
@@ -150,17 +150,30 @@ impl ReturnConverter<'_> {
         Ok(bytes_of(text))
     }
 
+    fn line(&mut self, text: &LuaString) -> Result<Bytes> {
+        let in_one_line = |byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte };
+        Ok(self.text(text)?.into_iter().map(in_one_line).collect())
+    }
+
     fn table(&mut self, table: &Table, depth: u8) -> Result<Answer> {
         check_time(self.lua)?;
         if let Value::String(parts) = table.raw_get("err")? {
             return Ok(Answer::Error(self.text(&parts)?));
         }
         if let Value::String(parts) = table.raw_get("ok")? {
-            let in_one_line = |byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte };
-            return Ok(Answer::Word(self.text(&parts)?.into_iter().map(in_one_line).collect()));
+            return Ok(Answer::Word(self.line(&parts)?));
         }
         if let Some(number) = number_of(&table.raw_get("double")?) {
             return Ok(Answer::Double(Score(number)));
+        }
+        if let Value::String(digits) = table.raw_get("big_number")? {
+            return Ok(Answer::Text(self.line(&digits)?));
+        }
+        if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
+            && let (Value::String(_), Value::String(text)) =
+                (verbatim.raw_get("format")?, verbatim.raw_get("string")?)
+        {
+            return Ok(Answer::Text(self.text(&text)?));
         }
         let mut all = Vec::new();
         let mut add = |value| self.answer(value, depth).map(|answer| all.push(answer));

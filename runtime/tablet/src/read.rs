@@ -107,8 +107,14 @@ pub fn listed_keys(operations: &Operations, reply: &Reply) -> Vec<Bytes> {
             _ => {}
         }
     }
-    let lists_keys =
-        |act: &Act| matches!(act, Act::Namespace(NamespaceAct::Keys { .. } | NamespaceAct::RandomKey { .. }));
+    let lists_keys = |act: &Act| {
+        matches!(
+            act,
+            Act::Namespace(
+                NamespaceAct::Keys { .. } | NamespaceAct::RandomKey { .. } | NamespaceAct::Scan { .. }
+            )
+        )
+    };
     let mut texts = Vec::new();
     if let (true, Reply::Value(value)) = (operations.has(lists_keys), reply) {
         add_texts(value, &mut texts);

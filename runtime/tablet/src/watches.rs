@@ -25,9 +25,12 @@ use crate::{Item, Rows, Tablet};
 const TOKEN: u64 = 1 << 62;
 /// A version that no key has, which aborts the transaction on every replica.
 const NO_VERSION: u64 = TOKEN - 1;
-/// The maximum number of watched keys in each of the two generations. When the young one is full, it replaces
-/// the old one, whose keys are forgotten.
+/// The watched keys are in two generations. When the young one has this many keys and this age, it replaces the
+/// old one, whose keys are forgotten.
 const GENERATION_KEYS: usize = 4096;
+const GENERATION_MS: u64 = 60_000;
+/// A generation of this size is replaced at any age.
+const GENERATION_KEYS_MAX: usize = 1 << 18;
 /// The number of recently created keys that a replica remembers, in 16 bytes each.
 pub const CREATIONS_MAX: usize = 2048;
 
@@ -44,6 +47,8 @@ pub struct AbsentWatches(Mutex<Generations>);
 struct Generations {
     young: BTreeMap<u64, u64>,
     old: BTreeMap<u64, u64>,
+    /// The tablet's time when `young` was started.
+    young_since_ms: u64,
     recent: Creations,
     /// The last creations of keys that were being watched. They outlast many creations of other keys.
     of_watched: Creations,
@@ -85,6 +90,17 @@ impl Creations {
 }
 
 impl Generations {
+    fn age(&mut self, now_ms: u64) {
+        let is_due =
+            self.young.len() >= GENERATION_KEYS && now_ms.abs_diff(self.young_since_ms) >= GENERATION_MS;
+        if is_due || self.young.len() >= GENERATION_KEYS_MAX {
+            self.old = std::mem::take(&mut self.young);
+        }
+        if self.young.is_empty() {
+            self.young_since_ms = now_ms;
+        }
+    }
+
     fn note_write(&mut self, write: NotedWrite) {
         let was_watched = self.young.remove(&write.fingerprint).or(self.old.remove(&write.fingerprint));
         if let Some(version) = was_watched.and(write.created_at) {
@@ -105,7 +121,8 @@ impl AbsentWatches {
     }
 
     /// Remembers the key, and returns the token for a `WATCH` at this position.
-    pub fn watch(&self, key: &Key, position: u64) -> u64 {
+    pub fn watch(&self, key: &Key, position: u64, now_ms: u64) -> u64 {
+        self.0.lock().age(now_ms);
         self.unwritten_since(key.fingerprint(), position);
         TOKEN | position
     }
@@ -114,9 +131,6 @@ impl AbsentWatches {
         let known = &mut *self.0.lock();
         let since = known.old.remove(&fingerprint).or_else(|| known.young.remove(&fingerprint));
         let since = since.unwrap_or_else(|| known.recent.uncreated_since(fingerprint, position));
-        if known.young.len() >= GENERATION_KEYS {
-            known.old = std::mem::take(&mut known.young);
-        }
         *known.young.entry(fingerprint).or_insert(since)
     }
 

@@ -101,6 +101,8 @@ pub const WIRE_VERSION_WITNESSES: u8 = 22;
 /// From this version on, `Reads` may have [`READS_MAX`] reads, and its replies are from moments in their
 /// order.
 pub const WIRE_VERSION_ORDERED_READS: u8 = 22;
+/// The first version with `NamespaceAct::Scan`.
+pub const WIRE_VERSION_SCANS: u8 = 22;
 /// The body of the `PeerControl` request with which a slave asks for the servers' time. The `PeerAnswer` has
 /// the Unix time in milliseconds as a u64, or is empty while the server has not compared clocks.
 pub const AGREED_TIME: &[u8] = b"\x01agreed-time";

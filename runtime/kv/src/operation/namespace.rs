@@ -13,7 +13,7 @@ pub enum NamespaceAct {
     Flush,
     /// `DBSIZE`
     Count,
-    /// `KEYS`, or a whole `SCAN` in one step.
+    /// `KEYS`, or a whole `SCAN` in one step for a leader that lacks [`NamespaceAct::Scan`].
     Keys {
         /// The glob pattern that keys must match.
         pattern: Bytes,
@@ -25,10 +25,21 @@ pub enum NamespaceAct {
     /// Returns the letters of `notify-keyspace-events`. Every tablet stores them, so this works in any
     /// namespace.
     Events,
-    /// `RANDOMKEY` in a script.
+    /// `RANDOMKEY`
     RandomKey {
         /// The seed for the choice.
         seed: u64,
+    },
+    /// One step of `SCAN`. It depends on the leader's cache of cursors, so it never enters the log.
+    Scan {
+        /// The cursor that the client has sent.
+        cursor: u64,
+        /// The number of keys to examine.
+        count: u32,
+        /// The glob pattern that keys must match.
+        pattern: Bytes,
+        /// The data type that keys must have (`TYPE`).
+        kind: Option<Bytes>,
     },
 }
 
@@ -37,7 +48,9 @@ impl NamespaceAct {
         use NamespaceAct::*;
         match self {
             Flush => Usage::write(Capability::Settings),
-            Count | Keys { .. } | Events | RandomKey { .. } => Usage::read(Capability::Settings),
+            Count | Keys { .. } | Events | RandomKey { .. } | Scan { .. } => {
+                Usage::read(Capability::Settings)
+            }
         }
     }
 }

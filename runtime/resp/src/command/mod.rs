@@ -132,18 +132,20 @@ pub enum Request {
 impl Request {
     /// Converts a command on all keys into a single operation. The result is valid only in a one-slot
     /// namespace.
-    pub fn on_namespace(&self) -> Option<Operation> {
+    pub fn on_namespace(&self, seed: u64) -> Option<Operation> {
         let act = match self {
             Request::Flush => NamespaceAct::Flush,
             Request::Count => NamespaceAct::Count,
             Request::Keys { pattern } => {
                 NamespaceAct::Keys { pattern: pattern.clone(), kind: None, is_scan: false }
             }
-            Request::Scan(Scan { pattern, kind, .. }) => NamespaceAct::Keys {
+            Request::Scan(Scan { cursor, count, pattern, kind }) => NamespaceAct::Scan {
+                cursor: *cursor,
+                count: *count,
                 pattern: pattern.clone().unwrap_or("*".into()),
                 kind: kind.clone(),
-                is_scan: true,
             },
+            Request::RandomKey => NamespaceAct::RandomKey { seed },
             _ => return None,
         };
         Some(operation(Bytes::new(), Act::Namespace(act)))

@@ -27,7 +27,7 @@ fn examples_of(row: &CommandInfo) -> Vec<(Vec<Bytes>, Request)> {
 fn act_of(request: &Request) -> Option<Act> {
     match request {
         Request::Script { script, .. } => Some(Act::Script(script.clone())),
-        other => other.operation().cloned().or_else(|| other.on_namespace()).map(|operation| operation.act),
+        other => other.operation().cloned().or_else(|| other.on_namespace(0)).map(|operation| operation.act),
     }
 }
 

@@ -100,7 +100,7 @@ fn a_transaction_is_divisible_only_if_each_command_names_keys_of_one_slot() {
 fn a_flush_reaches_every_tablet_in_its_place_and_has_one_answer() {
     let tablet_of = |key: &Key| TabletId(key.bytes.iter().map(|byte| u16::from(*byte)).sum::<u16>() % 3);
     let mut whole = transaction("incr 0; incr 1; incr 4");
-    whole.all.insert(2, Request::Flush.on_namespace().unwrap());
+    whole.all.insert(2, Request::Flush.on_namespace(0).unwrap());
     whole = whole.on_all_tablets();
     assert!(!is_divisible(&whole), "a server that does not know the mark must refuse it");
     remove_flush_mark(&mut whole);

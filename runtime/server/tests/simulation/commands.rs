@@ -29,7 +29,7 @@ fn operation(command: Command, group: u32) -> Operation {
             script.digest = command.kind().into();
             Operation { key: script.keys[0].clone(), act: Act::Script(script) }
         }
-        other => other.operation().cloned().or_else(|| other.on_namespace()).expect("an operation"),
+        other => other.operation().cloned().or_else(|| other.on_namespace(0)).expect("an operation"),
     }
 }
 

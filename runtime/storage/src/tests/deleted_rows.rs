@@ -34,7 +34,7 @@ fn namespace() -> Namespace {
 fn operations(line: &str) -> Box<Operations> {
     let args: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
     let request = dkc_resp::request(&args, 0).unwrap();
-    let operation = request.operation().cloned().or_else(|| request.on_namespace()).unwrap();
+    let operation = request.operation().cloned().or_else(|| request.on_namespace(0)).unwrap();
     Box::new(Operations::one(namespace(), operation))
 }
 

@@ -180,9 +180,11 @@ impl<E: Executor> Host for RunningScript<'_, E> {
             Request::Connection(command) if command.name == "info" => {
                 dkc_resp::info_for_script(&command.words)
             }
+            // A script's writes are not replicated before it ends.
+            Request::Connection(command) if command.name == "wait" => Value::Integer(0),
             Request::Connection(command) if command.name == "select" => self.select(args),
             Request::Channels(query) => self.describe_channels(&query)?,
-            other => match self.on_namespace(&other) {
+            other => match other.on_namespace(self.seed) {
                 Some(_) if self.script.caller.has_upstream => return self.refuse(UNDECLARED),
                 Some(_) if self.executor.request().key.namespace.tag().is_none() => {
                     return self.refuse(OTHER_SLOT);
@@ -242,16 +244,6 @@ impl<E: Executor> RunningScript<'_, E> {
             }
         }
         self.trace.push(call);
-    }
-
-    fn on_namespace(&self, request: &Request) -> Option<Operation> {
-        if *request != Request::RandomKey {
-            return request.on_namespace();
-        }
-        Some(Operation {
-            key: Bytes::new(),
-            act: Act::Namespace(NamespaceAct::RandomKey { seed: self.seed }),
-        })
     }
 
     /// Notes the selected database. The number of the script's own is the end of the namespace's name.

@@ -222,7 +222,7 @@ fn a_reused_evaluation_notices_a_watch_that_began_after_it() {
         (Replicas::new(), Key { namespace: "{app}".parse().unwrap(), bytes: "n".into() });
     let batch = replicas.evaluate(10, vec![script(2, "set n 1; del n", false)]);
     let [token, _] =
-        [&replicas.leader, &replicas.follower].map(|it| it.absent_watches.watch(&key, it.position()));
+        [&replicas.leader, &replicas.follower].map(|it| it.absent_watches.watch(&key, it.position(), 0));
     assert!(replicas.apply(&batch));
     assert_ne!(replicas.leader.absent_watches.resolve(&key, token), 0);
 }

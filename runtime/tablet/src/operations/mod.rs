@@ -98,7 +98,7 @@ fn read_metered<R: Rows>(
     if let Some(key) = operations.key_to_watch() {
         let key = key_of(namespace, key);
         let version = match view.version(&key)? {
-            0 => tablet.absent_watches.watch(&key, tablet.position()),
+            0 => tablet.absent_watches.watch(&key, tablet.position(), tablet.clock_ms()),
             version => version,
         };
         return Ok(Reply::Value(join_answers(operations, vec![Value::Integer(version as i64)])));

@@ -8,10 +8,12 @@ use dkc_base::ids::Namespace;
 use dkc_kv::glob::matches;
 use dkc_kv::operation::NamespaceAct;
 use dkc_kv::{KEY_MAX_BYTES, Value};
+use dkc_resp::Cursor;
 
 use super::collection::{XorshiftRng, check_count};
 use super::{ActResult, ELEMENTS_MAX, key_of, misrouted_error};
 use crate::Rows;
+use crate::head::Head;
 use crate::rows::data_row;
 use crate::view::View;
 
@@ -19,6 +21,9 @@ use crate::view::View;
 const WEIGHT_MAX: u64 = 32;
 /// How often `RANDOMKEY` draws before it looks through all rows for a live key.
 const DRAWS_MAX: usize = 8;
+
+/// The most rows that one `SCAN` examines, including those of expired and flushed keys.
+const SCANNED_MAX: usize = 10_000;
 
 /// The keys that have a common prefix.
 pub(super) struct Branch {
@@ -43,6 +48,9 @@ impl<R: Rows> View<'_, R> {
             NamespaceAct::Keys { pattern, kind, is_scan } => {
                 let keys = Value::texts(self.keys(namespace, pattern, kind.as_deref())?);
                 if *is_scan { Value::Array(vec![Value::Text("0".into()), keys]) } else { keys }
+            }
+            NamespaceAct::Scan { cursor, count, pattern, kind } => {
+                self.scan_keys(namespace, *cursor, *count as usize, pattern, kind.as_deref())?
             }
             NamespaceAct::Events => Value::Text(self.tablet.events(namespace).to_string().into()),
             NamespaceAct::RandomKey { seed } => {
@@ -142,8 +150,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     fn keys(&self, namespace: &Namespace, pattern: &[u8], kind: Option<&[u8]>) -> ActResult<Vec<Bytes>, R> {
-        let fixed = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
-        let fixed = &fixed[..fixed.len().min(KEY_MAX_BYTES)];
+        let fixed = fixed_prefix(pattern);
         let (mut matching, mut seen) = (Vec::new(), 0);
         let prefix = [&data_row(&key_of(namespace, &Bytes::new())), fixed].concat();
         self.scan(&prefix, &[], &mut |rest, _| {
@@ -158,11 +165,80 @@ impl<R: Rows> View<'_, R> {
         let mut keys = Vec::new();
         for name in matching {
             let found = self.find_row(&key_of(namespace, &name))?;
-            let word = found.head().map_or("string", |head| head.kind.word());
-            if found.live().is_some() && kind.is_none_or(|kind| kind == word.as_bytes()) {
+            if found.live().is_some() && is_of_kind(found.head(), kind) {
                 keys.push(found.key.bytes);
             }
         }
         Ok(keys)
     }
+
+    /// Returns the reply to one `SCAN`. Its cursors are those of a slave's `SCAN`, so a client may mix both.
+    fn scan_keys(
+        &self,
+        namespace: &Namespace,
+        cursor: u64,
+        count: usize,
+        pattern: &[u8],
+        kind: Option<&[u8]>,
+    ) -> ActResult<Value, R> {
+        let (all, fixed) = (data_row(&key_of(namespace, &Bytes::new())), fixed_prefix(pattern));
+        let mut last = self.name_at(&all, cursor)?;
+        let (count, prefix) = (count.clamp(1, SCANNED_MAX), [&all, fixed].concat());
+        let (mut keys, mut live, mut examined) = (Vec::new(), 0, 0);
+        let next = loop {
+            let from = match &last {
+                Some(last) if last.starts_with(fixed) => [&last[fixed.len()..], &[0]].concat(),
+                Some(last) if **last > *fixed => break None,
+                _ => Vec::new(),
+            };
+            let (wanted, mut names) = ((count - live).min(SCANNED_MAX - examined), Vec::new());
+            self.scan(&prefix, &from, &mut |rest, _| {
+                names.push(self.meter.load(&[fixed, rest].concat()));
+                names.len() <= wanted
+            })?;
+            let has_more = names.len() > wanted;
+            for name in names.into_iter().take(wanted) {
+                let found = self.find_row(&key_of(namespace, &name))?;
+                (examined, live) = (examined + 1, live + usize::from(found.live().is_some()));
+                if found.live().is_some() && is_of_kind(found.head(), kind) && matches(pattern, &name) {
+                    keys.push(name.clone());
+                }
+                last = Some(name);
+            }
+            if !has_more || live == count || examined == SCANNED_MAX {
+                break last.filter(|_| has_more);
+            }
+        };
+        let cursor = next.map_or(0, |name| {
+            let cursor = Cursor::behind_in_one_slot(&name).number();
+            self.tablet.cursors.note(cursor, name);
+            cursor
+        });
+        Ok(Value::Array(vec![Value::Text(cursor.to_string().into()), Value::texts(keys)]))
+    }
+
+    /// Returns the name after which a scan continues, or `None` if it starts over. The cache comes first,
+    /// because the usual loop has deleted that key.
+    fn name_at(&self, all: &[u8], cursor: u64) -> ActResult<Option<Bytes>, R> {
+        let is_meant = |name: &[u8]| Cursor::behind_in_one_slot(name).number() == cursor;
+        let (mut found, mut seen) = (self.tablet.cursors.element(cursor).filter(|name| is_meant(name)), 0);
+        if found.is_none() && Cursor::of(cursor).hash != 0 {
+            self.scan(all, &[], &mut |name, _| {
+                found = is_meant(name).then(|| Bytes::copy_from_slice(name));
+                seen += 1;
+                found.is_none() && seen < ELEMENTS_MAX
+            })?;
+        }
+        Ok(found)
+    }
+}
+
+/// Returns the bytes with which every name begins that matches the pattern.
+fn fixed_prefix(pattern: &[u8]) -> &[u8] {
+    let fixed = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
+    &fixed[..fixed.len().min(KEY_MAX_BYTES)]
+}
+
+fn is_of_kind(head: Option<&Head>, kind: Option<&[u8]>) -> bool {
+    kind.is_none_or(|kind| kind == head.map_or("string", |head| head.kind.word()).as_bytes())
 }

@@ -202,10 +202,7 @@ impl Resp {
 
     /// Implements `SELECT`. Database 0 is the pair's namespace, and database N is `NAMESPACE-N`.
     async fn select(&mut self, number: &Bytes) -> Result<Value, String> {
-        let number = std::str::from_utf8(number).ok().and_then(|number| number.parse::<i64>().ok());
-        let number = number.ok_or("ERR value is not an integer or out of range")?;
-        let number = u32::try_from(number).ok().filter(|number| *number < DATABASES);
-        let number = number.ok_or("ERR DB index is out of range")?;
+        let number = parse_database(number)?;
         let namespace = self.open_database(number).await?;
         self.track_database(&namespace).await?;
         self.use_database(number, namespace);
@@ -277,6 +274,12 @@ impl Resp {
 pub(super) fn permission_probe(namespace: &Namespace) -> Command {
     let exists = Operation { key: Bytes::new(), act: Act::Key(KeyAct::Exists { others: Vec::new() }) };
     Operations::one(namespace.clone(), exists).into_command()
+}
+
+pub(super) fn parse_database(number: &[u8]) -> Result<u32, &'static str> {
+    let number = std::str::from_utf8(number).ok().and_then(|number| number.parse::<i64>().ok());
+    let number = number.ok_or("ERR value is not an integer or out of range")?;
+    u32::try_from(number).ok().filter(|number| *number < DATABASES).ok_or("ERR DB index is out of range")
 }
 
 fn client_name(name: &Bytes) -> Result<Bytes, String> {

@@ -19,9 +19,10 @@ use crate::memory::MemoryShare;
 use crate::resp::Resp;
 use crate::resp::answer::error_message;
 
-/// The size limit for the script cache of one pair. Beyond it, the cache evicts scripts. It prefers rarely
-/// used ones, but promises no strict order. `EVALSHA` of an evicted script fails with `NOSCRIPT`.
-const CACHE_MAX_BYTES: u64 = 16 * 1024 * 1024;
+/// The size limits for the scripts of `SCRIPT LOAD` and of `EVAL` on one pair. Each kind evicts only its own
+/// scripts, and prefers rarely used ones. `EVALSHA` of an evicted script fails with `NOSCRIPT`.
+const LOADED_MAX_BYTES: u64 = 64 * 1024 * 1024;
+const EVALUATED_MAX_BYTES: u64 = 16 * 1024 * 1024;
 const EXPECTED_SCRIPTS: usize = 100;
 /// The estimated overhead of a cached script, in addition to its source.
 const ENTRY_BYTES: u64 = 200;
@@ -55,16 +56,20 @@ impl Weighter<Bytes, Bytes> for SizeWeighter {
     }
 }
 
-/// The script sources of one pair, and the commands that each may call. Both caches are keyed by digest.
+type Sources = Mutex<Cache<Bytes, Bytes, SizeWeighter>>;
+
+/// The script sources of one pair, and the commands that each may call. All caches are keyed by digest.
 pub struct Scripts {
-    sources: Mutex<Cache<Bytes, Bytes, SizeWeighter>>,
+    loaded: Sources,
+    evaluated: Sources,
     calls: Mutex<Cache<Bytes, Calls>>,
 }
 
 impl Default for Scripts {
     fn default() -> Scripts {
         Scripts {
-            sources: Mutex::new(Cache::with_weighter(EXPECTED_SCRIPTS, CACHE_MAX_BYTES, SizeWeighter)),
+            loaded: Mutex::new(Cache::with_weighter(EXPECTED_SCRIPTS, LOADED_MAX_BYTES, SizeWeighter)),
+            evaluated: Mutex::new(Cache::with_weighter(EXPECTED_SCRIPTS, EVALUATED_MAX_BYTES, SizeWeighter)),
             calls: Mutex::new(Cache::new(CALLS_CACHE_MAX)),
         }
     }
@@ -72,17 +77,28 @@ impl Default for Scripts {
 
 impl Scripts {
     fn source(&self, digest: &[u8]) -> Option<Bytes> {
-        self.sources.lock().get(digest).cloned()
+        [&self.loaded, &self.evaluated].into_iter().find_map(|sources| sources.lock().get(digest).cloned())
     }
 
     /// Returns the digest and the source of each cached script.
     pub fn cached(&self) -> Vec<(Bytes, Bytes)> {
-        self.sources.lock().iter().map(|(digest, source)| (digest.clone(), source.clone())).collect()
+        let (loaded, evaluated) = (self.loaded.lock(), self.evaluated.lock());
+        loaded
+            .iter()
+            .chain(evaluated.iter())
+            .map(|(digest, source)| (digest.clone(), source.clone()))
+            .collect()
+    }
+
+    /// Returns the number of cached scripts, and their size in bytes.
+    pub fn usage(&self) -> (usize, u64) {
+        let (loaded, evaluated) = (self.loaded.lock(), self.evaluated.lock());
+        (loaded.len() + evaluated.len(), loaded.weight() + evaluated.weight())
     }
 
     /// Caches a script that the slave's previous program has checked.
     pub fn restore(&self, digest: Bytes, source: Bytes) {
-        self.sources.lock().insert(digest, source);
+        self.loaded.lock().insert(digest, source);
     }
 
     /// Returns whether the script may call `PUBLISH`.
@@ -119,16 +135,24 @@ impl Scripts {
         })
     }
 
-    /// Checks that a script compiles and is not too large, caches it, and returns its digest.
-    fn load(&self, source: &[u8]) -> Result<Bytes, String> {
+    /// Checks that a script compiles and is not too large, adds it to `cache` if it is new, and returns its
+    /// digest.
+    fn add(&self, source: &[u8], cache: &Sources) -> Result<Bytes, String> {
         if source.len() > SOURCE_MAX_BYTES {
             return Err(format!("ERR a script has at most {SOURCE_MAX_BYTES} bytes"));
         }
         let digest = dkc_script::digest(source);
         if self.source(&digest).is_none() {
             dkc_script::check(source)?;
-            self.sources.lock().insert(digest.clone(), Bytes::copy_from_slice(source));
+            cache.lock().insert(digest.clone(), Bytes::copy_from_slice(source));
         }
+        Ok(digest)
+    }
+
+    fn load(&self, source: &[u8]) -> Result<Bytes, String> {
+        let digest = self.add(source, &self.loaded)?;
+        let evaluated = self.evaluated.lock().remove(&digest);
+        evaluated.into_iter().for_each(|(digest, source)| self.restore(digest, source));
         Ok(digest)
     }
 
@@ -143,7 +167,7 @@ impl Scripts {
                     .collect(),
             ),
             ScriptVerb::Flush => {
-                self.sources.lock().clear();
+                [&self.loaded, &self.evaluated].iter().for_each(|sources| sources.lock().clear());
                 Value::OKAY
             }
         })
@@ -163,7 +187,7 @@ impl Resp {
             script.source =
                 scripts.source(&script.digest).ok_or("NOSCRIPT No matching script. Please use EVAL.")?;
         } else {
-            script.digest = scripts.load(&script.source)?;
+            script.digest = scripts.add(&script.source, &scripts.evaluated)?;
         }
         let user = self.user.as_ref().map(|(_, user)| &**user);
         script.caller.rights = crate::disabled_commands::script_rights(user);

@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
+use dkc_cluster::wire::WIRE_VERSION_SCANS;
 use dkc_kv::channels::Message;
 use dkc_kv::operation::{Act, BULK_OPERATIONS_MAX, NamespaceAct, OPERATIONS_MAX, ReplyAggregation, gathered};
 use dkc_kv::{
@@ -39,6 +40,7 @@ use tokio::time::Instant;
 
 use super::answer::{error_message, value_of};
 use super::barriers::Form;
+use super::connection::parse_database;
 use super::flush::FLUSH_ALL;
 use super::{Alone, NO_ROOM, Resp, fixed_reply};
 use crate::memory::{Memory, MemoryShare};
@@ -62,9 +64,10 @@ pub(super) struct Transaction {
     /// command on keys. The slave runs it after the transaction's log entry. It therefore refuses further
     /// commands on keys, which would be part of the entry and so run out of order.
     is_sealed: bool,
-    has_select: bool,
+    /// The database of the last queued `SELECT` that changes it.
+    queued_database: Option<u32>,
     queue: Vec<QueuedCommand>,
-    /// The `SCAN`, `KEYS` and `DBSIZE` commands that were queued as operations.
+    /// The `SCAN`, `KEYS`, `RANDOMKEY` and `DBSIZE` commands that were queued as operations.
     listings: Vec<dkc_resp::Request>,
     /// The size of the queued commands.
     queued_bytes: usize,
@@ -124,7 +127,7 @@ impl Transaction {
 
     /// Returns whether a queued `SELECT` may change the database of the commands after it.
     pub fn has_select(&self) -> bool {
-        self.has_select
+        self.queued_database.is_some()
     }
 
     fn is_watching(&self) -> bool {
@@ -156,8 +159,8 @@ impl Transaction {
         true
     }
 
-    /// Lets the slave run a `SCAN` that has nothing to be atomic with. As an operation, it would ignore its
-    /// cursor and `COUNT`, and return all keys.
+    /// Lets the slave run a `SCAN` that has nothing to be atomic with. The slave knows the positions of its own
+    /// cursors.
     fn release_lone_scan(&mut self) {
         if matches!(self.listings[..], [dkc_resp::Request::Scan(_)])
             && self.queue.len() == 1
@@ -290,8 +293,9 @@ impl Resp {
     ) -> ParseOutcome<Resp> {
         let is_in_one_slot =
             self.namespace.tag().is_some() && self.service.upstream.is_none() && !self.transaction.is_sealed;
-        let request = match request.on_namespace().filter(|_| is_in_one_slot) {
-            Some(operation) => {
+        let request = match request.on_namespace(self.seed).filter(|_| is_in_one_slot) {
+            Some(mut operation) => {
+                self.adapt_scan_to_leader(&mut operation.act);
                 if !operation.act.is_flush() && !self.transaction.is_spoiled {
                     self.transaction.listings.push(request);
                 }
@@ -348,11 +352,16 @@ impl Resp {
                 name: "monitor" | "hello" | "auth",
                 ..
             }) => return self.refuse("ERR this command is not supported inside a transaction"),
+            dkc_resp::Request::Connection(command)
+                if command.name == "select"
+                    && let Some(reply) = self.queue_select(&command.words[0]) =>
+            {
+                QueuedCommand::Known(reply)
+            }
             other => {
                 let may_join = matches!(other, dkc_resp::Request::Flush) && self.may_join_flushes();
                 let is_on_keys = is_ordered(&other) && !may_join;
                 let transaction = &mut self.transaction;
-                transaction.has_select |= self.command == "select";
                 transaction.is_sealed |=
                     is_on_keys && (transaction.is_watching() || transaction.operation_count > 0);
                 if self.command == FLUSH_ALL {
@@ -363,6 +372,38 @@ impl Resp {
             }
         };
         self.queue(queued, bytes)
+    }
+
+    /// Returns the reply to a queued `SELECT` that changes nothing, and so may stand anywhere.
+    fn queue_select(&mut self, number: &[u8]) -> Option<Value> {
+        match parse_database(number) {
+            Err(reason) => Some(Value::error(reason)),
+            Ok(number) if number == self.transaction.queued_database.unwrap_or(self.database) => {
+                Some(Value::OKAY)
+            }
+            Ok(number) => {
+                self.transaction.queued_database = Some(number);
+                None
+            }
+        }
+    }
+
+    /// Asks a leader that cannot scan in steps for all keys at once, which is also a valid `SCAN`.
+    fn adapt_scan_to_leader(&self, act: &mut Act) {
+        let key = Key { namespace: self.namespace.clone(), bytes: Bytes::new() };
+        if let Act::Namespace(NamespaceAct::Scan { pattern, kind, .. }) = act
+            && !self
+                .service
+                .router
+                .placement()
+                .is_some_and(|it| it.leader_supports_wire_version(&key, WIRE_VERSION_SCANS))
+        {
+            *act = Act::Namespace(NamespaceAct::Keys {
+                pattern: pattern.clone(),
+                kind: kind.take(),
+                is_scan: true,
+            });
+        }
     }
 
     fn may_join_flushes(&self) -> bool {
@@ -482,7 +523,19 @@ impl Resp {
             }
             let leading = transaction.take_leading();
             has_flushed |= leading.iter().any(QueuedCommand::is_separate_flush);
-            answers.extend(self.answers(leading, Vec::new(), share).await);
+            for queued in leading {
+                let is_select = queued.is_select();
+                answers.extend(self.answers(vec![queued], Vec::new(), share).await);
+                // The commands after it must not run in the old database.
+                if let Some(error) = answers.last().and_then(Value::error_text).filter(|_| is_select) {
+                    let start = if has_flushed {
+                        "UNKNOWN a flush may have run, but"
+                    } else {
+                        "EXECABORT Transaction discarded because"
+                    };
+                    return Ok(Value::error(format!("{start} SELECT has failed: {error}")));
+                }
+            }
             // A leading command, such as `SELECT`, can also reveal a change of the layout.
             if is_spread != self.namespace.tag().is_none() {
                 is_spread = !is_spread;
@@ -590,6 +643,10 @@ fn command_of(operations: Operations) -> Command {
 }
 
 impl QueuedCommand {
+    fn is_select(&self) -> bool {
+        matches!(self, QueuedCommand::Server(dkc_resp::Request::Connection(command)) if command.name == "select")
+    }
+
     fn reply_mode(&self) -> Option<Replies> {
         if let QueuedCommand::ReplyMode(mode) = self { Some(*mode) } else { None }
     }

@@ -36,7 +36,7 @@ fn decide_with(terms: Terms, lines: &str) -> Write {
 /// Prepares a flush and an `INCR a` for the slots from `first` on.
 fn prepare_flush(first: u16) -> Write {
     let mut part = transaction("incr a");
-    part.all.insert(0, Request::Flush.on_namespace().unwrap());
+    part.all.insert(0, Request::Flush.on_namespace(0).unwrap());
     prepare_with(Terms { slots: Some((first, ALL_SLOTS.end().0)), ..at(1000) }, part)
 }
 
