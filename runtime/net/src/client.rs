@@ -84,6 +84,8 @@ impl Receive for oneshot::Sender<Result<Frame, NetError>> {
 pub trait PushReceiver: Send + Sync {
     /// Handles the body of a [`Kind::Invalidate`] frame.
     fn invalidate(&self, body: Bytes);
+    /// Returns the answer to a [`Kind::SurveyQuestion`]. An empty one has nothing to report.
+    fn answer(&self, question: Bytes) -> Bytes;
     /// Called when the connection has ended. No further message arrives on it.
     fn ended(&self);
 }
@@ -566,12 +568,16 @@ async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: str
 }
 
 fn dispatch(shared: &Shared, batch: Vec<Frame>) {
-    let mut invalidated = Vec::new();
+    let (mut invalidated, mut questions) = (Vec::new(), Vec::new());
     let answered: Vec<(OutstandingRequest, Frame)> = {
         let mut pending = shared.pending.lock();
         let answered = |frame: Frame| match frame.kind {
             Kind::Invalidate => {
                 invalidated.push(frame.body);
+                None
+            }
+            Kind::SurveyQuestion => {
+                questions.push(frame);
                 None
             }
             Kind::ProgressIs => {
@@ -585,6 +591,11 @@ fn dispatch(shared: &Shared, batch: Vec<Frame>) {
     };
     if let Some(unrequested) = shared.unrequested.get() {
         invalidated.into_iter().for_each(|body| unrequested.invalidate(body));
+    }
+    for Frame { id, group, body, .. } in questions {
+        let answer = shared.unrequested.get().map(|unrequested| unrequested.answer(body)).unwrap_or_default();
+        // After a failed send, the server reports that this node has not answered.
+        let _ = shared.sender.send(Kind::SurveyAnswer, id, group, &answer);
     }
     if let Some(last) = answered.iter().map(|(waiting, _)| waiting.since).max() {
         let now = Instant::now();

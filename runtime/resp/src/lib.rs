@@ -52,8 +52,8 @@
 //! - Modules are not supported. The manual (`docs/src/compatibility.md`) lists the differences for scripts,
 //!   channels, streams, users and clients.
 //! - `OBJECT ENCODING` returns the encoding that Redis would choose if the value were written in one step.
-//!   `OBJECT REFCOUNT` always returns 1. `OBJECT IDLETIME` returns the time since the last write, because
-//!   reads are not recorded.
+//!   `OBJECT REFCOUNT` always returns 1. `OBJECT IDLETIME` and `FREQ` are errors, because reads are not
+//!   recorded.
 //! - A command's `HELP` lists only the subcommands that dkc supports.
 //! - `COMMAND GETKEYS` accepts only commands whose arguments are all valid.
 //! - `INFO` counts only the keys of the selected database, and does not count the keys that have an expiry.
@@ -103,10 +103,10 @@ pub mod topology;
 pub mod units;
 
 pub use command::{
-    Access, BlockingCommand, COMMANDS, CommandInfo, Complexity, ConnectionCommand, KeyTransfer, NO_SWAP,
-    REDIS_VERSION, Replies, Request, SCAN_COUNT_DEFAULT, Scan, Subcommand, Subscription, command_docs,
-    command_info, command_list, find, find_whole, info_for_script, key_uses, matching, named, next_seed,
-    request, request_of_script, rows, slave, time, whole_name,
+    Access, BlockingCommand, COMMANDS, CommandInfo, Complexity, ConnectionCommand, KeyTransfer, NO_SAVES,
+    NO_SWAP, REDIS_VERSION, Replies, Request, SCAN_COUNT_DEFAULT, Scan, Subcommand, Subscription,
+    command_docs, command_info, command_list, find, find_whole, info_for_script, key_uses, matching, named,
+    next_seed, request, request_of_script, rows, slave, time, whole_name,
 };
 pub use cursor::Cursor;
 pub use encode::{

@@ -1,12 +1,6 @@
 //! Connects the router to a cache of reads. Servers track the cached reads and push invalidations when the
 //! keys change.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
-use dkc_cluster::wire::decode_invalidate;
-use dkc_net::PushReceiver;
-
 /// The interface of a read cache. The methods run on the tasks that read connections, so they must not block.
 pub trait CachedReads: Send + Sync {
     /// Invalidates the keys with these fingerprints, which are hashes of the namespace and key.
@@ -20,21 +14,5 @@ pub trait CachedReads: Send + Sync {
     /// different name than its caller gave. Fingerprints include the name, so any key may have been written.
     fn note_renamed(&self) {
         self.forget_all();
-    }
-}
-
-/// Forwards the servers' invalidations to the cache, and clears the cache when a connection ends.
-pub(super) struct CacheListener(pub Arc<dyn CachedReads>);
-
-impl PushReceiver for CacheListener {
-    fn invalidate(&self, body: Bytes) {
-        match decode_invalidate(body) {
-            Ok(fingerprints) if !fingerprints.is_empty() => self.0.forget(&fingerprints),
-            _ => self.0.forget_all(),
-        }
-    }
-
-    fn ended(&self) {
-        self.0.forget_all();
     }
 }

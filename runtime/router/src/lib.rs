@@ -57,6 +57,8 @@ mod names;
 mod nearest_replica;
 mod partner;
 mod placement;
+mod pushes;
+mod reach;
 mod read_batch;
 mod relay;
 mod released;
@@ -66,6 +68,7 @@ pub mod ring_answers;
 mod routes;
 mod servers_time;
 mod session;
+mod survey;
 #[cfg(all(any(test, feature = "testing"), not(feature = "simulation")))]
 pub mod testing;
 #[cfg(test)]
@@ -91,14 +94,13 @@ use std::time::Duration;
 
 use batch::ReplyBatch;
 pub use batch::{AdmitValue, Outcome};
-use cached_reads::CacheListener;
 pub use cached_reads::CachedReads;
 use continuity::ConnectedPeriod;
 use dkc_base::ids::{MemberNo, NodeId, RingVersion, TabletId};
 use dkc_base::mutant::AnyMutant;
 use dkc_cluster::config::ServerEntry;
 use dkc_cluster::control::ServerLink;
-use dkc_cluster::ring::RingMap;
+use dkc_cluster::ring::{RingMap, slot_of};
 use dkc_kv::{Command, Reply};
 use dkc_net::{Alpn, Peers, PushReceiver, Target, Tls};
 use dkc_platform::retry::Retry;
@@ -223,6 +225,10 @@ impl RouterOptions {
 pub(crate) struct Shared {
     peers: Peers,
     cluster: dkc_base::ids::ClusterId,
+    node: dkc_base::ids::NodeUuid,
+    answerer: Arc<OnceLock<survey::Answerer>>,
+    /// Signals that the commands now go to another primary (`partner.rs`).
+    switches: tokio::sync::watch::Sender<()>,
     servers: Vec<ServerEntry>,
     deadline_ms: AtomicU64,
     view: RwLock<Option<Arc<View>>>,
@@ -289,10 +295,14 @@ impl Router {
         let identity = options.tls.identity();
         let (node_id, version) = (options.node_id, ring_version.clone());
         let hello = move || identity.hello(node_id, RingVersion(version.load(Ordering::Relaxed)));
-        let listener =
-            options.cache.clone().map(|cache| Arc::new(CacheListener(cache)) as Arc<dyn PushReceiver>);
+        let answerer = Arc::new(OnceLock::new());
+        let listener: Arc<dyn PushReceiver> =
+            Arc::new(pushes::Pushes { cache: options.cache.clone(), answerer: answerer.clone() });
         let shared = Arc::new(Shared {
-            peers: Peers::listening(options.tls, options.alpn, Arc::new(hello), listener),
+            peers: Peers::listening(options.tls, options.alpn, Arc::new(hello), Some(listener)),
+            node: identity.node,
+            answerer,
+            switches: tokio::sync::watch::Sender::new(()),
             cluster: identity.cluster,
             servers: options.servers,
             deadline_ms: AtomicU64::new(options.deadline.as_millis() as u64),
@@ -450,12 +460,30 @@ impl Router {
         }
     }
 
+    /// Executes a read without a key on every tablet that can have keys of its namespace.
+    pub async fn read_namespace(&self, read: dkc_kv::Read) -> Result<Vec<Reply>, RouteError> {
+        let command = Command::Read(read);
+        let namespace = command.namespace();
+        let tablet = || Some(self.current().view()?.ring.tablet_of_slot(slot_of(namespace, b"")));
+        if let Some(only) =
+            tablet().filter(|_| namespace.tag().is_some() && self.resolve(namespace) == *namespace)
+        {
+            match self.execute_on(only, command.clone()).await {
+                Err(error) if error.moved().is_some() => {}
+                // A split has moved the slot.
+                _ if tablet() != Some(only) => {}
+                outcome => return outcome.map(|reply| vec![reply]),
+            }
+        }
+        self.execute_everywhere(command).await?.into_iter().collect()
+    }
+
     /// Executes a read that counts on every tablet, and returns the sums of the records and of the bytes.
     #[doc(hidden)]
     pub async fn count_on_all_tablets(&self, read: dkc_kv::Read) -> Result<(u64, u64), RouteError> {
         let (mut all_records, mut all_bytes) = (0, 0);
-        for outcome in self.execute_everywhere(Command::Read(read)).await? {
-            if let Reply::Count { records, bytes } = outcome? {
+        for reply in self.read_namespace(read).await? {
+            if let Reply::Count { records, bytes } = reply {
                 all_records += records;
                 all_bytes += bytes;
             }

@@ -8,9 +8,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dkc_base::ids::GroupId;
-use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, RoleView};
-use dkc_cluster::wire::{Kind, WIRE_VERSION_FEED};
+use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, LinkState, RoleView};
+use dkc_cluster::wire::{Kind, WIRE_VERSION_FEED, WIRE_VERSION_LINK_STATE};
 use dkc_kv::codec::{pack, unpack};
+
+use dkc_net::Link;
 
 use crate::{Router, Shared};
 
@@ -29,7 +31,10 @@ impl Shared {
 
     async fn ask_role(&self, timeout: Duration) -> Option<RoleView> {
         let FeedReply::Role(view) = self.ask_feed(&FeedRequest::Role, timeout).await? else { return None };
-        self.is_standby.store(view.role == ClusterRole::Standby, Ordering::Relaxed);
+        let was_standby = self.is_standby.swap(view.role == ClusterRole::Standby, Ordering::Relaxed);
+        if was_standby && view.role == ClusterRole::Primary {
+            self.switches.send_replace(());
+        }
         Some(view)
     }
 }
@@ -45,10 +50,49 @@ impl Router {
         let next = other.map_or_else(Weak::new, |other| Arc::downgrade(&other.shared));
         // The lock keeps commands from reaching the next cluster with the names of the previous one.
         let mut successor = self.shared.successor.write();
-        if !successor.ptr_eq(&next) {
-            self.shared.return_to_configured_names();
+        if successor.ptr_eq(&next) {
+            return;
         }
+        if let Some((other, answerer)) = other.zip(self.shared.answerer.get()) {
+            other.answer_surveys(answerer.clone());
+        }
+        self.shared.return_to_configured_names();
         *successor = next;
+        drop(successor);
+        self.shared.cache.iter().for_each(|cache| cache.forget_all());
+        self.shared.switches.send_replace(());
+    }
+
+    /// Returns a receiver that signals each promotion after which this router has another primary. Positions
+    /// in messages and changes lose their meaning then.
+    pub fn switches(&self) -> tokio::sync::watch::Receiver<()> {
+        self.shared.switches.subscribe()
+    }
+
+    /// Asks a standby for the state of its link to the primary. Only the leader of the first tablet knows it.
+    pub async fn standby_link(&self, timeout: Duration) -> Option<LinkState> {
+        let view = self.current().view()?;
+        let ask = |link: &Arc<Link>| {
+            let link = link.clone();
+            Box::pin(async move {
+                let client = link
+                    .client()
+                    .await
+                    .ok()
+                    .filter(|it| it.wire_version() >= WIRE_VERSION_LINK_STATE)
+                    .ok_or(())?;
+                let answer =
+                    client.request(Kind::Feed, GroupId::META, &pack(&FeedRequest::Link), timeout).await;
+                match unpack(&answer.map_err(drop)?.body, "state of the link") {
+                    Ok(FeedReply::Link(state)) => Ok(state),
+                    _ => Err(()),
+                }
+            })
+        };
+        let asked = Vec::from_iter(
+            view.route(0).place.voters.iter().filter_map(|node| view.use_link(*node)).map(ask),
+        );
+        if asked.is_empty() { None } else { Some(futures::future::select_ok(asked).await.ok()?.0) }
     }
 
     /// Completes when a server of this router's own cluster has answered that the cluster is fenced.

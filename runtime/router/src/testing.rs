@@ -244,6 +244,10 @@ async fn serve(
                     let refused = CertifyOutcome::Refused("a script signs nothing".into()).encode();
                     let _ = connection.sender.send(Kind::CertifyAnswer, frame.id, frame.group, &refused);
                 }
+                Kind::Survey => {
+                    let nobody = dkc_kv::codec::pack(&Vec::<dkc_cluster::wire::SurveyAnswer>::new());
+                    let _ = connection.sender.send(Kind::PeerAnswer, frame.id, frame.group, &nobody);
+                }
                 Kind::Feed => {
                     let role = dkc_kv::codec::pack(&FeedReply::Role(*stop.role.lock()));
                     let _ = connection.sender.send(Kind::PeerAnswer, frame.id, frame.group, &role);

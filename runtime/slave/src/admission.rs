@@ -49,6 +49,7 @@ pub(crate) struct Admission {
     login: Arc<Login>,
     traffic: Arc<Traffic>,
     is_admitted: bool,
+    is_of_control_socket: bool,
     /// The connection's slot within the limit on unauthenticated connections. A successful login frees
     /// it, and a logout takes a new one.
     place: Option<HandshakeSlot>,
@@ -105,8 +106,12 @@ impl Admission {
         connections_max: u32,
     ) -> (Admission, EvictionSignal) {
         let is_admitted = !credentials.has_password();
-        let mut admission =
-            Admission { is_admitted, peer, ..Admission::for_control_socket(credentials, traffic) };
+        let mut admission = Admission {
+            is_admitted,
+            peer,
+            is_of_control_socket: false,
+            ..Admission::for_control_socket(credentials, traffic)
+        };
         if is_admitted {
             traffic.logins.evict_stranger_above(unauthenticated_max(traffic, connections_max));
         } else {
@@ -123,6 +128,7 @@ impl Admission {
             login: Arc::default(),
             traffic: traffic.clone(),
             is_admitted: true,
+            is_of_control_socket: true,
             place: None,
             evictions: Arc::default(),
             failed_logins: 0,
@@ -162,6 +168,9 @@ impl Admission {
     /// end an earlier login. On a pair without a password, any password is right for the user `default`.
     pub fn log_in(&mut self, user: &[u8], password: &[u8]) -> bool {
         if !self.has_password() {
+            if user == USER {
+                (self.is_admitted, self.place) = (true, None);
+            }
             return user == USER;
         }
         self.count_login(user == USER && self.credentials.log_in(&self.login, password))
@@ -211,6 +220,17 @@ impl Admission {
         self.login.forget_all();
         self.is_admitted = !self.has_password();
         self.take_login_slot(connections_max);
+    }
+
+    /// Like [`Self::log_out`], also on a pair without a password.
+    pub fn require_login(&mut self, connections_max: u32) {
+        self.login.forget_all();
+        self.is_admitted = false;
+        self.take_login_slot(connections_max);
+    }
+
+    pub fn is_of_control_socket(&self) -> bool {
+        self.is_of_control_socket
     }
 
     pub fn save(&self) -> SavedLogin {

@@ -1,7 +1,7 @@
 //! Describes a command that a batch has already sent. The protocols use this description to build replies,
 //! and the activity statistics use it to find hot keys and big keys.
 
-use dkc_kv::operation::{Act, CompoundAct, KeyAct, StreamAct};
+use dkc_kv::operation::{Act, CompoundAct, StreamAct};
 use dkc_kv::{Adjustment, Command, Expiry, Key, Operations, Read, Write};
 use dkc_platform::clock::of_servers;
 
@@ -66,7 +66,7 @@ pub(crate) fn fallback_write(write: &Write) -> Option<Command> {
 }
 
 fn only_needs_clock(operations: &Operations) -> bool {
-    (operations.is_write() || operations.has(|act| matches!(act, Act::Key(KeyAct::IdleTime))))
+    operations.is_write()
         && !operations.has(Act::changes_data)
         && operations.watched.as_ref().is_none_or(Vec::is_empty)
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use dkc_base::ids::NodeAddress;
@@ -22,7 +23,9 @@ pub(crate) struct PairEmulation {
     addresses: Mutex<Vec<NodeAddress>>,
     /// The siblings that passed their last probe.
     running: Mutex<BTreeSet<NodeAddress>>,
-    /// The latest `+switch-master` message. A client needs no earlier one, because all name this pair.
+    /// Whether this slave is cut off from its cluster, and so sends its clients to a sibling.
+    is_cut_off: AtomicBool,
+    /// The latest `+switch-master` message. A client needs no earlier one.
     switch: watch::Sender<Bytes>,
 }
 
@@ -54,9 +57,29 @@ impl PairEmulation {
         if is_running && addresses.contains(sibling) {
             running.insert(sibling.clone());
         } else if running.remove(sibling)
-            && let (Some(Emulation::Sentinel(name)), Some(own)) = (&self.kind, addresses.first())
+            && let Some(own) = addresses.first().filter(|_| !self.is_cut_off())
         {
-            let [old, new] = [sibling, own].map(|node| format!("{} {}", node.host.as_str(), node.port));
+            self.announce_switch(sibling, own);
+        }
+    }
+
+    /// Records whether this slave is cut off. If that has just begun, a Sentinel sends its clients away.
+    pub fn record_cut_off(&self, is_cut_off: bool) {
+        let (was_cut_off, nodes) = (self.is_cut_off.swap(is_cut_off, Ordering::Relaxed), self.addresses());
+        if let at @ 1.. = self.primary_for(None, &nodes)
+            && !was_cut_off
+        {
+            self.announce_switch(&nodes[0], &nodes[at]);
+        }
+    }
+
+    pub fn is_cut_off(&self) -> bool {
+        self.is_cut_off.load(Ordering::Relaxed)
+    }
+
+    fn announce_switch(&self, old: &NodeAddress, new: &NodeAddress) {
+        if let Some(Emulation::Sentinel(name)) = &self.kind {
+            let [old, new] = [old, new].map(|node| format!("{} {}", node.host.as_str(), node.port));
             self.switch.send_replace(format!("{name} {old} {new}").into());
         }
     }
@@ -68,14 +91,19 @@ impl PairEmulation {
 
     /// Returns the position in `nodes`, a result of [`Self::addresses`], of the primary for a Cluster client.
     /// Siblings that reach each other choose the same one. They prefer a sibling on the client's host, and
-    /// spread other clients by rendezvous hashing, so that no slave gets all the load.
+    /// spread other clients by rendezvous hashing, so that no slave gets all the load. Without a client,
+    /// it is this pair unless that is cut off.
     pub fn primary_for(&self, client: Option<IpAddr>, nodes: &[NodeAddress]) -> usize {
-        let Some(client) = client.filter(|_| nodes.len() >= AGREEING_NODES_MIN) else { return 0 };
-        let (client, running) = (client.to_canonical(), self.running.lock());
+        let running = self.running.lock();
+        let is_healthy = |at: usize, node| if at == 0 { !self.is_cut_off() } else { running.contains(node) };
+        let mut candidates = nodes.iter().enumerate().filter(|(at, node)| is_healthy(*at, *node));
+        let Some(client) = client.filter(|_| nodes.len() >= AGREEING_NODES_MIN) else {
+            return candidates.next().map_or(0, |(at, _)| at);
+        };
+        let client = client.to_canonical();
         let rank = |node: &NodeAddress| {
             (node.host.ip() == Some(client), dkc_script::digest(format!("{client} {node}").as_bytes()))
         };
-        let candidates = nodes.iter().enumerate().filter(|(at, node)| *at == 0 || running.contains(*node));
         candidates.max_by_key(|(_, node)| rank(node)).map_or(0, |(at, _)| at)
     }
 

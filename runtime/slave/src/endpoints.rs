@@ -25,8 +25,9 @@ use crate::listener::{Listener, PairTls, Socket, uses_tls};
 use crate::memcache::Memcache;
 use crate::memory::Memory;
 use crate::protocol::{Protocol, Service};
+use crate::reach::Reach;
 use crate::read_cache::{ReadCache, RecentWrites};
-use crate::resp::Resp;
+use crate::resp::{RedisPairs, Resp};
 use crate::sibling_probe;
 use crate::sources::Sources;
 use crate::statistics::{CounterBaseline, Counters, Traffic};
@@ -53,6 +54,8 @@ pub(super) struct SharedResources {
     pub started: Instant,
     pub workers: Arc<Workers>,
     pub handover: Arc<Handover>,
+    pub reach: Arc<Reach>,
+    pub redis_pairs: Arc<RedisPairs>,
 }
 
 /// An open pair.
@@ -92,8 +95,10 @@ pub(super) fn open(
     shared: &SharedResources,
 ) -> (Endpoint, BoxFuture<'static, ()>) {
     match pair.protocol {
-        config::Protocol::Memcache => listen::<Memcache>(pair, all, socket, second_socket, shared),
-        config::Protocol::Redis => listen::<Resp>(pair, all, socket, second_socket, shared),
+        config::Protocol::Memcache => listen::<Memcache>(pair, all, socket, second_socket, shared, |_| {}),
+        config::Protocol::Redis => {
+            listen::<Resp>(pair, all, socket, second_socket, shared, |it| shared.redis_pairs.add(it))
+        }
     }
 }
 
@@ -103,6 +108,7 @@ fn listen<P: Protocol<Statistics: Default>>(
     socket: Arc<Socket>,
     second_socket: Option<Arc<Socket>>,
     shared: &SharedResources,
+    register: impl FnOnce(&Arc<Service<P>>),
 ) -> (Endpoint, BoxFuture<'static, ()>) {
     let statistics = Arc::<P::Statistics>::default();
     let twin_pairs = Arc::new(TwinPairs::new(&shared.router, pair, all));
@@ -113,7 +119,7 @@ fn listen<P: Protocol<Statistics: Default>>(
     let mut probes = JoinSet::new();
     if pair.emulate.is_some() {
         let name = format!("siblings {}", pair.listen);
-        shared.workers.spawn(&mut probes, &name, sibling_probe::run(emulation.clone()));
+        shared.workers.spawn(&mut probes, &name, sibling_probe::run(emulation.clone(), shared.reach.clone()));
     }
     let upstream = pair.upstream.clone().map(|configured| {
         let SharedResources { router, workers, data_directory, .. } = shared;
@@ -130,6 +136,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         emulation: emulation.clone(),
         is_atomic: is_atomic.clone(),
         orders_by_slot: shared.added.orders_by_slot(pair),
+        reach: shared.reach.clone(),
         outage: Default::default(),
         upstream: upstream.clone(),
         read_cache: ReadCache::for_pair(pair, &shared.own),
@@ -148,6 +155,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         workers: shared.workers.clone(),
         handover: shared.handover.clone(),
     });
+    register(&service);
     let listener = Listener {
         protocol: pair.protocol,
         socket: socket.clone(),

@@ -14,12 +14,15 @@ use dkc_kv::{Command, Read, Reply, Value};
 use dkc_resp::Cursor;
 use dkc_router::RouteError;
 
-use crate::protocol::{Outcome, Protocol, Service};
+use crate::protocol::{Protocol, Service};
 use crate::upstream::{Upstream, without_leftover_marks};
 
 /// The timeout of cluster queries for statistics. Many clients request statistics when they connect and wait
 /// for the reply, so a tablet without a leader must not block them.
 pub(super) const STATS_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The reason why a figure about the keys is missing.
+pub(super) const NOT_COUNTED: &str = "a tablet has not answered in time";
 
 /// Awaits a query for at most [`STATS_TIMEOUT`]. Returns `None` on timeout.
 pub(super) async fn with_stats_timeout<T>(answer: impl Future<Output = T>) -> Option<T> {
@@ -54,18 +57,23 @@ impl<P: Protocol> Service<P> {
         self.router.count_on_all_tablets(Read::Count { namespace: namespace.clone() }).await
     }
 
-    /// Returns the quota of a namespace and the number of evicted keys, for statistics. `None` if there is no
-    /// quota or the cluster does not answer in time.
-    pub async fn quota_for_stats(&self, namespace: &Namespace) -> Option<(Quota, u64)> {
+    /// Returns the quota of a namespace, if it has one. The outer `None` means that the cluster has not answered
+    /// in time.
+    pub async fn quota_for_stats(&self, namespace: &Namespace) -> Option<Option<Quota>> {
         let question = Read::Channels(Box::new(LeaderQuery::new(namespace.clone(), LeaderQueryKind::Quota)));
-        let Reply::Value(Value::Text(packed)) =
-            with_stats_timeout(self.router.execute(Command::Read(question))).await?.ok()?
-        else {
-            return None;
-        };
-        let quota = unpack::<Option<Quota>>(&packed, "quota").ok()??;
+        match with_stats_timeout(self.router.execute(Command::Read(question))).await?.ok()? {
+            Reply::Value(Value::Text(packed)) => unpack(&packed, "quota").ok(),
+            _ => Some(None),
+        }
+    }
+
+    /// Returns the number of evicted keys, or `None` if a tablet fails or does not answer in time.
+    pub async fn evicted_for_stats(&self, namespace: &Namespace) -> Option<u64> {
+        if self.quota_for_stats(namespace).await?.is_none() {
+            return Some(0);
+        }
         let evicted = self.router.count_on_all_tablets(Read::Evicted { namespace: namespace.clone() });
-        Some((quota, with_stats_timeout(evicted).await?.ok()?.0))
+        Some(with_stats_timeout(evicted).await?.ok()?.0)
     }
 
     /// Like [`Self::count`], but returns `None` if a tablet fails or does not answer in time.
@@ -81,12 +89,10 @@ impl<P: Protocol> Service<P> {
         let mut latest = None;
         let count = async {
             while latest.is_none_or(|counts: ExpiryCounts| counts.is_partial) {
-                let read = Command::Read(Read::Expiring { namespace: namespace.clone() });
-                let mut outcomes = self.router.execute_everywhere(read).await.ok()?.into_iter();
-                let add = |sum: ExpiryCounts, outcome: Outcome| {
-                    Some(sum.plus(ExpiryCounts::from_reply(&outcome.ok()?)?))
-                };
-                latest = Some(outcomes.try_fold(ExpiryCounts::default(), add)?);
+                let replies =
+                    self.router.read_namespace(Read::Expiring { namespace: namespace.clone() }).await.ok()?;
+                let add = |sum: ExpiryCounts, reply| Some(sum.plus(ExpiryCounts::from_reply(reply)?));
+                latest = Some(replies.iter().try_fold(ExpiryCounts::default(), add)?);
             }
             Some(())
         };

@@ -132,6 +132,7 @@ mod output;
 mod pairs;
 mod partner;
 mod protocol;
+mod reach;
 mod read_cache;
 mod reported_counters;
 mod resp;
@@ -223,7 +224,12 @@ impl Slave {
         let connections_max = host_limits::FileLimit::of_process().fit(config.parameters.connections_max);
         let in_use =
             ActiveConfig::of_file(directory, NodeFile { config: config.clone(), added: added.clone() });
+        let redis_pairs = Arc::new(resp::RedisPairs::default());
+        let asked = redis_pairs.clone();
+        router.answer_surveys(Arc::new(move |question| asked.answer(&question)));
         let shared = Arc::new(SharedResources {
+            redis_pairs,
+            reach: Arc::default(),
             data_directory: directory.join(layout::DATA_DIR),
             router: router.clone(),
             tls: tls.clone(),
@@ -451,6 +457,10 @@ async fn start(
     workers.spawn(&mut tasks, "certificates", slave.certificates.clone().keep(signer(slave.clone())));
     workers.spawn(&mut tasks, "saved-ring", saved_ring::keep_saving(slave.clone()));
     workers.spawn(&mut tasks, "servers-time", slave.router.clone().follow_servers_time());
+    let watched = slave.clone();
+    workers.spawn(&mut tasks, "reach", async move {
+        watched.shared.reach.watch(&watched.router, || watched.granted.lock().first().cloned()).await;
+    });
     workers.spawn(&mut tasks, "metrics-port", metrics);
     workers.spawn(&mut tasks, "client-timeouts", slave.shared.timeouts.clone().run());
     workers.spawn(&mut tasks, "partner", partner.run());

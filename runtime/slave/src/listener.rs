@@ -239,7 +239,7 @@ impl<P: Protocol> Listener<P> {
     /// Serves one connection, or refuses it if there are too many connections.
     fn connection(
         &self,
-        accepted: AcceptedStream,
+        mut accepted: AcceptedStream,
         wait_state: Arc<WaitState>,
         saved: Option<Box<SavedConnection>>,
     ) -> impl Future<Output = Option<Box<SavedConnection>>> + Send + use<P> {
@@ -247,8 +247,14 @@ impl<P: Protocol> Listener<P> {
         let connections_max = service.connections_max.load(Ordering::Relaxed);
         let (sources, tls) = (self.sources.clone(), self.tls.clone());
         async move {
-            if let AcceptedStream::Tcp(stream) = &accepted {
+            if let AcceptedStream::Tcp(stream) = &mut accepted {
                 keepalive::enable(stream, service.timeouts.stall());
+                if service.emulation.is_cut_off()
+                    && saved.is_none()
+                    && Box::pin(crate::sibling_probe::refuse(stream)).await
+                {
+                    return None;
+                }
             }
             let source = accepted.source();
             let _counted = sources.count(source);

@@ -30,6 +30,7 @@ use crate::handover::Handover;
 use crate::memory::{Memory, MemoryShare};
 use crate::outage::Outage;
 use crate::output::Output;
+use crate::reach::Reach;
 use crate::read_cache::ReadCache;
 use crate::statistics::{CounterBaseline, Counters, Traffic};
 use crate::timeouts::{Timeouts, WaitState};
@@ -347,6 +348,7 @@ pub(crate) struct Service<P: Protocol> {
     /// Whether a pipeline keeps its order only within each slot.
     pub orders_by_slot: bool,
     pub outage: Outage,
+    pub reach: Arc<Reach>,
     /// The store from which applications are migrating, if any.
     pub upstream: Option<Arc<Upstream>>,
     /// The pair's access to the read cache and to follower reads.

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use dkc_cluster::config::Pair;
 use dkc_kv::Value;
-use dkc_resp::acl::{User, user_name};
+use dkc_resp::acl::{DEFAULT, User, user_name};
 use dkc_resp::settings::USERS;
 use serde::Serialize;
 
@@ -100,7 +100,9 @@ async fn set(
     rules: &[SecretText],
     wants_password: bool,
 ) -> Result<(), CommandError> {
-    user_name(name.as_bytes()).map_err(refused)?;
+    if name != DEFAULT {
+        user_name(name.as_bytes()).map_err(refused)?;
+    }
     let version = server.version(USERS).await?;
     let before = reply_strings(server.run(resp_args(&["HGET", USERS, name])).await?).concat();
     let password = NewPassword::generate_if(wants_password)?;
@@ -108,8 +110,18 @@ async fn set(
     let rules =
         rules.iter().map(|rules| &**rules).chain(added.as_deref()).flat_map(|rules| rules.split_whitespace());
     let invalid = |reason| if wants_password { misplaced_password() } else { refused(reason) };
-    let user = User::of_text(&String::from_utf8_lossy(&before)).with(rules).map_err(invalid)?;
-    let write = resp_args(&["HSET", USERS, name, &user.to_string()]);
+    let before = (!before.is_empty()).then(|| User::of_text(&String::from_utf8_lossy(&before)));
+    let stored = User::stored_after(name, before.as_ref(), &Vec::from_iter(rules), true).map_err(invalid)?;
+    let write = match &stored {
+        Some(user) => resp_args(&["HSET", USERS, name, &user.to_string()]),
+        None => resp_args(&["HDEL", USERS, name]),
+    };
+    let is_default_off = if name == DEFAULT {
+        stored.is_some()
+    } else {
+        reply_integer(DEFAULT, server.run(resp_args(&["HEXISTS", USERS, DEFAULT])).await?)? == 1
+    };
+    let user = stored.unwrap_or_else(|| User::of_pair(true));
     match server.run_transaction(vec![write], vec![(Bytes::from(USERS), version)]).await?.as_deref() {
         Some([Value::Integer(_)]) => {
             session.ui.say(&format!("user {name}: {} {}", user.flags().join(" "), user.rights()))
@@ -121,7 +133,7 @@ async fn set(
         }
     }
     password.into_iter().for_each(|password| print_password(session, &password.0));
-    warn_of_open_pairs(session, server)
+    if is_default_off { Ok(()) } else { warn_of_open_pairs(session, server) }
 }
 
 /// Warns of the pairs through which a client has all permissions without a password.

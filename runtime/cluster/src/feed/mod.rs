@@ -162,6 +162,8 @@ pub enum FeedRequest {
     /// Gives the servers the last check of the continuous backup with this name. Earlier releases refuse it.
     #[doc(hidden)]
     ReportCheck(String, BackupCheck),
+    /// Asks a standby about its link to the primary. The reply is [`FeedReply::Link`].
+    Link,
 }
 
 impl FeedRequest {
@@ -201,6 +203,24 @@ pub enum FeedReply {
     Role(RoleView),
     /// The reply to `PartnerCertificate` and `Certify`.
     Certificate(PartnerCertificate),
+    /// The reply to [`FeedRequest::Link`].
+    Link(LinkState),
+}
+
+/// The state of a standby's link to its primary.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkState {
+    /// The time since the primary's last reply, or `None` if this server has had none.
+    pub silent_ms: Option<u64>,
+    /// Whether the standby is copying or comparing all data.
+    pub is_copying: bool,
+}
+
+impl LinkState {
+    /// Returns whether the standby follows its primary. A primary answers every few seconds.
+    pub fn is_up(self) -> bool {
+        self.silent_ms.is_some_and(|ms| ms < 10_000) && !self.is_copying
+    }
 }
 
 impl FeedReply {

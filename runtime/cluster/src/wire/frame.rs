@@ -53,7 +53,7 @@ pub enum BadFrame {
 
 impl Kind {
     /// All frame kinds.
-    pub const ALL: [Kind; 32] = [
+    pub const ALL: [Kind; 35] = [
         Kind::Hello,
         Kind::HelloAccepted,
         Kind::Refused,
@@ -86,6 +86,9 @@ impl Kind {
         Kind::Run,
         Kind::Feed,
         Kind::TermQuery,
+        Kind::Survey,
+        Kind::SurveyQuestion,
+        Kind::SurveyAnswer,
     ];
 
     /// Returns the kind with this number, or `None` if this release does not know it.

@@ -101,6 +101,10 @@ pub const WIRE_VERSION_WITNESSES: u8 = 22;
 /// From this version on, `Reads` may have [`READS_MAX`] reads, and its replies are from moments in their
 /// order.
 pub const WIRE_VERSION_ORDERED_READS: u8 = 22;
+/// The first version with `Kind::Survey`.
+pub const WIRE_VERSION_SURVEYS: u8 = 22;
+/// The first version with `FeedRequest::Link`.
+pub const WIRE_VERSION_LINK_STATE: u8 = 22;
 /// The first version with `NamespaceAct::Scan`.
 pub const WIRE_VERSION_SCANS: u8 = 22;
 /// The body of the `PeerControl` request with which a slave asks for the servers' time. The `PeerAnswer` has
@@ -210,6 +214,13 @@ pub enum Kind {
     /// A leader asks another server for its terms. The body lists groups, each as a u16. The `PeerAnswer` has
     /// a u64 for each, which is 0 if the server takes no part in that group. Since wire version 22.
     TermQuery = 38,
+    /// A slave's [`SlaveSurvey`]. The `PeerAnswer` lists a [`SurveyAnswer`] for each slave that was asked. Since
+    /// wire version 22.
+    Survey = 39,
+    /// A server passes the question of a survey to a slave. Since wire version 22.
+    SurveyQuestion = 40,
+    /// The answer to `SurveyQuestion`, with its id. Since wire version 22.
+    SurveyAnswer = 41,
 }
 
 /// A server's report on a Raft group for which a request is slow.
@@ -278,6 +289,20 @@ pub enum Refusal {
     /// Another reason, as a human-readable message.
     Other(String),
 }
+
+/// A question that a server passes to the connected slaves which may use a namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlaveSurvey {
+    /// The namespace, which the asking slave must be allowed to use too.
+    pub namespace: Namespace,
+    /// The slaves that have already answered.
+    pub except: Vec<NodeUuid>,
+    /// The question, which only slaves understand.
+    pub question: Bytes,
+}
+
+/// One slave's answer to a [`SlaveSurvey`], or the reason why it has given none.
+pub type SurveyAnswer = (NodeUuid, Result<Bytes, String>);
 
 /// The outcome of a slave's signing request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

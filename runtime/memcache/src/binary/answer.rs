@@ -129,6 +129,9 @@ pub fn write_stats(out: &mut BytesMut, head: Head, lines: &[u8]) {
         if line == b"ERROR" {
             return write_status(out, head, Status::NotFound);
         }
+        if let Some(reason) = line.strip_prefix(b"SERVER_ERROR ") {
+            return write_failure(out, head, Status::Temporary, &String::from_utf8_lossy(reason));
+        }
         let Some(row) = line.strip_prefix(b"STAT ") else { continue };
         let end = memchr::memchr(b' ', row).unwrap_or(row.len());
         let (name, value) = (&row[..end], row.get(end + 1..).unwrap_or_default());

@@ -37,12 +37,10 @@ pub struct User {
     further: Vec<Selector>,
 }
 
-/// Validates the name of a user that is to be created, changed or removed. The name `default` is refused.
+/// Validates the name of a user other than `default`.
 pub fn user_name(name: &[u8]) -> Result<&str, String> {
     match std::str::from_utf8(name) {
-        Ok(DEFAULT) => Err("The 'default' user cannot be changed: to give it a password, use \
-                            modify pair --password, or --requirepass with dkc serve"
-            .into()),
+        Ok(DEFAULT) => Err("The 'default' user cannot be removed".into()),
         Ok(name) if name.contains(|letter: char| letter.is_whitespace() || letter.is_control()) => {
             Err("Usernames can't contain spaces or null characters".into())
         }
@@ -60,6 +58,32 @@ impl User {
     /// Returns the user `default` of a pair. It does not include the hash of the pair's password.
     pub fn of_pair(has_password: bool) -> User {
         User { needs_no_password: !has_password, ..User::of_text("on ~* &* +@all") }
+    }
+
+    /// Returns the user, turned on or off.
+    pub fn switched(self, is_on: bool) -> User {
+        User { is_on, ..self }
+    }
+
+    /// Returns what is stored under a name after `ACL SETUSER`. The user `default` can only be turned on and
+    /// off, and is stored only while it is off. `has_password` says whether the pair has a password.
+    pub fn stored_after(
+        name: &str,
+        stored: Option<&User>,
+        rules: &[&str],
+        has_password: bool,
+    ) -> Result<Option<User>, String> {
+        if name != DEFAULT {
+            return stored.cloned().unwrap_or_default().with(rules.iter().copied()).map(Some);
+        }
+        let before = User::of_pair(has_password).switched(stored.is_none());
+        let after = before.clone().with(rules.iter().copied())?;
+        if after.clone().switched(before.is_on).to_string() != before.to_string() {
+            return Err("The 'default' user can only be turned on or off: to give it a password, use \
+                        modify pair --password, or --requirepass with dkc serve"
+                .into());
+        }
+        Ok((!after.is_on).then(User::default))
     }
 
     /// Applies `ACL SETUSER` rules in order, and returns the changed user.
@@ -228,7 +252,7 @@ mod tests {
 
     #[test]
     fn the_refusal_of_the_default_user_has_advice_for_pairs_and_for_serve() {
-        let error = user_name(b"default").unwrap_err();
+        let error = User::stored_after(DEFAULT, None, &[">secret"], false).unwrap_err();
         assert!(error.contains("modify pair --password") && error.contains("--requirepass"), "{error}");
     }
 }

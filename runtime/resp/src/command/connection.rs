@@ -131,8 +131,8 @@ fn client_reply(args: &mut Args<'_>) -> Parse {
     found.map(|(_, replies)| Request::Replies(replies)).ok_or(SYNTAX)
 }
 
-/// Accepts `CLIENT NO-EVICT` and `CLIENT NO-TOUCH` without effect. dkc never evicts clients, and reads never
-/// count for `OBJECT IDLETIME`.
+/// Accepts `CLIENT NO-EVICT` and `CLIENT NO-TOUCH` without effect. dkc never evicts clients, and records no
+/// time of access.
 fn ignored_switch(args: &mut Args<'_>) -> Parse {
     args.takes_any(&["on", "off"]).map(|_| Request::Known(Value::OKAY)).ok_or(SYNTAX)
 }

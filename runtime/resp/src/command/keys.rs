@@ -3,7 +3,7 @@
 use dkc_kv::model::ValuePart;
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, CompoundAct, ExpireCondition, KeyAct, Sort};
-use dkc_kv::{Expiry, RESTORE_MAX_BYTES, rdb};
+use dkc_kv::{Expiry, RESTORE_MAX_BYTES, Value, rdb};
 
 use super::args::{Args, MILLISECONDS, SECONDS};
 use super::databases::move_or_copy;
@@ -58,6 +58,10 @@ pub const ROWS: &[CommandInfo] = &group("generic", [
     row("unlink", -2, Writes, PerItem, Basic, all(REMOVE, REMOVE), KEYSPACE | FAST, delete),
 ]);
 
+const NO_IDLE_TIME: &str = "ERR idle time not tracked: dkc does not record when a key was last read";
+const NO_FREQUENCY: &str =
+    "ERR access frequency not tracked: to find the hot keys of all slaves, run dkc top";
+
 #[rustfmt::skip]
 const OBJECT: &[Subcommand] = &[
     subcommand(
@@ -71,20 +75,18 @@ const OBJECT: &[Subcommand] = &[
     ),
     subcommand(
         row("object|freq", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
-            |args| on_key(args.next()?, KeyAct::Frequency)),
+            |_| Ok(Request::Known(Value::error(NO_FREQUENCY)))),
         &[
             "FREQ <key>",
-            "    Return the access frequency index of the <key>. The returned integer is",
-            "    proportional to the logarithm of the recent access frequency of the key.",
+            "    Return an error, because dkc does not count the accesses of each key.",
         ],
     ),
     subcommand(
         row("object|idletime", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
-            |args| on_key(args.next()?, KeyAct::IdleTime)),
+            |_| Ok(Request::Known(Value::error(NO_IDLE_TIME)))),
         &[
             "IDLETIME <key>",
-            "    Return the idle time of the <key>, that is the approximated number of",
-            "    seconds elapsed since the last access to the key.",
+            "    Return an error, because dkc does not record when a key was last read.",
         ],
     ),
     subcommand(

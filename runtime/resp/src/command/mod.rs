@@ -267,12 +267,22 @@ fn unknown_command_error(args: &[Bytes]) -> ErrorMessage {
         }
         quoted += &format!("'{}' ", truncate(word, QUOTED_MAX_BYTES - quoted.len()));
     }
-    format!(
-        "ERR unknown command '{}', with args beginning with: {quoted}",
-        truncate(&args[0], QUOTED_MAX_BYTES)
-    )
+    let name = truncate(&args[0], QUOTED_MAX_BYTES);
+    match name.to_ascii_lowercase().as_str() {
+        "save" | "bgsave" | "bgrewriteaof" | "sync" | "psync" => {
+            format!("ERR unknown command '{name}': {NO_SAVES}")
+        }
+        "replicaof" | "slaveof" | "failover" | "shutdown" | "migrate" => {
+            format!("ERR unknown command '{name}': only the dkc shell manages the servers")
+        }
+        _ => format!("ERR unknown command '{name}', with args beginning with: {quoted}"),
+    }
     .into()
 }
+
+/// The reason why the commands about `dump.rdb` fail.
+pub const NO_SAVES: &str =
+    "dkc writes no dump.rdb; for a copy of the data, run dkc backup or dkc data export";
 
 fn arity_error(name: &str) -> ErrorMessage {
     format!("ERR wrong number of arguments for '{name}' command").into()

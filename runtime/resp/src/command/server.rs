@@ -217,6 +217,11 @@ pub fn info_for_script(sections: &[Bytes]) -> Value {
         ("Replication", "role:master\r\n".into()),
         ("Cluster", "cluster_enabled:0\r\n".into()),
     ];
+    let absent =
+        ["clients", "memory", "persistence", "stats", "cpu", "commandstats", "errorstats", "keyspace"];
+    if let Some(name) = absent.into_iter().find(|name| is_named(name)) {
+        return Value::error(format!("ERR a script cannot read INFO {name}, because it runs on a server"));
+    }
     let wanted = all.into_iter().filter(|(name, _)| is_wanted(name));
     let wanted: Vec<String> = wanted.map(|(name, fields)| format!("# {name}\r\n{fields}")).collect();
     Value::Text(wanted.join("\r\n").into())

@@ -16,6 +16,7 @@ mod own_program;
 mod queued_frames;
 mod relays;
 mod requests;
+mod surveys;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -26,12 +27,12 @@ use backup_access::BackupAccess;
 pub use backup_access::LateHandler;
 use bytes::Bytes;
 pub use connections::PortConnections;
-use dkc_base::ids::{GroupId, NodeId, NodeUuid};
+use dkc_base::ids::{GroupId, Namespace, NodeId, NodeUuid};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire;
 use dkc_cluster::wire::{CertifyOutcome, Frame, Kind};
-use dkc_kv::codec::pack;
+use dkc_kv::codec::{pack, unpack};
 use dkc_kv::{Capability, Read};
 use dkc_net::certificates::{Certificates, chain_until_s};
 use dkc_net::{Alpn, ConnectedSlaves, Connection, LargeFrames, Peer, Sender, refusal_words};
@@ -50,6 +51,7 @@ use queued_frames::QueuedFrames;
 pub use relays::Relays;
 use requests::Reads;
 pub use requests::Requests;
+pub use surveys::Surveys;
 
 use crate::disk::Disk;
 use crate::rollback_check::RollbackCheck;
@@ -89,8 +91,7 @@ impl QueryCounter {
     }
 }
 
-/// The parts of the server that handle the frames of all connections. This struct only refers to them, and
-/// has no state of its own.
+/// The parts of the server that handle the frames of all connections.
 pub struct NodePort {
     pub requests: Arc<Requests>,
     pub relays: Arc<Relays>,
@@ -109,6 +110,7 @@ pub struct NodePort {
     pub leadership: Arc<Leadership>,
     pub disk: Arc<Disk>,
     pub rollback_check: Arc<RollbackCheck>,
+    pub surveys: Surveys,
 }
 
 /// Serves one admitted connection until it ends, and then cleans up. If the peer was a server and this server
@@ -118,7 +120,9 @@ pub async fn serve(port: Arc<NodePort>, connection: Connection) {
     let sender = connection.sender.clone();
     let server = (connection.alpn == Alpn::Peer).then_some(connection.peer.identity.node);
     let _counted = server.map(|_| port.liveness.count_incoming());
+    port.surveys.add(&connection);
     serve_connection(port.clone(), connection).await;
+    port.surveys.remove(&sender);
     if let Some(node) = server.and_then(|server| port.ring.member(server)) {
         for group in port.replicas.all().into_iter().filter(|group| group.leader() == Some(node)) {
             dkc_platform::task::spawn(async move { group.campaign_after_disconnect(node).await });
@@ -250,6 +254,11 @@ fn dispatch_frames(
                     handle_feed(port.clone(), connection.peer.clone(), frame, connection.sender.clone()),
                 );
             }
+            Kind::Survey => poll_or_queue(
+                work,
+                handle_survey(port.clone(), connection.peer.clone(), frame, connection.sender.clone()),
+            ),
+            Kind::SurveyAnswer => port.surveys.take_answer(&connection.sender, frame),
             Kind::Certify => handle_certify(port, frame, connection),
             Kind::RingWatch => {
                 poll_or_queue(work, handle_ring_watch(port.clone(), frame, connection.sender.clone()))
@@ -411,6 +420,23 @@ async fn handle_ring_watch(port: Arc<NodePort>, frame: Frame, sender: Sender) {
 async fn handle_feed(port: Arc<NodePort>, peer: Peer, frame: Frame, sender: Sender) {
     let reply = port.standby.serve_frame(&peer, sender.wire_version(), &frame.body).await;
     send(&sender, Kind::PeerAnswer, frame.id, frame.group, &pack(&reply));
+}
+
+async fn handle_survey(port: Arc<NodePort>, peer: Peer, frame: Frame, sender: Sender) {
+    let survey: wire::SlaveSurvey = match unpack(&frame.body, "survey of the slaves") {
+        Ok(survey) => survey,
+        Err(error) => return sender.close(&error.to_string()),
+    };
+    let twin = port.replicas.tablets().iter().find_map(|group| group.machine.twin_of(&survey.namespace));
+    let may_use = |peer: &Peer, namespace: &Namespace| {
+        peer.may_use(namespace) || twin.as_ref().is_some_and(|twin| peer.may_use(twin))
+    };
+    let answers = if may_use(&peer, &survey.namespace) {
+        port.surveys.run(survey, may_use).await
+    } else {
+        vec![(peer.identity.node, Err(format!("this slave's certificate is not for {}", survey.namespace)))]
+    };
+    send(&sender, Kind::PeerAnswer, frame.id, frame.group, &pack(&answers));
 }
 
 async fn handle_read_index(port: Arc<NodePort>, frame: Frame, sender: Sender) {

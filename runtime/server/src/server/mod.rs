@@ -321,6 +321,7 @@ impl Server {
             leadership: self.leadership.clone(),
             disk: self.disk.clone(),
             rollback_check: self.rollback_check.clone(),
+            surveys: node_port::Surveys::default(),
         });
         let serve = move |connection| node_port::serve(port.clone(), connection);
         self.workers.spawn(tasks, "member-addresses", sources);

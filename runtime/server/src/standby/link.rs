@@ -14,6 +14,7 @@ use dkc_cluster::wire::{Kind, WIRE_VERSION_FEED, WIRE_VERSION_SWAPS};
 use dkc_kv::codec::{pack, unpack};
 use dkc_net::{Alpn, Client, Identity, NodeRole, Target, Tls};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 /// The timeout of one request to the partner cluster. It can be long, because the connection's pings detect
 /// an unreachable server much sooner.
@@ -39,6 +40,8 @@ struct State {
     /// The token of the last connection, updated with the server addresses and certificate authorities that
     /// the partner reported then.
     refreshed: Option<JoinToken>,
+    /// When the partner last carried out a request.
+    answered_at: Option<Instant>,
 }
 
 impl Link {
@@ -60,11 +63,20 @@ impl Link {
         let answer = client.request(Kind::Feed, GroupId::META, body, REQUEST_TIMEOUT).await;
         let answer = answer.map_err(|error| format!("{}: {error}", client.address()));
         let reply = answer.and_then(|answer| unpack(&answer.body, "reply").map_err(|bad| bad.to_string()));
-        if matches!(reply, Err(_) | Ok(FeedReply::Unavailable(_))) {
-            let mut state = self.state.lock();
-            (state.client, state.failures) = (None, state.failures + 1);
+        let mut state = self.state.lock();
+        match reply {
+            Err(_) | Ok(FeedReply::Unavailable(_)) => {
+                (state.client, state.failures) = (None, state.failures + 1)
+            }
+            Ok(FeedReply::Refused(_)) => {}
+            Ok(_) => state.answered_at = Some(Instant::now()),
         }
         reply
+    }
+
+    /// Returns the time since the partner last carried out a request.
+    pub fn silence(&self) -> Option<Duration> {
+        self.state.lock().answered_at.map(|at| at.elapsed())
     }
 
     /// Returns `token` with the server addresses and certificate authorities that the partner reported at the

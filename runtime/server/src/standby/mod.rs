@@ -31,7 +31,8 @@ use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, Namespace, NodeUuid};
 use dkc_cluster::feed::{
-    ClusterRole, FeedReply, FeedRequest, Order, Pairing, PartnerCertificate, RoleView, StandbyStatus, is_link,
+    ClusterRole, FeedReply, FeedRequest, LinkState, Order, Pairing, PartnerCertificate, RoleView,
+    StandbyStatus, is_link,
 };
 use dkc_cluster::promotion::{OpenOrder, OrderStage, WIRE_VERSION_BOUNDED_PROMOTION};
 use dkc_kv::NOT_EVERYWHERE;
@@ -138,6 +139,13 @@ impl Standby {
     pub async fn serve(&self, request: FeedRequest) -> FeedReply {
         match request {
             FeedRequest::Role => self.role(),
+            FeedRequest::Link => match self.status() {
+                Some(status) => FeedReply::Link(LinkState {
+                    silent_ms: self.context.link.silence().map(|time| time.as_millis() as u64),
+                    is_copying: status.copied_percent.is_some(),
+                }),
+                None => FeedReply::Unavailable("this server does not run the link".into()),
+            },
             FeedRequest::Order(number, Order::Heartbeat) => {
                 self.promotions.record_heartbeat(number, Instant::now());
                 FeedReply::Done
@@ -181,10 +189,10 @@ impl Standby {
     }
 
     /// Answers a request at the node port, from a slave or from a server of the partner cluster. Any peer may
-    /// ask for the role. Other requests depend on the peer's certificate.
+    /// ask for the role and the link. Other requests depend on the peer's certificate.
     pub async fn serve_peer(&self, peer: &Peer, request: FeedRequest) -> FeedReply {
-        if request == FeedRequest::Role {
-            return self.role();
+        if matches!(request, FeedRequest::Role | FeedRequest::Link) {
+            return self.serve(request).await;
         }
         let Some(pairing) = self.pairing() else {
             return FeedReply::Unavailable(format!("this server knows no partner of {}", self.context.name));

@@ -91,7 +91,7 @@ impl PairActivity {
         // the slow log names the request with the most data.
         let mut heaviest: Option<(usize, &'static str, usize)> = None;
         // To save lookups, consecutive requests with the same command name are recorded in one call.
-        let (mut run_name, mut run_length, mut is_counted) = ("", 0, true);
+        let (mut run_name, mut run_length) = ("", 0);
         for (name, positions) in requests {
             command_count += positions.len().max(1);
             if positions.is_empty() {
@@ -101,14 +101,13 @@ impl PairActivity {
             request_count += 1;
             if !std::ptr::eq(name, run_name) {
                 state.times.record(run_name, elapsed_us, run_length);
-                // `redis-cli --hotkeys` asks about every key, which must not make them hot.
-                (run_name, run_length, is_counted) = (name, 0, name != "object|freq");
+                (run_name, run_length) = (name, 0);
             }
             run_length += 1;
             let (first, mut bytes) = (positions.start, 0);
             for place in positions {
                 bytes += batch.sizes[place];
-                if is_counted && let Some(key) = (batch.key_at)(place) {
+                if let Some(key) = (batch.key_at)(place) {
                     state.recent.record_key(key, batch.sizes[place]);
                 }
             }
@@ -155,14 +154,6 @@ impl PairActivity {
 
     pub fn command_times(&self) -> MappedMutexGuard<'_, CommandTimes> {
         MutexGuard::map(self.0.lock(), |state| &mut state.times)
-    }
-
-    /// Returns the estimated number of requests for a key in the last 10 to 20 seconds. It is 0 if the key
-    /// has too few samples to count as hot.
-    pub fn recent_requests(&self, key: &Key) -> u64 {
-        let recent = &mut self.0.lock().recent;
-        recent.advance(Instant::now());
-        recent.requests_for(key)
     }
 
     /// Returns the pair's report. Pass it through [`Activity::merged`], which sorts and limits its lists.

@@ -141,10 +141,6 @@ impl RecentLoad {
         }
     }
 
-    pub fn requests_for(&self, key: &Key) -> u64 {
-        self.hot.get(key.fingerprint()).filter(|row| row.samples >= SAMPLES_MIN).map_or(0, |row| row.requests)
-    }
-
     /// Returns a report without slow commands.
     pub fn report(&self, slave: SlaveId, now: Instant) -> Activity {
         let covered = self.span.map_or(Duration::ZERO, |(started, _)| now.saturating_duration_since(started));

@@ -13,6 +13,7 @@ use super::statistics::WriteKind;
 use super::{Answer, Memcache, VERSION, binary, is_over_quota};
 use crate::output::Output;
 use crate::protocol::{Flow, MultiGet, Part, Service};
+use crate::reach::CUT_OFF;
 use crate::statistics::{Traffic, add};
 
 /// memcached's reply when it has no buffer for a value.
@@ -26,6 +27,9 @@ pub(super) fn answer(
 ) -> Flow {
     match *answer {
         Answer::Text(text) => output.put(text),
+        Answer::Version if service.reach.is_cut_off() => {
+            output.put(format!("SERVER_ERROR {CUT_OFF}\r\n").as_bytes())
+        }
         Answer::Version => write_version(output.buffer(), VERSION),
         Answer::Meta { ref meta, kind } => answer_meta(service, meta, kind, part, output),
         Answer::Write { kind, noreply, .. } => answer_write(service, &part, kind, noreply, output),

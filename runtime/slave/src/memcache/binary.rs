@@ -16,6 +16,7 @@ use super::{Alone, Answer, Memcache, VERSION, is_over_quota};
 use crate::admission::Admission;
 use crate::output::Output;
 use crate::protocol::{Commands, ParseOutcome, Part, Request, Service};
+use crate::reach::CUT_OFF;
 
 /// How a packet is answered.
 #[derive(Debug, Clone, Copy)]
@@ -94,6 +95,9 @@ pub(super) fn answer(
     let kind = match form {
         Form::Command(kind) => kind,
         Form::Status(status) => return write_status(output.buffer(), head, status),
+        Form::Version if service.reach.is_cut_off() => {
+            return write_failure(output.buffer(), head, Status::Temporary, CUT_OFF);
+        }
         Form::Version => return write_text(output.buffer(), head, VERSION),
         Form::Mechanisms => return write_mechanisms(output.buffer(), head),
         Form::LoggedIn => return write_text(output.buffer(), head, "Authenticated"),

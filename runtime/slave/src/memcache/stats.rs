@@ -13,8 +13,10 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeVal;
 
 use super::{Memcache, VERSION};
+use crate::keys::NOT_COUNTED;
 use crate::output::Output;
 use crate::protocol::Service;
+use crate::reach::CUT_OFF;
 
 /// Counters that are always 0, because a slave has no slabs, LRU lists, crawler or log watchers, and its
 /// listener never pauses.
@@ -68,7 +70,10 @@ const SETTINGS: [(&str, &str); 16] = [
 ];
 
 pub(super) async fn stats(service: &Service<Memcache>, word: &[u8], output: &mut Output) {
+    let fail =
+        |output: &mut Output, reason: &str| output.put(format!("SERVER_ERROR {reason}\r\n").as_bytes());
     match word {
+        b"" if service.reach.is_cut_off() => return fail(output, CUT_OFF),
         b"" => write_general(service, output.buffer()).await,
         b"reset" => {
             service.statistics.prefixes.clear();
@@ -76,7 +81,10 @@ pub(super) async fn stats(service: &Service<Memcache>, word: &[u8], output: &mut
             return output.put(b"RESET\r\n");
         }
         b"settings" => write_settings(service, output.buffer()).await,
-        b"items" => write_items(service, output.buffer()).await,
+        b"items" => match service.count_for_stats(&service.namespace).await {
+            Some(counted) => write_items(service, counted, output.buffer()).await,
+            None => return fail(output, NOT_COUNTED),
+        },
         // A slave has no slabs, because the data is on the servers.
         b"slabs" => {
             ["active_slabs", "total_malloced"].iter().for_each(|name| write_stat(output.buffer(), name, &0))
@@ -89,9 +97,10 @@ pub(super) async fn stats(service: &Service<Memcache>, word: &[u8], output: &mut
 }
 
 async fn write_general(service: &Service<Memcache>, out: &mut BytesMut) {
-    let (counted, quota) = futures::join!(
+    let (counted, quota, evicted) = futures::join!(
         service.count_for_stats(&service.namespace),
-        service.quota_for_stats(&service.namespace)
+        service.quota_for_stats(&service.namespace),
+        service.evicted_for_stats(&service.namespace)
     );
     let usage = getrusage(UsageWho::RUSAGE_SELF).ok();
     let connections = service.traffic.connections();
@@ -121,8 +130,10 @@ async fn write_general(service: &Service<Memcache>, out: &mut BytesMut) {
         write_stat(out, "curr_items", &records);
         write_stat(out, "bytes", &bytes);
     }
-    write_stat(out, "limit_maxbytes", &quota.map_or(0, |(quota, _)| quota.bytes_max));
-    write_stat(out, "evictions", &quota.map_or(0, |(_, evicted)| evicted));
+    if let Some(quota) = quota {
+        write_stat(out, "limit_maxbytes", &quota.map_or(0, |quota| quota.bytes_max));
+    }
+    evicted.iter().for_each(|count| write_stat(out, "evictions", count));
     ZEROS.iter().for_each(|name| write_stat(out, name, &0));
 }
 
@@ -144,22 +155,20 @@ async fn write_settings(service: &Service<Memcache>, out: &mut BytesMut) {
     write_stat(out, "detail_enabled", &is_detailed);
     let has_password = if service.credentials.has_password() { "yes" } else { "no" };
     ["auth_enabled_ascii", "ssl_enabled"].iter().for_each(|name| write_stat(out, name, &has_password));
-    let quota = service.quota_for_stats(&service.namespace).await.map(|(quota, _)| quota);
-    write_stat(out, "maxbytes", &quota.map_or(0, |quota| quota.bytes_max));
-    write_stat(
-        out,
-        "evictions",
-        if quota.is_some_and(|quota| quota.policy != Policy::Refuse) { &"on" } else { &"off" },
-    );
+    if let Some(quota) = service.quota_for_stats(&service.namespace).await {
+        let evicts = quota.is_some_and(|quota| quota.policy != Policy::Refuse);
+        write_stat(out, "maxbytes", &quota.map_or(0, |quota| quota.bytes_max));
+        write_stat(out, "evictions", if evicts { &"on" } else { &"off" });
+    }
     SETTINGS.iter().for_each(|(name, value)| write_stat(out, name, value));
 }
 
 /// Writes `stats items`. All keys are reported as slab class 1, which is omitted while it is empty.
-async fn write_items(service: &Service<Memcache>, out: &mut BytesMut) {
-    let Some((records @ 1.., bytes)) = service.count_for_stats(&service.namespace).await else { return };
+async fn write_items(service: &Service<Memcache>, counted: (u64, u64), out: &mut BytesMut) {
+    let (records @ 1.., bytes) = counted else { return };
     write_stat(out, "items:1:number", &records);
     write_stat(out, "items:1:mem_requested", &bytes);
-    let quota = service.quota_for_stats(&service.namespace).await;
-    write_stat(out, "items:1:evicted", &quota.map_or(0, |(_, evicted)| evicted));
+    let evicted = service.evicted_for_stats(&service.namespace).await;
+    evicted.iter().for_each(|count| write_stat(out, "items:1:evicted", count));
     ITEMS_ZEROS.iter().for_each(|name| write_stat(out, &format!("items:1:{name}"), &0));
 }

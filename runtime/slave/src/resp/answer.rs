@@ -64,9 +64,6 @@ impl Resp {
             Answer::One { is_read, is_count, is_mget } => {
                 let outcome = match take_outcome(&mut part.outcomes[0]) {
                     Ok(Reply::NotFound) if *is_count => Ok(Reply::Value(Value::Integer(0))),
-                    Ok(Reply::Value(Value::Fault(Fault::NoFrequency))) => {
-                        Ok(Reply::Value(self.frequency(&part.touched[0])))
-                    }
                     outcome => outcome,
                 };
                 let is_hit =
@@ -208,8 +205,9 @@ impl Resp {
         write_error(output.buffer(), error);
     }
 
-    /// Counts an error that Redis would not give.
+    /// Counts an error reply, and separately one that Redis would not give.
     fn count_refusal(&self, error: &str) {
+        self.service.statistics.count_error(error);
         let Some(reason) = Reason::of(error) else { return };
         self.service.traffic.refusals.count(reason);
         if reason == Reason::CrossSlot {

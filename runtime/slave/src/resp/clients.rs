@@ -1,4 +1,5 @@
 //! Keeps the registry of a pair's connections, for `CLIENT LIST`, `KILL`, `UNBLOCK`, `PAUSE` and `MONITOR`.
+//! `all_pairs.rs` passes those commands to every pair of the application.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -7,9 +8,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dkc_kv::Value;
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::Script;
-use dkc_kv::{Fault, Value};
 use dkc_platform::clock::of_servers;
 use dkc_resp::acl::{DEFAULT, commands_in};
 use dkc_tablet::ANSWER_MAX_BYTES;
@@ -17,12 +18,16 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use super::all_pairs::Findings;
 use super::inbox::{Inbox, PushItem};
-use super::{CommandResult, Resp, SYNTAX};
+use super::{Resp, SYNTAX};
 use crate::activity::{ClientTotals, Meter};
+use crate::protocol::Service;
 
 /// The approximate size at which a line of `MONITOR` output is truncated.
 const MONITORED_MAX_BYTES: usize = 64 * 1024;
+/// How long a pair keeps the lines for a `MONITOR` on another pair.
+const MONITOR_KEPT: Duration = Duration::from_secs(10);
 
 /// The part of a connection's state that other connections can access.
 pub struct Client {
@@ -59,11 +64,19 @@ pub struct ClientDetails {
     pub redirect: Option<u64>,
 }
 
+struct Monitor {
+    /// A bit mask of the databases that it may see.
+    databases: u32,
+    inbox: Arc<Inbox>,
+    /// For a client of another pair, the time by which it must fetch its lines again.
+    expires_at: Option<Instant>,
+}
+
 #[derive(Default)]
 pub struct Clients {
     all: Mutex<BTreeMap<u64, Arc<Client>>>,
-    /// The monitoring clients by id, each with a bit mask of the databases that it may see.
-    monitors: Mutex<BTreeMap<u64, (u32, Arc<Inbox>)>>,
+    /// The monitoring clients by id.
+    monitors: Mutex<BTreeMap<u64, Monitor>>,
     /// The end of the current `CLIENT PAUSE`, and whether it also pauses reads.
     pause: Mutex<Option<(Instant, bool)>>,
     unpaused: Notify,
@@ -80,6 +93,17 @@ impl Clients {
             Arc::new(Client { id, address, since: Instant::now(), totals, shown, killed, inbox, has_inbox });
         self.all.lock().insert(id, client.clone());
         client
+    }
+
+    /// Returns the numbers of clients that subscribe, and that have turned tracking on.
+    pub fn subscribed_and_tracking(&self) -> (usize, usize) {
+        self.all.lock().values().fold((0, 0), |(subscribed, tracking), client| {
+            let shown = client.shown.lock();
+            (
+                subscribed + usize::from(shown.topics != [0; 3]),
+                tracking + usize::from(shown.redirect.is_some()),
+            )
+        })
     }
 
     pub fn remove(&self, id: u64) {
@@ -111,6 +135,12 @@ impl Clients {
         }
     }
 
+    /// Returns false if the client is already monitoring.
+    pub fn add_monitor(&self, id: u64, databases: u32, inbox: Arc<Inbox>) -> bool {
+        self.is_attended.store(true, Ordering::Relaxed);
+        self.monitors.lock().insert(id, Monitor { databases, inbox, expires_at: None }).is_none()
+    }
+
     pub fn end_monitor(&self, id: u64) {
         self.monitors.lock().remove(&id);
     }
@@ -135,7 +165,7 @@ impl Clients {
         }
     }
 
-    pub fn pause(&self, args: &[Bytes]) -> CommandResult {
+    pub fn pause(&self, args: &[Bytes]) -> Result<(), String> {
         let ms = parse_exact(&args[0])
             .and_then(|ms| i32::try_from(ms).ok())
             .ok_or("ERR timeout is not an integer or out of range")?;
@@ -147,20 +177,19 @@ impl Clients {
         let before = pause.filter(|(before, _)| Instant::now() < *before).unwrap_or((until, is_of_all));
         *pause = Some((until.max(before.0), is_of_all || before.1));
         self.is_attended.store(true, Ordering::Relaxed);
-        Ok(Value::OKAY)
+        Ok(())
     }
 
-    pub fn unpause(&self) -> Value {
+    pub fn unpause(&self) {
         *self.pause.lock() = None;
         self.unpaused.notify_waiters();
-        Value::OKAY
     }
 
-    pub fn unblock(&self, args: &[Bytes]) -> CommandResult {
+    pub fn unblock(&self, args: &[Bytes]) -> Result<bool, String> {
         let is_error = parse_either_option(args, ["timeout", "error"])
             .ok_or("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")?;
         let unblock = self.get(&args[0])?.and_then(|client| client.shown.lock().unblock.take());
-        Ok(Value::flag(unblock.is_some_and(|unblock| unblock.send(is_error).is_ok())))
+        Ok(unblock.is_some_and(|unblock| unblock.send(is_error).is_ok()))
     }
 }
 
@@ -177,17 +206,11 @@ fn parse_either_option(args: &[Bytes], options: [&str; 2]) -> Option<bool> {
     }
 }
 
-impl Resp {
-    pub(super) fn inbox_of(&self, client: &Client) -> Arc<Inbox> {
-        let inbox = client.inbox.get_or_init(|| Arc::new(Inbox::new(self.service.memory.share()))).clone();
-        client.has_inbox.notify_one();
-        inbox
-    }
-
+impl Service<Resp> {
     /// Formats a client's line of `CLIENT LIST`. Redis's buffer sizes do not apply to a slave and are 0, but
     /// client libraries expect the fields.
     pub(super) fn client_line(&self, client: &Client) -> String {
-        let is_monitor = self.service.common.clients.is_monitor(client.id);
+        let is_monitor = self.common.clients.is_monitor(client.id);
         let ClientDetails {
             name,
             library,
@@ -212,7 +235,7 @@ impl Resp {
              tot-net-in={} tot-net-out={} tot-cmds={}\n",
             client.id,
             client.address,
-            self.service.listen,
+            self.listen,
             String::from_utf8_lossy(name),
             client.since.elapsed().as_secs(),
             used.elapsed().as_secs(),
@@ -229,13 +252,11 @@ impl Resp {
         )
     }
 
-    /// Returns the clients that match all filters of `CLIENT KILL` or `CLIENT LIST`.
-    fn matching_clients(
-        &self,
-        conditions: &[Bytes],
-        mut skips_self: bool,
-    ) -> Result<Vec<Arc<Client>>, String> {
-        let mut all: Vec<_> = self.service.common.clients.all.lock().values().cloned().collect();
+    /// Returns the clients that match all filters of `CLIENT KILL` or `CLIENT LIST`. `asker` is left out,
+    /// unless a filter says otherwise.
+    fn matching_clients(&self, conditions: &[Bytes], asker: Option<u64>) -> Result<Vec<Arc<Client>>, String> {
+        let mut skips_self = true;
+        let mut all: Vec<_> = self.common.clients.all.lock().values().cloned().collect();
         for pair in conditions.chunks(2) {
             let [name, value] = pair else { return Err(SYNTAX.into()) };
             match (&name.to_ascii_lowercase()[..], &value.to_ascii_lowercase()[..]) {
@@ -246,7 +267,7 @@ impl Resp {
                     all.retain(|client| client.id == id as u64);
                 }
                 (b"addr", _) => all.retain(|client| *value == client.address),
-                (b"laddr", _) => all.retain(|_| *value == self.service.listen),
+                (b"laddr", _) => all.retain(|_| *value == self.listen),
                 (b"user", _) => {
                     all.retain(|client| *value == client.shown.lock().user.as_deref().unwrap_or(DEFAULT))
                 }
@@ -265,51 +286,76 @@ impl Resp {
                 _ => return Err(SYNTAX.into()),
             }
         }
-        all.retain(|client| !skips_self || client.id != self.client.id);
+        all.retain(|client| !skips_self || Some(client.id) != asker);
         Ok(all)
     }
 
-    pub(super) fn list_clients(&self, args: &[Bytes]) -> CommandResult {
+    pub(super) fn list_clients(&self, args: &[Bytes]) -> Result<Findings, String> {
         let all = match args {
             [first, ids @ ..] if first.eq_ignore_ascii_case(b"id") => ids
                 .iter()
-                .filter_map(|id| self.service.common.clients.get(id).transpose())
+                .filter_map(|id| self.common.clients.get(id).transpose())
                 .collect::<Result<_, _>>()?,
-            _ => self.matching_clients(args, false)?,
+            _ => self.matching_clients(args, None)?,
         };
         let mut lines = String::new();
         for client in &all {
             lines += &self.client_line(client);
-            // Limit the reply's size, because client names can be long and the command can repeat an id many
-            // times.
+            // Client names can be long, and the command can repeat an id many times.
             if lines.len() > ANSWER_MAX_BYTES {
-                return Ok(Value::Fault(Fault::AnswerTooLarge));
+                break;
             }
         }
-        Ok(Value::Text(lines.into()))
+        Ok(Findings { count: all.len(), lines, ..Findings::default() })
     }
 
-    pub(super) fn kill_clients(&mut self, args: &[Bytes]) -> CommandResult {
+    pub(super) fn kill_clients(&self, args: &[Bytes], asker: u64) -> Result<Findings, String> {
         let all = match args {
-            [address] => self.matching_clients(&["addr".into(), address.clone()], false)?,
-            _ => self.matching_clients(args, true)?,
+            [address] => self.matching_clients(&["addr".into(), address.clone()], None)?,
+            _ => self.matching_clients(args, Some(asker))?,
         };
-        for client in &all {
-            self.service.common.clients.remove(client.id);
-            if client.id == self.client.id { self.is_closing = true } else { client.killed.notify_one() }
-        }
-        match (args.len(), all.len()) {
-            (1, 0) => Err("ERR No such client".into()),
-            (1, _) => Ok(Value::OKAY),
-            (_, count) => Ok(Value::count(count)),
-        }
+        all.iter().for_each(|client| self.common.clients.remove(client.id));
+        // The asker gets its reply first.
+        all.iter().filter(|client| client.id != asker).for_each(|client| client.killed.notify_one());
+        let has_killed_asker = all.iter().any(|client| client.id == asker);
+        Ok(Findings { count: all.len(), has_killed_asker, ..Findings::default() })
     }
 
-    pub(super) fn monitor(&self) -> CommandResult {
-        let clients = &self.service.common.clients;
-        clients.monitors.lock().insert(self.client.id, (self.open_databases(), self.inbox_of(&self.client)));
+    /// Returns the commands since the last call for this client, if it is connected to another pair.
+    pub(super) fn lines_for_monitor(&self, id: u64, databases: u32) -> Result<Findings, String> {
+        let (clients, mut findings) = (&self.common.clients, Findings::default());
+        if clients.all.lock().contains_key(&id) {
+            return Ok(findings);
+        }
         clients.is_attended.store(true, Ordering::Relaxed);
-        Ok(Value::OKAY)
+        let inbox = {
+            let mut monitors = clients.monitors.lock();
+            let new =
+                || Monitor { databases, inbox: Arc::new(Inbox::new(self.memory.share())), expires_at: None };
+            let monitor = monitors.entry(id).or_insert_with(new);
+            monitor.expires_at = Some(Instant::now() + MONITOR_KEPT);
+            monitor.inbox.clone()
+        };
+        while findings.lines.len() < ANSWER_MAX_BYTES {
+            let items = inbox.take().ok_or("ERR another pair has had no room for the commands")?;
+            if items.is_empty() {
+                break;
+            }
+            for item in items {
+                let PushItem::Command(line) = item else { continue };
+                findings.lines += &String::from_utf8_lossy(&line);
+                findings.lines.push('\n');
+            }
+        }
+        Ok(findings)
+    }
+}
+
+impl Resp {
+    pub(super) fn inbox_of(&self, client: &Client) -> Arc<Inbox> {
+        let inbox = client.inbox.get_or_init(|| Arc::new(Inbox::new(self.service.memory.share()))).clone();
+        client.has_inbox.notify_one();
+        inbox
     }
 
     pub(super) fn is_monitored(&self) -> bool {
@@ -345,10 +391,10 @@ impl Resp {
             let _ = write!(line, " \"{}\"", word.escape_ascii().to_string().replace("\\'", "'"));
         }
         let line = Bytes::from(line);
-        for (_, inbox) in
-            clients.monitors.lock().values().filter(|(databases, _)| databases >> self.database & 1 == 1)
-        {
-            inbox.put(PushItem::Command(line.clone()));
+        let (mut monitors, now) = (clients.monitors.lock(), Instant::now());
+        monitors.retain(|_, monitor| monitor.expires_at.is_none_or(|at| now < at));
+        for monitor in monitors.values().filter(|monitor| monitor.databases >> self.database & 1 == 1) {
+            monitor.inbox.put(PushItem::Command(line.clone()));
         }
     }
 }

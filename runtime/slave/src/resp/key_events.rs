@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_kv::events::KeyEvents;
 use dkc_kv::operation::{Act, NamespaceAct};
-use dkc_kv::{Command, Operation, Operations, Reply, Value, Write};
+use dkc_kv::{Command, Operation, Operations, Refusal, Reply, Value, Write};
 use dkc_platform::concurrent::join_all;
 use dkc_router::RouteError;
 
@@ -60,15 +60,12 @@ impl Resp {
     }
 
     pub(super) async fn set_key_events(&self, letters: String) -> Result<(), String> {
-        // Otherwise a subscription in between would turn the events on again.
-        if letters.is_empty() {
-            self.save_copy("").await?;
-        }
+        // The copy comes first, because a subscription in between would restore the old one.
+        self.save_copy(&letters).await?;
         self.store_letters(self.database, &self.namespace, &letters)
             .await
-            .map_err(|it| error_message(&it))?;
-        self.set_in_other_databases(&letters).await.map_err(|it| error_message(&partly_done(it)))?;
-        if letters.is_empty() { Ok(()) } else { self.save_copy(&letters).await }
+            .map_err(|it| error_message(&partly_done(it)))?;
+        self.set_in_other_databases(&letters).await.map_err(|it| error_message(&partly_done(it)))
     }
 
     async fn save_copy(&self, letters: &str) -> Result<(), String> {
@@ -80,16 +77,29 @@ impl Resp {
         Settings::default().change(&self.service, copy).await.map(drop)
     }
 
-    /// Applies the copy if one of the names concerns key events, and they are off. A standby refuses that.
-    pub(super) async fn restore_key_events(&self, names: &[Bytes]) {
-        if names.iter().any(|name| name.starts_with(CHANNELS))
-            && self.letters_of(&self.namespace).await.is_ok_and(|letters| letters.is_empty())
-            && let Ok(saved) = Settings::<SavedConfig>::default().latest(&self.service).await
-            && let Some(SavedConfig(letters)) = saved.get(NAME).map(Arc::as_ref)
-            && self.store_letters(self.database, &self.namespace, letters).await.is_ok()
-            && let Err(error) = self.set_in_other_databases(letters).await
-        {
-            tracing::warn!(%error, "key events not restored in all databases");
+    /// Applies the copy if one of these channels or patterns may concern key events, and the selected database
+    /// has other letters. After an error, a subscriber could miss events.
+    pub(super) async fn restore_key_events(&self, names: &[Bytes]) -> Result<(), String> {
+        let may_match = |name: &Bytes| match name.iter().position(|byte| b"*?[\\".contains(byte)) {
+            Some(fixed) if fixed < CHANNELS.len() => CHANNELS.starts_with(&name[..fixed]),
+            _ => name.starts_with(CHANNELS),
+        };
+        if !names.iter().any(may_match) {
+            return Ok(());
+        }
+        let saved = Settings::<SavedConfig>::default().latest(&self.service).await?;
+        let Some(SavedConfig(letters)) = saved.get(NAME).map(Arc::as_ref) else { return Ok(()) };
+        let restore = async {
+            if self.letters_of(&self.namespace).await? != *letters {
+                self.store_letters(self.database, &self.namespace, letters).await?;
+                self.set_in_other_databases(letters).await?;
+            }
+            Ok::<(), RouteError>(())
+        };
+        match restore.await {
+            // A standby publishes no events. Its promotion disconnects the subscriber.
+            Err(error) if error.refusal() == Some(Refusal::ReadOnly) => Ok(()),
+            restored => restored.map_err(|error| error_message(&error)),
         }
     }
 

@@ -5,6 +5,7 @@
 //! transaction, and sends any other command unchanged to the tablet of its first key. Only a pair that allows
 //! stale reads runs the former key by key.
 
+mod all_pairs;
 mod answer;
 mod barriers;
 mod blocking;
@@ -34,6 +35,7 @@ mod waiters;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
+pub(super) use all_pairs::RedisPairs;
 use barriers::Form;
 use blocking::WaitProgress;
 use bytes::{Bytes, BytesMut};
@@ -79,6 +81,7 @@ use crate::protocol::{
     CommandTarget, Commands, Fallback, Flow, MultiGet, Outcome, ParseOutcome, Part, Protocol, Request,
     Service,
 };
+use crate::reach::CUT_OFF;
 use crate::timeouts::WaitState;
 use crate::upstream::Dialect;
 
@@ -131,6 +134,8 @@ pub(super) struct Resp {
     client: Arc<Client>,
     /// The ACL user and its name, or `None` for the user `default`.
     user: Option<(String, Arc<User>)>,
+    /// Whether the connection has yet to find out that the user `default` is on (see `default_user.rs`).
+    is_default_unchecked: bool,
     tracking: Option<Tracking>,
     purpose: ExpectedRole,
     has_answered_info: bool,
@@ -254,6 +259,7 @@ impl Protocol for Resp {
         let meter = Meter::new(admission.peer, service.namespace.clone());
         let client = service.common.clients.add(service.statistics.next_client(), &meter);
         Resp {
+            is_default_unchecked: !admission.is_of_control_socket(),
             admission,
             meter,
             command: "",
@@ -579,8 +585,6 @@ impl Resp {
         parsed: &dkc_resp::RespParseOutcome,
         input_bytes: usize,
     ) -> Option<ParseOutcome<Resp>> {
-        let is_login =
-            |name: &Bytes| ALWAYS_ALLOWED.iter().any(|word| name.eq_ignore_ascii_case(word.as_bytes()));
         match parsed {
             dkc_resp::RespParseOutcome::Command(args) if is_login(&args[0]) => None,
             dkc_resp::RespParseOutcome::Broken(_) | dkc_resp::RespParseOutcome::Foreign => None,
@@ -616,7 +620,12 @@ impl Resp {
         };
         let keys = self.keys_to_track(&request);
         let is_paused = self.service.common.clients.paused_until(|| self.is_write(&request)).is_some();
-        if is_paused || !keys.is_empty() || !self.is_user_fresh() || self.lacks_library(&request) {
+        if is_paused
+            || !keys.is_empty()
+            || !self.is_user_fresh()
+            || self.lacks_library(&request)
+            || self.must_check_default(&request)
+        {
             self.held = Some(Box::new((args, request)));
             return ParseOutcome::Alone(Alone::Prepare(keys));
         }
@@ -684,6 +693,9 @@ impl Resp {
         // The parser's constant reply to `ROLE` serves scripts, which run only on a primary.
         let request = match self.command {
             ROLE => dkc_resp::Request::Connection(ConnectionCommand { name: ROLE, words: Vec::new() }),
+            "ping" if self.service.reach.is_cut_off() && self.purpose != ExpectedRole::Sentinel => {
+                dkc_resp::Request::Known(Value::error(format!("MASTERDOWN {CUT_OFF}")))
+            }
             _ => request,
         };
         if self.transaction.is_open()
@@ -741,8 +753,13 @@ impl Resp {
         }
     }
 
+    fn connections_max(&self) -> u32 {
+        self.service.connections_max.load(Ordering::Relaxed)
+    }
+
     fn reset(&mut self) {
-        self.admission.log_out(self.service.connections_max.load(Ordering::Relaxed));
+        self.admission.log_out(self.connections_max());
+        self.is_default_unchecked = !self.admission.is_of_control_socket();
         self.transaction = Transaction::default();
         self.unanswered.reset();
         self.version = Version::Two;
@@ -818,6 +835,10 @@ impl Resp {
     }
 }
 
+fn is_login(name: &Bytes) -> bool {
+    ALWAYS_ALLOWED.iter().any(|word| name.eq_ignore_ascii_case(word.as_bytes()))
+}
+
 fn is_mget(operation: &Operation) -> bool {
     matches!(operation.act, Act::String(StringAct::GetMany { .. }))
 }
@@ -839,11 +860,6 @@ fn command(namespace: &Namespace, operation: Operation) -> Command {
         }
         Act::Key(KeyAct::Delete { others }) if others.is_empty() => {
             Command::Write(Write::Delete { key: full_key(key), version: None })
-        }
-        // A tablet's clock moves only with a log entry, so a read would find no idle time on a quiet tablet.
-        act @ Act::Key(KeyAct::IdleTime) => {
-            let operations = Operations::one(namespace.clone(), Operation { key, act });
-            Command::Write(Write::Operations(Box::new(operations)))
         }
         act => {
             let operations = Operations::one(namespace.clone(), Operation { key, act });

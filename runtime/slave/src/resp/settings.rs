@@ -1,5 +1,5 @@
 //! Caches the ACL users or the function libraries of a pair's namespace (`dkc_resp::settings`). They are read
-//! on demand, so a pair that uses neither causes no load on the servers.
+//! on demand, so a pair with neither named users nor new connections causes no load on the servers.
 //!
 //! *Invariant:* a command uses a cached copy only if it is less than [`TTL`] old, and otherwise reads from
 //! the cluster first. The copy includes every change made through this pair.
@@ -62,8 +62,8 @@ impl<T: Setting> Settings<T> {
     }
 
     /// Returns the cached copy, regardless of its age.
-    pub fn last(&self) -> Arc<SettingsByName<T>> {
-        self.last.lock().as_ref().map(|last| last.all.clone()).unwrap_or_default()
+    pub fn if_known(&self) -> Option<Arc<SettingsByName<T>>> {
+        self.last.lock().as_ref().map(|last| last.all.clone())
     }
 
     /// Returns a copy that includes every change completed before this call.

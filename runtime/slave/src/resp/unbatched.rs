@@ -11,7 +11,7 @@ use dkc_router::{MOVES_MAX, RouteError};
 use super::answer::value_of;
 use super::pubsub::hub::inquire;
 use super::repeats::Repeats;
-use super::{Alone, RESET, Resp};
+use super::{Alone, NOAUTH, RESET, Resp, is_login};
 use crate::connection::large_replies::read_bounded;
 use crate::memory::MemoryShare;
 use crate::output::Output;
@@ -113,6 +113,14 @@ impl Resp {
         self.service.common.clients.end_of_pause(is_write).await;
         wait_state.set_idle(false);
         let Some((args, mut request)) = self.held.take().map(|held| *held) else { return };
+        if self.must_check_default(&request) {
+            let checked = Box::pin(self.check_default(&request)).await;
+            let is_refused = !self.admission.is_admitted() && !is_login(&args[0]);
+            if let Some(reason) = checked.err().or(is_refused.then(|| NOAUTH.into())) {
+                self.transaction.mark_aborted();
+                return self.write_counted_error(&reason, output);
+            }
+        }
         if self.lacks_library(&request)
             && let Err(reason) = self.service.common.libraries.latest(&self.service).await
         {

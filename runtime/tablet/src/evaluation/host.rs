@@ -6,7 +6,7 @@ use dkc_cluster::config::DATABASES;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::channels::{self, LeaderQueryKind, Message};
 use dkc_kv::number::parse_exact;
-use dkc_kv::operation::{Act, DatabaseRequest, NamespaceAct, Script};
+use dkc_kv::operation::{Act, DatabaseRequest, Script};
 use dkc_kv::quota::{is_use, may_grow};
 use dkc_kv::{
     Capability, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, Operation, Operations, VALUE_MAX_BYTES_LIMIT, Value,

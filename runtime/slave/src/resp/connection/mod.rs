@@ -1,6 +1,7 @@
 //! Implements the commands about the connection and the server, such as `HELLO`, `AUTH`, `SELECT` and
 //! `COMMAND`.
 
+mod default_user;
 pub(super) mod reply_suppression;
 pub(super) mod users;
 
@@ -12,10 +13,11 @@ use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, KeyAct};
 use dkc_kv::{Command, Operation, Operations, Value};
 use dkc_platform::clock::of_servers;
-use dkc_resp::slave::SlaveCommand;
+use dkc_resp::slave::{ScriptVerb, SlaveCommand};
 use dkc_resp::{COMMANDS, ConnectionCommand, Version, time};
 use dkc_router::RouteError;
 
+use super::all_pairs::Task;
 use super::answer::{error_message, unimplemented};
 use super::introspection::discovery;
 use super::{CommandResult, REDIS_VERSION, Resp, text};
@@ -23,6 +25,7 @@ use crate::admission::USER;
 use crate::databases::{DATABASES, namespace_of};
 use crate::keys::with_stats_timeout;
 use crate::memory::MemoryShare;
+use default_user::Patience;
 
 const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> \
     option can be used to authenticate the client and select the RESP protocol version at the same time";
@@ -41,9 +44,9 @@ impl Resp {
             SlaveCommand::Auth => self.auth(args).await.map(|()| Value::OKAY),
             SlaveCommand::Select => self.select(&args[0]).await,
             SlaveCommand::Role => Ok(self.role().await),
-            SlaveCommand::Monitor => self.monitor(),
+            SlaveCommand::Monitor => self.on_all_pairs(Task::Monitor(self.open_databases())).await,
             SlaveCommand::Wait | SlaveCommand::WaitAof => self.wait(args).await,
-            SlaveCommand::LastSave => Ok(Value::Integer((of_servers::now_ms() / 1000) as i64)),
+            SlaveCommand::LastSave => Err(format!("ERR {}", dkc_resp::NO_SAVES)),
             SlaveCommand::Acl(verb) => self.acl(verb, args).await,
             SlaveCommand::Function(verb) => self.function(verb, args, share).await,
             SlaveCommand::SlowLog(verb) => self.slow_log(verb, args),
@@ -56,20 +59,17 @@ impl Resp {
                 self.set_name(client_name(&args[0])?);
                 Ok(Value::OKAY)
             }
-            SlaveCommand::ClientInfo => Ok(text(self.client_line(&self.client))),
-            SlaveCommand::ClientList => self.list_clients(args),
-            SlaveCommand::ClientKill => self.kill_clients(args),
-            SlaveCommand::ClientUnblock => self.service.common.clients.unblock(args),
-            SlaveCommand::ClientPause => self.service.common.clients.pause(args),
-            SlaveCommand::ClientUnpause => Ok(self.service.common.clients.unpause()),
+            SlaveCommand::ClientInfo => Ok(text(self.service.client_line(&self.client))),
+            SlaveCommand::ClientList => self.on_all_pairs(Task::List(args.clone())).await,
+            SlaveCommand::ClientKill => self.on_all_pairs(Task::Kill(args.clone())).await,
+            SlaveCommand::ClientUnblock => self.on_all_pairs(Task::Unblock(args.clone())).await,
+            SlaveCommand::ClientPause => self.on_all_pairs(Task::Pause(args.clone())).await,
+            SlaveCommand::ClientUnpause => self.on_all_pairs(Task::Unpause).await,
             SlaveCommand::ClientTracking => self.set_tracking(args).await,
             SlaveCommand::ClientCaching => self.client_caching(&args[0]),
             SlaveCommand::ClientGetRedir => Ok(self.redirect()),
             SlaveCommand::ClientTrackingInfo => Ok(self.tracking_info()),
-            SlaveCommand::ClientSetInfo => {
-                self.set_library(&args[0], &args[1]);
-                Ok(Value::OKAY)
-            }
+            SlaveCommand::ClientSetInfo => self.set_library(&args[0], &args[1]),
             SlaveCommand::CommandCount => Ok(Value::count(COMMANDS.len())),
             SlaveCommand::DescribeCommands => Ok(dkc_resp::command_info(args)?),
             SlaveCommand::CommandList => Ok(dkc_resp::command_list(args)?),
@@ -83,13 +83,15 @@ impl Resp {
             SlaveCommand::ConfigSet => self.config_set(args).await,
             SlaveCommand::ConfigResetStat => {
                 self.service.reset_shown_counts();
+                self.service.statistics.reset_errors();
                 *self.service.activity.command_times() = Default::default();
                 Ok(Value::OKAY)
             }
             SlaveCommand::Time => Ok(time(of_servers::now_ms())),
+            SlaveCommand::ScriptCache(ScriptVerb::Flush) => self.on_all_pairs(Task::FlushScripts).await,
             SlaveCommand::ScriptCache(verb) => self.service.common.scripts.answer(verb, args),
             SlaveCommand::Info => {
-                let info = self.info(args).await;
+                let info = self.info(args).await?;
                 Ok(text(self.hide_role_from_ready_check(args, info)))
             }
         }
@@ -100,14 +102,14 @@ impl Resp {
         self.client.shown.lock().name = name;
     }
 
-    /// Implements `CLIENT SETINFO`. An unknown attribute or an invalid value is ignored.
-    fn set_library(&self, attribute: &[u8], value: &Bytes) {
-        let is_meant = |name: &str| attribute.eq_ignore_ascii_case(name.as_bytes());
-        if let Some(at) = ["lib-name", "lib-ver"].into_iter().position(is_meant)
-            && let Ok(value) = client_name(value)
-        {
-            self.client.shown.lock().library[at] = value;
-        }
+    /// Implements `CLIENT SETINFO`.
+    fn set_library(&self, attribute: &[u8], value: &Bytes) -> CommandResult {
+        let (names, attribute) = (["lib-name", "lib-ver"], String::from_utf8_lossy(attribute));
+        let at = names.iter().position(|name| attribute.eq_ignore_ascii_case(name));
+        let at = at.ok_or_else(|| format!("ERR Unrecognized option '{attribute}'"))?;
+        self.client.shown.lock().library[at] = client_name(value)
+            .map_err(|_| format!("ERR {attribute} cannot contain spaces, newlines or special characters."))?;
+        Ok(Value::OKAY)
     }
 
     async fn hello(&mut self, args: &[Bytes]) -> Result<Value, String> {
@@ -192,7 +194,11 @@ impl Resp {
             if self.log_in_as(user, password).await? {
                 return Ok(());
             }
-        } else if self.admission.log_in(user, password) {
+        } else if self.is_default_on(Patience::Brief).await != Ok(false)
+            && self.admission.log_in(user, password)
+        {
+            // The next command checks again if the users could not be read.
+            self.is_default_unchecked = !self.admission.is_of_control_socket();
             self.set_user(None);
             return Ok(());
         }

@@ -19,6 +19,7 @@ use dkc_resp::{Request, settings};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::default_user::is_on;
 use crate::resp::settings::{Setting, SettingsByName};
 use crate::resp::{CommandResult, Resp, text};
 
@@ -149,11 +150,12 @@ impl Resp {
     }
 
     fn log_denial(&self, reason: &str, object: &str, user: &str) {
+        self.service.statistics.count_denial(reason);
         let context = if self.transaction.is_open() { "multi" } else { "toplevel" };
         let fields =
             [reason, context, object, user].map(|name| name.chars().take(LOGGED_MAX_CHARS).collect());
         let (denials, updated_ms) = (&self.service.common.denials, of_servers::now_ms());
-        let (client, mut log) = (self.client_line(&self.client), denials.log.lock());
+        let (client, mut log) = (self.service.client_line(&self.client), denials.log.lock());
         let same = log.iter().position(|denial| denial.fields == fields).and_then(|place| log.remove(place));
         let (count, id, created_ms) = match same {
             Some(same) => (same.count + 1, same.id, same.created_ms),
@@ -165,7 +167,8 @@ impl Resp {
 
     async fn all_users(&self) -> Result<SettingsByName<User>, String> {
         let mut all = SettingsByName::clone(&*self.service.common.users.latest(&self.service).await?);
-        all.insert(DEFAULT.into(), Arc::new(User::of_pair(self.admission.has_password())));
+        let default = User::of_pair(self.admission.has_password()).switched(is_on(&all));
+        all.insert(DEFAULT.into(), Arc::new(default));
         Ok(all)
     }
 
@@ -217,7 +220,8 @@ impl Resp {
                     .inspect(|_| self.service.common.clients.close_for_users(&names, self.client.id))?
             }
             AclVerb::SetUser => {
-                let name = user_name(&words[0]).map_err(refused)?;
+                let name =
+                    if words[0] == DEFAULT { DEFAULT } else { user_name(&words[0]).map_err(refused)? };
                 let rules: Vec<&str> = words[1..]
                     .iter()
                     .map(|rule| str::from_utf8(rule))
@@ -225,8 +229,9 @@ impl Resp {
                     .map_err(|_| "ERR rules are UTF-8")?;
                 users
                     .change(&self.service, |all| {
-                        let user = all.entry(name.into()).or_default();
-                        *user = Arc::new(User::clone(user).with(rules.iter().copied()).map_err(refused)?);
+                        let (before, has_password) = (all.remove(name), self.admission.has_password());
+                        let after = User::stored_after(name, before.as_deref(), &rules, has_password);
+                        all.extend(after.map_err(refused)?.map(|user| (name.into(), Arc::new(user))));
                         Ok(Value::OKAY)
                     })
                     .await?

@@ -16,6 +16,7 @@ use dkc_resp::units::size_bytes;
 
 use crate::activity::SLOW_LOG_MAX;
 use crate::databases::DATABASES;
+use crate::keys::NOT_COUNTED;
 use crate::resp::answer::error_message;
 use crate::resp::{CommandResult, Resp, SYNTAX, text};
 
@@ -46,7 +47,8 @@ impl Resp {
         is_requested: impl Fn(&str) -> bool,
     ) -> Result<Vec<(&'static str, String)>, String> {
         let quota = if is_requested("maxmemory") || is_requested("maxmemory-policy") {
-            self.service.quota_for_stats(&self.namespace).await
+            let quota = self.service.quota_for_stats(&self.namespace).await;
+            quota.ok_or_else(|| format!("CLUSTERDOWN the quota is unknown, because {NOT_COUNTED}"))?
         } else {
             None
         };
@@ -61,14 +63,12 @@ impl Resp {
             ("databases", DATABASES.to_string()),
             (SPIKE_THRESHOLD, spike_ms.to_string()),
             ("maxclients", self.service.connections_max.load(Ordering::Relaxed).to_string()),
-            ("maxmemory", quota.map_or(0, |(quota, _)| quota.bytes_max).to_string()),
-            (
-                "maxmemory-policy",
-                quota.map_or(Policy::Refuse, |(quota, _)| quota.policy).in_redis().to_owned(),
-            ),
+            ("maxmemory", quota.map_or(0, |quota| quota.bytes_max).to_string()),
+            ("maxmemory-policy", quota.map_or(Policy::Refuse, |quota| quota.policy).in_redis().to_owned()),
             (
                 EVENTS,
                 if is_requested(EVENTS) {
+                    Box::pin(self.restore_key_events(&["*".into()])).await?;
                     self.key_events().await.map_err(|error| error_message(&error))?
                 } else {
                     String::new()

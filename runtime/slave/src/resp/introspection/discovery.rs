@@ -82,7 +82,7 @@ pub(crate) fn cluster(
         ClusterVerb::KeySlot => Value::Integer(cluster_slot(&args[0]).into()),
         ClusterVerb::MyId => text(id_of(&own)),
         ClusterVerb::MyShardId => text(id_of(primary)),
-        ClusterVerb::Info => text(cluster_info(nodes.len())),
+        ClusterVerb::Info => text(cluster_info(nodes.len(), emulation.is_cut_off())),
         ClusterVerb::Nodes => {
             text(nodes.iter().map(|node| node_line(node, &own, primary)).collect::<String>())
         }
@@ -102,9 +102,10 @@ pub(crate) fn cluster(
     })
 }
 
-fn cluster_info(nodes: usize) -> String {
+fn cluster_info(nodes: usize, is_cut_off: bool) -> String {
+    let state = if is_cut_off { "fail" } else { "ok" };
     format!(
-        "cluster_state:ok\r\ncluster_slots_assigned:{CLUSTER_SLOTS}\r\ncluster_slots_ok:{CLUSTER_SLOTS}\r\n\
+        "cluster_state:{state}\r\ncluster_slots_assigned:{CLUSTER_SLOTS}\r\ncluster_slots_ok:{CLUSTER_SLOTS}\r\n\
          cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{nodes}\r\ncluster_size:1\r\n\
          cluster_current_epoch:1\r\ncluster_my_epoch:1\r\ncluster_stats_messages_sent:0\r\n\
          cluster_stats_messages_received:0\r\n"
@@ -143,6 +144,7 @@ pub(crate) fn sentinel(emulation: &PairEmulation, verb: SentinelVerb, args: &[By
     // Some clients refuse to work without a replica or a second Sentinel, so a single pair lists itself.
     let siblings = if siblings.is_empty() { &nodes[..] } else { siblings };
     let sentinels = Vec::from_iter(siblings.iter().cloned().chain(emulation.second_sentinel(own)));
+    let primary = &nodes[emulation.primary_for(None, &nodes)];
     let is_known = args.first().is_none_or(|requested| requested == name);
     let master = || {
         let (replicas, others) = (siblings.len().to_string(), sentinels.len().to_string());
@@ -152,16 +154,16 @@ pub(crate) fn sentinel(emulation: &PairEmulation, verb: SentinelVerb, args: &[By
             ("num-other-sentinels", &others),
             ("quorum", "1"),
         ];
-        describe_instance(name, own, "master", &more)
+        describe_instance(name, primary, "master", &more)
     };
     let each = |listed: &[NodeAddress], flags, more: &[(&'static str, &str)]| {
         Value::Array(
             listed.iter().map(|node| describe_instance(&node.to_string(), node, flags, more)).collect(),
         )
     };
-    let port = own.port.to_string();
+    let port = primary.port.to_string();
     Ok(match verb {
-        SentinelVerb::GetMasterAddrByName if is_known => Value::Array(vec![host(own), text(port)]),
+        SentinelVerb::GetMasterAddrByName if is_known => Value::Array(vec![host(primary), text(port)]),
         SentinelVerb::GetMasterAddrByName => Value::NilArray,
         _ if !is_known => return Err("ERR No such master with that name".into()),
         SentinelVerb::MyId => text(id_of(own)),
@@ -169,8 +171,11 @@ pub(crate) fn sentinel(emulation: &PairEmulation, verb: SentinelVerb, args: &[By
         SentinelVerb::Masters => Value::Array(vec![master()]),
         SentinelVerb::Sentinels => each(&sentinels[..], "sentinel", &[]),
         SentinelVerb::Replicas | SentinelVerb::Slaves => {
-            let link =
-                [("master-link-status", "ok"), ("master-host", own.host.as_str()), ("master-port", &port)];
+            let link = [
+                ("master-link-status", "ok"),
+                ("master-host", primary.host.as_str()),
+                ("master-port", &port),
+            ];
             each(siblings, "slave", &link)
         }
     })

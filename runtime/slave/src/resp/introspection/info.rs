@@ -1,23 +1,28 @@
 //! Implements `INFO`, with the field names that clients and monitoring tools read. Clients and traffic
-//! describe the slave. Keys and the quota describe the selected database.
+//! describe the slave, keys all databases, and the quota the selected database.
+//!
+//! *Invariant:* a field that dkc cannot know is left out. Only `INFO keyspace` fails instead, because an empty
+//! section would mean that there are no keys.
 
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use dkc_kv::expiry_counts::ExpiryCounts;
+use dkc_cluster::feed::LinkState;
 use dkc_kv::quota::{Policy, Quota};
 use dkc_platform::clock::of_servers;
-use dkc_platform::resident::resident_bytes;
+use dkc_platform::resident::{host_bytes, resident_bytes};
 use dkc_tablet::rows::ROW_OVERHEAD_BYTES;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 
+use super::databases::Database;
 use super::statistics::name_in_info;
+use crate::keys::NOT_COUNTED;
 use crate::resp::{REDIS_VERSION, Resp};
 
 /// The only section that is not part of the default output.
 const COMMANDS: &str = "Commandstats";
-const SECTIONS: [&str; 11] = [
+const SECTIONS: [&str; 12] = [
     "Server",
     "Clients",
     "Memory",
@@ -27,9 +32,18 @@ const SECTIONS: [&str; 11] = [
     "CPU",
     "Modules",
     COMMANDS,
+    "Errorstats",
     "Cluster",
     "Keyspace",
 ];
+
+/// dkc has never written a `dump.rdb`, and its log corresponds to an append-only file that needs no rewrite.
+const PERSISTENCE: &str = "loading:0 async_loading:0 rdb_bgsave_in_progress:0 rdb_last_save_time:0 rdb_saves:0 \
+    rdb_last_bgsave_time_sec:-1 rdb_current_bgsave_time_sec:-1 aof_enabled:1 aof_rewrite_in_progress:0 \
+    aof_rewrite_scheduled:0 aof_rewrites:0 aof_last_rewrite_time_sec:-1 aof_current_rewrite_time_sec:-1";
+/// The counters of things that a slave never does.
+const NEVER: &str = "latest_fork_usec:0 total_forks:0 sync_full:0 sync_partial_ok:0 sync_partial_err:0 \
+    migrate_cached_sockets:0";
 
 /// Formats a byte count as two fields, `NAME` and `NAME_human`.
 fn size_fields(name: &str, count: u64) -> String {
@@ -44,89 +58,86 @@ fn size_fields(name: &str, count: u64) -> String {
     format!("{name}:{count} {name}_human:{human} ")
 }
 
-/// The figures of the selected database. Each is `None` if no requested section needs it or the cluster did
-/// not answer in time. `quota` is also `None` if the database has no quota.
-#[derive(Clone, Copy)]
-struct DatabaseStats {
-    /// The quota and the number of evicted keys.
-    quota: Option<(Quota, u64)>,
-    /// The number of keys and their size.
-    counted: Option<(u64, u64)>,
-    expiry: Option<ExpiryCounts>,
+/// The figures that the cluster supplies. Each is `None` if no requested section needs it, or if the cluster
+/// has not answered in time.
+struct ClusterFigures {
+    /// The quota of the selected database, if it has one.
+    quota: Option<Option<Quota>>,
+    databases: Option<Vec<Database>>,
+    link: Option<LinkState>,
+}
+
+impl ClusterFigures {
+    /// Returns a field with the sum over all databases, or nothing if a part is unknown.
+    fn sum(&self, name: &str, part: impl Fn(&Database) -> Option<u64>) -> String {
+        let sum = self.databases.as_ref().and_then(|all| all.iter().map(part).sum::<Option<u64>>());
+        sum.map(|sum| format!("{name}:{sum} ")).unwrap_or_default()
+    }
+}
+
+fn stored_bytes(database: &Database) -> u64 {
+    database.bytes + database.keys * ROW_OVERHEAD_BYTES
 }
 
 impl Resp {
-    pub(crate) async fn info(&self, args: &[Bytes]) -> String {
+    pub(crate) async fn info(&self, args: &[Bytes]) -> Result<String, String> {
         let is_named = |name: &str| args.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
         let is_wanted = |section: &str| {
             [section, "all", "everything"].into_iter().any(is_named)
                 || (section != COMMANDS && (args.is_empty() || is_named("default")))
         };
-        let (service, namespace) = (&self.service, &self.namespace);
-        let (memory, stats, keys) = (is_wanted("memory"), is_wanted("stats"), is_wanted("keyspace"));
-        let is_role_wanted = is_wanted("replication");
-        let (quota, counted, expiry, ()) = futures::join!(
-            async { (memory || stats).then(|| service.quota_for_stats(namespace))?.await },
-            async { (memory || keys).then(|| service.count_for_stats(namespace))?.await },
-            async { (stats || keys).then(|| service.expiry_counts_for_stats(namespace))?.await },
-            async {
-                if is_role_wanted {
-                    self.refresh_role().await;
-                }
-            },
+        let is_in_reach = !self.service.reach.is_cut_off();
+        let [memory, stats, keys] =
+            ["memory", "stats", "keyspace"].map(|name| is_wanted(name) && is_in_reach);
+        let has_role = is_wanted("replication");
+        let (quota, databases, link) = futures::join!(
+            async { memory.then(|| self.service.quota_for_stats(&self.namespace))?.await },
+            async { (memory || stats || keys).then(|| self.databases(stats || keys, stats))?.await },
+            async { has_role.then(|| self.link_to_master())?.await },
         );
+        let figures = ClusterFigures { quota, databases, link };
+        if is_named("keyspace") && keyspace_fields(&figures).is_none() {
+            return Err(format!("CLUSTERDOWN the keys cannot be counted, because {NOT_COUNTED}"));
+        }
         let section = |name| {
-            self.section(name, DatabaseStats { quota, counted, expiry })
-                .split_whitespace()
-                .fold(format!("# {name}\r\n"), |all, field| all + field + "\r\n")
+            let fields = self.section(name, &figures)?;
+            Some(fields.split_whitespace().fold(format!("# {name}\r\n"), |all, field| all + field + "\r\n"))
         };
-        SECTIONS.into_iter().filter(|name| is_wanted(name)).map(section).collect::<Vec<_>>().join("\r\n")
+        Ok(Vec::from_iter(SECTIONS.into_iter().filter(|name| is_wanted(name)).filter_map(section))
+            .join("\r\n"))
     }
 
-    /// Returns the fields of a section, separated by spaces.
-    fn section(&self, name: &str, stats: DatabaseStats) -> String {
-        let (service, now_ms) = (&self.service, of_servers::now_ms());
-        match (name, stats.counted) {
-            ("Server", _) => self.server_fields(now_ms),
-            ("Clients", _) => format!(
-                "connected_clients:{} maxclients:{} blocked_clients:{}",
-                service.traffic.connections(),
-                service.connections_max.load(Ordering::Relaxed),
-                service.traffic.blocked_count()
-            ),
-            ("Memory", _) => memory_fields(stats),
-            // Report that nothing is waiting to be saved, because every acknowledged write is already
-            // durable.
-            ("Persistence", _) => format!(
-                "loading:0 async_loading:0 rdb_changes_since_last_save:0 rdb_bgsave_in_progress:0 \
-                 rdb_last_save_time:{} rdb_last_bgsave_status:ok aof_enabled:1 aof_rewrite_in_progress:0 \
-                 aof_rewrite_scheduled:0 aof_last_bgrewrite_status:ok aof_last_write_status:ok",
-                now_ms / 1000
-            ),
-            ("Stats", _) => self.stats_fields(stats),
-            (COMMANDS, _) => self.command_fields(),
-            ("Replication", _) => self.replication_fields(),
-            ("CPU", _) => getrusage(UsageWho::RUSAGE_SELF)
-                .map(|usage| {
-                    let [system, user] = [usage.system_time(), usage.user_time()]
-                        .map(|time| time.num_microseconds() as f64 / 1e6);
-                    format!("used_cpu_sys:{system:.6} used_cpu_user:{user:.6}")
-                })
-                .unwrap_or_default(),
-            ("Cluster", _) => format!("cluster_enabled:{}", u8::from(service.emulation.is_cluster())),
-            // Monitoring tools require exactly three numbers in this line, so the size is a separate field.
-            ("Keyspace", Some((records @ 1.., bytes))) => {
-                let expiry = stats.expiry.unwrap_or_default();
-                // Cap the number of expiring keys at the number of keys. After a flush, the servers still
-                // count the flushed keys as expiring until they have removed them in the background.
-                let (expiring, ttl_ms) = (expiry.expiring.min(records), expiry.average_ttl_ms(now_ms));
+    /// Returns the fields of a section, separated by spaces, or `None` if the section is unknown now.
+    fn section(&self, name: &str, figures: &ClusterFigures) -> Option<String> {
+        let service = &self.service;
+        Some(match name {
+            "Server" => self.server_fields(of_servers::now_ms()),
+            "Clients" => {
+                let (subscribed, tracking) = service.common.clients.subscribed_and_tracking();
                 format!(
-                    "db{}:keys={records},expires={expiring},avg_ttl={ttl_ms} keyspace_bytes:{bytes}",
-                    self.database
+                    "connected_clients:{} cluster_connections:0 maxclients:{} blocked_clients:{} \
+                     tracking_clients:{tracking} pubsub_clients:{subscribed}",
+                    service.traffic.connections(),
+                    service.connections_max.load(Ordering::Relaxed),
+                    service.traffic.blocked_count()
                 )
             }
+            "Memory" => self.memory_fields(figures),
+            "Persistence" => PERSISTENCE.into(),
+            "Stats" => self.stats_fields(figures),
+            COMMANDS => self.command_fields(),
+            "Errorstats" => {
+                let errors = service.statistics.errors().into_iter();
+                errors.map(|(code, count)| format!("errorstat_{code}:count={count} ")).collect()
+            }
+            "Replication" => self.replication_fields(figures.link),
+            "CPU" => [(UsageWho::RUSAGE_SELF, ""), (UsageWho::RUSAGE_CHILDREN, "_children")]
+                .map(processor_fields)
+                .concat(),
+            "Cluster" => format!("cluster_enabled:{}", u8::from(service.emulation.is_cluster())),
+            "Keyspace" => keyspace_fields(figures)?,
             _ => String::new(),
-        }
+        })
     }
 
     /// Returns the pair's port, or 0 for a Unix socket.
@@ -151,39 +162,69 @@ impl Resp {
         )
     }
 
-    fn stats_fields(&self, DatabaseStats { quota, expiry, .. }: DatabaseStats) -> String {
-        let service = &self.service;
+    fn stats_fields(&self, figures: &ClusterFigures) -> String {
+        let (service, statistics) = (&self.service, &self.service.statistics);
         let more = [
-            ("evicted_keys", quota.map_or(0, |(_, evicted)| evicted)),
-            ("instantaneous_ops_per_sec", service.statistics.commands_per_s(service.started.elapsed())),
-            ("latest_fork_usec", 0),
+            ("total_error_replies", statistics.errors().values().sum()),
+            ("instantaneous_ops_per_sec", statistics.commands_per_s(service.started.elapsed())),
         ];
-        service
-            .shown_counts()
-            .into_iter()
-            .chain(expiry.map(|counts| ("expired_keys", counts.expired)))
-            .chain(more)
-            .map(|(name, count)| format!("{}:{count} ", name_in_info(name)))
-            .collect()
+        let counts = service.shown_counts().into_iter().filter(|(name, _)| *name != "errors").chain(more);
+        let counts = counts.map(|(name, count)| format!("{}:{count} ", name_in_info(name)));
+        let denials = statistics.denials().map(|(name, count)| format!("acl_access_denied_{name}:{count} "));
+        counts.chain(denials).collect::<String>()
+            + &figures.sum("expired_keys", |database| Some(database.expiry?.expired))
+            + &figures.sum("evicted_keys", |database| database.evicted)
+            + NEVER
+    }
+
+    /// If the selected database has a quota, `used_memory` is the size of its data and `maxmemory` is the quota,
+    /// because alerts divide one by the other. Otherwise `used_memory` is the slave's resident memory.
+    fn memory_fields(&self, figures: &ClusterFigures) -> String {
+        let (resident, memory) = (resident_bytes(), &self.service.memory);
+        let peak =
+            getrusage(UsageWho::RUSAGE_SELF).ok().map(|usage| resident.max(usage.max_rss() as u64 * 1024));
+        let selected = figures.databases.iter().flatten().find(|database| database.number == self.database);
+        let (used, peak) = match figures.quota {
+            Some(Some(_)) => (selected.map(stored_bytes), None),
+            Some(None) => (Some(resident), peak),
+            None => (None, None),
+        };
+        let (scripts, script_bytes) = self.service.common.scripts.usage();
+        let sizes = [
+            ("used_memory", used),
+            ("used_memory_rss", Some(resident)),
+            ("used_memory_peak", peak),
+            ("used_memory_scripts", Some(script_bytes)),
+            ("total_system_memory", host_bytes()),
+            ("maxmemory", figures.quota.map(|quota| quota.map_or(0, |quota| quota.bytes_max))),
+        ];
+        let policy = figures.quota.map(|quota| quota.map_or(Policy::Refuse, |quota| quota.policy).in_redis());
+        sizes.into_iter().filter_map(|(name, bytes)| Some(size_fields(name, bytes?))).collect::<String>()
+            + &policy.map(|policy| format!("maxmemory_policy:{policy} ")).unwrap_or_default()
+            + &figures.sum("used_memory_dataset", |database| Some(stored_bytes(database)))
+            + &format!(
+                "number_of_cached_scripts:{scripts} mem_clients_normal:{}",
+                memory.total_bytes().saturating_sub(memory.free_bytes())
+            )
     }
 }
 
-/// Returns the fields of `INFO memory`. If the database has a quota, `used_memory` is the size of its data
-/// and `maxmemory` is the quota, because alerts divide one by the other. Without a quota, `used_memory` is
-/// the slave's resident memory.
-fn memory_fields(DatabaseStats { quota, counted, .. }: DatabaseStats) -> String {
-    let resident = resident_bytes();
-    let peak = getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| usage.max_rss() as u64 * 1024);
-    let (most, policy) = quota.map_or((0, Policy::Refuse), |(quota, _)| (quota.bytes_max, quota.policy));
-    let stored = counted.map_or(0, |(records, bytes)| bytes + records * ROW_OVERHEAD_BYTES);
-    let used = if quota.is_some() { stored } else { resident };
-    let all = [
-        ("used_memory", used),
-        ("used_memory_rss", resident),
-        ("used_memory_peak", peak.max(used)),
-        ("maxmemory", most),
-    ];
-    all.map(|(name, count)| size_fields(name, count)).concat()
-        + "mem_fragmentation_ratio:1.00 maxmemory_policy:"
-        + policy.in_redis()
+fn processor_fields((who, suffix): (UsageWho, &str)) -> String {
+    let Ok(usage) = getrusage(who) else { return String::new() };
+    let [system, user] =
+        [usage.system_time(), usage.user_time()].map(|time| time.num_microseconds() as f64 / 1e6);
+    format!("used_cpu_sys{suffix}:{system:.6} used_cpu_user{suffix}:{user:.6} ")
+}
+
+/// Monitoring tools require exactly three numbers in a database's line, so the size is a separate field.
+fn keyspace_fields(figures: &ClusterFigures) -> Option<String> {
+    let line = |Database { number, keys, expiry, .. }: &Database| {
+        // After a flush, the servers count the flushed keys as expiring until they have removed them.
+        let (expiring, ttl_ms) =
+            (expiry.as_ref()?.expiring.min(*keys), expiry.as_ref()?.average_ttl_ms(of_servers::now_ms()));
+        Some(format!("db{number}:keys={keys},expires={expiring},avg_ttl={ttl_ms} "))
+    };
+    let lines: String =
+        figures.databases.as_ref()?.iter().filter(|it| it.keys > 0).map(line).collect::<Option<_>>()?;
+    Some(if lines.is_empty() { lines } else { lines + &figures.sum("keyspace_bytes", |it| Some(it.bytes)) })
 }

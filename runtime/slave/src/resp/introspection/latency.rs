@@ -7,7 +7,6 @@ use dkc_kv::number::parse_exact;
 use dkc_resp::slave::{LatencyVerb, SlowLogVerb};
 
 use crate::activity::{CommandTime, SlowEntry};
-use crate::protocol::CommandTarget;
 use crate::resp::{CommandResult, Resp, text};
 
 /// The only event name that `LATENCY` reports. Redis has further ones, such as `fork`.
@@ -122,12 +121,5 @@ impl Resp {
             format!("cmdstat_{name}:calls={calls},usec={total_us},usec_per_call={mean_us:.2} ")
         };
         self.service.activity.command_times().sorted().iter().map(field).collect()
-    }
-
-    /// Answers `OBJECT FREQ` for an existing key. The result imitates Redis's access counter with its default
-    /// settings: it reaches 10 after about a hundred requests, and 255 after a few hundred thousand.
-    pub(crate) fn frequency(&self, target: &CommandTarget) -> Value {
-        let requests = target.key.as_ref().map_or(0, |key| self.service.activity.recent_requests(key));
-        integer(if requests == 0 { 0 } else { (5 + (requests / 5).isqrt()).min(255) })
     }
 }

@@ -1,5 +1,6 @@
 //! Counts Redis commands under the names that `INFO` uses.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -18,12 +19,23 @@ counters!(
     errors_cross_slot,
 );
 
+/// The most kinds of errors that are counted apart, as in Redis. Scripts can invent any number of them.
+const ERROR_KINDS_MAX: usize = 128;
+/// The reasons in `ACL LOG`, each with its name in `INFO`.
+const DENIALS: [(&str, &str); 4] =
+    [("auth", "auth"), ("command", "cmd"), ("key", "key"), ("channel", "channel")];
+
 /// The Redis statistics of one pair.
 #[derive(Default)]
 pub struct Statistics {
     pub commands: CommandCounters,
+    first_client: std::sync::OnceLock<u64>,
     /// The uptime and command count at the last rate calculation, and the resulting commands per second.
     rate: Mutex<(Duration, u64, u64)>,
+    /// The error replies by their first word.
+    errors: Mutex<BTreeMap<String, u64>>,
+    /// The refusals by an ACL, for each of `DENIALS`.
+    denials: [AtomicU64; DENIALS.len()],
 }
 
 impl Counters for Statistics {
@@ -38,7 +50,6 @@ pub fn name_in_info(name: &'static str) -> &'static str {
         "total_connections" => "total_connections_received",
         "bytes_read" => "total_net_input_bytes",
         "bytes_written" => "total_net_output_bytes",
-        "errors" => "total_error_replies",
         name => name,
     }
 }
@@ -71,8 +82,36 @@ impl Statistics {
         }
     }
 
-    /// Returns the client id for a new connection.
+    pub fn count_error(&self, error: &str) {
+        let (mut errors, word) = (self.errors.lock(), error.split(' ').next().unwrap_or_default());
+        let is_code =
+            (1..=32).contains(&word.len()) && word.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_');
+        let has_room = errors.len() < ERROR_KINDS_MAX || errors.contains_key(word);
+        *errors.entry(if is_code && has_room { word } else { "ERR" }.into()).or_default() += 1;
+    }
+
+    pub fn errors(&self) -> BTreeMap<String, u64> {
+        self.errors.lock().clone()
+    }
+
+    pub fn count_denial(&self, reason: &str) {
+        let counters = DENIALS.iter().zip(&self.denials);
+        counters.filter(|((known, _), _)| *known == reason).for_each(|(_, counter)| add(counter, 1));
+    }
+
+    pub fn denials(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        DENIALS.iter().zip(&self.denials).map(|((_, name), counter)| (*name, counter.load(Ordering::Relaxed)))
+    }
+
+    pub fn reset_errors(&self) {
+        self.errors.lock().clear();
+        self.denials.iter().for_each(|counter| counter.store(0, Ordering::Relaxed));
+    }
+
+    /// Returns the client id for a new connection. Each pair counts from a random number, so that an id names
+    /// one client of the whole application. Ids stay below 2^53, which a double can hold.
     pub fn next_client(&self) -> u64 {
-        self.commands.clients_numbered.fetch_add(1, Ordering::Relaxed) + 1
+        let first = self.first_client.get_or_init(|| dkc_platform::random::unique_u64() >> 12);
+        first + self.commands.clients_numbered.fetch_add(1, Ordering::Relaxed) + 1
     }
 }

@@ -138,7 +138,8 @@ async fn listen(router: &Router, namespace: &Namespace, listen: Listen) -> Resul
 
 async fn run(router: Router, mut namespace: Namespace, mut changes: mpsc::UnboundedReceiver<Change>) {
     let mut hub = Hub { listener: random::unique_u64(), ..Hub::default() };
-    let mut incarnation = router.incarnation();
+    let (mut incarnation, mut switches) = (router.incarnation(), router.switches());
+    let promoted = || RouteError::Refused("the standby was promoted".into());
     loop {
         while let Ok(change) = changes.try_recv() {
             hub.take(change);
@@ -163,6 +164,7 @@ async fn run(router: Router, mut namespace: Namespace, mut changes: mpsc::Unboun
             // the next poll starts from the same position.
             tokio::select! {
                 biased;
+                Ok(()) = switches.changed(), if has_subscribers => Err(promoted()),
                 delivery = poll, if has_subscribers => delivery,
                 Some(change) = worker::idle(changes.recv()) => {
                     hub.take(change);
@@ -171,6 +173,10 @@ async fn run(router: Router, mut namespace: Namespace, mut changes: mpsc::Unboun
                 else => return,
             }
         };
+        // The new primary has other positions, and lacks the settings of key events.
+        let has_switched = switches.has_changed().is_ok_and(|it| it);
+        switches.mark_unchanged();
+        let delivery = if has_switched && hub.reached.is_some() { Err(promoted()) } else { delivery };
         let is_new_cluster = matches!(delivery, Ok(Delivery::Messages { .. }))
             && std::mem::replace(&mut incarnation, router.incarnation()) != incarnation;
         match delivery {

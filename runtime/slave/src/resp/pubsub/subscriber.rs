@@ -213,8 +213,9 @@ impl Resp {
             self.is_closing = true;
             return self.fail(&error, output);
         }
-        if !is_ending {
-            Box::pin(self.restore_key_events(&names)).await;
+        if !is_ending && let Err(reason) = Box::pin(self.restore_key_events(&names)).await {
+            self.is_closing = true;
+            return self.write_counted_error(&reason, output);
         }
         let sharing = self.service.credentials.watch_channel_sharing();
         let others = if is_first { Box::pin(self.sharing_databases()).await } else { Vec::new() };

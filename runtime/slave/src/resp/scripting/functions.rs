@@ -90,7 +90,7 @@ fn list_libraries(all: &SettingsByName<Library>, args: &[Bytes]) -> CommandResul
 impl Resp {
     /// Adds the source of the function's library to a call, and applies the function's `no-writes` flag.
     pub(crate) fn resolve_function_call(&self, script: &mut Script, name: &str) -> Result<(), String> {
-        let all = self.service.common.libraries.last();
+        let all = self.service.common.libraries.if_known().unwrap_or_default();
         let (library, function) = find(&all, name).ok_or("ERR Function not found")?;
         let only_reads = function.flags.iter().any(|flag| flag == "no-writes");
         if script.is_read_only && !only_reads {

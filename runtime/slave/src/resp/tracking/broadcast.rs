@@ -136,8 +136,9 @@ async fn first_polls(router: &Router, namespace: &Namespace) -> Result<Positions
 }
 
 async fn follow(router: Router, namespace: Namespace, mut positions: Positions, receivers: Arc<Receivers>) {
-    let mut ring = router.ring();
+    let mut switches = router.switches();
     loop {
+        let mut ring = router.ring();
         let count = positions.len();
         let is_spread = positions.iter().any(|(key, _)| key.namespace.tag().is_none());
         let tablets =
@@ -150,6 +151,7 @@ async fn follow(router: Router, namespace: Namespace, mut positions: Positions, 
         tokio::select! {
             ended = tablets => if ended.is_ok() { return },
             is_stopping = async { ring.wait_for(has_split).await.is_err() } => if is_stopping { return },
+            Ok(()) = switches.changed() => {}
         }
         positions = loop {
             let started = start(&router, &namespace).await;
