@@ -24,7 +24,7 @@ fn kinds_of(class: Class) -> &'static [Kind] {
         Class::Pause => &[NodeHangs, Unreachable],
         Class::Isolate | Class::OneWayPartition | Class::Bridge | Class::Split => &[Isolated, LinkDown],
         Class::Loss => &[LinkLossy],
-        // Servers do not measure bandwidth. A narrow link shows once it loses packets or delays a replica.
+        // A narrow link shows only while data waits for it, and this test writes nothing.
         Class::SlowLink => &[],
         Class::SlowDisk => &[DiskSlow],
         Class::FullDisk | Class::PowerCutOnFullDisk => &[DiskFull],

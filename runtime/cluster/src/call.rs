@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use dkc_base::ids::TabletId;
+use dkc_base::ids::{NodeId, TabletId};
 use serde::{Deserialize, Serialize};
 
 use crate::backup_node::{Findings, Report};
@@ -107,6 +107,8 @@ pub struct Figures {
     pub tablet_clock_ahead_ms: Option<u64>,
     /// The memory of a server's host.
     pub host_memory_bytes: Option<u64>,
+    /// The speed of each link to another server that is too slow for the data that waits.
+    pub slow_links_bytes_per_s: BTreeMap<NodeId, u64>,
     /// When a server last refused a write to each namespace at its quota, in seconds since the Unix epoch.
     pub quota_refusals_s: BTreeMap<String, u64>,
     /// The findings of a backup node about its stored backups and its cluster.

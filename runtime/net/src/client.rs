@@ -29,6 +29,7 @@ use crate::quality::{Quality, QualitySampler};
 use crate::script_sources::ScriptSources;
 use crate::target::Target;
 use crate::tls::{Alpn, Tls, TlsError};
+use crate::transfer::{Limit, Markers, Transfer};
 use crate::trust::TrustWatch;
 use crate::{NetError, connection, stream};
 
@@ -46,6 +47,9 @@ const QUIET_TICKS_BEFORE_PING: u32 = 2;
 const SILENT_TICKS: u32 = 3;
 /// The number of silent ticks after which the peer counts as dead (1.75 s).
 const SILENCE_TICKS_MAX: u32 = 7;
+/// A longer silence is tolerated if a new connection would lose much progress: on a connection for snapshots,
+/// and for as long as the oldest transfer had been under way. This is its limit.
+const STALL_MAX: Duration = Duration::from_secs(30);
 /// The longest time that a replaced or unused connection stays open for its requests in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of ticks between two readings of the kernel's packet counters.
@@ -95,7 +99,9 @@ struct OutstandingRequest {
     receiver: Box<dyn Receive>,
     group: GroupId,
     since: Instant,
+    /// For a transfer, this is when it starts to use markers.
     deadline: Instant,
+    transfer: Option<Transfer>,
     /// Whether the client has asked the server, because of this request, if it still leads `group`.
     is_queried: bool,
 }
@@ -108,6 +114,7 @@ struct OutstandingRequests {
     free: Vec<u32>,
     is_over: bool,
     confirmations: Confirmations,
+    markers: Markers,
 }
 
 /// The result of checking the requests in flight on one tick.
@@ -151,6 +158,15 @@ impl OutstandingRequests {
         self.slots.len() - self.free.len()
     }
 
+    /// Returns the start of the oldest transfer that is on the link.
+    fn oldest_transfer(&self) -> Option<Instant> {
+        let requests = self.slots.iter().filter_map(|(_, waiting)| waiting.as_ref());
+        requests
+            .filter(|it| it.transfer.is_some_and(|transfer| transfer.is_under_way()))
+            .map(|it| it.since)
+            .min()
+    }
+
     /// Removes the requests that have timed out and are not extended, and collects the groups that need a
     /// progress query. A timed-out request may leave a receiver for its late reply behind. `may_query` is
     /// true if the server supports [`Kind::ProgressQuery`].
@@ -159,7 +175,8 @@ impl OutstandingRequests {
         self.confirmations.remove_expired(now);
         for (slot, (_, entry)) in self.slots.iter_mut().enumerate() {
             let Some(waiting) = entry else { continue };
-            let mut keeps_waiting = now < waiting.deadline;
+            let mut keeps_waiting = now < waiting.deadline
+                || waiting.transfer.as_mut().is_some_and(|it| it.keeps_waiting(&mut self.markers, now));
             if may_query && let Some(limits) = waiting.receiver.extension_limits() {
                 // At its overall deadline (`limits.leading`), a request waits one more tick if the server has
                 // not yet been asked whether it leads.
@@ -194,6 +211,9 @@ struct Shared {
     address: SocketAddr,
     /// True if nothing has arrived for `SILENT_TICKS` ticks, not even the reply to a Ping.
     is_silent: AtomicBool,
+    /// True if a frame was arriving at the last tick, or a transfer was on the link.
+    is_transferring: AtomicBool,
+    carries_snapshots: bool,
     quality: Arc<Quality>,
     unrequested: OnceLock<Arc<dyn PushReceiver>>,
 }
@@ -313,7 +333,7 @@ impl Client {
         receiver: Box<R>,
         body: impl FnOnce(&R, &mut BytesMut),
     ) {
-        self.submit_with_tail(kind, group, deadline, receiver, |receiver, out| {
+        self.submit_with_tail(kind, group, Limit::Until(deadline), receiver, |receiver, out| {
             body(receiver, out);
             None
         });
@@ -324,10 +344,15 @@ impl Client {
         &self,
         kind: Kind,
         group: GroupId,
-        deadline: Instant,
+        limit: Limit,
         receiver: Box<R>,
         body: impl FnOnce(&R, &mut BytesMut) -> Option<Bytes>,
     ) {
+        let since = Instant::now();
+        let (deadline, transfer) = match limit {
+            Limit::Until(deadline) => (deadline, None),
+            Limit::Patience(patience) => (since + TICK, Some(Transfer::new(patience))),
+        };
         let mut pending = self.shared.pending.lock();
         if pending.is_over || pending.len() >= PENDING_MAX {
             let reason =
@@ -340,7 +365,7 @@ impl Client {
         match self.shared.sender.send_with_tail(kind, id, group, |out| body(&receiver, out)) {
             Ok(()) => pending.fill(
                 id,
-                OutstandingRequest { receiver, group, since: Instant::now(), deadline, is_queried: false },
+                OutstandingRequest { receiver, group, since, deadline, transfer, is_queried: false },
             ),
             Err(error) => {
                 pending.release(id);
@@ -358,9 +383,32 @@ impl Client {
         body: &[u8],
         timeout: Duration,
     ) -> Result<Frame, NetError> {
+        self.exchange(kind, group, body, Limit::Until(Instant::now() + timeout)).await
+    }
+
+    /// Like [`Client::request`], but the time that the request and its reply spend on the link does not count.
+    pub async fn transfer(
+        &self,
+        kind: Kind,
+        group: GroupId,
+        body: &[u8],
+        patience: Duration,
+    ) -> Result<Frame, NetError> {
+        self.exchange(kind, group, body, Limit::Patience(patience)).await
+    }
+
+    async fn exchange(
+        &self,
+        kind: Kind,
+        group: GroupId,
+        body: &[u8],
+        limit: Limit,
+    ) -> Result<Frame, NetError> {
         let (answer, answered) = oneshot::channel();
-        let deadline = Instant::now() + timeout;
-        self.submit(kind, group, deadline, Box::new(answer), |out| out.extend_from_slice(body));
+        self.submit_with_tail(kind, group, limit, Box::new(answer), |_, out| {
+            out.extend_from_slice(body);
+            None
+        });
         answered.await.unwrap_or_else(|_| Err(NetError::Lost("the connection has ended".into())))
     }
 
@@ -402,6 +450,16 @@ impl Client {
     /// before the connection counts as lost.
     pub fn is_silent(&self) -> bool {
         self.shared.is_silent.load(Ordering::Relaxed)
+    }
+
+    /// Returns true while a request or a reply that takes a while is making progress on the link.
+    pub fn is_transferring(&self) -> bool {
+        self.shared.is_transferring.load(Ordering::Relaxed) && !self.is_silent()
+    }
+
+    /// Returns whether the link has recently been too slow for the data that waited.
+    pub fn is_slow(&self) -> bool {
+        self.shared.quality.slow_bytes_per_s().is_some()
     }
 
     /// Returns the reason why the connection was closed, or `None` while it is open.
@@ -479,6 +537,8 @@ async fn connect(
         lanes: Lanes::new(accepted.group.0),
         address,
         is_silent: AtomicBool::new(false),
+        is_transferring: AtomicBool::new(false),
+        carries_snapshots: alpn == Alpn::Snapshot,
         quality: quality.clone(),
         unrequested: OnceLock::new(),
     });
@@ -542,15 +602,23 @@ async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: str
                     shared.quality.heard();
                     continue;
                 }
-                silence.sample(&shared.sender);
+                let oldest_transfer = shared.pending.lock().oldest_transfer();
+                let is_transferring = oldest_transfer.is_some() || frames.has_partial_frame();
+                shared.is_transferring.store(is_transferring, Ordering::Relaxed);
+                let at_stake = oldest_transfer.map_or(Duration::ZERO, |since| since.elapsed());
+                silence.sample(&shared.sender, if shared.carries_snapshots { Duration::MAX } else { at_stake });
                 shared.is_silent.store(silence.is_silent(), Ordering::Relaxed);
-                let counts = ticks.is_multiple_of(TICKS_PER_PACKET_SAMPLE).then(|| packets.read()).flatten();
+                let is_due = ticks.is_multiple_of(TICKS_PER_PACKET_SAMPLE);
+                let counts = is_due.then(|| packets.read()).flatten();
+                if let Some(backlog) = is_due.then(|| packets.backlog()).flatten() {
+                    sampler.take_backlog(&shared.quality, backlog);
+                }
                 sampler.take(&shared.quality, shared.sender.received_count(), counts);
                 ticks = ticks.wrapping_add(1);
                 if frames.is_congested() && !silence.is_silent() {
                     shared.pending.lock().confirmations.note_congestion(Instant::now());
                 }
-                expire_overdue(&shared);
+                expire_overdue(&shared, frames.echoed());
             }
         }
     };
@@ -606,10 +674,18 @@ fn dispatch(shared: &Shared, batch: Vec<Frame>) {
     }
 }
 
-fn expire_overdue(shared: &Shared) {
+fn expire_overdue(shared: &Shared, echoed: u64) {
     let now = Instant::now();
     let may_query = shared.sender.wire_version() >= WIRE_VERSION_PROGRESS;
-    let TickOutcome { timed_out, to_query } = shared.pending.lock().check_deadlines(now, may_query);
+    let (TickOutcome { timed_out, to_query }, marker) = {
+        let mut pending = shared.pending.lock();
+        pending.markers.echoed = echoed;
+        (pending.check_deadlines(now, may_query), pending.markers.take_wanted())
+    };
+    if let Some(marker) = marker {
+        // The next tick sends another one.
+        let _ = shared.sender.send(Kind::Ping, marker, GroupId::META, &[]);
+    }
     for group in to_query {
         // A failed send is noticed at the next read.
         let _ = shared.sender.send(Kind::ProgressQuery, 0, group, &[]);
@@ -648,13 +724,14 @@ impl IdleWatch {
         self.ticks >= SILENT_TICKS
     }
 
-    fn sample(&mut self, sender: &Sender) {
+    /// `at_stake` is the age of the work that would be lost with the connection.
+    fn sample(&mut self, sender: &Sender, at_stake: Duration) {
         let count = sender.received_count();
         self.ticks = if count == self.seen_count { self.ticks + 1 } else { 0 };
         self.seen_count = count;
-        if self.ticks >= SILENCE_TICKS_MAX {
-            let silent_ms = (TICK * SILENCE_TICKS_MAX).as_millis();
-            sender.close(&format!("nothing received from the peer for {silent_ms} ms"));
+        let silence = TICK * self.ticks;
+        if self.ticks >= SILENCE_TICKS_MAX && silence >= at_stake.saturating_sub(silence).min(STALL_MAX) {
+            sender.close(&format!("nothing received from the peer for {} ms", silence.as_millis()));
         } else if self.ticks == QUIET_TICKS_BEFORE_PING {
             // A failed send is noticed at the next read.
             let _ = sender.send(Kind::Ping, 0, GroupId::META, &[]);

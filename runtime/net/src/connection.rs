@@ -56,6 +56,8 @@ pub const QUEUE_MAX_BYTES: usize = 2 * FRAME_MAX_BYTES;
 const QUEUE_LARGE_MAX_BYTES: usize = QUEUE_MAX_BYTES / 2;
 /// The number of bytes allocated when the read buffer is used up. Frames share the buffer without copying.
 const READ_BYTES: usize = 64 * 1024;
+/// A large write is made in slices of this size, so that its progress shows.
+const WRITE_SLICE_BYTES: usize = 64 * 1024;
 /// The minimum free space in the buffer before a read, in bytes.
 const READ_MIN_BYTES: usize = 8 * 1024;
 /// The interval of keep-alives while a large frame arrives. It is well below the 1.75 s of silence after
@@ -120,6 +122,8 @@ struct Shared {
     /// Wakes the reader when this side closes the connection.
     reader: AtomicWaker,
     received_count: AtomicU64,
+    /// The number of full slices of large writes.
+    written_slices: AtomicU64,
     /// The wire version that was negotiated in the handshake. Every frame carries it.
     wire: u8,
     script_sources: ScriptSources,
@@ -144,6 +148,7 @@ impl Shared {
             bulk: Arc::default(),
             reader: AtomicWaker::new(),
             received_count: AtomicU64::new(0),
+            written_slices: AtomicU64::new(0),
             wire,
             script_sources: ScriptSources::new(wire),
             peer_chain,
@@ -287,6 +292,11 @@ impl Sender {
     pub fn received_count(&self) -> u64 {
         self.shared.received_count.load(Ordering::Relaxed)
     }
+
+    /// Returns a count that grows while data arrives, or the peer takes large replies.
+    pub(crate) fn activity_count(&self) -> u64 {
+        self.received_count() + self.shared.written_slices.load(Ordering::Relaxed)
+    }
 }
 
 /// The exclusive right to send large replies on a connection. Other callers of `turn_of_bulk` wait until it
@@ -343,6 +353,7 @@ pub struct FrameReader {
     turns: Option<Arc<LargeFrames>>,
     /// Whether the last batch had a large frame, whose turn lasts until the caller has handled it.
     must_leave_turn: bool,
+    echoed: u64,
     pub(crate) is_lane: bool,
 }
 
@@ -389,6 +400,15 @@ impl FrameReader {
         self.arriving_large_bytes().is_some() || self.sender.shared.queue.lock().bytes() > LARGE_FRAME_BYTES
     }
 
+    /// Returns the highest id of a Ping that the peer has answered.
+    pub(crate) fn echoed(&self) -> u64 {
+        self.echoed
+    }
+
+    pub(crate) fn has_partial_frame(&self) -> bool {
+        !self.buffer.is_empty()
+    }
+
     /// Returns the length of the frame that is arriving, if it is large.
     fn arriving_large_bytes(&self) -> Option<usize> {
         Some(u32::from_be_bytes(*self.buffer.first_chunk()?) as usize)
@@ -433,7 +453,7 @@ impl FrameReader {
             match frame.kind {
                 // A failed send is noticed at the next read.
                 Kind::Ping => drop(self.sender.send(Kind::Pong, frame.id, frame.group, &[])),
-                Kind::Pong => {}
+                Kind::Pong => self.echoed = self.echoed.max(frame.id),
                 _ => {
                     has_large_frame |= frame.body.len() > SPARE_MAX_BYTES;
                     frames.push(frame);
@@ -511,6 +531,7 @@ pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
         keep_alive_at: Instant::now(),
         turns: None,
         must_leave_turn: false,
+        echoed: 0,
     };
     (reader, sender)
 }
@@ -523,7 +544,7 @@ async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
         collector.collect(&shared).await;
         let (tails, is_closed) = take_queued(&shared, &mut taken);
         let bytes = taken.len() + tails.iter().map(|(_, tail)| tail.len()).sum::<usize>();
-        if let Err(error) = write_taken(&mut write, &taken, tails).await {
+        if let Err(error) = write_taken(&mut write, &shared, &taken, tails).await {
             shared.close(&explain(&error));
             return;
         }
@@ -622,6 +643,7 @@ fn take_queued(shared: &Shared, taken: &mut BytesMut) -> (Vec<(usize, Bytes)>, b
 
 async fn write_taken(
     write: &mut WriteHalf<Stream>,
+    shared: &Shared,
     taken: &BytesMut,
     tails: Vec<(usize, Bytes)>,
 ) -> std::io::Result<()> {
@@ -630,14 +652,27 @@ async fn write_taken(
     }
     let mut written = 0;
     for (offset, tail) in tails {
-        write.write_all(&taken[written..offset]).await?;
-        write.write_all(&tail).await?;
+        write_in_slices(write, shared, &taken[written..offset]).await?;
+        write_in_slices(write, shared, &tail).await?;
         dkc_platform::activity::transferred(tail.len());
         written = offset;
     }
-    write.write_all(&taken[written..]).await?;
+    write_in_slices(write, shared, &taken[written..]).await?;
     dkc_platform::activity::transferred(taken.len());
     write.flush().await
+}
+
+async fn write_in_slices(
+    write: &mut WriteHalf<Stream>,
+    shared: &Shared,
+    bytes: &[u8],
+) -> std::io::Result<()> {
+    let (slices, rest) = bytes.as_chunks::<WRITE_SLICE_BYTES>();
+    for slice in slices {
+        write.write_all(slice).await?;
+        shared.written_slices.fetch_add(1, Ordering::Relaxed);
+    }
+    write.write_all(rest).await
 }
 
 #[cfg(all(test, not(feature = "simulation")))]

@@ -91,6 +91,7 @@ pub mod testing;
 #[cfg(all(test, not(feature = "simulation")))]
 mod tests;
 pub mod tls;
+mod transfer;
 mod trust;
 
 use std::sync::Arc;
@@ -112,6 +113,7 @@ pub(crate) use released::is_revocation;
 pub use released::revocation;
 pub use target::Target;
 pub use tls::{Alpn, Tls, TlsError};
+pub use transfer::Limit;
 
 /// The reason why a request got no reply or a connection is not open. Every affected request gets a clone.
 #[derive(Debug, Clone, thiserror::Error)]

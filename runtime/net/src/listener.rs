@@ -27,8 +27,8 @@ use crate::{NetError, connection, download, lanes, newcomer, refusal_words, stre
 
 /// The combined timeout for the TLS handshake and the Hello exchange.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval of idle checks. A connection is closed if nothing has arrived between two checks. A live
-/// client sends Pings more often than this.
+/// The interval of idle checks. A connection is closed if nothing has arrived between two checks, and
+/// the peer has taken no large reply. A live client sends Pings more often than this.
 const IDLE_MAX: Duration = Duration::from_secs(20);
 
 /// Decides whether to admit a peer whose certificate is valid and whose Hello matches the certificate. It
@@ -164,13 +164,13 @@ where
     let sender = connection.sender.clone();
     let serving = serve(connection);
     tokio::pin!(serving);
-    let mut seen_count = sender.received_count();
+    let mut seen_count = sender.activity_count();
     loop {
         tokio::select! {
             biased;
             () = &mut serving => break,
             () = tokio::time::sleep(IDLE_MAX) => {
-                let count = sender.received_count();
+                let count = sender.activity_count();
                 if count == seen_count {
                     sender.close("idle for too long");
                 }

@@ -1,10 +1,10 @@
-//! Reads the kernel's counters of sent and retransmitted packets for a TCP connection.
+//! Reads the kernel's counters of sent, retransmitted and waiting data for a TCP connection.
 
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
 use nix::libc;
 
-use crate::quality::Packets;
+use crate::quality::{Backlog, Packets};
 
 /// Reads the packet counters of one socket. It holds a duplicate of the file descriptor, so the socket stays
 /// open until this value is dropped too.
@@ -14,6 +14,10 @@ pub(super) struct PacketCounts(Option<OwnedFd>);
 const INFO_WORDS: usize = 55;
 /// The word index of `tcpi_total_retrans`.
 const RETRANSMITS_INDEX: usize = 25;
+/// The word indexes of `tcpi_bytes_acked`, `tcpi_notsent_bytes` and `tcpi_rwnd_limited` (Linux 4.10).
+const ACKED_INDEX: usize = 30;
+const UNSENT_INDEX: usize = 36;
+const RECEIVER_LIMITED_INDEX: usize = 44;
 /// The word index of `tcpi_data_segs_out`, available since Linux 4.6.
 const SENT_INDEX: usize = 39;
 /// The word index of `tcpi_dsack_dups`, available since Linux 4.19. It counts the retransmissions that the
@@ -31,6 +35,19 @@ impl PacketCounts {
         let (info, words) = tcp_info(self.0.as_ref()?)?;
         let again = info[RETRANSMITS_INDEX].saturating_sub(info[SPURIOUS_RETRANSMITS]);
         (words > SENT_INDEX).then(|| Packets { sent: info[SENT_INDEX].into(), again: again.into() })
+    }
+
+    pub fn backlog(&self) -> Option<Backlog> {
+        let (info, words) = tcp_info(self.0.as_ref()?)?;
+        let wide = |index: usize| {
+            let bytes = [info[index].to_ne_bytes(), info[index + 1].to_ne_bytes()];
+            u64::from_ne_bytes(bytes.as_flattened().try_into().expect("two words"))
+        };
+        (words > RECEIVER_LIMITED_INDEX + 1).then(|| Backlog {
+            acked_bytes: wide(ACKED_INDEX),
+            has_unsent: info[UNSENT_INDEX] > 0,
+            receiver_limited: std::time::Duration::from_micros(wide(RECEIVER_LIMITED_INDEX)),
+        })
     }
 }
 

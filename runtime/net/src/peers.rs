@@ -129,6 +129,11 @@ impl Peers {
         links
     }
 
+    /// Returns the speed of the link to `target` if it has recently been too slow for the data that waited.
+    pub fn slow_bytes_per_s(&self, target: &Target) -> Option<u64> {
+        self.links.lock().get(target)?.quality.slow_bytes_per_s()
+    }
+
     /// Drops the links to all targets that are no longer wanted, which ends their connections.
     pub fn retain(&self, is_wanted: impl Fn(&Target) -> bool) {
         let mut links = self.links.lock();

@@ -1,4 +1,4 @@
-//! Measures the quality of the link to a server: round-trip time, packet loss and silence.
+//! Measures the quality of the link to a server: round-trip time, packet loss, silence and speed.
 //!
 //! The measurements span successive connections. They use only existing traffic and send no probes.
 
@@ -15,6 +15,20 @@ use tokio::time::Instant;
 const SILENCE_MIN: Duration = Duration::from_secs(2);
 /// The minimum number of packets for a loss rate. With fewer, one random loss would look like a bad link.
 const PACKETS_MIN: u64 = 40;
+/// A link is slow if data has waited for it in this many samples of `SLOW_WINDOW`, and it carried less than
+/// `SLOW_BYTES_PER_S`. At that speed, the largest append delays a heartbeat by a second.
+const SLOW_SAMPLES_MIN: usize = 3;
+const SLOW_WINDOW: Duration = Duration::from_secs(15);
+const SLOW_BYTES_PER_S: u64 = 4 * 1024 * 1024;
+
+/// The kernel's view of the data that one side of a connection sends.
+#[derive(Debug, Clone, Copy)]
+pub struct Backlog {
+    pub acked_bytes: u64,
+    pub has_unsent: bool,
+    /// The total time during which the receiver had no room.
+    pub receiver_limited: Duration,
+}
 
 /// Counts of the data packets that one side of a connection has sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -49,6 +63,8 @@ struct State {
     /// The packet counts of each sampling interval within the last [`WINDOW`], with the end of the interval.
     packets: VecDeque<(Instant, Packets)>,
     last_contact: Instant,
+    /// The bytes per second of each recent sample during which data waited for the link itself.
+    saturated: VecDeque<(Instant, u64)>,
 }
 
 /// The measurements of one link at one moment.
@@ -70,6 +86,7 @@ impl Default for Quality {
             round_trips: RecentDurations::default(),
             packets: VecDeque::new(),
             last_contact: Instant::now(),
+            saturated: VecDeque::new(),
         };
         Quality {
             state: Mutex::new(state),
@@ -118,6 +135,14 @@ impl Quality {
         }
     }
 
+    /// Returns the speed of the link if it has recently been too slow for the data that waited.
+    pub fn slow_bytes_per_s(&self) -> Option<u64> {
+        let saturated = &mut self.state.lock().saturated;
+        saturated.retain(|(at, _)| at.elapsed() < SLOW_WINDOW);
+        let total: u64 = saturated.iter().map(|(_, bytes_per_s)| bytes_per_s).sum();
+        (saturated.len() >= SLOW_SAMPLES_MIN).then(|| total / saturated.len() as u64)
+    }
+
     pub fn reached(&self) -> LinkMeasurements {
         let now = Instant::now();
         let state = self.state.lock();
@@ -144,9 +169,27 @@ impl Quality {
 pub struct QualitySampler {
     last: Packets,
     received_count: u64,
+    backlog: Option<(Instant, Backlog)>,
 }
 
 impl QualitySampler {
+    /// Records the speed since the last call, if data waited throughout, and not for a slow receiver.
+    pub fn take_backlog(&mut self, quality: &Quality, backlog: Backlog) {
+        let now = Instant::now();
+        let Some((since, before)) = self.backlog.replace((now, backlog)) else { return };
+        let bytes_per_s = (backlog.acked_bytes.saturating_sub(before.acked_bytes) as f64
+            / (now - since).as_secs_f64()) as u64;
+        if before.has_unsent
+            && backlog.has_unsent
+            && backlog.receiver_limited.saturating_sub(before.receiver_limited) < (now - since) / 2
+            && (1..SLOW_BYTES_PER_S).contains(&bytes_per_s)
+        {
+            let saturated = &mut quality.state.lock().saturated;
+            saturated.retain(|(at, _)| at.elapsed() < SLOW_WINDOW);
+            saturated.push_back((now, bytes_per_s));
+        }
+    }
+
     pub fn take(&mut self, quality: &Quality, received_count: u64, packets: Option<Packets>) {
         if received_count != self.received_count {
             self.received_count = received_count;
@@ -190,5 +233,30 @@ mod tests {
         tokio::time::sleep(Duration::from_secs(20)).await;
         QualitySampler::default().take(&quality, 1, Some(Packets { sent: 50, again: 0 }));
         assert_eq!(quality.reached(), empty, "what was long ago is forgotten");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_link_is_slow_only_while_data_waits_for_the_link_itself() {
+        for (bytes_per_s, has_unsent, limited_ms, want) in [
+            (500_000, true, 0, Some(500_000)),
+            (500_000, false, 0, None),
+            (500_000, true, 900, None),
+            (0, true, 0, None),
+            (100_000_000, true, 0, None),
+        ] {
+            let (quality, mut sampler) = (Quality::default(), QualitySampler::default());
+            for second in 0..4 {
+                assert_eq!(quality.slow_bytes_per_s(), None);
+                let receiver_limited = Duration::from_millis(second * limited_ms);
+                sampler.take_backlog(
+                    &quality,
+                    Backlog { acked_bytes: second * bytes_per_s, has_unsent, receiver_limited },
+                );
+                tokio::time::advance(Duration::from_secs(1)).await;
+            }
+            assert_eq!(quality.slow_bytes_per_s(), want);
+            tokio::time::advance(SLOW_WINDOW).await;
+            assert_eq!(quality.slow_bytes_per_s(), None);
+        }
     }
 }

@@ -21,11 +21,11 @@ const CONTINUE: u8 = 0;
 /// The ticket of the last part.
 const END: u64 = 0;
 
-/// Sends a request and returns the whole reply. The timeout applies to each part.
-pub async fn request(client: &Client, line: &[u8], timeout: Duration) -> Result<Vec<u8>, NetError> {
+/// Sends a request and returns the whole reply. `patience` applies to each part.
+pub async fn request(client: &Client, line: &[u8], patience: Duration) -> Result<Vec<u8>, NetError> {
     let (mut body, mut reply) = (line.to_vec(), Vec::new());
     loop {
-        let mut part = client.request(Kind::PeerControl, GroupId::META, &body, timeout).await?.body;
+        let mut part = client.transfer(Kind::PeerControl, GroupId::META, &body, patience).await?.body;
         if part.len() < size_of::<u64>() {
             return Err(NetError::Lost("the server no longer has the rest of its reply".into()));
         }

@@ -264,6 +264,10 @@ impl PacketCounts {
     pub fn read(&self) -> Option<Packets> {
         None
     }
+
+    pub fn backlog(&self) -> Option<crate::quality::Backlog> {
+        None
+    }
 }
 
 pub(super) fn packet_counts(_: &Stream) -> PacketCounts {

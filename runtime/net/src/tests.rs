@@ -151,7 +151,7 @@ async fn frames_with_and_without_a_tail_arrive_whole_and_free_the_queue() {
         client.submit_with_tail(
             Kind::Request,
             GroupId(3),
-            Instant::now() + LIMIT,
+            Limit::Until(Instant::now() + LIMIT),
             Box::new(answer),
             |_, out| {
                 out.extend_from_slice(b"head");
@@ -514,14 +514,14 @@ async fn carry_slowly(mut from: tokio::net::tcp::OwnedReadHalf, mut to: tokio::n
     }
 }
 
-/// In each direction, the transfer takes longer than the silence limit.
+/// In each direction, the transfer takes longer than its patience and the silence limit.
 #[tokio::test]
-async fn a_large_frame_on_a_slow_link_does_not_count_as_silence() {
+async fn a_large_frame_on_a_slow_link_counts_neither_as_silence_nor_as_a_missing_reply() {
     let authority = Authority::new();
     let address = slow_proxy_to(echo(authority.tls(NodeRole::Server), 9).await).await;
     let client = open(&authority.tls(NodeRole::Server), Alpn::Peer, address).await.unwrap();
     let body = vec![7; 10 * 1024 * 1024];
-    let answer = client.request(Kind::Request, GroupId(3), &body, Duration::from_secs(60)).await.unwrap();
+    let answer = client.transfer(Kind::Request, GroupId(3), &body, Duration::from_secs(2)).await.unwrap();
     assert!(answer.body == body);
 }
 
@@ -598,6 +598,17 @@ async fn an_unanswered_request_fails_at_its_deadline_and_the_connection_stays_op
     let timeout = Duration::from_millis(2500);
     let hushed = client.request(Kind::Request, GroupId(1), b"hush", timeout).await;
     assert!(matches!(hushed, Err(NetError::NoAnswer { .. })), "{hushed:?}");
+    let other_traffic = async {
+        while request(&client, b"other").await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::select! {
+        hushed = client.transfer(Kind::Request, GroupId(1), b"hush", Duration::from_millis(100)) => {
+            assert!(matches!(hushed, Err(NetError::NoAnswer { .. })), "{hushed:?}");
+        }
+        () = other_traffic => panic!("the connection has ended"),
+    }
     assert_eq!(request(&client, b"still here").await.unwrap(), b"still here"[..]);
 }
 

@@ -8,9 +8,11 @@ use dkc_base::ids::HostAddress;
 use dkc_cluster::control::{CONTROL_LINE_MAX_BYTES, ControlReply, ControlRequest};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::WorldError;
+
+const WRITE_SLICE_BYTES: usize = 64 * 1024;
 
 pub fn no_daemon(host: &HostAddress, dir: &str, reason: &str) -> WorldError {
     WorldError::NoDaemon { host: host.clone(), dir: dir.into(), reason: reason.into() }
@@ -21,7 +23,7 @@ pub fn encode(request: &ControlRequest) -> Result<String, String> {
 }
 
 pub fn decode(line: &str) -> Result<ControlReply, String> {
-    if line.is_empty() {
+    if line.trim_start_matches(' ').is_empty() {
         return Err("connection closed".into());
     }
     ControlReply::from_json(line).map_err(|error| {
@@ -33,22 +35,29 @@ pub fn decode(line: &str) -> Result<ControlReply, String> {
     })
 }
 
-/// Sends a line, calls `meanwhile`, and waits for the reply. The time of that call is not limited.
+/// Sends a line, calls `meanwhile`, and waits for the reply. It fails only if no data moves for `patience`.
 pub async fn exchange(
     stream: &mut BufReader<UnixStream>,
     line: &str,
-    limit: Duration,
+    patience: Duration,
     meanwhile: impl FnOnce(),
 ) -> Result<String, String> {
-    let (started, mut answer) = (Instant::now(), String::new());
-    let too_late = |_| format!("no reply within {} s", limit.as_secs());
-    let sent = timeout(limit, stream.get_mut().write_all(line.as_bytes())).await.map_err(too_late)?;
-    sent.map_err(|error| describe_error(&error))?;
-    let rest = limit.saturating_sub(started.elapsed());
+    let too_late = |_| format!("no reply within {} s", patience.as_secs());
+    for slice in line.as_bytes().chunks(WRITE_SLICE_BYTES) {
+        let sent = timeout(patience, stream.get_mut().write_all(slice)).await.map_err(too_late)?;
+        sent.map_err(|error| describe_error(&error))?;
+    }
     meanwhile();
-    let read = timeout(rest, stream.take(CONTROL_LINE_MAX_BYTES as u64).read_line(&mut answer)).await;
-    read.map_err(too_late)?.map_err(|error| describe_error(&error))?;
-    Ok(answer)
+    let (mut answer, mut stream) = (Vec::new(), stream.take(CONTROL_LINE_MAX_BYTES as u64));
+    loop {
+        let arrived = timeout(patience, stream.fill_buf()).await.map_err(too_late)?;
+        let mut arrived = arrived.map_err(|error| describe_error(&error))?;
+        let count = std::io::BufRead::read_until(&mut arrived, b'\n', &mut answer).expect("it is in memory");
+        stream.consume(count);
+        if count == 0 || answer.ends_with(b"\n") {
+            return String::from_utf8(answer).map_err(|error| error.to_string());
+        }
+    }
 }
 
 /// Describes an I/O error. A forwarded socket always opens, so a missing daemon shows up as a broken or reset
@@ -63,6 +72,29 @@ fn describe_error(error: &std::io::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_reply_is_awaited_until_it_stalls() {
+        let (near, mut far) = UnixStream::pair().unwrap();
+        let (mut near, patience) = (BufReader::new(near), Duration::from_secs(60));
+        let trickle = async {
+            for byte in b"slow\nstal" {
+                // Short steps let the socket's events arrive before the paused clock jumps.
+                for _ in 0..40 {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+                far.write_all(&[*byte]).await.unwrap();
+            }
+        };
+        let ask = async {
+            [
+                exchange(&mut near, "a\n", patience, || ()).await,
+                exchange(&mut near, "b\n", patience, || ()).await,
+            ]
+        };
+        let (replies, ()) = tokio::join!(ask, trickle);
+        assert_eq!(replies, [Ok("slow\n".into()), Err("no reply within 60 s".into())]);
+    }
 
     #[test]
     fn a_reply_of_a_later_release_advises_an_upgrade() {

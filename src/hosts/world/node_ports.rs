@@ -23,6 +23,7 @@ use tokio::sync::Semaphore;
 
 /// This is longer than the timeout of any caller.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection closes after two seconds of silence, which must not fail a backup of several hours. Every
 /// request of a backup node can be repeated.
 const ATTEMPTS_MAX: u32 = 3;
@@ -133,7 +134,20 @@ impl Link {
         let (read, mut write) = stream.into_split();
         let mut lines = BufReader::new(read).lines();
         while let Some(line) = lines.next_line().await? {
-            let reply = self.exchange(&line).await?;
+            let mut exchange = std::pin::pin!(self.exchange(&line));
+            // The reply is passed on only when it is whole. Until then, spaces show the caller its progress.
+            let reply = loop {
+                if let Ok(reply) = tokio::time::timeout(PROGRESS_INTERVAL, &mut exchange).await {
+                    break reply?;
+                }
+                if self
+                    .client
+                    .try_lock()
+                    .is_ok_and(|client| client.as_ref().is_some_and(Client::is_transferring))
+                {
+                    write.write_all(b" ").await?;
+                }
+            };
             write.write_all(&reply).await?;
             write.write_all(b"\n").await?;
         }

@@ -1,5 +1,5 @@
-//! Detects the problems in the figures of servers: slowed writers, jumps of clocks, small hosts, and writes
-//! that a tablet's share of a quota has refused.
+//! Detects the problems in the figures of servers: slowed writers, slow links, jumps of clocks, small hosts,
+//! and writes that a tablet's share of a quota has refused.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use dkc_cluster::call::Figures;
 
 use super::{DiagnosisContext, Kind, Problem, Severity};
 use crate::facts::ring_facts::amount;
-use crate::wanted::model::NodeName;
+use crate::wanted::model::{NodeName, Server};
 use crate::wanted::twins::spell_quotas;
 
 /// A write that a quota has refused is reported for this long.
@@ -24,6 +24,7 @@ pub(super) fn of_servers(context: &DiagnosisContext<'_>) -> Vec<Problem> {
         let NodeName::Server(_, number) = node else { continue };
         found.extend(problems(*number, figures));
         found.extend(small_host(context, node, *number, figures));
+        found.extend(slow_links(context.inventory.members_of(context.cluster), *number, figures));
         for (namespace, latest_s) in &figures.quota_refusals_s {
             let newest_s = refusing.entry(namespace).or_default();
             *newest_s = (*newest_s).max(*latest_s);
@@ -66,6 +67,20 @@ fn problems(number: MemberNo, figures: &Figures) -> Vec<Problem> {
         problem(Kind::TabletClock, Severity::Weak, what, advice)
     });
     [compaction, catch_up, held_jump, tablet_ahead].into_iter().flatten().collect()
+}
+
+fn slow_links(servers: &[Server], number: MemberNo, figures: &Figures) -> Vec<Problem> {
+    let problem = |to: &Server| {
+        let speed = amount(*figures.slow_links_bytes_per_s.get(&to.node_id)?);
+        let from = servers.iter().find(|server| server.number == number)?;
+        let what =
+            format!("the link from No.{number} to No.{} carries only {speed}/s, and data waits", to.number);
+        let advice =
+            format!("give the link from {} to {} more bandwidth", from.address.host, to.address.host);
+        let subject = format!("No.{number} and No.{}", to.number);
+        Some(Problem::new(Kind::LinkSlow, Severity::Slow, subject, what).advise(advice))
+    };
+    servers.iter().filter_map(problem).collect()
 }
 
 /// Reports a server that the kernel would kill before it has used its budget.

@@ -74,6 +74,7 @@ kinds! {
     Isolated "isolated": "A server runs, but has no contact with the others.",
     LinkDown "link_down": "Two servers do not reach each other.",
     LinkLossy "link_lossy": "The network loses packets between two servers.",
+    LinkSlow "link_slow": "The network between two servers is too slow for the data that waits.",
     HighLatency "high_latency": "The servers are farther apart than `round_trip_ms` allows.",
     Elections "elections": "The servers keep electing leaders.",
     ClockWrong "clock_wrong": "A server's clock differs from the others, or has jumped.",

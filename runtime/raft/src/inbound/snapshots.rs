@@ -3,7 +3,7 @@
 //!
 //! *Invariant (D6):* a snapshot is installed completely or not at all. A broken stream leaves the old state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
@@ -33,22 +33,37 @@ type IncomingSnapshots = BTreeMap<GroupId, IncomingSnapshot>;
 /// Serves one snapshot connection until it closes. The connection carries one snapshot per group at a time.
 /// The head of a new snapshot discards an unfinished snapshot of the same group.
 pub async fn receive(mut connection: Connection, group_of: impl Fn(GroupId) -> Option<Arc<Group>>) {
-    let mut unfinished = IncomingSnapshots::new();
-    while let Ok(batch) = connection.frames.next_batch().await {
-        for frame in batch {
-            let (id, group) = (frame.id, frame.group);
-            let body = match handle_frame(&mut unfinished, frame, &group_of).await {
-                Ok(None) => vec![answer::CONTINUE],
-                Ok(Some(vote)) => [&[answer::VOTE], &codec::encode_vote(&vote)[..]].concat(),
-                Err(reason) => {
-                    tracing::warn!(%group, peer = %connection.peer, why = %reason, "snapshot not received");
-                    unfinished.remove(&group);
-                    [&[answer::FAILED], reason.as_bytes()].concat()
-                }
-            };
-            if connection.sender.send(Kind::PeerAnswer, id, group, &body).is_err() {
-                return;
+    let (mut unfinished, mut frames) = (IncomingSnapshots::new(), VecDeque::new());
+    loop {
+        let Some(frame): Option<Frame> = frames.pop_front() else {
+            let Ok(batch) = connection.frames.next_batch().await else { return };
+            frames.extend(batch);
+            continue;
+        };
+        let (id, group) = (frame.id, frame.group);
+        // Keep reading, so that the sender's Pings are answered during a long install. It limits its chunks.
+        let read_ahead = async {
+            while let Ok(batch) = connection.frames.next_batch().await {
+                frames.extend(batch);
             }
+            std::future::pending().await
+        };
+        let handled = tokio::select! {
+            biased;
+            handled = handle_frame(&mut unfinished, frame, &group_of) => handled,
+            never = read_ahead => never,
+        };
+        let body = match handled {
+            Ok(None) => vec![answer::CONTINUE],
+            Ok(Some(vote)) => [&[answer::VOTE], &codec::encode_vote(&vote)[..]].concat(),
+            Err(reason) => {
+                tracing::warn!(%group, peer = %connection.peer, why = %reason, "snapshot not received");
+                unfinished.remove(&group);
+                [&[answer::FAILED], reason.as_bytes()].concat()
+            }
+        };
+        if connection.sender.send(Kind::PeerAnswer, id, group, &body).is_err() {
+            return;
         }
     }
 }

@@ -13,8 +13,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use dkc_base::ids::{GroupId, NodeId};
-use dkc_cluster::wire::Kind;
+use dkc_base::ids::NodeId;
 use dkc_platform::retry::Retry;
 use dkc_storage::{Install, StorageError};
 use tokio::time::Instant;
@@ -26,14 +25,14 @@ use crate::group::repair_state::{OutgoingCopy, RepairQuery};
 use crate::snapshot::{SnapshotData, chunk_after, rows_of, step};
 use crate::types::{SnapshotMeta, Vote};
 
-/// A rebuild fails if one request to the source replica takes longer than this. It also fails if the source
+/// A rebuild fails if the source replica takes longer than this for one request. It also fails if the source
 /// does not catch up with this replica, or this replica's log with the copy, within this time.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a leader waits for its leadership transfer before it pauses its replica anyway.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The source of a rebuild releases its storage snapshot if no rows were requested from it for this long.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+const IDLE_MAX: Duration = Duration::from_secs(600);
 
 fn refusal(reason: impl Display) -> RepairError {
     RepairError::Refused(reason.to_string())
@@ -141,16 +140,8 @@ impl Group {
     /// Sends a request to the source. It uses the connection for relayed requests, so that rows never delay a
     /// heartbeat.
     async fn ask_source(&self, source: NodeId, question: RepairQuery) -> Result<Bytes, RepairError> {
-        let link = self.transport.relay_link(source).ok_or_else(|| refusal("the source is not a member"))?;
-        let body = self.message(question);
-        let request_future = async {
-            link.client().await?.request(Kind::PeerControl, GroupId::META, &body, STEP_TIMEOUT).await
-        };
-        match tokio::time::timeout(STEP_TIMEOUT, request_future).await {
-            Ok(Ok(answer)) => Ok(answer.body),
-            Ok(Err(error)) => Err(refusal(format_args!("the source does not answer: {error}"))),
-            Err(_) => Err(refusal("the source does not answer")),
-        }
+        let answer = self.transport.transfer_control(source, self.message(question), STEP_TIMEOUT).await;
+        answer.map_err(|error| refusal(format_args!("the source does not answer: {error}")))
     }
 
     /// Keeps a storage snapshot for the server `to` to copy, and returns its encoded log id and membership.

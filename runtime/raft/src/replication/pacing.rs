@@ -62,6 +62,12 @@ pub trait Follower: Send + Sync {
         self.send(&request)
     }
 
+    /// Returns whether all entries must be sent like large ones, so that no heartbeat waits behind them.
+    /// `has_sent_large` is true if the last request was sent that way.
+    fn has_slow_link(&self, _has_sent_large: bool) -> bool {
+        false
+    }
+
     /// Returns whether the next request should take another connection. It then waits for all earlier
     /// replies, so that it cannot overtake a request.
     fn wants_other_connection(&self) -> bool {
@@ -97,6 +103,7 @@ struct Replication<S, F: Follower> {
     is_paced: bool,
     /// The size of the entries in the last request.
     sent_bytes: usize,
+    has_sent_large: bool,
     late_answers: u32,
     not_before: Option<Instant>,
     due: Pin<Box<Sleep>>,
@@ -118,6 +125,7 @@ pub fn replicate(
         sent_end: 0,
         is_paced: false,
         sent_bytes: 0,
+        has_sent_large: false,
         late_answers: 0,
         not_before: None,
         due: Box::pin(tokio::time::sleep(DEFER_MAX)),
@@ -149,7 +157,9 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
         self.not_before = self.follower.pause().map(|pause| Instant::now() + pause);
         self.sent_bytes = request.entries.iter().map(payload_bytes).sum();
         // Only the oldest reply is polled, so a large request leaves after all earlier ones are answered.
-        let is_large = self.sent_bytes > LARGE_FRAME_BYTES;
+        let is_large = self.sent_bytes > LARGE_FRAME_BYTES
+            || !request.entries.is_empty() && self.follower.has_slow_link(self.has_sent_large);
+        self.has_sent_large = is_large;
         let answer = if is_large { self.follower.send_large(request) } else { self.follower.send(&request) };
         self.in_flight.push_back((first, answer));
     }
@@ -157,7 +167,7 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
     async fn next_answer(&mut self) -> Option<AppendResult> {
         loop {
             let is_idle = self.in_flight.is_empty();
-            let in_flight_max = if self.sent_bytes > LARGE_FRAME_BYTES { 1 } else { IN_FLIGHT_MAX };
+            let in_flight_max = if self.has_sent_large { 1 } else { IN_FLIGHT_MAX };
             let may_send = !self.requests.is_done()
                 && self.in_flight.len() < in_flight_max
                 && (is_idle || !self.follower.wants_other_connection());

@@ -7,7 +7,7 @@
 //! - openraft backs off after a failure only when its stream of requests is polled. The first request is
 //!   therefore taken *before* connecting. Otherwise a dead peer would keep a whole core busy.
 //! - openraft uses the heartbeat interval as the timeout of an append. A slow disk or a large batch can
-//!   exceed that, so appends have their own timeout.
+//!   exceed that, so appends are transfers, which never fail while they make progress.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use dkc_base::ids::{GroupId, NodeId};
 use dkc_base::ordering::Gather;
 use dkc_cluster::config::{FormatHold, MovedAddresses};
 use dkc_cluster::wire::{Kind, WIRE_VERSION, WIRE_VERSION_READ_ANY, decode_read_index};
-use dkc_net::{Client, Link, NetError, Peers, Target};
+use dkc_net::{Client, Limit, Link, NetError, Peers, Target};
 use dkc_platform::concurrent::join_all;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
@@ -45,9 +45,6 @@ use crate::snapshot::sends::SnapshotSends;
 use crate::types::{LogId, Types, Vote};
 use crate::{codec, snapshot};
 
-/// The slowest link speed that is supported. An append's timeout is `APPEND_MAX` plus the time that its bytes
-/// take at this speed.
-const APPEND_BYTES_PER_S_MIN: usize = 2 * 1024 * 1024;
 /// The timeout of vote and transfer requests, which need one sync of a small record. A much shorter timeout
 /// would fail on a slow disk, and a longer one would delay elections.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -250,6 +247,24 @@ impl Transport {
         self.ask(node, Kind::PeerControl, GroupId::META, body, timeout).await
     }
 
+    /// Like [`Self::ask_control`], for a large message or reply, which must not delay heartbeats.
+    pub async fn transfer_control(
+        &self,
+        node: NodeId,
+        body: Bytes,
+        patience: Duration,
+    ) -> Result<Bytes, NetError> {
+        let client = connect(self.relay_link(node), node).await?;
+        Ok(client.transfer(Kind::PeerControl, GroupId::META, &body, patience).await?.body)
+    }
+
+    /// Returns the speed of the link to `node` if it has recently been too slow for the data that waited.
+    pub fn slow_bytes_per_s(&self, node: NodeId) -> Option<u64> {
+        let target = self.target(node)?;
+        let connections = [&self.messages, &self.snapshots, &self.relays].into_iter();
+        connections.filter_map(|peers| peers.slow_bytes_per_s(&target)).max()
+    }
+
     /// Asks the leader for the index that a replica must apply before a follower read. Returns `None` if the
     /// leader does not provide it.
     pub async fn ask_read_index(&self, leader: NodeId, group: GroupId, timeout: Duration) -> Option<u64> {
@@ -367,10 +382,6 @@ impl Network {
     }
 }
 
-fn append_timeout(bytes: usize) -> Duration {
-    APPEND_MAX + Duration::from_secs_f64(bytes as f64 / APPEND_BYTES_PER_S_MIN as f64)
-}
-
 /// A follower of one group, reached over an established connection.
 struct ConnectedFollower {
     client: Client,
@@ -386,6 +397,10 @@ impl Follower for ConnectedFollower {
 
     async fn ready(&self) {
         self.lane.as_ref().unwrap_or(&self.client).ready().await;
+    }
+
+    fn has_slow_link(&self, has_sent_large: bool) -> bool {
+        self.client.is_slow() || has_sent_large && self.transport.slow_bytes_per_s(self.node).is_some()
     }
 
     fn wants_other_connection(&self) -> bool {
@@ -419,10 +434,13 @@ impl Follower for ConnectedFollower {
 fn send_append(client: &Client, group: GroupId, request: &Append) -> BoxFuture<'static, AppendResult> {
     let range = AppendedRange::of(request);
     let (answer, answered) = oneshot::channel();
-    let deadline = Instant::now() + append_timeout(request.entries.iter().map(codec::payload_bytes).sum());
-    client.submit_with_tail(Kind::RaftAppend, group, deadline, Box::new(answer), |_, out| {
-        codec::put_append_without_tail(out, request)
-    });
+    client.submit_with_tail(
+        Kind::RaftAppend,
+        group,
+        Limit::Patience(APPEND_MAX),
+        Box::new(answer),
+        |_, out| codec::put_append_without_tail(out, request),
+    );
     Box::pin(async move {
         let frame = answered.await.unwrap_or_else(|_| Err(NetError::Lost("the connection has ended".into())));
         let body = frame.map_err(rpc_error)?.body;
@@ -434,10 +452,8 @@ impl RaftNetworkV2<Types> for Network {
     type SnapshotData = SnapshotData;
 
     async fn append_entries(&mut self, request: AppendEntriesRequest<Types>, _: RPCOption) -> AppendResult {
-        let body = codec::encode_append(&request);
-        let timeout = append_timeout(body.len());
-        let body = self.request(Kind::RaftAppend, body, timeout).await?;
-        codec::decode_append_result(body, AppendedRange::of(&request)).map_err(bad_answer)
+        let client = self.transport.client(self.target).await.map_err(rpc_error)?;
+        send_append(&client, self.group, &request).await
     }
 
     fn stream_append<'s, S>(

@@ -40,11 +40,9 @@ const CHUNK_BYTES: usize = if cfg!(feature = "simulation") { 1024 } else { 1024 
 /// The sender waits for a reply once this many chunks are unacknowledged. Several chunks in flight hide the
 /// round trip, and the limit bounds the memory on both servers.
 const CHUNKS_IN_FLIGHT: usize = 4;
-/// How long the sender waits for the reply to the head or to a chunk before the transfer fails. The receiver
-/// replies only after it has written the chunk to disk.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout of the final request, whose reply waits until the whole tablet is written and synced.
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long the receiver may take for one request. It writes and syncs a whole tablet before its last reply,
+/// and the requests of other groups wait meanwhile.
+const PATIENCE: Duration = Duration::from_secs(600);
 
 /// The first byte of each request.
 pub(super) mod step {
@@ -175,13 +173,13 @@ pub async fn send(
     let in_progress = sending.begin(group, to, upto, bytes);
     let mut head = vec![step::HEAD];
     head.extend_from_slice(&codec::encode_snapshot_head(&vote, &meta));
-    if let Some(vote) = send_request(client, group, head.into(), CHUNK_TIMEOUT).await? {
+    if let Some(vote) = send_request(client, group, head.into()).await? {
         return Ok(SnapshotResponse::new(vote));
     }
     let chunks = send_chunks(client, group, (state, slots), &in_progress).await?;
     let mut end = vec![step::END];
     end.extend_from_slice(&chunks.to_be_bytes());
-    match send_request(client, group, end.into(), INSTALL_TIMEOUT).await? {
+    match send_request(client, group, end.into()).await? {
         Some(answered) => Ok(handle_final_reply(&in_progress, vote, answered)),
         None => Err(streaming_error("the receiver did not confirm the snapshot")),
     }
@@ -212,9 +210,8 @@ async fn send_chunks(
         in_progress.chunk(body.len()).await;
         client.ready().await;
         let client = client.clone();
-        in_flight.push_back(dkc_platform::task::spawn(async move {
-            send_request(&client, group, body, CHUNK_TIMEOUT).await
-        }));
+        in_flight
+            .push_back(dkc_platform::task::spawn(async move { send_request(&client, group, body).await }));
         chunks += 1;
         if in_flight.len() >= CHUNKS_IN_FLIGHT
             && let Some(oldest) = in_flight.pop_front()
@@ -238,9 +235,8 @@ async fn send_request(
     client: &Client,
     group: GroupId,
     body: Bytes,
-    timeout: Duration,
 ) -> Result<Option<Vote>, StreamingError<Types>> {
-    let answered = client.request(Kind::RaftSnapshot, group, &body, timeout).await;
+    let answered = client.transfer(Kind::RaftSnapshot, group, &body, PATIENCE).await;
     let mut body =
         answered.map_err(|error: NetError| StreamingError::Network(NetworkError::new(&error)))?.body;
     match body.try_get_u8() {

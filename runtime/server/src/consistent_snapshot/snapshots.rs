@@ -127,8 +127,10 @@ impl Snapshots {
         let answer = if id.node == self.replicas.node() {
             self.answer(&body).await?
         } else if self.transport.is_known_to_speak(id.node, WIRE_VERSION_SAFETY, SHORT_STEP_TIMEOUT).await {
-            let timeout = if step == READ { READ_TIMEOUT } else { SHORT_STEP_TIMEOUT };
-            self.transport.ask_control(id.node, body, timeout).await.ok()?
+            match step {
+                READ => self.transport.transfer_control(id.node, body, READ_TIMEOUT).await.ok()?,
+                _ => self.transport.ask_control(id.node, body, SHORT_STEP_TIMEOUT).await.ok()?,
+            }
         } else {
             return None;
         };

@@ -47,6 +47,14 @@ pub enum PeerRequest {
     ReadNamespace(u64, NamespaceRead),
 }
 
+impl PeerRequest {
+    /// Returns whether the reply can be large.
+    pub fn asks_for_page(&self) -> bool {
+        use PeerRequest::{Changes, ChangesIn, ConfirmedChanges, Copy, ReadNamespace};
+        matches!(self, Changes(..) | ChangesIn(..) | ConfirmedChanges(..) | Copy(..) | ReadNamespace(..))
+    }
+}
+
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum PeerReply {
     Reports(Vec<ReplicaReport>),

@@ -133,10 +133,13 @@ impl Feed {
             return Ok(self.handle_peer_request(request.clone()).await);
         }
         let body = [PREFIX, &pack(request)].concat().into();
-        let pending = self.transport.ask_control(node, body, timeout);
         let silent = |reason: String| AskError::Silent(format!("node {node}: {reason}"));
-        let answer =
-            tokio::time::timeout(timeout, pending).await.map_err(|_| silent("no reply in time".into()))?;
+        let answer = if request.asks_for_page() {
+            self.transport.transfer_control(node, body, timeout).await
+        } else {
+            let pending = self.transport.ask_control(node, body, timeout);
+            tokio::time::timeout(timeout, pending).await.map_err(|_| silent("no reply in time".into()))?
+        };
         let answer = answer.map_err(|error| silent(error.to_string()))?;
         answer.strip_prefix(PREFIX).and_then(|reply| unpack(reply, "reply").ok()).ok_or(AskError::OldRelease)
     }

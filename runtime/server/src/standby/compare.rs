@@ -18,6 +18,7 @@ use dkc_cluster::ring::SLOTS;
 use dkc_kv::change::{Change, Slots};
 use dkc_kv::standby::StandbyAction;
 use dkc_platform::retry::Retry;
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;
 
 use super::follow::{ATTEMPT_PAUSE, ATTEMPTS_MAX, FetchOutcome, with_retries};
@@ -25,6 +26,7 @@ use super::queue::Queue;
 use super::session::Session;
 use crate::feed::segments;
 
+const RENEWAL_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
 /// The intended average number of keys in a bucket (a group of keys with one digest). One differing key makes
 /// the primary send its whole bucket. Buckets are larger if a tablet would need more than `BUCKETS_MAX`.
 const BUCKET_KEYS: u64 = 4;
@@ -82,6 +84,25 @@ impl Session<'_> {
     }
 }
 
+/// Runs `work`, and meanwhile keeps the primary from dropping the snapshot `source` as idle.
+async fn keeping<T>(session: &Session<'_>, source: Option<CopySource>, work: impl Future<Output = T>) -> T {
+    let Some(source) = source else { return work.await };
+    let renew = || async move {
+        // A lost snapshot shows at the next read.
+        let _ = session.ask_partner(&FeedRequest::Copy(source.id, CopyRequest::Describe)).await;
+    };
+    // A reply waits behind the page that is arriving, so the renewals do not wait for each other.
+    let (mut work, mut renewals) = (std::pin::pin!(work), FuturesUnordered::new());
+    loop {
+        tokio::select! {
+            biased;
+            done = &mut work => return done,
+            Some(()) = renewals.next() => {}
+            () = tokio::time::sleep(RENEWAL_INTERVAL) => renewals.push(renew()),
+        }
+    }
+}
+
 impl Comparison<'_, '_> {
     async fn request(&self, side: Side, request: &FeedRequest) -> Result<FeedReply, String> {
         with_retries(|| self.ask_once(side, request)).await
@@ -89,7 +110,7 @@ impl Comparison<'_, '_> {
 
     async fn ask_once(&self, side: Side, request: &FeedRequest) -> Result<FeedReply, String> {
         match side {
-            Side::Primary => self.session.ask_partner(request).await,
+            Side::Primary => keeping(self.session, self.source, self.session.ask_partner(request)).await,
             Side::Standby => Ok(self.session.context.feed.serve(request.clone()).await),
         }
     }
@@ -113,7 +134,8 @@ impl Comparison<'_, '_> {
             }
         };
         let range = (&self.reached.position, &marker.position);
-        if let FetchOutcome::Gap(cause) = self.session.fetch(range, &self.floor, &mut self.changed).await? {
+        let fetching = self.session.fetch(range, &self.floor, &mut self.changed);
+        if let FetchOutcome::Gap(cause) = keeping(self.session, self.source, fetching).await? {
             return Err(cause.unwrap_or_else(|| GAP.into()));
         }
         (self.reached, self.next_marker_at) = (marker, Instant::now() + interval);

@@ -16,9 +16,9 @@ use dkc_net::{Alpn, Client, Identity, NodeRole, Target, Tls};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The timeout of one request to the partner cluster. It can be long, because the connection's pings detect
+/// How long the partner may take to start a reply. It can be long, because the connection's pings detect
 /// an unreachable server much sooner.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(60);
 /// The body of a request beside the released [`FeedRequest`]. Its first byte is no variant of that type.
 pub const TWINS_QUESTION: &[u8] = b"\x7ftwins";
 
@@ -60,7 +60,7 @@ impl Link {
     }
 
     async fn send(&self, client: &Client, body: &[u8]) -> Result<FeedReply, String> {
-        let answer = client.request(Kind::Feed, GroupId::META, body, REQUEST_TIMEOUT).await;
+        let answer = client.transfer(Kind::Feed, GroupId::META, body, PATIENCE).await;
         let answer = answer.map_err(|error| format!("{}: {error}", client.address()));
         let reply = answer.and_then(|answer| unpack(&answer.body, "reply").map_err(|bad| bad.to_string()));
         let mut state = self.state.lock();
