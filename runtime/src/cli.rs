@@ -341,6 +341,7 @@ pub(crate) fn run_on_threads<T>(
     node: impl Future<Output = T>,
 ) -> Result<T, Failure> {
     raise_open_files();
+    dkc_platform::host::probe();
     let threads = crate::threads::count(role, chosen)
         .map_err(|message| Failure { message, status: fatal::EXIT_CONFIG })?;
     dkc_platform::resident::configure_arenas(threads);

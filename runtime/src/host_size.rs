@@ -64,7 +64,7 @@ pub fn parse(report: &str, containers: usize) -> Option<HostSize> {
 /// files below `root` itself, because an image may have no shell.
 pub(crate) fn of_container(root: &Path) -> Option<HostSize> {
     let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap_or_default();
-    let mut report = format!("{}\ncores {}\n", read("proc/meminfo"), crate::threads::cores());
+    let mut report = format!("{}\ncores {}\n", read("proc/meminfo"), dkc_platform::host::cores());
     let machine = parse(&report, 1)?;
     for line in read("proc/self/cgroup").lines() {
         let (mount, files, group): (&str, &[&str], &str) = match Vec::from_iter(line.splitn(3, ':'))[..] {

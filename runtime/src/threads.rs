@@ -2,14 +2,10 @@
 
 use dkc_cluster::config::sizing::{server_threads, slave_threads};
 use dkc_cluster::config::{Role, THREADS_MAX};
+use dkc_platform::host::cores;
 
 /// Supplies the number for every node that has no parameter for it.
 pub const THREADS_VARIABLE: &str = "DKC_WORKER_THREADS";
-
-/// Returns the processors that the affinity and the cgroup of this process allow.
-pub fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
-}
 
 /// Returns the number of threads for a node of this role, unless it is `chosen`.
 pub(crate) fn count(role: &Role, chosen: Option<usize>) -> Result<usize, String> {

@@ -211,7 +211,7 @@ fn the_advice_for_lost_backups_works() {
 const IN_MODEL: &str = include_str!("../../inventory/tests/it/operator/followed_kinds.txt");
 /// These have no advice, or one that asks for work outside dkc, for patience or for a look at a log.
 const WITHOUT_COMMAND: &str = "no_quorum node_restarted node_waits disk_low refuses_writes writes_slowed isolated link_down \
-    link_lossy link_slow elections clock_wrong tablet_clock replica_incomplete locked_keys slave_disconnected refused_commands \
+    link_lossy link_slow host_hidden elections clock_wrong tablet_clock replica_incomplete locked_keys slave_disconnected refused_commands \
     backup_behind backup_service backup_failed backup_stopped backup_test_failed backup_prune_failed backup_audit_failed \
     token_expires unknown";
 /// The advice for these has a command that no test pastes yet. Do not add to this list.

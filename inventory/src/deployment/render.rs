@@ -279,9 +279,15 @@ pub fn unit_text(
         _ => String::new(),
     };
     let own = if manager == ServiceManager::SystemdSystem { SYSTEM_ONLY } else { USER_ONLY };
+    // A server reads the boot id from `/proc/sys`, and its clock decides when keys expire.
+    let (proc_subset, clock) = match (&config.role, manager) {
+        (Role::Slave(_), _) => ("ProcSubset=pid\n", ""),
+        (Role::Server(_), ServiceManager::SystemdSystem) => ("", " time-sync.target"),
+        (Role::Server(_), _) => ("", ""),
+    };
     let hardening = if is_in_sandbox {
         format!(
-            "{SANDBOX}{own}{}{UNPRIVILEGED_OPTIONS}",
+            "{SANDBOX}{proc_subset}{NO_CAPABILITIES}{own}{}{UNPRIVILEGED_OPTIONS}",
             writable_paths(dir, pairs, parameters.awaited_pid_file())
         )
     } else {
@@ -297,7 +303,7 @@ pub fn unit_text(
     let body = format!(
         "[Unit]\n\
          Description=dkc {}\n\
-         After=network-online.target{units}\n\
+         After=network-online.target{clock}{units}\n\
          Wants=network-online.target{units}\n\
          # Never given up: a full disk or a taken port may clear hours later.\n\
          StartLimitIntervalSec=0\n\
@@ -434,10 +440,9 @@ ProtectControlGroups=yes
 ProtectClock=yes
 ProtectHostname=yes
 ProtectProc=invisible
-ProcSubset=pid
-CapabilityBoundingSet=
-AmbientCapabilities=
 ";
+
+const NO_CAPABILITIES: &str = "CapabilityBoundingSet=\nAmbientCapabilities=\n";
 
 /// The options that need no privileges, so every systemd instance can apply them. Seccomp filters need only
 /// `NoNewPrivileges`.

@@ -19,7 +19,7 @@ use dkc_cluster::versions::{DiskFormats, ProgramVersions, STATE_FORMAT_TREES};
 use goal::TargetProgram;
 
 use super::cluster_state::{is_up, members_up, tolerated_failures};
-use super::deploy::{added_parameters_step, config_step, host_refusals};
+use super::deploy::{added_parameters_step, config_step, host_refusals, service_step};
 use super::forecast::{Draft, assess};
 use super::gate::Gate;
 use super::header::ring_version;
@@ -302,6 +302,16 @@ fn readable_config(
     config_step(&place.dir(), &config, &view, vocabulary)
 }
 
+/// Returns the action that gives a server this release's unit, unless its unit was changed by hand. A slave
+/// keeps its unit, because a new one would cost it its connections.
+fn server_unit_step(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<HostAction> {
+    let view = place.view();
+    if !place.node.is_server() || render::is_unit_as_written(view.unit_text.as_deref()?) == Some(false) {
+        return None;
+    }
+    service_step(inventory, place, &view.written_file()?.config)
+}
+
 /// Adds the steps for one node. The link changes while the node still serves, so the downtime is only one
 /// restart.
 fn node_steps(
@@ -325,6 +335,9 @@ fn node_steps(
     if let Some(write) = vocabulary.and_then(|vocabulary| added_parameters_step(inventory, place, vocabulary))
     {
         steps.node(phase, place, write);
+    }
+    if let Some(install) = server_unit_step(inventory, place) {
+        steps.node(phase, place, install);
     }
     if !upgrade.is_started {
         return;

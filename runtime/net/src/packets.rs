@@ -60,7 +60,8 @@ fn tcp_info(socket: &OwnedFd) -> Option<([u32; INFO_WORDS], usize)> {
     // SAFETY: the kernel writes no more than `length` bytes, which is the size of the array.
     let failed =
         unsafe { libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, pointer, &raw mut length) };
-    (failed == 0).then_some((info, length as usize / size_of::<u32>()))
+    let words = nix::errno::Errno::result(failed).map(|_| length as usize / size_of::<u32>());
+    Some((info, dkc_platform::host::Fact::Packets.known(words)?))
 }
 
 #[cfg(test)]

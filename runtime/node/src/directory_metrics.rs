@@ -32,8 +32,10 @@ pub fn write_certificates(text: &mut Text, directory: &Path, certificates: &Cert
 
 /// Returns the size of the file system that holds the node's data.
 pub fn disk_size_bytes(directory: &Path) -> Option<u64> {
-    let disk = nix::sys::statvfs::statvfs(&directory.join(layout::DATA_DIR)).ok()?;
-    Some(disk.blocks() as u64 * disk.fragment_size() as u64)
+    // A slave has no such directory.
+    Some(directory.join(layout::DATA_DIR))
+        .filter(|data| data.exists())
+        .and_then(|data| dkc_platform::host::disk_bytes(&data))
 }
 
 /// Returns the time of the last complete backup, or 0 if none is recorded.

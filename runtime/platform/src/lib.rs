@@ -63,6 +63,7 @@ pub mod durable_file;
 pub mod exec;
 pub mod fatal;
 pub mod histogram;
+pub mod host;
 pub mod names;
 pub mod notify;
 pub mod random;

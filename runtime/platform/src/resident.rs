@@ -1,17 +1,13 @@
 //! Measures and trims the memory of this process.
 
+use crate::host::Fact;
+
 /// Returns the resident memory in bytes, or 0 if the kernel does not report it.
 pub fn resident_bytes() -> u64 {
-    let pages = || std::fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse::<u64>().ok();
+    let pages =
+        Fact::Resident.in_file("/proc/self/statm", |text| text.split(' ').nth(1)?.parse::<u64>().ok());
     let page_bytes = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok().flatten().unwrap_or(4096);
-    pages().unwrap_or(0) * page_bytes as u64
-}
-
-/// Returns the memory of the whole machine, if the kernel reports it.
-pub fn host_bytes() -> Option<u64> {
-    let report = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let total = report.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    Some(total.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
+    pages.unwrap_or(0) * page_bytes as u64
 }
 
 /// Limits the number of the allocator's arenas, and turns fast bins off. Call it before the threads start.

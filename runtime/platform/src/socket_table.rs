@@ -29,9 +29,15 @@ pub fn half_open_to(port: u16) -> BTreeSet<IpAddr> {
     };
     LAST.lock().get_or_scan(port, Instant::now(), || {
         let before = used();
-        let texts = TABLES.map(|table| std::fs::read_to_string(table).unwrap_or_default());
+        let texts = read();
         (texts.iter().flat_map(|text| half_open(text, port)).collect(), used().saturating_sub(before))
     })
+}
+
+/// Returns the text of both tables. A host without IPv6 lacks the second one.
+pub fn read() -> [String; 2] {
+    [crate::host::Fact::Sockets.in_file(TABLES[0], Some), std::fs::read_to_string(TABLES[1]).ok()]
+        .map(Option::unwrap_or_default)
 }
 
 /// The last scan's port, expiry time and result. A scan is expensive, because the kernel prints every socket.

@@ -28,7 +28,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 const ASK_INTERVAL_IN_DOUBT: Duration = Duration::from_secs(1);
 const ASK_TIMEOUT: Duration = Duration::from_millis(1_000);
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 pub struct Clocks {
     agreed: Arc<AgreedClock>,
@@ -40,7 +39,7 @@ pub struct Clocks {
 
 impl Clocks {
     pub fn new(agreed: Arc<AgreedClock>, transport: Arc<Transport>, directory: &Path) -> Clocks {
-        let boot = (!cfg!(feature = "simulation")).then(|| std::fs::read_to_string(BOOT_ID).ok()).flatten();
+        let boot = (!cfg!(feature = "simulation")).then(dkc_platform::host::boot_id).flatten();
         let record = boot.map(|boot| (directory.join(layout::DATA_DIR).join("clock"), boot));
         if let Some((path, boot)) = &record
             && let Some(words) = std::fs::read_to_string(path).unwrap_or_default().strip_prefix(boot)

@@ -28,6 +28,7 @@ impl Handler for Slave {
             match call {
                 Call::Figures => {
                     let mut figures = Figures::default();
+                    figures.unreadable_host_facts = dkc_platform::host::unreadable();
                     figures.refusals = self.shared.traffic.refusals.by_reason();
                     figures.old_password_connections = self.pairs.old_password_use().0;
                     figures.backup_findings = self.backup_service.findings().await.map(Box::new);

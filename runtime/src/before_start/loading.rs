@@ -101,11 +101,9 @@ impl Note {
 /// Returns the bytes that this process has read and written. System calls miss the file system's metadata,
 /// and blocks miss the page cache, so the larger count is used.
 fn io_bytes() -> u64 {
-    let counters = fs::read_to_string("/proc/self/io").unwrap_or_default();
-    let of_calls = counters.lines().filter_map(|line| line.split_once("char: ")?.1.parse::<u64>().ok());
     let blocks =
         getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| usage.block_reads() + usage.block_writes());
-    of_calls.sum::<u64>().max(blocks as u64 * BLOCK_BYTES)
+    dkc_platform::host::io_bytes().unwrap_or(0).max(blocks as u64 * BLOCK_BYTES)
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ pub(super) fn of_servers(context: &DiagnosisContext<'_>) -> Vec<Problem> {
     for (node, figures) in
         context.details.figures.iter().filter(|(node, _)| node.cluster() == context.cluster)
     {
+        found.extend(hidden_host(node, figures));
         let NodeName::Server(_, number) = node else { continue };
         found.extend(problems(*number, figures));
         found.extend(small_host(context, node, *number, figures));
@@ -67,6 +68,16 @@ fn problems(number: MemberNo, figures: &Figures) -> Vec<Problem> {
         problem(Kind::TabletClock, Severity::Weak, what, advice)
     });
     [compaction, catch_up, held_jump, tablet_ahead].into_iter().flatten().collect()
+}
+
+fn hidden_host(node: &NodeName, figures: &Figures) -> Option<Problem> {
+    let what = Some(figures.unreadable_host_facts.join("; ")).filter(|what| !what.is_empty())?;
+    let subject = match node {
+        NodeName::Server(_, number) => format!("No.{number}"),
+        _ => node.spoken().to_string(),
+    };
+    let advice = "remove what hides it from the node's unit or container, such as ProcSubset=pid, and restart the node";
+    Some(Problem::new(Kind::HostHidden, Severity::Notice, subject, what).advise(advice))
 }
 
 fn slow_links(servers: &[Server], number: MemberNo, figures: &Figures) -> Vec<Problem> {

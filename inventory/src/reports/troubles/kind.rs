@@ -70,6 +70,7 @@ kinds! {
     RefusesWrites "refuses_writes": "A server refuses writes for another reason.",
     OverMemory "over_memory": "A server uses more memory than `memory_bytes` allows.",
     SmallHost "small_host": "A server's host has less memory than `memory_bytes`.",
+    HostHidden "host_hidden": "A node cannot read something that it needs from its host.",
     WritesSlowed "writes_slowed": "A server slows writes, so that compaction or a replica catches up.",
     Isolated "isolated": "A server runs, but has no contact with the others.",
     LinkDown "link_down": "Two servers do not reach each other.",

@@ -135,8 +135,7 @@ fn segment_bytes_for_disk(segment_bytes: u64, disk_bytes: u64) -> u64 {
 /// Returns the size of the file system. If it is unknown, returns a huge value that allows every segment
 /// size.
 fn disk_bytes(directory: &Path) -> u64 {
-    let disk = nix::sys::statvfs::statvfs(directory);
-    disk.map_or(u64::MAX / 2, |disk| disk.blocks() * disk.fragment_size())
+    dkc_platform::host::disk_bytes(directory).unwrap_or(u64::MAX / 2)
 }
 
 /// The directory of the log with its spare files.

@@ -54,7 +54,11 @@ fn since_boot_ms() -> Option<(i64, i64)> {
     if cfg!(feature = "simulation") {
         return None;
     }
-    let read = |id| clock_gettime(id).ok().map(|time| std::time::Duration::from(time).as_millis() as i64);
+    let read = |id| {
+        crate::host::Fact::BootTime
+            .known(clock_gettime(id))
+            .map(|time| std::time::Duration::from(time).as_millis() as i64)
+    };
     // In this order, a delay between the two readings cannot look like a suspension.
     let (all_ms, awake_ms) = (read(ClockId::CLOCK_BOOTTIME)?, read(ClockId::CLOCK_MONOTONIC)?);
     Some((all_ms, all_ms - awake_ms))

@@ -77,10 +77,11 @@ impl Server {
         figures.compaction_debt_bytes = Some(store.compaction_debt_bytes());
         figures.is_slowed_by_compaction = store.is_slowing_writes();
         figures.slowed_tablets = self.slowed_tablets();
-        figures.host_memory_bytes = dkc_platform::resident::host_bytes();
+        figures.host_memory_bytes = dkc_platform::host::memory_bytes();
         let (transport, peers) = (&self.transport, self.transport.others().into_iter());
         figures.slow_links_bytes_per_s =
             peers.filter_map(|node| Some((node, transport.slow_bytes_per_s(node)?))).collect();
+        figures.unreadable_host_facts = dkc_platform::host::unreadable();
         figures.quota_refusals_s = self.local.tuning().quotas.refusals_s();
         if let Some(jump) = self.meta().group().clock.held_jump() {
             (figures.held_clock_jump_ms, figures.clock_hold_left_ms) = (Some(jump.ahead_ms), jump.left_ms);
