@@ -33,7 +33,7 @@ pub fn staging() -> &'static Namespace {
 }
 
 /// The requests of applications that a tablet serves. In every mode except `Primary` its clock stands still,
-/// so that a key expires only when the primary says so.
+/// so that a key is removed only when the primary says so. Reads hide the keys that have expired meanwhile.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mode {
     /// It serves reads and writes.

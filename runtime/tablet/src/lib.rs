@@ -536,6 +536,17 @@ impl Tablet {
         read::is_key_overdue(self, &self.own(rows), key, now_ms)
     }
 
+    /// Returns a copy that hides the keys which have expired by `now_ms`, if this is a standby's tablet and
+    /// may have any. Its own clock stands still, because the primary may yet extend such a key's life.
+    pub fn standby_at(&self, now_ms: u64) -> Option<Tablet> {
+        let has_expired = self.expiry_not_before_ms.is_some_and(|at| at <= now_ms);
+        (has_expired && self.mode() != Mode::Primary).then(|| {
+            let mut copy = self.copy_for(&Batch { now_ms, epoch: 0, items: Vec::new() });
+            copy.state.clock_ms = copy.state.clock_ms.max(now_ms);
+            copy
+        })
+    }
+
     /// Whether a read found data that has expired at `now_ms` but not yet by the replicated clock. The caller
     /// must then wait until a log entry has moved the replicated clock, and read again.
     pub fn is_overdue<R: Rows>(

@@ -462,7 +462,7 @@ impl Machine {
         now_ms: u64,
         locks: Locks,
     ) -> ReadState {
-        if let Some(found) = self.read_from_snapshot(reads.clone(), bytes_max).await {
+        if let Some(found) = self.read_from_snapshot(reads.clone(), bytes_max, now_ms).await {
             return found;
         }
         let at_once = self.state.try_read().map(|state| {
@@ -504,7 +504,7 @@ impl Machine {
     ) -> Result<ReadState, StorageError> {
         let Kind::Tablet(tablet) = &state.kind else { panic!("group {} is not a tablet", self.group) };
         let rows = TimedRows::new(&self.store, when_long);
-        let mut is_overdue = false;
+        let (mut is_overdue, standby) = (false, tablet.standby_at(now_ms));
         let replies = read_each(reads, bytes_max, |read, epoch| {
             #[cfg(debug_assertions)]
             crate::injected::panic_at("panic-read", read);
@@ -518,7 +518,9 @@ impl Machine {
             {
                 return Ok(Some(LOCKED));
             }
-            let reply = tablet.read_with_size_limit(&rows, read, epoch, bytes_max)?;
+            let reader =
+                standby.as_ref().filter(|_| read_snapshot::hides_expired_keys(read)).unwrap_or(tablet);
+            let reply = reader.read_with_size_limit(&rows, read, epoch, bytes_max)?;
             if let Some(reply) = &reply {
                 is_overdue |= tablet.is_overdue(&rows, read, reply, now_ms)?;
             }

@@ -26,6 +26,16 @@ pub(crate) fn is_driver_read(read: &Read) -> bool {
         || read.key().is_some_and(|key| key.namespace.as_str() == STAGING)
 }
 
+/// Returns whether a standby answers the read from [`Tablet::standby_at`]. A draft brings its own time, and a
+/// count must continue the tablet's own census.
+pub(super) fn hides_expired_keys(read: &Read) -> bool {
+    !is_driver_read(read)
+        && match read {
+            Read::Operations(operations) => operations.draft_call().is_none(),
+            _ => matches!(read, Read::Get { .. } | Read::Scan { .. }),
+        }
+}
+
 /// A replica's snapshot for reads. It has a lock of its own, so that these reads do not wait for the entry
 /// that is being applied.
 #[derive(Default)]
@@ -48,7 +58,12 @@ struct Snapshot {
 }
 
 impl Snapshot {
-    fn read(&self, reads: &[(Read, u32)], bytes_max: usize) -> Result<Vec<Option<Reply>>, StorageError> {
+    fn read(
+        &self,
+        reads: &[(Read, u32)],
+        bytes_max: usize,
+        now_ms: u64,
+    ) -> Result<Vec<Option<Reply>>, StorageError> {
         let tablet = match self.tablet.get() {
             Some(tablet) => tablet,
             None => {
@@ -57,12 +72,13 @@ impl Snapshot {
                 self.tablet.get_or_init(|| opened)
             }
         };
-        let reads = reads.iter().map(|(read, epoch)| (read, *epoch));
+        let (reads, standby) = (reads.iter().map(|(read, epoch)| (read, *epoch)), tablet.standby_at(now_ms));
         read_each(reads, bytes_max, |read, epoch| {
             if let Some(refusal) = tablet.refusal_of_read(read) {
                 return Ok(Some(refusal));
             }
-            tablet.read_with_size_limit(&self.rows, read, epoch, bytes_max)
+            let reader = standby.as_ref().filter(|_| hides_expired_keys(read)).unwrap_or(tablet);
+            reader.read_with_size_limit(&self.rows, read, epoch, bytes_max)
         })
     }
 }
@@ -95,6 +111,7 @@ impl Machine {
         &self,
         reads: impl Iterator<Item = (&'a Read, u32)>,
         bytes_max: usize,
+        now_ms: u64,
     ) -> Option<ReadState> {
         let (snapshot, applied) = {
             let state = self.read_snapshot.0.lock();
@@ -111,7 +128,7 @@ impl Machine {
             return None;
         }
         let last_slot = *snapshot.bounds.slots.end();
-        let reading = dkc_platform::task::spawn_blocking(move || snapshot.read(&own, bytes_max));
+        let reading = dkc_platform::task::spawn_blocking(move || snapshot.read(&own, bytes_max, now_ms));
         let replies = reading.await.ok()?.ok()?;
         Some(ReadState { replies, applied, last_slot, is_overdue: false, mode: Mode::Following })
     }

@@ -121,8 +121,7 @@ impl Tablet {
     fn time_of_draft(&self, call: DraftCall) -> u64 {
         match self.transactions.part(call.id) {
             Some(lock) => lock.time_of_evaluation(call.now_ms, call.tolerance_ms),
-            None if self.mode() == Mode::Primary => call.now_ms,
-            None => self.clock_ms(),
+            None => call.now_ms,
         }
     }
 }
