@@ -39,7 +39,7 @@ pub enum Verdict {
     Short(Shortage),
 }
 
-pub fn disks_are_full_text() -> String {
+fn disks_are_full_text() -> String {
     format!("{DISKS_FULL}; delete keys, free space or add servers")
 }
 

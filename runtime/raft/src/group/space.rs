@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering;
 
 use dkc_cluster::wire::Answer;
 use dkc_kv::Write;
-use dkc_services::space::{Verdict, disks_are_full_text};
+use dkc_kv::quota::DISKS_FULL;
+use dkc_services::space::Verdict;
 use dkc_tablet::evaluation::Shortage;
 
 use super::Group;
@@ -20,7 +21,8 @@ fn is_exempt(write: &Write) -> bool {
 impl Group {
     /// Returns a refusal if full disks leave too few voters to commit a write.
     pub fn disks_are_full(&self) -> Option<Answer> {
-        self.is_full.load(Ordering::Relaxed).then(|| Answer::Refused(disks_are_full_text()))
+        let text = || format!("{DISKS_FULL}; even deletes need room, so free space on the servers' hosts");
+        self.is_full.load(Ordering::Relaxed).then(|| Answer::Refused(text()))
     }
 
     /// Returns the answer for a write that lacks space, or `None` if the write may proceed. Also records the
