@@ -178,7 +178,7 @@ impl View for Fjall {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
-        visit_all(live_rows(self.rows(), bounds(from, to)), visit)
+        visit_all(&self.compactor.tree, live_rows(self.rows(), bounds(from, to)), visit)
     }
 
     fn scan_entries(&self, from: &[u8], to: &[u8], visit: VisitEntry<'_>) -> Result<(), StorageError> {
@@ -214,10 +214,11 @@ fn bounds<'k>(from: &'k [u8], to: &'k [u8]) -> (Bound<&'k [u8]>, Bound<&'k [u8]>
     (start, prefix(to).map_or(Bound::Excluded(to), Bound::Included))
 }
 
-fn visit_all(rows: LiveRows, visit: Visit<'_>) -> Result<(), StorageError> {
+fn visit_all(tree: &tree::Tree, rows: LiveRows, visit: Visit<'_>) -> Result<(), StorageError> {
     for pair in rows {
         let (key, value) =
             pair.into_inner().map_err(|error| StorageError::engine("read a row")(error.into()))?;
+        tree.check_length(&key, &value).map_err(StorageError::engine("read a row"))?;
         if !visit(&key, &value) {
             break;
         }

@@ -123,6 +123,27 @@ impl Tree {
     }
 
     pub fn get(&self, key: &[u8]) -> fjall::Result<Option<Slice>> {
+        let value = self.get_unchecked(key)?;
+        value.iter().try_for_each(|value| self.check_length(key, value))?;
+        Ok(value)
+    }
+
+    /// Compares the length of a separated value with its pointer. No checksum covers the length in the blob
+    /// file, and the engine would append garbage to the value if that has grown.
+    pub fn check_length(&self, key: &[u8], value: &[u8]) -> fjall::Result<()> {
+        if value.len() < crate::space::blob_files::SEPARATE_FROM_BYTES as usize {
+            return Ok(());
+        }
+        let size = self.rows.size_of(key)?;
+        let read_again = || fjall::Result::Ok(self.rows.get(key)?.map(|value| value.len() as u32));
+        // The row may have been replaced since it was read.
+        if size == Some(value.len() as u32) || read_again()? == size || self.rows.size_of(key)? != size {
+            return Ok(());
+        }
+        Err(super::repair::blob_files::damaged().into())
+    }
+
+    fn get_unchecked(&self, key: &[u8]) -> fjall::Result<Option<Slice>> {
         // A separated value needs the engine, which would repeat the search.
         if !self.is_changing() {
             return self.rows.get(key);

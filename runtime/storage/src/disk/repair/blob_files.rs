@@ -3,7 +3,7 @@
 //! 3.1.10).
 
 use std::fs::File;
-use std::io::{self, Cursor, Read};
+use std::io::{self, Cursor};
 use std::ops::AddAssign;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -14,6 +14,7 @@ use lsm_tree::{CompressionType, Slice};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::reads::Reads;
+use super::sections;
 use crate::StorageError;
 use crate::disk::tree::VALUES_DIRECTORY;
 
@@ -130,16 +131,7 @@ pub fn first_and_last_key(path: &Path) -> Option<(Slice, Slice)> {
 }
 
 fn read_totals_section(path: &Path) -> io::Result<Vec<u8>> {
-    let archive = match sfa::Reader::new(path) {
-        Ok(archive) => archive,
-        // The reader seeks back from the end, which is an invalid argument if the file is too short.
-        Err(sfa::Error::Io(error)) if error.kind() != io::ErrorKind::InvalidInput => return Err(error),
-        Err(_) => return Err(io::ErrorKind::InvalidData.into()),
-    };
-    let mut section = Vec::new();
-    let entry = archive.toc().section(TOTALS_SECTION).ok_or(io::ErrorKind::InvalidData)?;
-    entry.reader(path)?.read_to_end(&mut section)?;
-    Ok(section)
+    Ok(sections::read(path, TOTALS_SECTION)?.ok_or(io::ErrorKind::InvalidData)?)
 }
 
 fn decode_block(section: &[u8]) -> Option<DataBlock> {

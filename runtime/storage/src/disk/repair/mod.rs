@@ -21,6 +21,7 @@
 pub(super) mod blob_files;
 mod manifest;
 mod reads;
+mod sections;
 mod strays;
 mod tables;
 #[cfg(test)]

@@ -15,8 +15,8 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 use super::blob_files::{ValueCounts, ValuePointer};
 use super::manifest::{ListedTable, Manifest};
-use super::numbered_files;
 use super::reads::{Reads, disk_failure, engine_error};
+use super::{numbered_files, sections};
 use crate::StorageError;
 use crate::disk::tree::TABLES_DIRECTORY;
 
@@ -47,7 +47,10 @@ pub struct Pass {
 
 /// Returns the links that a table's trailer lists, or `None` if they cannot be read. No checksum covers them.
 pub fn listed_links(table: &Table, reads: &Reads) -> Result<Option<Links>, StorageError> {
-    let links = reads.none_if_lost(&table.path, || table.list_blob_file_references())?;
+    let links = reads.none_if_lost(&table.path, || {
+        sections::check_links(&table.path)?;
+        table.list_blob_file_references()
+    })?;
     let counts = |link: lsm_tree::table::writer::LinkedFile| {
         let counts =
             ValueCounts { values: link.len as u64, bytes: link.bytes, stored_bytes: link.on_disk_bytes };
@@ -80,6 +83,7 @@ impl Tables {
         let open = |listed: &ListedTable| {
             let path = tree.join(TABLES_DIRECTORY).join(listed.id.to_string());
             let recover = || {
+                sections::check_count(&path)?;
                 let (checksum, files) = (Checksum::from_raw(listed.checksum), Some(files.clone()));
                 Table::recover(
                     path.clone(),

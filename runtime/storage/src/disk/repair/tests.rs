@@ -253,10 +253,26 @@ fn a_damaged_value_stops_only_its_tablet() {
     store.check(0, 3, LARGE);
 }
 
+/// Returns where the table of contents of a table or blob file starts.
+fn position_of_contents(path: &Path) -> u64 {
+    fs::read(path).unwrap().windows(4).rposition(|bytes| bytes == b"TOC!").unwrap() as u64
+}
+
+#[test]
+fn a_value_whose_length_has_grown_is_an_error() {
+    let store = Store::new();
+    store.install(0, 1, LARGE);
+    let file = File::options().write(true).open(store.blob_file(0)).unwrap();
+    // This is the third byte of the first value's length.
+    std::os::unix::fs::FileExt::write_all_at(&file, &[0x10], 32).unwrap();
+    assert!(matches!(store.tablet(0).get(&row(0)), Err(StorageError::Unreadable(_))));
+}
+
 #[test]
 fn a_verification_finds_damage_that_the_cache_hides() {
     let verify = |store: &Store, tablet| store.tablet(tablet).snapshot().unwrap().verify(&mut |_| true);
-    let damages: [fn(&Store); 4] = [
+    let damages: [fn(&Store); 5] = [
+        |store| flip(&store.only_table(), position_of_contents(&store.only_table()) + 7),
         |store| flip(&store.blob_file(0), 10 * LARGE as u64),
         |store| fs::remove_file(store.blob_file(1)).unwrap(),
         |store| File::options().write(true).open(store.blob_file(0)).unwrap().set_len(1_000).unwrap(),
@@ -316,7 +332,8 @@ async fn moving_values_steps_over_a_damaged_one_and_reports_it() {
 
 #[test]
 fn a_missing_or_truncated_blob_file_stops_only_its_tablet() {
-    let damages: [fn(&Path); 3] = [
+    let damages: [fn(&Path); 4] = [
+        |path| flip(path, position_of_contents(path) + 7),
         |path| fs::remove_file(path).unwrap(),
         |path| File::options().write(true).open(path).unwrap().set_len(50_000).unwrap(),
         |path| fs::write(path, b"").unwrap(),

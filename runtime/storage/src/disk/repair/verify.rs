@@ -29,6 +29,7 @@ pub fn verify(
         (Arc::new(Cache::with_capacity_bytes(CACHE_BYTES)), Arc::new(DescriptorTable::new(OPEN_FILES)));
     let reopen = |table: &Table| {
         let (path, cache, files) = (table.path.to_path_buf(), cache.clone(), Some(files.clone()));
+        super::sections::check_count(&path)?;
         Table::recover(path, table.checksum(), table.global_seqno(), 0, cache, files, false, false)
     };
     let runs: Vec<Vec<Table>> =
