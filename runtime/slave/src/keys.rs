@@ -57,6 +57,17 @@ impl<P: Protocol> Service<P> {
         self.router.count_on_all_tablets(Read::Count { namespace: namespace.clone() }).await
     }
 
+    /// Returns the number of keys. After a restart, the tablets first have to count the marks of an upstream.
+    pub async fn exact_count(&self, namespace: &Namespace) -> Result<u64, RouteError> {
+        loop {
+            let census = self.router.read_namespace(Read::Expiring { namespace: namespace.clone() });
+            let (census, count) = futures::join!(census, self.count(namespace));
+            if !census.iter().flatten().filter_map(ExpiryCounts::from_reply).any(|counts| counts.is_partial) {
+                return Ok(count?.0);
+            }
+        }
+    }
+
     /// Returns the quota of a namespace, if it has one. The outer `None` means that the cluster has not answered
     /// in time.
     pub async fn quota_for_stats(&self, namespace: &Namespace) -> Option<Option<Quota>> {

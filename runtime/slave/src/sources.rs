@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_platform::socket_table::{ESTABLISHED, TABLES, address};
+use dkc_platform::socket_table::{self, ESTABLISHED, address};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -136,8 +136,7 @@ impl Sources {
 /// Returns the client address and the user id of each local connection to these listeners.
 fn connection_owners(listeners: &[SocketAddr]) -> HashMap<SocketAddr, u32> {
     let mut owners = HashMap::new();
-    for table in TABLES {
-        let text = std::fs::read_to_string(table).unwrap_or_default();
+    for text in socket_table::read() {
         let clients = text.lines().skip(1).filter_map(|line| parse_socket_line(line, listeners));
         owners.extend(clients);
     }

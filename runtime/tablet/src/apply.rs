@@ -9,6 +9,7 @@ use dkc_base::ids::Namespace;
 use dkc_base::mutant;
 use dkc_base::mutant::{AnyMutant, Mutant};
 use dkc_cluster::ring::slot_of;
+use dkc_cluster::ring::upstream_marks::is_mark;
 use dkc_kv::kind::WriteKind;
 use dkc_kv::layout::Serving;
 use dkc_kv::number::{CounterError, CounterUpdate};
@@ -84,13 +85,14 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     /// Executes the delayed flushes that are now due. Every existing record was written before this batch,
     /// and therefore before the time of such a flush.
     pub fn begin_due_flushes(&mut self) {
-        let Tablet { state, namespaces, sweep_from, recount, links, .. } = &mut *self.tablet;
+        let Tablet { state, namespaces, sweep_from, recount, links, census, .. } = &mut *self.tablet;
         for (name, namespace) in namespaces {
             if namespace.flush_at_ms != 0
                 && namespace.flush_at_ms <= state.clock_ms
                 && links.as_ref().is_none_or(|links| links.moved(name.as_str()).is_none())
             {
                 mark_flushed(namespace, state.version);
+                census.note_flush(name);
                 recount.iter_mut().for_each(|recount| recount.forget(name));
                 begin_sweep(sweep_from, &mut self.changes);
             }
@@ -466,7 +468,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// Flushes a namespace now, or schedules the flush if `after_ms` is not 0.
     pub fn flush(&mut self, namespace: &Namespace, after_ms: u64) {
-        let Tablet { state, namespaces, sweep_from, recount, .. } = &mut *self.tablet;
+        let Tablet { state, namespaces, sweep_from, recount, census, .. } = &mut *self.tablet;
         if after_ms > 0 {
             // A namespace without records needs the deadline too, because the flush kills records written
             // until then.
@@ -475,6 +477,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             namespace.is_changed = true;
         } else if let Some(namespace_state) = namespaces.get_mut(namespace) {
             mark_flushed(namespace_state, state.version);
+            census.note_flush(namespace);
             recount.iter_mut().for_each(|recount| recount.forget(namespace));
             begin_sweep(sweep_from, &mut self.changes);
         }
@@ -589,6 +592,11 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             }
         }
         self.count(&key_row, Some(value_bytes));
+        if let Some(at_ms) = header.expires_at_ms
+            && is_mark(&key_row.key.bytes, value_bytes, header.modified_at_ms, Some(at_ms))
+        {
+            self.tablet.census.note_mark(key_row.key.namespace.as_str(), &key_row.row, at_ms, 1);
+        }
         self.changes.insert(key_row.row, Some(encoded));
     }
 
@@ -657,6 +665,16 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             let bytes = key_bytes + present.value_bytes();
             namespace.take(bytes);
             counted.iter_mut().for_each(|count| count.take(bytes));
+            if let Some(at_ms) = present.record.expires_at_ms
+                && is_mark(
+                    &key_row.key.bytes,
+                    present.value_bytes(),
+                    present.record.modified_at_ms,
+                    Some(at_ms),
+                )
+            {
+                self.tablet.census.note_mark(key_row.key.namespace.as_str(), &key_row.row, at_ms, -1);
+            }
             if !present.is_live {
                 self.tablet.census.note_expired(key_row.key.namespace.as_str());
             }

@@ -37,15 +37,18 @@ pub fn read<R: Rows>(tablet: &Tablet, rows: &R, read: &Read) -> Result<Reply, R:
             records: tablet.namespaces.get(namespace).map_or(0, |state| state.evicted),
             bytes: 0,
         }),
-        Read::Expiring { namespace } => Ok(tablet.census.read(rows, namespace)?.to_reply()),
+        Read::Expiring { namespace } => Ok(tablet.census.read(tablet, rows, namespace)?.to_reply()),
         Read::Standby => Ok(Reply::Value(Value::Text(pack(&tablet.standby.clone().unwrap_or_default())))),
-        Read::Count { namespace } => Ok(
-            match (crate::recount::exact_count(tablet, rows, namespace)?, tablet.namespaces.get(namespace)) {
-                (Some(exact), _) => Reply::Count { records: exact.records, bytes: exact.bytes },
-                (None, Some(state)) => Reply::Count { records: state.records, bytes: state.bytes },
-                (None, None) => Reply::Count { records: 0, bytes: 0 },
-            },
-        ),
+        Read::Count { namespace } => {
+            let (records, bytes) = match (
+                crate::recount::exact_count(tablet, rows, namespace)?,
+                tablet.namespaces.get(namespace),
+            ) {
+                (Some(exact), _) => (exact.records, exact.bytes),
+                (None, state) => state.map_or((0, 0), |state| (state.records, state.bytes)),
+            };
+            Ok(Reply::Count { records: records.saturating_sub(tablet.census.marks(namespace)), bytes })
+        }
     }
 }
 

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dkc_cluster::ring::upstream_marks::is_mark;
 use dkc_kv::Capability;
 use dkc_kv::codec::BadBytes;
 
@@ -159,7 +160,7 @@ fn remove_one<R: Rows>(
     data_row: Vec<u8>,
 ) -> Result<(), R::Error> {
     if let Some(value) = context.rows.get(&data_row)? {
-        let (version, _, value_bytes) = peek_record(&value)?;
+        let (version, expires_at_ms, value_bytes) = peek_record(&value)?;
         context.tablet.removed_version = context.tablet.removed_version.max(version);
         abandon_elements(context, &data_row, &value)?;
         let (namespace, key) = split_data_row(&data_row)?;
@@ -174,6 +175,11 @@ fn remove_one<R: Rows>(
             state.take(record_bytes);
             state.is_changed = true;
             context.tablet.census.note_expired(namespace);
+            if let Some(at_ms) = expires_at_ms
+                && is_mark(key, value_bytes as u64, crate::rows::peek_modified_ms(&value), expires_at_ms)
+            {
+                context.tablet.census.note_mark(namespace, &data_row, at_ms, -1);
+            }
             let counted = recount.as_mut().and_then(|recount| recount.counts_to_update(&data_row, name));
             counted.into_iter().for_each(|count| count.take(record_bytes));
         }

@@ -18,7 +18,8 @@ use dkc_cluster::config::{AddedParameters, Protocol, Setting};
 use dkc_inventory::edit::{self, RegisterCluster, RegisterHosts, RegisterPair, RegisterSlave};
 use dkc_inventory::model::{Inventory, Overrides};
 use dkc_inventory::planning::{Selection, Target};
-use dkcd::threads::{THREADS_VARIABLE, cores};
+use dkc_platform::host::cores;
+use dkcd::threads::THREADS_VARIABLE;
 pub use redis_pair::RedisPair;
 pub(crate) use scratch::ScratchStore;
 

@@ -6,10 +6,10 @@
 
 use bytes::Bytes;
 use dkc_base::text::count;
-use dkc_cluster::ring::{UPSTREAM_MARK, companion};
+use dkc_cluster::ring::upstream_marks;
 use dkc_kv::operation::{Act, FieldAct, KeyAct};
 use dkc_kv::rdb::file::SavedKey;
-use dkc_kv::{Command, Expiry, KEY_MAX_BYTES, Operation, RESTORE_MAX_BYTES, Refusal, Value};
+use dkc_kv::{Command, Expiry, Operation, RESTORE_MAX_BYTES, Refusal, Value};
 
 use super::interface::{MigrateError, Report, SourceKey};
 use super::migration::Migration;
@@ -53,7 +53,7 @@ pub fn refusal(target: &Target<'_>, saved: &SavedKey) -> Option<String> {
 }
 
 fn upstream_mark_key(key: &[u8]) -> Option<Bytes> {
-    companion(key, UPSTREAM_MARK).filter(|mark| mark.len() <= KEY_MAX_BYTES && !key.is_empty())
+    upstream_marks::name(key, upstream_marks::MARK).filter(|_| !key.is_empty())
 }
 
 /// Returns the keys for which the cluster has neither a value nor a mark.
@@ -61,9 +61,7 @@ pub fn unsettled_keys(target: &mut Target<'_>, keys: Vec<SourceKey>) -> Result<V
     let (mut queried, mut checks) = (Vec::new(), Vec::new());
     for key in keys {
         let Some(mark) = upstream_mark_key(&key.1) else {
-            target
-                .left_out
-                .insert(key, "with a name that is empty, too long, or has } but no hash tag".into());
+            target.left_out.insert(key, "with a name that is empty or too long".into());
             continue;
         };
         let check = Operation { key: key.1.clone(), act: KeyAct::Exists { others: vec![mark] }.into() };

@@ -196,7 +196,14 @@ impl Source {
         let mut all = Vec::new();
         for shard in &mut self.shards {
             let info = shard.link.require(&[b"INFO", b"keyspace"])?;
-            let databases = info.text().unwrap_or_default().lines().filter_map(counts);
+            // A slave omits the section while it cannot count, which must not look like an empty source.
+            let Some(section) = info.text().filter(|text| text.contains("# Keyspace")) else {
+                return Err(MigrateError::Temporary(format!(
+                    "{} does not list its databases",
+                    shard.link.address
+                )));
+            };
+            let databases = section.lines().filter_map(counts);
             all.push(databases.filter(|(_, keys)| *keys > 0).gather());
         }
         Ok(all)

@@ -20,15 +20,14 @@ mod place;
 mod place_tests;
 mod route;
 mod slot;
+pub mod upstream_marks;
 
 pub use change::{members_after, placement_after, tablets_wanted};
 pub use difference::RingDifference;
 pub use load::{ClusterLoad, TabletLoad, is_worth_a_split};
 pub use meta_voters::{next_voters_of_meta, spread_voters_of_meta, voters_of_meta};
 pub use place::{Assignment, PlaceNode, TabletAssignment, place};
-pub use slot::{
-    UPSTREAM_MARK, companion, founding_slots, routing_part, slot_of, tablet_range, tablet_ranges,
-};
+pub use slot::{companion, founding_slots, routing_part, slot_of, tablet_range, tablet_ranges};
 
 /// The number of slots into which keys are hashed. It can never change.
 pub const SLOTS: u32 = 16384;

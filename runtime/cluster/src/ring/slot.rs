@@ -55,10 +55,6 @@ pub fn routing_part(key: &[u8]) -> &[u8] {
     }
 }
 
-/// The purpose of the [`companion`] that marks a key as written or deleted during a migration from an
-/// upstream. Such a key must not be copied from the upstream any more.
-pub const UPSTREAM_MARK: &str = "moved";
-
 /// Returns the name of an auxiliary key in the same slot as `key`, so that both can change in one log entry.
 ///
 /// `suffix` names its purpose, such as `history`. Different keys have different companions. Returns `None`

@@ -7,11 +7,12 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
+use dkc_cluster::ring::upstream_marks;
 use dkc_kv::operation::{Act, StringAct};
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
 use dkc_router::{RouteError, Router};
 
-use super::{MARK_TTL, Upstream};
+use super::Upstream;
 
 /// Returns the keys without the marks. It asks the cluster only about keys that have a mark's name.
 pub(crate) async fn without_leftover_marks(
@@ -53,5 +54,5 @@ async fn select(
 fn is_mark_or_gone(reply: &Reply) -> bool {
     let Reply::Record(record) = reply else { return *reply == Reply::NotFound };
     record.value.is_empty()
-        && record.expires_at_ms == Some(record.modified_at_ms + MARK_TTL.as_millis() as u64)
+        && record.expires_at_ms == Some(record.modified_at_ms + upstream_marks::TTL.as_millis() as u64)
 }

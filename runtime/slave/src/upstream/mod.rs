@@ -2,7 +2,7 @@
 //! the cluster lacks, the slave first copies the key from the upstream. The command then runs as usual.
 //!
 //! When a client writes or deletes a key through a pair with an upstream, the slave also writes the key's
-//! *mark*, a hidden empty key in the same slot. A key that has a mark is *settled*: only the cluster's state
+//! *mark*, a hidden empty key, normally in the same slot. A key that has a mark is *settled*: only the cluster's state
 //! counts for it, and no slave fetches it from the upstream again. Copying a key does not settle it. A pair
 //! can also *mirror* its writes, which means that it copies each written key back to the upstream.
 //!
@@ -47,7 +47,7 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::config;
 use dkc_cluster::config::UpstreamWrites;
 use dkc_cluster::control::UpstreamStatus;
-use dkc_cluster::ring::{UPSTREAM_MARK, companion};
+use dkc_cluster::ring::upstream_marks;
 use dkc_kv::operation::{Act, Content, KeyAct, SetAnswer, StringAct};
 use dkc_kv::{Command, Expiry, Key, Operation, Operations, Read, Recache, Reply, StoreMode, Value, Write};
 use dkc_platform::clock::of_servers;
@@ -65,9 +65,6 @@ use crate::statistics::{add, counters};
 /// The name suffix of the temporary key that holds a fetched memcached item with flags until it is renamed to
 /// its real key.
 const STAGED: &str = "arriving";
-/// The TTL of a mark, the hidden key which records that a client wrote or deleted a key. Once the mark has
-/// expired, a deleted key could be fetched from the upstream again, so a migration must end within this time.
-const MARK_TTL: Duration = Duration::from_secs(90 * 24 * 3600);
 /// The most keys for which a pair remembers that they have a mark (a hidden record of a client's write). This
 /// cache saves reading or writing the mark for each command. When it is full, the pair empties it.
 const SETTLED_MAX: usize = 65_536;
@@ -190,15 +187,7 @@ impl Upstream {
     /// Returns whether the key is internal to the migration: a mark, which records a client's write of
     /// another key, or the temporary copy of a fetched item.
     pub fn is_own(key: &[u8]) -> bool {
-        [UPSTREAM_MARK, STAGED].iter().any(|suffix| {
-            let Some(rest) = key.strip_suffix(suffix.as_bytes()) else { return false };
-            let access = match (rest.strip_suffix(b"::"), rest.strip_suffix(b"}:")) {
-                (Some(access), _) => Some(access),
-                (None, Some(access)) => access.strip_prefix(b"{"),
-                (None, None) => None,
-            };
-            access.and_then(|access| companion(access, suffix)).is_some_and(|name| name == key)
-        })
+        [upstream_marks::MARK, STAGED].iter().any(|suffix| upstream_marks::is_name(key, suffix))
     }
 
     /// Call this before executing the commands. For each key that they read, it fetches the upstream's value
@@ -222,8 +211,8 @@ impl Upstream {
         let (mut wanted, mut outcomes) = (Vec::new(), HashMap::<Key, Vec<&mut Outcome>>::new());
         for (command, outcome) in done.filter(|(_, outcome)| matches!(outcome, Ok(Reply::Stored { .. }))) {
             let access = KeyAccess { reads: false, writes: true };
-            if let Some(unsettled) =
-                overwritten_key(command).and_then(|key| self.unsettled_key(key.clone(), access))
+            if let Some(unsettled) = overwritten_key(command)
+                .and_then(|key| self.unsettled_key(key.clone(), access, &mut FetchReport::default()))
             {
                 let of_key = outcomes.entry(unsettled.key.clone()).or_default();
                 wanted.extend(of_key.is_empty().then_some(unsettled));
@@ -310,7 +299,8 @@ impl Upstream {
     /// command will write.
     async fn fetch_missing(&self, uses: HashMap<Key, KeyAccess>) -> FetchReport {
         let mut fetched = FetchReport::default();
-        let wanted = uses.into_iter().filter_map(|(key, access)| self.unsettled_key(key, access));
+        let wanted =
+            uses.into_iter().filter_map(|(key, access)| self.unsettled_key(key, access, &mut fetched));
         let (mut unknown, mut to_mark): (Vec<UnsettledKey>, Vec<UnsettledKey>) =
             wanted.partition(|wanted| wanted.access.reads);
         for _ in 0..FETCH_ATTEMPTS_MAX {
@@ -386,14 +376,17 @@ impl Upstream {
         found
     }
 
-    fn unsettled_key(&self, key: Key, access: KeyAccess) -> Option<UnsettledKey> {
+    fn unsettled_key(&self, key: Key, access: KeyAccess, fetched: &mut FetchReport) -> Option<UnsettledKey> {
         let is_settled = self.settled.lock().get(&key).is_some_and(|since| since.elapsed() < SETTLED_TTL);
         if is_settled {
             return None;
         }
-        // The slave cannot name a mark (the hidden record of a client's write) for a key that is too long, or
-        // has `}` but no hash tag. It therefore never fetches such a key from the upstream.
-        let mark = companion(&key.bytes, UPSTREAM_MARK).filter(|mark| mark.len() <= dkc_kv::KEY_MAX_BYTES)?;
+        let Some(mark) = upstream_marks::name(&key.bytes, upstream_marks::MARK) else {
+            fetched
+                .failed
+                .insert(key, RouteError::Refused("the key is too long for a pair with an upstream".into()));
+            return None;
+        };
         Some(UnsettledKey { key, mark, access })
     }
 
@@ -412,7 +405,11 @@ impl Upstream {
     async fn mark(&self, wanted: Vec<UnsettledKey>, fetched: &mut FetchReport) {
         let call = |wanted: &UnsettledKey| {
             let all = vec![set_mark_operation(wanted)];
-            write_call(Operations { key: wanted.key.clone(), watched: None, all })
+            write_call(Operations {
+                key: Key { bytes: wanted.mark.clone(), ..wanted.key.clone() },
+                watched: None,
+                all,
+            })
         };
         let outcomes = self.router.execute_all(wanted.iter().map(call).collect()).await;
         for (wanted, outcome) in wanted.into_iter().zip(outcomes) {
@@ -568,7 +565,7 @@ fn set_mark_operation(wanted: &UnsettledKey) -> Operation {
     let set = StringAct::Set {
         value: Bytes::new(),
         condition: None,
-        expiry: Some(Expiry::After(MARK_TTL.as_millis() as u64)),
+        expiry: Some(Expiry::After(upstream_marks::TTL.as_millis() as u64)),
         answer: SetAnswer::Okay,
     };
     Operation { key: wanted.mark.clone(), act: Act::String(set) }
@@ -578,7 +575,7 @@ fn write_call(operations: Operations) -> Call {
     Command::Write(Write::Operations(Box::new(operations))).into()
 }
 
-/// Returns a call that reads the versions of `names`, which must be in the slot of `key`.
+/// Returns a call that reads the versions of `names`, the first of which is `key`.
 fn versions_call<const N: usize>(key: &Key, names: [&Bytes; N]) -> Call {
     let version = |name: &Bytes| Operation { key: name.clone(), act: Act::Key(KeyAct::Version) };
     let all = names.into_iter().map(version).collect();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_cluster::ring::companion;
+use dkc_cluster::ring::upstream_marks;
 use dkc_kv::operation::{Act, CompoundAct, Content, KeyAct};
 use dkc_kv::{Command, Expiry, Key, Operation, Operations, Refusal, Reply, StoreMode, Value, Write};
 use dkc_platform::clock::of_servers;
@@ -88,7 +88,7 @@ impl Upstream {
         let (mut positions, mut calls) = (Vec::new(), Vec::new());
         for (at, (wanted, held)) in found.iter().enumerate() {
             let (UpstreamRecord { flags: flags @ 1.., content: Content::String(value), .. }, Some(name)) =
-                (held, companion(&wanted.key.bytes, STAGED))
+                (held, upstream_marks::name(&wanted.key.bytes, STAGED))
             else {
                 continue;
             };

@@ -249,7 +249,7 @@ fn the_leader_and_a_follower_agree_on_random_scripts() {
         });
         reused += usize::from(replicas.run(3 * round, items.collect()));
         for tablet in [&replicas.leader, &replicas.follower] {
-            tablet.census.read(&replicas.rows, &Namespace::default()).unwrap();
+            tablet.census.read(tablet, &replicas.rows, &Namespace::default()).unwrap();
         }
     }
     assert!(reused > 300, "only {reused} evaluations were reused");

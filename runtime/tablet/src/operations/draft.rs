@@ -10,7 +10,6 @@ use dkc_kv::codec::pack;
 use dkc_kv::operation::evaluated::{DraftCall, DraftReport};
 use dkc_kv::operation::transaction::RESTART;
 use dkc_kv::operation::{Act, KeyAct};
-use dkc_kv::standby::Mode;
 use dkc_kv::{Capability, Fault, Operations, Reply, Value};
 
 use super::key_of;

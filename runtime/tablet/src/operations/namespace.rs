@@ -43,7 +43,8 @@ impl<R: Rows> View<'_, R> {
                 Value::count(self.keys(namespace, b"*", None)?.len())
             }
             NamespaceAct::Count => {
-                Value::Integer(self.tablet.namespaces.get(namespace).map_or(0, |state| state.records as i64))
+                let records = self.tablet.namespaces.get(namespace).map_or(0, |state| state.records);
+                Value::Integer(records.saturating_sub(self.tablet.census.marks(namespace)) as i64)
             }
             NamespaceAct::Keys { pattern, kind, is_scan } => {
                 let keys = Value::texts(self.keys(namespace, pattern, kind.as_deref())?);

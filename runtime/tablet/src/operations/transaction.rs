@@ -76,7 +76,7 @@ struct Savepoint {
     convert_from: Option<Vec<u8>>,
     recount: Option<Recount>,
     expiry_not_before_ms: Option<u64>,
-    expiry_counts: ExpiryCounts,
+    expiry_counts: (ExpiryCounts, u64),
     has_garbage: bool,
     published: usize,
 }

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use dkc_cluster::feed::LinkState;
 use dkc_kv::quota::{Policy, Quota};
 use dkc_platform::clock::of_servers;
-use dkc_platform::resident::{host_bytes, resident_bytes};
+use dkc_platform::host;
+use dkc_platform::resident::resident_bytes;
 use dkc_tablet::rows::ROW_OVERHEAD_BYTES;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
@@ -195,7 +196,7 @@ impl Resp {
             ("used_memory_rss", Some(resident)),
             ("used_memory_peak", peak),
             ("used_memory_scripts", Some(script_bytes)),
-            ("total_system_memory", host_bytes()),
+            ("total_system_memory", host::memory_bytes()),
             ("maxmemory", figures.quota.map(|quota| quota.map_or(0, |quota| quota.bytes_max))),
         ];
         let policy = figures.quota.map(|quota| quota.map_or(Policy::Refuse, |quota| quota.policy).in_redis());
