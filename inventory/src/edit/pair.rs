@@ -173,10 +173,8 @@ fn partial_upstream_note(inventory: &Inventory, slave: &Slave, id: SlaveId, pair
 }
 
 fn needless_atomic_note(pair: &Pair) -> Option<String> {
-    let namespace = &pair.namespace;
-    (pair.is_atomic() && namespace.tag().is_some()).then(|| {
-        format!("note: --atomic changes nothing here, because all keys of {namespace} are in one slot")
-    })
+    (pair.is_atomic() && (pair.namespace.tag().is_some() || pair.cache.is_none()))
+        .then(|| "note: --atomic changes nothing here, because the pair's commands are atomic anyway".into())
 }
 
 /// Names the other deployed slaves that may have the namespace of a new pair as one of their databases.
@@ -242,7 +240,8 @@ fn require_same_pair(
         differences.push(format!("currently: {current} password"));
     }
     if present.is_atomic() != wanted.is_atomic() {
-        differences.push(format!("currently: {}", if present.is_atomic() { "atomic" } else { "not atomic" }));
+        differences
+            .push(format!("currently: {}", if present.is_atomic() { "--atomic" } else { "no --atomic" }));
     }
     if present.emulate != wanted.emulate {
         let current = present.emulate.as_ref().map_or("none".into(), Emulation::to_string);

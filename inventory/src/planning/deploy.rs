@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_base::ordering::Gather;
 use dkc_base::text::join;
-use dkc_cluster::config::{ConfigChange, NodeConfig, NodeFile, Vocabulary, layout};
+use dkc_cluster::config::{ConfigChange, NodeConfig, NodeFile, ReadPolicy, Vocabulary, layout};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate, replaced_authorities};
 use super::forecast::Draft;
@@ -330,8 +330,15 @@ pub(super) fn added_parameters_step(
         return None;
     }
     let added = inventory.added_parameters_of_node(&place.node)?;
-    let present = view.written_file().filter(|present| present.added != added)?;
-    config_step(&place.dir(), &NodeFile { config: present.config, added }, &view, vocabulary)
+    let present = view.written_file()?;
+    let mut wanted = NodeFile { config: present.config.clone(), added };
+    // Up to 0.5.0 the default was a lease, which an upgrade must not keep.
+    if vocabulary > Vocabulary::TENTH
+        && render::node_file(inventory, &place.node)?.config.parameters.read == ReadPolicy::Index
+    {
+        wanted.config.parameters.read = ReadPolicy::Index;
+    }
+    (wanted != present).then(|| config_step(&place.dir(), &wanted, &view, vocabulary))?
 }
 
 /// Refuses a configuration with settings that the node's program does not support.

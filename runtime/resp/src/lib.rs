@@ -44,8 +44,8 @@
 //!   The slave's certificate must allow that namespace. If another pair serves it with its own password, the
 //!   client must first send that password with `AUTH`.
 //! - If the keys of `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS` or `TOUCH` are in different slots, the slave
-//!   runs the command for each key in parallel, as a proxy does. The command is then not atomic. A pair with
-//!   `--atomic` runs them as transactions. All other commands across slots are atomic.
+//!   runs the command as a transaction. Only a pair that allows stale reads runs it for each key in parallel,
+//!   as a proxy does. All other commands across slots are always atomic.
 //! - A script may use only the slots of its declared keys. A namespace that begins with a `{tag}` has all its
 //!   keys in one slot, so neither of these limits applies to it.
 //! - Sets and large hashes are returned in byte order. The `COUNT` of a scan is a lower bound.

@@ -54,8 +54,8 @@ pub struct Args {
     /// (sentinel:NAME)
     #[arg(long, value_name = "KIND")]
     pub emulate: Option<Emulation>,
-    /// Run MSET, MGET, DEL and similar commands as a transaction if their keys are in different slots. This
-    /// is slower, and needs --read leader
+    /// Keep MSET, MGET, DEL and similar commands atomic across slots on a pair with a cache. It needs --read
+    /// leader
     #[arg(long)]
     pub atomic: bool,
     /// An existing memcached or Redis to migrate from. The slave fetches missing keys from it

@@ -286,7 +286,7 @@ impl NamespaceMove<'_> {
         };
         if pairs.iter().any(|it| keeps_order(it.1)) {
             lines.push(format!(
-                "pipelined scripts and transactions then run one tablet at a time; to order them only within \
+                "pipelines then take a transaction, or a round for each script; to order them only within \
                  each slot, as Redis Cluster does, add {to} to the parameter pipelines_by_slot"
             ));
         }
