@@ -42,7 +42,7 @@ fn regions_80_or_200_ms_apart_are_served_and_status_advises_the_parameter_to_cha
         let output = lab.dkc("status cluster -n c0").stdout;
         // The median covers half a minute, so at first it includes samples from while the lab changed the
         // hosts one by one.
-        let (before, _) = output.split_once(" ms apart: reads wait for their leader's lease")?;
+        let (before, _) = output.split_once(" ms apart: that is more than its timeouts allow")?;
         (before.rsplit(' ').next()?.parse::<u32>().ok()? >= 200).then_some(output)
     });
     let remedy = output.split('"').find(|text| text.starts_with("modify config")).expect(&output);

@@ -461,7 +461,7 @@ fn servers_in_different_regions_get_the_one_parameter_that_they_need() {
     assert_eq!(with_latency([100, 100], 0), "");
     // A majority of the servers is close together, whichever server leads.
     assert_eq!(with_latency([5, 180], 0), "");
-    let text = "its servers are 143 ms apart: reads wait for their leader's lease";
+    let text = "its servers are 143 ms apart: that is more than its timeouts allow";
     assert_eq!(with_latency([143, 180], 0), format!("slow {text} → modify config -c c0 round_trip_ms=140"));
     assert_eq!(with_latency([143, 180], 140), "");
     assert_eq!(with_latency([230, 230], 200), "");

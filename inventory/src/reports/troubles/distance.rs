@@ -30,7 +30,7 @@ pub(super) fn high_latency(context: &DiagnosisContext<'_>) -> Option<Problem> {
     if parameters.has_lease_over(round_trip_ms) || round_trip_ms <= parameters.round_trip_ms * 5 / 4 {
         return None;
     }
-    let message = format!("its servers are {round_trip_ms} ms apart: reads wait for their leader's lease");
+    let message = format!("its servers are {round_trip_ms} ms apart: that is more than its timeouts allow");
     let allows = |proposed_ms: &u64| {
         let parameters = Parameters { round_trip_ms: *proposed_ms, ..parameters.clone() };
         parameters.has_lease_over(round_trip_ms)
