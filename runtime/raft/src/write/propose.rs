@@ -180,7 +180,8 @@ impl Proposer {
                 .or(time_at)
                 .or(lingers_until)
                 .or_else(|| pace.next_check_at(waiting.len()))
-                .or(locks.recheck_at().filter(|_| in_flight.is_empty()));
+                .or(locks.recheck_at().filter(|_| in_flight.is_empty()))
+                .filter(|_| !awaits_term || held_until.is_some());
             tokio::select! {
                 biased;
                 Some(answered) = in_flight.next() => {
