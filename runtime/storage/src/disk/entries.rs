@@ -39,7 +39,11 @@ pub fn scan(tree: &Tree, from: &[u8], to: &[u8], visit: VisitEntry<'_>) -> fjall
             _ if previous.as_ref() == Some(&key) => None,
             ValueType::Tombstone | ValueType::WeakTombstone => None,
             ValueType::Value => Some(entry.value),
-            ValueType::Indirection => values.get(&key)?,
+            ValueType::Indirection => {
+                let value = values.get(&key)?;
+                value.iter().try_for_each(|value| tree.check_length(&key, value))?;
+                value
+            }
         };
         if !visit(&key, value.as_deref()) {
             break;
