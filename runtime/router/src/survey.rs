@@ -44,8 +44,8 @@ impl Router {
         let (first, rest) = servers.split_at_checked(1).ok_or(failure)?;
         let (mut answers, mut is_answered) = (BTreeMap::<NodeUuid, Result<Bytes, String>>::new(), false);
         for round in [first, rest] {
-            let answered = answers.iter().filter(|(_, answer)| answer.is_ok()).map(|(node, _)| *node);
-            let except = answered.chain([shared.node]).collect();
+            // A slave that was late may have carried out the task, so it is not asked again.
+            let except = answers.keys().copied().chain([shared.node]).collect();
             let body =
                 pack(&SlaveSurvey { namespace: namespace.clone(), except, question: question.clone() });
             for found in join_all(round.iter().map(|server| ask(server, &body))).await.into_iter().flatten() {

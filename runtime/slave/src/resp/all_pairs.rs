@@ -142,6 +142,9 @@ fn names_one_client(filter: &Bytes) -> bool {
 impl Resp {
     /// Carries out a task, and returns the reply to its command.
     pub(super) async fn on_all_pairs(&mut self, task: Task) -> CommandResult {
+        if let Task::Kill(args) = &task {
+            self.check_address(args).await?;
+        }
         let findings = self.service.on_all_pairs(task.clone(), self.client.id).await?;
         self.is_closing |= findings.has_killed_asker;
         Ok(match task {
@@ -158,6 +161,22 @@ impl Resp {
             }
             _ => Value::OKAY,
         })
+    }
+
+    /// Refuses to kill by an address that several clients have, as loopback addresses of different hosts can.
+    async fn check_address(&self, kill: &[Bytes]) -> Result<(), String> {
+        let filter = kill.chunks_exact(2).find(|filter| filter[0].eq_ignore_ascii_case(b"addr"));
+        let Some(address) = filter.map(|filter| &filter[1]).or(kill.first().filter(|_| kill.len() == 1))
+        else {
+            return Ok(());
+        };
+        let clients = self.service.on_all_pairs(Task::List(Vec::new()), self.client.id).await?.lines;
+        let field = [b"addr=", &address[..]].concat();
+        let lines = AsRef::<[u8]>::as_ref(&clients).split(|byte| *byte == b'\n');
+        match lines.filter(|line| line.split(|byte| *byte == b' ').nth(1) == Some(&field)).count() {
+            0 | 1 => Ok(()),
+            _ => Err("ERR several clients of the application have this address; use CLIENT KILL ID".into()),
+        }
     }
 
     /// Starts to pass the commands of all pairs to this client. It is disconnected if some are lost.
