@@ -72,7 +72,11 @@ pub(super) async fn execute_plan<P: Protocol>(
         return vec![Err(reason); calls.len()];
     }
     let mut outcomes = lanes::execute(connection, batch, calls.clone(), plan).await;
-    finish(connection, upstream, &calls, |place| batch.target_at(place).is_repeatable(), &mut outcomes).await;
+    // A repeated get would come after the later commands of a sequence. `prepare` has fetched their keys.
+    let is_repeatable = |place: usize| {
+        batch.target_at(place).is_repeatable() && (!batch.is_sequence || place + 1 == calls.len())
+    };
+    finish(connection, upstream, &calls, is_repeatable, &mut outcomes).await;
     outcomes
 }
 
