@@ -58,11 +58,15 @@ impl<P: Protocol> Service<P> {
     }
 
     /// Returns the number of keys. After a restart, the tablets first have to count the marks of an upstream.
+    /// If that takes long, the number includes some marks, and the next call continues.
     pub async fn exact_count(&self, namespace: &Namespace) -> Result<u64, RouteError> {
+        let until = tokio::time::Instant::now() + std::time::Duration::from_secs(1);
         loop {
             let census = self.router.read_namespace(Read::Expiring { namespace: namespace.clone() });
             let (census, count) = futures::join!(census, self.count(namespace));
-            if !census.iter().flatten().filter_map(ExpiryCounts::from_reply).any(|counts| counts.is_partial) {
+            let is_partial =
+                census.iter().flatten().filter_map(ExpiryCounts::from_reply).any(|counts| counts.is_partial);
+            if !is_partial || tokio::time::Instant::now() >= until {
                 return Ok(count?.0);
             }
         }

@@ -116,7 +116,7 @@ async fn export_records(
             ControlReply::Exported { records, next } => (records, next),
             other => return Err(CommandError::bug(format!("unexpected reply to an export: {other:?}"))),
         };
-        for record in page.into_iter().filter(|record| !record.is_upstream_mark()) {
+        for record in page {
             match encode_record(record, args.format, &mut redis)? {
                 Some(bytes) => sink.write(&bytes)?,
                 None => left_out += 1,

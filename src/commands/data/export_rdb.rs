@@ -151,7 +151,7 @@ impl Snapshot<'_> {
                         "{source_server} has restarted, or the export has paused for too long"
                     )));
                 };
-                take(page.records.into_iter().filter(|record| !record.is_upstream_mark()).collect())?;
+                take(page.records)?;
                 cursor = page.next;
                 if cursor.is_none() {
                     break;

@@ -35,6 +35,11 @@ pub fn is_mark(key: &[u8], value_bytes: u64, modified_at_ms: u64, expires_at_ms:
     value_bytes == 0 && expires_at_ms == Some(modified_at_ms + TTL.as_millis() as u64) && is_name(key, MARK)
 }
 
+/// Like [`is_mark`], for a record that was read with its whole value.
+pub fn is_mark_record(key: &[u8], record: &dkc_kv::Record) -> bool {
+    is_mark(key, record.value.len() as u64, record.modified_at_ms, record.expires_at_ms)
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

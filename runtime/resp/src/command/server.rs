@@ -208,13 +208,13 @@ pub const REDIS_VERSION: &str = "7.4.7";
 
 /// Returns the reply to `INFO` in a script. A script runs on a server, which does not know the slave's
 /// figures, so this has only the constant fields by which scripts recognise their Redis.
-pub fn info_for_script(sections: &[Bytes]) -> Value {
+pub fn info_for_script(sections: &[Bytes], is_primary: bool) -> Value {
     let is_named = |name: &str| sections.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
     let is_wanted =
         |name| sections.is_empty() || [name, "default", "all", "everything"].into_iter().any(is_named);
     let all = [
         ("Server", format!("redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\n")),
-        ("Replication", "role:master\r\n".into()),
+        ("Replication", format!("role:{}\r\n", if is_primary { "master" } else { "slave" })),
         ("Cluster", "cluster_enabled:0\r\n".into()),
     ];
     let absent =

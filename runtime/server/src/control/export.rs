@@ -8,6 +8,7 @@
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, NodeId, TabletId};
 use dkc_cluster::control::{Blob, ControlReply, ExportedContent, ExportedRecord};
+use dkc_cluster::ring::upstream_marks;
 use dkc_kv::change::Attributes;
 use dkc_kv::decimal::score_text;
 use dkc_kv::model::{FieldExpiries, PartReader, Position, ValuePart, field_expiries, field_times_act};
@@ -142,6 +143,7 @@ impl ServerControl {
             };
             let wanted = scanned.keys.into_iter().filter(|key| key.starts_with(prefix)).collect();
             let (records, end) = keys.read_all(scanned.tablet, namespace, wanted).await?;
+            let records = keys.without_marks(namespace, records).await?;
             if let Some(end) = end {
                 return self.complete_stopped_page(records, end).await;
             }
@@ -295,6 +297,27 @@ impl ExportSource<'_> {
             return Ok(KeyReadResult::Missing);
         }
         found
+    }
+
+    /// Removes the marks of a migration from an upstream, which only a backup needs.
+    pub async fn without_marks(
+        &self,
+        namespace: &Namespace,
+        records: Vec<ExportedRecord>,
+    ) -> Result<Vec<ExportedRecord>, DataRequestError> {
+        let mut kept = Vec::with_capacity(records.len());
+        for exported in records {
+            let name = exported.expires_at_ms.and_then(|_| exported.key.to_bytes().ok());
+            if let Some(name) = name.filter(|name| upstream_marks::is_name(name, upstream_marks::MARK))
+                && let key = (Key { namespace: namespace.clone(), bytes: name.into() })
+                && let Reply::Record(record) = self.read(Read::Get { key: key.clone() }).await?
+                && upstream_marks::is_mark_record(&key.bytes, &record)
+            {
+                continue;
+            }
+            kept.push(exported);
+        }
+        Ok(kept)
     }
 
     /// Reads these keys in order and skips missing ones. Stops early, with a `ReadStop`, when the page is

@@ -73,6 +73,7 @@ impl ServerControl {
         let read = async {
             let place = cursor.map_or(Ok(start_position(tablet)), ExportPosition::parse)?;
             let (records, next) = read_page(&ExportSource::Frozen(&open), &namespace, tablet, place).await?;
+            let records = ExportSource::Frozen(&open).without_marks(&namespace, records).await?;
             Ok(SnapshotPage { namespace, records, next: next.map(|place| place.text()) })
         };
         page_reply(read.await)

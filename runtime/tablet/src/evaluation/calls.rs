@@ -239,6 +239,10 @@ impl<R: Rows> Executor for Calls<'_, '_, R> {
         self.context.tablet.clock_ms()
     }
 
+    fn is_primary(&self) -> bool {
+        self.context.tablet.mode() == dkc_kv::standby::Mode::Primary
+    }
+
     fn reaches(&self, key: &[u8]) -> bool {
         let Key { namespace, bytes } = &self.command.key;
         key == &bytes[..] || slot_of(namespace, key) == slot_of(namespace, bytes)

@@ -49,6 +49,10 @@ pub trait Executor {
     /// Returns the command or transaction that contains the script.
     fn request(&self) -> &Operations;
     fn now_ms(&self) -> u64;
+    /// Returns false on a standby.
+    fn is_primary(&self) -> bool {
+        true
+    }
     /// Returns whether the script may use the slot of this key.
     fn reaches(&self, key: &[u8]) -> bool;
     fn execute(&mut self, operation: Operation) -> Result<Value, ScriptAbort>;
@@ -178,7 +182,7 @@ impl<E: Executor> Host for RunningScript<'_, E> {
             Request::Known(value) => value,
             Request::Connection(command) if command.name == "time" => dkc_resp::time(now_ms),
             Request::Connection(command) if command.name == "info" => {
-                dkc_resp::info_for_script(&command.words)
+                dkc_resp::info_for_script(&command.words, self.executor.is_primary())
             }
             // A script's writes are not replicated before it ends.
             Request::Connection(command) if command.name == "wait" => Value::Integer(0),

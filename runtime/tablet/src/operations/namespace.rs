@@ -43,8 +43,7 @@ impl<R: Rows> View<'_, R> {
                 Value::count(self.keys(namespace, b"*", None)?.len())
             }
             NamespaceAct::Count => {
-                let records = self.tablet.namespaces.get(namespace).map_or(0, |state| state.records);
-                Value::Integer(records.saturating_sub(self.tablet.census.marks(namespace)) as i64)
+                Value::Integer(self.tablet.namespaces.get(namespace).map_or(0, |state| state.records as i64))
             }
             NamespaceAct::Keys { pattern, kind, is_scan } => {
                 let keys = Value::texts(self.keys(namespace, pattern, kind.as_deref())?);
@@ -201,7 +200,7 @@ impl<R: Rows> View<'_, R> {
             for name in names.into_iter().take(wanted) {
                 let found = self.find_row(&key_of(namespace, &name))?;
                 (examined, live) = (examined + 1, live + usize::from(found.live().is_some()));
-                if found.live().is_some() && is_of_kind(found.head(), kind) && matches(pattern, &name) {
+                if is_listed(&found, kind) && matches(pattern, &name) {
                     keys.push(name.clone());
                 }
                 last = Some(name);
@@ -238,6 +237,15 @@ impl<R: Rows> View<'_, R> {
 fn fixed_prefix(pattern: &[u8]) -> &[u8] {
     let fixed = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
     &fixed[..fixed.len().min(KEY_MAX_BYTES)]
+}
+
+/// Returns whether `SCAN` shows this key. It omits the marks of a migration from an upstream. `KEYS` and
+/// `DBSIZE` cannot, because the replicas of all releases must compute the same reply to them (R1).
+fn is_listed(found: &crate::view::KeyRow, kind: Option<&[u8]>) -> bool {
+    let is_mark = |record| {
+        found.head().is_none() && dkc_cluster::ring::upstream_marks::is_mark_record(&found.key.bytes, record)
+    };
+    found.live().is_some_and(|record| !is_mark(record)) && is_of_kind(found.head(), kind)
 }
 
 fn is_of_kind(head: Option<&Head>, kind: Option<&[u8]>) -> bool {

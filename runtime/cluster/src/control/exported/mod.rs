@@ -13,7 +13,6 @@ use dkc_kv::{KEY_MAX_BYTES, Recache};
 use serde::{Deserialize, Serialize};
 
 use super::Blob;
-use crate::ring::upstream_marks;
 
 /// An exported key with its value, or with one part of a large collection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,15 +36,6 @@ pub struct ExportedRecord {
     /// have it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub recache: Recache,
-}
-
-impl ExportedRecord {
-    /// Returns whether this is a mark of a migration from an upstream, which only a backup needs.
-    pub fn is_upstream_mark(&self) -> bool {
-        self.expires_at_ms.is_some()
-            && self.content == ExportedContent::String(Blob::from_bytes(b""))
-            && self.key.to_bytes().is_ok_and(|key| upstream_marks::is_name(&key, upstream_marks::MARK))
-    }
 }
 
 /// The value of an exported key, by type.
