@@ -84,7 +84,7 @@ impl Cluster {
         let world = world();
         let entries = (1..=initial_members).map(entry).collect();
         let parameters = Parameters {
-            read: if world.chance(70) { ReadPolicy::Lease } else { ReadPolicy::Index },
+            read: if world.chance(30) { ReadPolicy::Lease } else { ReadPolicy::Index },
             persist_interval_ms: 300 + world.draw(2_500),
             // This is the only limit that uses the real clock, and the test machine may be busy.
             script_timeout_ms: 20_000,
@@ -93,6 +93,12 @@ impl Cluster {
             ..Parameters::default()
         };
         Cluster::with_members(entries, tablets, parameters)
+    }
+
+    /// Creates a cluster of one tablet with this way of reading.
+    pub fn reading_by(read: ReadPolicy, servers: u32, round_trip_ms: u64) -> Cluster {
+        let parameters = Parameters { read, round_trip_ms, ..Parameters::default() };
+        Cluster::with_members((1..=servers).map(entry).collect(), 1, parameters)
     }
 
     /// Like [`Cluster::new`], on other hosts. Their numbers start after `before`.

@@ -9,6 +9,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use dkc_cluster::config::ReadPolicy;
 use dkc_cluster::meta::MemberChange;
 use dkc_platform::simulation::process::CrashKind;
 use dkc_platform::simulation::world;
@@ -36,6 +37,7 @@ const ISOLATED_FOR: Duration = Duration::from_millis(1_500);
 enum FaultRecovery {
     Start(Rc<Member>),
     Resume(Rc<Member>),
+    ResumeUnaware(Rc<Member>),
     Heal,
     FastDisk(Rc<Member>),
 }
@@ -76,6 +78,9 @@ impl FaultRecovery {
                     process.resume();
                 }
             }
+            FaultRecovery::ResumeUnaware(member) => {
+                member.process().iter().for_each(|it| it.resume_unaware())
+            }
             FaultRecovery::Heal => world().network().heal(),
             FaultRecovery::FastDisk(member) => world().disk(member.host()).set_slowness_ms(0),
         }
@@ -109,6 +114,11 @@ async fn begin(cluster: &Cluster, record: &Record) -> Vec<(Instant, FaultRecover
             record.count("suspends");
             if let Some(process) = member.process() {
                 process.suspend();
+            }
+            // A lease cannot be safe against this.
+            if cluster.parameters.read == ReadPolicy::Index {
+                record.count("suspends with the time of day");
+                return vec![(in_time(PAUSED_MAX_MS), FaultRecovery::ResumeUnaware(member))];
             }
             vec![(in_time(PAUSED_MAX_MS), FaultRecovery::Resume(member))]
         }

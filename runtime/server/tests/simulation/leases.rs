@@ -1,4 +1,4 @@
-//! Tests a leader's read lease when clocks or memory fail. For example, the leader's host is suspended, or a
+//! Tests a leader's reads, with and without a lease, when clocks or memory fail. For example, the leader's host is suspended, or a
 //! follower that confirmed the lease restarts before the lease expires. Each test sends a read to the old
 //! leader after a new leader has acknowledged a write.
 
@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use dkc_base::ids::TabletId;
 use dkc_base::mutant::AnyMutant;
+use dkc_cluster::config::{Parameters, ReadPolicy};
 use dkc_cluster::wire::Answer;
 use dkc_kv::{Expiry, Read, Reply, StoreMode, Write};
 use dkc_platform::simulation;
-use dkc_platform::simulation::process::CrashKind;
+use dkc_platform::simulation::process::{CrashKind, Process};
 use dkc_platform::simulation::task::spawn_in;
 use dkc_platform::simulation::{Mutant, set_active, world};
 use dkc_raft::{Group, QueuedRead, QueuedWrite, ReplySender};
@@ -55,8 +56,6 @@ pub async fn leader(members: &[Rc<Member>]) -> Rc<Member> {
 
 /// Writes the value, and returns whether the write was acknowledged.
 pub async fn write(member: &Member, value: &str) -> bool {
-    let (Some(process), Some(group)) = (member.process(), tablet_of(member)) else { return false };
-    let epoch = member.server().and_then(|s| Some(s.ring().map()?.place_of(TabletId(0))?.epoch)).unwrap_or(0);
     let write = Write::Store {
         key: key(1),
         mode: StoreMode::Set,
@@ -64,6 +63,13 @@ pub async fn write(member: &Member, value: &str) -> bool {
         expiry: Expiry::Never,
         value: value.to_owned().into(),
     };
+    matches!(submit(member, write).await, Some(Answer::Reply(Reply::Stored { .. })))
+}
+
+/// Gives a write to the member's replica, and returns its answer.
+pub async fn submit(member: &Member, write: Write) -> Option<Answer> {
+    let (process, group) = (member.process()?, tablet_of(member)?);
+    let epoch = member.server().and_then(|s| Some(s.ring().map()?.place_of(TabletId(0))?.epoch)).unwrap_or(0);
     let item = Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write };
     let (respond, answered) = ReplySender::task();
     let until = Instant::now() + ASK_MAX;
@@ -71,7 +77,7 @@ pub async fn write(member: &Member, value: &str) -> bool {
         let _inside = process.enter();
         group.write(QueuedWrite { item, epoch, until, reply_is_bounded: false, respond });
     }
-    matches!(tokio::time::timeout(ASK_MAX, answered).await, Ok(Ok(Answer::Reply(Reply::Stored { .. }))))
+    tokio::time::timeout(ASK_MAX, answered).await.ok()?.ok()
 }
 
 /// Returns the value that the member reads, or `None` if it returns no value.
@@ -90,6 +96,12 @@ async fn read(member: &Member) -> Option<String> {
 
 pub async fn bootstrapped() -> Cluster {
     let cluster = Cluster::new(3, 1, 0);
+    cluster.found().await.expect("it is founded");
+    cluster
+}
+
+async fn founded(read: ReadPolicy, servers: u32, round_trip_ms: u64) -> Cluster {
+    let cluster = Cluster::reading_by(read, servers, round_trip_ms);
     cluster.found().await.expect("it is founded");
     cluster
 }
@@ -120,8 +132,8 @@ pub fn campaign(member: &Member) {
 
 /// Suspends the leader during an election, and returns whether it answers a read with a stale value
 /// afterwards.
-async fn suspended_leader() -> bool {
-    let cluster = bootstrapped().await;
+async fn suspended_leader(policy: ReadPolicy, resume: fn(&Process)) -> bool {
+    let cluster = founded(policy, 3, 0).await;
     write_surely(&cluster.all(), "old").await;
     let old = leader(&cluster.all()).await;
     let process = old.process().expect("it runs");
@@ -130,14 +142,14 @@ async fn suspended_leader() -> bool {
     others(&cluster, &old).iter().for_each(|other| partition(&old, other));
     tokio::time::sleep(SILENCE).await;
     write_surely(&others(&cluster, &old), "new").await;
-    process.resume();
+    resume(&process);
     read(&old).await.is_some_and(|value| value == "old")
 }
 
 /// Returns whether a read is stale after a follower confirms the leader and restarts at once. Both followers
 /// are cut off from the old leader, because they would otherwise inform it of the new leader.
 async fn forgetful_follower() -> bool {
-    let cluster = bootstrapped().await;
+    let cluster = founded(ReadPolicy::Lease, 3, 0).await;
     write_surely(&cluster.all(), "old").await;
     let old = leader(&cluster.all()).await;
     let [follower, isolated] = &others(&cluster, &old)[..] else { panic!("three servers") };
@@ -162,9 +174,8 @@ async fn forgetful_follower() -> bool {
 
 /// Returns whether a read is stale after the leader makes another server the only voter and loses contact
 /// with it.
-async fn last_voter() -> bool {
-    let cluster = Cluster::new(2, 1, 0);
-    cluster.found().await.expect("it is founded");
+async fn last_voter(policy: ReadPolicy) -> bool {
+    let cluster = founded(policy, 2, 0).await;
     write_surely(&cluster.all(), "old").await;
     let old = leader(&cluster.all()).await;
     let rest = others(&cluster, &old);
@@ -190,9 +201,8 @@ async fn last_voter() -> bool {
 
 /// Returns whether a read is stale after the leader reads under its lease, transfers the leadership and
 /// receives no more messages.
-async fn handed_over() -> bool {
-    let cluster = Cluster::with_latency(Duration::ZERO, LONG_ROUND_TRIP_MS);
-    cluster.found().await.expect("it is founded");
+async fn handed_over(policy: ReadPolicy) -> bool {
+    let cluster = founded(policy, 3, LONG_ROUND_TRIP_MS).await;
     write_surely(&cluster.all(), "old").await;
     tokio::time::sleep(ADMISSION_TIME).await;
     let old = leader(&cluster.all()).await;
@@ -202,6 +212,22 @@ async fn handed_over() -> bool {
     let (group, to) = (tablet_of(&old).expect("it leads"), rest[0].id());
     drop(spawn_in(&old.process().expect("it runs"), async move { group.transfer_leader(to).await }));
     write_surely(&rest, "new").await;
+    read(&old).await.is_some_and(|value| value == "old")
+}
+
+/// Returns whether a read is stale at a leader that only a new leader's messages do not reach. Its witnesses
+/// answer, in their later term.
+async fn deposed_unawares() -> bool {
+    let cluster = founded(ReadPolicy::Index, 3, 0).await;
+    write_surely(&cluster.all(), "old").await;
+    let old = leader(&cluster.all()).await;
+    let [heir, witness] = &others(&cluster, &old)[..] else { panic!("three servers") };
+    let process = old.process().expect("it runs");
+    partition(&old, heir);
+    process.suspend();
+    tokio::time::sleep(SILENCE).await;
+    write_surely(&[heir.clone(), witness.clone()], "new").await;
+    process.resume_unaware();
     read(&old).await.is_some_and(|value| value == "old")
 }
 
@@ -224,8 +250,8 @@ pub fn seeds_with<F: Future<Output = bool>>(
 
 #[test]
 fn a_leader_whose_host_was_suspended_serves_no_stale_read() {
-    let [with_fix, without] =
-        [None, Some(Mutant::LeaseThroughStandstill)].map(|m| seeds_with(m, suspended_leader));
+    let [with_fix, without] = [None, Some(Mutant::LeaseThroughStandstill)]
+        .map(|m| seeds_with(m, || suspended_leader(ReadPolicy::Lease, Process::resume)));
     assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; without the look {without:?}");
 }
 
@@ -241,16 +267,37 @@ fn a_restarted_follower_still_respects_the_leaders_lease() {
 
 #[test]
 fn a_leader_that_leaves_a_group_of_two_serves_no_stale_read() {
-    let [with_fix, without] = [None, Some(Mutant::LeaseWithoutVote)].map(|m| seeds_with(m, last_voter));
+    let [with_fix, without] =
+        [None, Some(Mutant::LeaseWithoutVote)].map(|m| seeds_with(m, || last_voter(ReadPolicy::Lease)));
     assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; by lease {without:?}");
 }
 
 #[test]
 fn a_leader_that_transfers_leadership_drops_its_lease() {
-    let [with_fix, without] =
-        [None, Some(Mutant::LeaseHeldThroughTransfer)].map(|m| seeds_with(m, handed_over));
+    let [with_fix, without] = [None, Some(Mutant::LeaseHeldThroughTransfer)]
+        .map(|m| seeds_with(m, || handed_over(ReadPolicy::Lease)));
     assert!(
         with_fix.is_empty() && !without.is_empty(),
         "seeds {with_fix:?}; by the remembered lease {without:?}"
     );
+}
+
+#[test]
+fn by_default_no_read_is_stale_although_all_clocks_of_the_leader_stood_still() {
+    let [by_default, by_lease] = [Parameters::default().read, ReadPolicy::Lease]
+        .map(|policy| seeds_with(None::<Mutant>, || suspended_leader(policy, Process::resume_unaware)));
+    assert!(by_default.is_empty() && !by_lease.is_empty(), "seeds {by_default:?}; by lease {by_lease:?}");
+}
+
+#[test]
+fn a_witness_in_a_later_term_confirms_no_read() {
+    let [with_fix, without] =
+        [None, Some(AnyMutant::WitnessTermIgnored)].map(|m| seeds_with(m, deposed_unawares));
+    assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; in any term {without:?}");
+}
+
+#[test]
+fn witnesses_confirm_no_read_after_a_transfer_or_a_removal() {
+    assert_eq!(seeds_with(None::<Mutant>, || handed_over(ReadPolicy::Index)), [0; 0]);
+    assert_eq!(seeds_with(None::<Mutant>, || last_voter(ReadPolicy::Index)), [0; 0]);
 }

@@ -37,6 +37,7 @@ mod slow_reads;
 mod stalls;
 mod standby;
 mod transactions;
+mod watches;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

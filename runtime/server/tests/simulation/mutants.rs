@@ -61,8 +61,13 @@ const PLAYED: [Mutant; 21] = [
     Mutant::PurgeBehindSnapshot,
 ];
 
-/// The newer mutants that the tests in `clocks` detect.
-const IN_CLOCKS: [AnyMutant; 2] = [AnyMutant::ClockJumpFollowedAtOnce, AnyMutant::TabletClockStaysAhead];
+/// The newer mutants that the tests in `clocks`, `leases` and `watches` detect.
+const NEWER_PLAYED: [AnyMutant; 4] = [
+    AnyMutant::ClockJumpFollowedAtOnce,
+    AnyMutant::TabletClockStaysAhead,
+    AnyMutant::WitnessTermIgnored,
+    AnyMutant::WatchResolvedTooEarly,
+];
 
 /// The mutants in the slave, which the simulation does not run. The tests of `dkc-slave` detect them.
 const IN_THE_SLAVE: [AnyMutant; 1] = [AnyMutant::RefusalFailsLaterStores];
@@ -155,7 +160,7 @@ fn every_mutant_is_noticed() {
         let is_wanted = match &wanted {
             Some(wanted) => *wanted == name,
             None if IN_THE_SLAVE.contains(&mutant) || IN_THE_COMMIT_PROTOCOL.contains(&mutant) => false,
-            None if IN_CLOCKS.contains(&mutant) => false,
+            None if NEWER_PLAYED.contains(&mutant) => false,
             None => !matches!(mutant, AnyMutant::Released(released) if skipped.contains(&released)),
         };
         if is_wanted {
