@@ -68,6 +68,8 @@ pub(super) struct PipelineBatch<P: Protocol> {
     pub orders_by_slot: bool,
     /// Whether every command depends on all earlier ones, as in Redis.
     pub is_sequence: bool,
+    /// Whether the connection has recently read a value that is not worth saving a round trip for.
+    pub has_seen_large_values: bool,
     /// The commands that depend on each other must be executed as separate batches.
     must_divide: bool,
 }
@@ -134,6 +136,7 @@ impl<P: Protocol> PipelineBatch<P> {
             is_prepared: false,
             orders_by_slot: false,
             is_sequence: false,
+            has_seen_large_values: false,
             must_divide: false,
         }
     }

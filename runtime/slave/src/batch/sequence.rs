@@ -23,6 +23,13 @@ impl<P: Protocol> PipelineBatch<P> {
         if !self.has_writes && matches!(command, Command::Write(_)) {
             return false;
         }
+        // A read before a write cannot be repeated, so it could not wait for the memory of a large reply.
+        if self.has_seen_large_values
+            && role.is_write()
+            && self.roles.last().is_some_and(|last| !last.is_write())
+        {
+            return false;
+        }
         let mut earlier = self.roles.iter().zip(&self.touched);
         role.slot.is_some() == self.roles[0].slot.is_some()
             && (may_depend

@@ -202,6 +202,7 @@ impl<P: Protocol> Connection<'_, P> {
         let mut batch = PipelineBatch::new(self.window.calls_max(), self.window.calls_with_writes_max());
         batch.orders_by_slot = self.service.orders_by_slot;
         batch.is_sequence = P::KEEPS_ORDER && !self.service.read_cache.may_be_stale();
+        batch.has_seen_large_values = self.window.has_seen_large_values();
         let (mut next, mut read_ahead) = (self.fill(&mut batch), ReadAhead::default());
         while let Next::Read(bytes_min) = next
             && batch.has_writes()

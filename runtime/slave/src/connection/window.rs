@@ -56,6 +56,11 @@ impl Window {
         self.seen_bytes
     }
 
+    /// Returns whether recent values took about as long to transfer as a round of replication.
+    pub fn has_seen_large_values(&self) -> bool {
+        self.seen_bytes >= 64 * 1024
+    }
+
     /// Returns whether recent values were so small that the output would have copied them anyway.
     pub fn has_seen_only_small_values(&self) -> bool {
         self.seen_bytes < SHARED_MIN_BYTES
