@@ -138,6 +138,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         orders_by_slot: shared.added.orders_by_slot(pair),
         reach: shared.reach.clone(),
         outage: Default::default(),
+        users_outage: Default::default(),
         upstream: upstream.clone(),
         read_cache: ReadCache::for_pair(pair, &shared.own),
         value_max_bytes: match pair.protocol {

@@ -348,6 +348,8 @@ pub(crate) struct Service<P: Protocol> {
     /// Whether a pipeline keeps its order only within each slot.
     pub orders_by_slot: bool,
     pub outage: Outage,
+    /// An outage of the tablet that stores the users.
+    pub users_outage: Outage,
     pub reach: Arc<Reach>,
     /// The store from which applications are migrating, if any.
     pub upstream: Option<Arc<Upstream>>,

@@ -84,7 +84,7 @@ impl Resp {
             Some(fixed) if fixed < CHANNELS.len() => CHANNELS.starts_with(&name[..fixed]),
             _ => name.starts_with(CHANNELS),
         };
-        if !names.iter().any(may_match) {
+        if !names.iter().any(may_match) || self.is_of_other_pair(&self.namespace) {
             return Ok(());
         }
         let saved = Settings::<SavedConfig>::default().latest(&self.service).await?;
@@ -108,13 +108,16 @@ impl Resp {
         let others = (0..DATABASES).filter(|number| *number != self.database);
         let others = others.filter_map(|it| Some((it, namespace_of(&self.service.namespace, it).ok()?)));
         let allowed = Vec::from_iter(others.filter(|(_, namespace)| {
-            let is_of_other_pair =
-                *namespace != self.service.namespace && self.service.credentials.has_pair_for(namespace);
-            self.admission.may_open(namespace) && !is_of_other_pair
+            self.admission.may_open(namespace) && !self.is_of_other_pair(namespace)
         }));
         let set =
             Vec::from_iter(allowed.iter().map(|(number, name)| self.set_if_allowed(*number, name, letters)));
         join_all(set).await.into_iter().collect()
+    }
+
+    /// Returns whether this database is the namespace of another pair, which has its own setting.
+    fn is_of_other_pair(&self, namespace: &Namespace) -> bool {
+        *namespace != self.service.namespace && self.service.credentials.has_pair_for(namespace)
     }
 
     async fn set_if_allowed(

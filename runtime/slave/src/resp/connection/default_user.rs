@@ -31,6 +31,8 @@ const GREETINGS: [&str; 12] = [
 ];
 /// After this time, which is longer than an election, the pair uses the switch as it last read it.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// After such a timeout, new connections do not wait again for this long.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// How long a command may wait for the users.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,14 +82,23 @@ impl Resp {
         if let Some(users) = users.if_fresh() {
             return Ok(is_on(&users));
         }
+        let is_down = service.reach.is_cut_off() || service.users_outage.is_recent();
         let timeout = match patience {
-            Patience::Brief if service.reach.is_cut_off() => Duration::ZERO,
+            Patience::Brief if is_down => Duration::ZERO,
+            Patience::Long if is_down && users.if_known().is_some() => Duration::ZERO,
             Patience::Brief => STATS_TIMEOUT,
             Patience::Long if users.if_known().is_some() => READ_TIMEOUT,
             Patience::Long => Duration::MAX,
         };
-        let read = tokio::time::timeout(timeout, users.latest(service)).await;
-        let read = read.unwrap_or_else(|_| Err("CLUSTERDOWN the users cannot be read".into()));
+        let read = if timeout.is_zero() {
+            None
+        } else {
+            tokio::time::timeout(timeout, users.latest(service)).await.ok()
+        };
+        if read.is_none() && !is_down {
+            service.users_outage.note(RETRY_PAUSE);
+        }
+        let read = read.unwrap_or_else(|| Err("CLUSTERDOWN the users cannot be read".into()));
         read.or_else(|reason| users.if_known().ok_or(reason)).map(|users| is_on(&users))
     }
 }
