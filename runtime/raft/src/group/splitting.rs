@@ -50,10 +50,10 @@ impl Group {
         };
         let outcome = tokio::time::timeout_at(until + COMMIT_MARGIN, proposing).await;
         self.admit_transactions();
-        // After a failure or a timeout the fence stays closed, because this or an earlier attempt may be in
-        // the log. A late commit needs no clean-up (see `SplitFence::first_slot`).
+        // The fence is never reset (see `SplitFence::first_slot`). After a failure or a timeout, this or an
+        // earlier attempt may be in the log.
         match outcome.unwrap_or(Err(ProposeError::Unknown)) {
-            Ok(ApplyOutcome::Split) => *self.proposer.splitting.first_slot.lock() = None,
+            Ok(ApplyOutcome::Split) => {}
             Ok(_) => return Err(failed("its leader has stopped".into())),
             Err(ProposeError::NotLeader(leader)) => return Err(failed(format!("the leader is {leader:?}"))),
             Err(ProposeError::Unknown) => return Err(failed("it may have been proposed".into())),

@@ -10,8 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
-use dkc_base::mutant;
-use dkc_base::mutant::Mutant;
 use dkc_base::ordering::Gather;
 use dkc_platform::clock::agreed::AgreedClock;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -79,7 +77,7 @@ impl EntryClock {
             return true;
         }
         if !self.raft.is_leader() {
-            return mutant::is_active(Mutant::TimeOfCandidate);
+            return false;
         }
         let term = self.raft.metrics().borrow_watched().current_term;
         let is_known = self.has_majority_reported() || self.wait.lock().is_over(term, Instant::now());

@@ -279,9 +279,7 @@ fn clocks_that_are_wrong_one_after_the_other_expire_no_key() {
 
 #[test]
 fn a_new_leader_logs_no_timestamp_before_it_has_a_peers_clock_report() {
-    let [with_fix, without] =
-        [None, Some(Mutant::TimeOfCandidate)].map(|m| seeds_with(m, elected_before_clock_exchange));
-    assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; with its own time {without:?}");
+    assert_eq!(seeds_with(None::<Mutant>, elected_before_clock_exchange), [0; 0]);
 }
 
 #[test]

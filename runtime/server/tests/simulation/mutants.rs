@@ -32,12 +32,12 @@ const SHOWN_MAX: usize = 300;
 const NOT_DETECTED_YET: [Mutant; 3] =
     [Mutant::DropWithoutVoteFloor, Mutant::ReadWhileSplitting, Mutant::ValuesMovedOutOfTurn];
 
-/// The mutants whose bug can no longer be switched on. Their names stay, because they are public.
-const IMPOSSIBLE: [Mutant; 1] = [Mutant::LeaderRestore];
+/// The mutants whose bug can no longer be switched on.
+const IMPOSSIBLE: [Mutant; 2] = [Mutant::LeaderRestore, Mutant::TimeOfCandidate];
 
 /// The mutants that have a dedicated test for the scenario that exposes them. The tests are in `leases`,
 /// `clocks`, `catching_up`, `stalls`, `put_back`, `crowded`, `pauses` and `standby`.
-const PLAYED: [Mutant; 21] = [
+const PLAYED: [Mutant; 20] = [
     Mutant::FeedSkipsEntry,
     Mutant::FeedReordered,
     Mutant::MarkerTooEarly,
@@ -52,7 +52,6 @@ const PLAYED: [Mutant; 21] = [
     Mutant::DesertedLeaderStays,
     Mutant::RestartWakesNoGroup,
     Mutant::OneClockDecides,
-    Mutant::TimeOfCandidate,
     Mutant::TokensByOneClock,
     Mutant::LeaseThroughStandstill,
     Mutant::PromiseForgotten,

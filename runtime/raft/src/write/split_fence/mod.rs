@@ -21,11 +21,11 @@ use crate::machine::Machine;
 /// The state of a pending split, shared by a group and its proposer.
 #[derive(Default)]
 pub struct SplitFence {
-    /// The first slot that moves to the child, while a split that this node has proposed is pending.
+    /// The first slot that moves to the child in the last split that this node has proposed.
     ///
-    /// The value stays set if the split is applied after its proposal has failed or timed out. Every check
-    /// must therefore compare it with the tablet's last slot. A tablet never regains slots, so the value has
-    /// no effect once the split is applied.
+    /// The value stays set, because a read of the state before the split may still wait for its confirmation.
+    /// Every check must therefore compare it with the last slot of the state that it has used. A tablet never regains slots, so the value has
+    /// no effect on later states.
     pub first_slot: Mutex<Option<SlotId>>,
     /// Every entry with a `Permit` holds a read lock until it is answered. [`Self::close`] takes the write
     /// lock to wait for those entries.

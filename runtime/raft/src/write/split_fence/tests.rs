@@ -191,3 +191,12 @@ async fn a_split_times_out_behind_an_unanswered_run_and_can_be_retried() {
     leader.split().await;
     assert_eq!(leader.run(keys(false)).await, [APPLIED; 2]);
 }
+
+#[tokio::test]
+async fn a_read_from_before_a_split_is_still_refused_after_it() {
+    let leader = Leader::open().await;
+    let last_slot = *leader.group.machine.slots().unwrap().end();
+    leader.split_within(LIMIT).await.unwrap();
+    assert!(leader.group.awaits_split(last_slot));
+    assert!(leader.is_readable(LIMIT).await);
+}
