@@ -341,7 +341,7 @@ pub(crate) fn run_on_threads<T>(
     node: impl Future<Output = T>,
 ) -> Result<T, Failure> {
     raise_open_files();
-    dkc_platform::host::probe();
+    probe_host();
     let threads = crate::threads::count(role, chosen)
         .map_err(|message| Failure { message, status: fatal::EXIT_CONFIG })?;
     dkc_platform::resident::configure_arenas(threads);
@@ -355,6 +355,12 @@ pub(crate) fn run_on_threads<T>(
     // Blocking work in progress must not delay the exit.
     runtime.shutdown_timeout(Duration::from_secs(1));
     Ok(result)
+}
+
+/// Reads the facts that a node otherwise needs only on rare occasions, so that `status` warns in time.
+fn probe_host() {
+    use dkc_platform::{host, resident, socket_table};
+    let _ = (host::io_bytes(), host::memory_bytes(), resident::resident_bytes(), socket_table::read());
 }
 
 /// As many files as the host allows. A process that no unit started may open 1,024, fewer than

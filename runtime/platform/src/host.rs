@@ -74,11 +74,6 @@ pub fn unreadable() -> Vec<String> {
     UNREADABLE.lock().values().cloned().collect()
 }
 
-/// Reads the facts that a node otherwise needs only on rare occasions, so that `status` warns in time.
-pub fn probe() {
-    let _ = (io_bytes(), memory_bytes(), crate::resident::resident_bytes(), crate::socket_table::read());
-}
-
 pub fn boot_id() -> Option<String> {
     Fact::BootId.in_file("/proc/sys/kernel/random/boot_id", Some)
 }

@@ -140,7 +140,7 @@ impl Tree {
         if size == Some(value.len() as u32) || read_again()? == size || self.rows.size_of(key)? != size {
             return Ok(());
         }
-        Err(super::repair::blob_files::damaged().into())
+        Err(std::io::Error::new(std::io::ErrorKind::InvalidData, "a value has a wrong length").into())
     }
 
     fn get_unchecked(&self, key: &[u8]) -> fjall::Result<Option<Slice>> {
