@@ -2,7 +2,8 @@
 //! command manages.
 
 use bytes::Bytes;
-use dkc_cluster::config::Pair;
+use dkc_cluster::config::{Pair, Vocabulary};
+use dkc_inventory::model::NodeName;
 use dkc_kv::Value;
 use dkc_resp::acl::{DEFAULT, User, user_name};
 use dkc_resp::settings::USERS;
@@ -13,6 +14,7 @@ use super::{reply_integer, reply_strings, resp_args};
 use crate::commands::register::{NewPassword, print_password};
 use crate::errors::{CommandError, remedy};
 use crate::execution::session::Session;
+use crate::hosts::observe::{self, Scope};
 use crate::ui::{Format, Listing};
 use crate::words::arguments::{Secret, SecretText};
 use crate::words::syntax::Syntax;
@@ -116,6 +118,9 @@ async fn set(
         Some(user) => resp_args(&["HSET", USERS, name, &user.to_string()]),
         None => resp_args(&["HDEL", USERS, name]),
     };
+    if name == DEFAULT && stored.is_some() {
+        require_new_slaves(session, server).await?;
+    }
     let is_default_off = if name == DEFAULT {
         stored.is_some()
     } else {
@@ -124,7 +129,7 @@ async fn set(
     let user = stored.unwrap_or_else(|| User::of_pair(true));
     match server.run_transaction(vec![write], vec![(Bytes::from(USERS), version)]).await?.as_deref() {
         Some([Value::Integer(_)]) => {
-            session.ui.say(&format!("user {name}: {} {}", user.flags().join(" "), user.rights()))
+            session.ui.say(&format!("user {name}: {} {}", user.flags().join(" "), rights_of(name, &user)))
         }
         Some(_) => return Err(refused("the rules are longer than value_max_bytes")),
         None => {
@@ -134,6 +139,31 @@ async fn set(
     }
     password.into_iter().for_each(|password| print_password(session, &password.0));
     if is_default_off { Ok(()) } else { warn_of_open_pairs(session, server) }
+}
+
+/// `default` keeps all rights while it is off, and so do the connections that have logged in before.
+fn rights_of(name: &str, user: &User) -> String {
+    if name == DEFAULT { User::of_pair(true).rights() } else { user.rights() }
+}
+
+/// Refuses to turn `default` off while a registered slave runs a release that would ignore that.
+async fn require_new_slaves(session: &Session, server: &Server) -> Result<(), CommandError> {
+    let (inventory, cluster) = (session.inventory()?, &server.cluster);
+    let mut slaves = inventory.node_names();
+    slaves.retain(|node| node.cluster() == cluster && !node.is_server());
+    let observed = observe::observe(
+        &session.world,
+        &inventory,
+        &Scope::of(inventory.hosts_of(&slaves), session.timeout()),
+    )
+    .await;
+    let is_old = |node: &&NodeName| {
+        let program = observed.node(node).and_then(|view| view.status.as_ref()?.program.as_ref());
+        program.is_some_and(|program| program.versions.vocabulary <= Vocabulary::TENTH)
+    };
+    let Some(old) = slaves.iter().find(is_old) else { return Ok(()) };
+    Err(refused(format!("{} runs an older release, which would still admit default", old.spoken()))
+        .next(format!("upgrade -n {cluster}")))
 }
 
 /// Warns of the pairs through which a client has all permissions without a password.
@@ -165,7 +195,7 @@ async fn list(session: &Session, server: &mut Server) -> Result<(), CommandError
     for [name, rules] in reply_strings(server.run(resp_args(&["HGETALL", USERS])).await?).as_chunks().0 {
         let (name, user) =
             (String::from_utf8_lossy(name).into_owned(), User::of_text(&String::from_utf8_lossy(rules)));
-        let row = UserRow { user: name, flags: user.flags(), rights: user.rights() };
+        let row = UserRow { rights: rights_of(&name, &user), user: name, flags: user.flags() };
         listing.add(row, &[("flags", &user.flags().join(" "))]);
     }
     session.say_nothing_found(listing.rows.is_empty());

@@ -163,6 +163,12 @@ impl Resp {
         })
     }
 
+    /// Fails unless all slaves of the application answer a survey, which those of older releases do not.
+    pub(super) async fn require_all_slaves(&self) -> Result<(), String> {
+        let nobody = Task::List(vec!["id".into(), "1".into()]);
+        self.service.on_all_pairs(nobody, self.client.id).await.map(drop)
+    }
+
     /// Refuses to kill by an address that several clients have, as loopback addresses of different hosts can.
     async fn check_address(&self, kill: &[Bytes]) -> Result<(), String> {
         let filter = kill.chunks_exact(2).find(|filter| filter[0].eq_ignore_ascii_case(b"addr"));

@@ -128,7 +128,11 @@ impl Resp {
             request = Request::Known(Value::error(reason));
         }
         self.track(keys).await;
-        if !self.renew_user().await {
+        // A health check keeps its connection during an outage, with the rights that were read last.
+        let is_health_check = self.user.is_some()
+            && super::connection::default_user::is_greeting(&request)
+            && !Box::pin(self.can_read_users()).await;
+        if !is_health_check && !self.renew_user().await {
             return write_error(
                 output.buffer(),
                 "NOAUTH this user was deleted, lost a permission in use, or cannot be read",

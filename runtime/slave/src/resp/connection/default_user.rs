@@ -46,6 +46,16 @@ pub(super) fn is_on(users: &SettingsByName<User>) -> bool {
     !users.contains_key(DEFAULT)
 }
 
+/// Returns whether the request only greets or checks the slave, and so must be answered during an outage.
+pub(crate) fn is_greeting(request: &Request) -> bool {
+    match request {
+        Request::Connection(command) => GREETINGS.iter().any(|name| {
+            command.name.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
+        }),
+        request => matches!(request, Request::Known(_)),
+    }
+}
+
 impl Resp {
     /// Returns whether [`Self::check_default`] must run before this request.
     pub(crate) fn must_check_default(&mut self, request: &Request) -> bool {
@@ -60,12 +70,7 @@ impl Resp {
 
     /// Logs the connection out if `default` is off. An error is the reply to the request.
     pub(crate) async fn check_default(&mut self, request: &Request) -> Result<(), String> {
-        let is_greeting = match request {
-            Request::Connection(command) => GREETINGS.iter().any(|name| {
-                command.name.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
-            }),
-            request => matches!(request, Request::Known(_)),
-        };
+        let is_greeting = is_greeting(request);
         match self.is_default_on(if is_greeting { Patience::Brief } else { Patience::Long }).await {
             Ok(true) => {
                 self.is_default_unchecked = is_greeting && self.service.common.users.if_fresh().is_none()
@@ -75,6 +80,11 @@ impl Resp {
             Err(reason) => return Err(reason),
         }
         Ok(())
+    }
+
+    /// Returns whether the pair has a fresh copy of the users, or gets one soon.
+    pub(crate) async fn can_read_users(&self) -> bool {
+        self.is_default_on(Patience::Brief).await.is_ok() && self.service.common.users.if_fresh().is_some()
     }
 
     pub(super) async fn is_default_on(&self, patience: Patience) -> Result<bool, String> {

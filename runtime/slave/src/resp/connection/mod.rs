@@ -1,7 +1,7 @@
 //! Implements the commands about the connection and the server, such as `HELLO`, `AUTH`, `SELECT` and
 //! `COMMAND`.
 
-mod default_user;
+pub(super) mod default_user;
 pub(super) mod reply_suppression;
 pub(super) mod users;
 

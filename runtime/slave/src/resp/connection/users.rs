@@ -2,7 +2,8 @@
 //!
 //! *Invariant:* before such a connection runs a command or receives a message, the slave reloads its rights
 //! if the cached copy is one second old or more (`FRESH` in `settings.rs`). The slave closes the connection
-//! if the user has been deleted or cannot be read from the cluster.
+//! if the user has been deleted or cannot be read from the cluster. Only a health check does not wait for
+//! that.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -88,8 +89,12 @@ impl Resp {
     }
 
     pub(crate) async fn log_in_as(&mut self, name: &[u8], password: &[u8]) -> Result<bool, String> {
-        let (name, all) =
-            (String::from_utf8_lossy(name), self.service.common.users.latest(&self.service).await?);
+        let (name, users) = (String::from_utf8_lossy(name), &self.service.common.users);
+        // A health check must log in during an outage. Every command on data reads the user again.
+        let all = match users.if_known().filter(|_| self.service.reach.is_cut_off()) {
+            Some(known) => known,
+            None => users.latest(&self.service).await?,
+        };
         let user = all.get(&*name).filter(|user| user.admits(password));
         match user {
             Some(user) => self.set_user(Some((name.into(), user.clone()))),
@@ -227,6 +232,9 @@ impl Resp {
                     .map(|rule| str::from_utf8(rule))
                     .collect::<Result<_, _>>()
                     .map_err(|_| "ERR rules are UTF-8")?;
+                if name == DEFAULT && rules.iter().any(|rule| rule.eq_ignore_ascii_case("off")) {
+                    self.require_all_slaves().await?;
+                }
                 users
                     .change(&self.service, |all| {
                         let (before, has_password) = (all.remove(name), self.admission.has_password());
