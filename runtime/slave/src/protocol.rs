@@ -152,19 +152,24 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     fn answer(&mut self, answer: &Self::Answer, part: Part<'_>, output: &mut Output) -> Flow;
 
     /// Returns whether to try [`Self::multi_get`]. It checks only the next key, and does not allocate.
-    fn is_multi_get(request: &Request<Self>) -> bool;
+    fn is_multi_get(_request: &Request<Self>) -> bool {
+        false
+    }
 
     /// Returns the next keys of a request that only gets several keys, but at most `keys_max` of them.
-    fn multi_get(request: &Request<Self>, keys_max: usize) -> Option<MultiGet<'_>>;
+    fn multi_get(_request: &Request<Self>, _keys_max: usize) -> Option<MultiGet<'_>> {
+        None
+    }
 
     /// Like [`Self::answer`], for the keys from [`Self::multi_get`]. A key that does not exist has no record.
     fn answer_multi_get(
         &mut self,
-        answer: &Self::Answer,
-        gets: &MultiGet<'_>,
-        records: &[Option<RecordRef<'_>>],
-        output: &mut Output,
-    );
+        _answer: &Self::Answer,
+        _gets: &MultiGet<'_>,
+        _records: &[Option<RecordRef<'_>>],
+        _output: &mut Output,
+    ) {
+    }
 
     /// Executes a request outside any batch and appends its reply. It may block, as `BLPOP` does. It reserves
     /// the memory for a large reply in `share`, and the connection releases that after sending the reply.

@@ -130,16 +130,7 @@ fn mget_returns_values_of_all_kinds_in_the_order_of_its_keys() {
         check_mget(&mut Application::connect(&listen), &numbered()[..count]);
     }
 
-    // Only a failed direct attempt reads the keys twice, so the counts show which path the slave took.
-    application.check("RPUSH list x\r\nRPUSH {t}list x\r\n", ":1\r\n:1\r\n");
-    for (key, want) in [("{t}absent", 2), ("{t}list", 4), ("{t}absent", 2), ("{t}list", 4)] {
-        wait_for(&format!("MGET {{t}}a {key} takes {want} reads"), || {
-            let before = lab.servers[0].status().served.reads;
-            check_mget(&mut application, &[hit("{t}a", "1"), miss(key)]);
-            lab.servers[0].status().served.reads - before == want
-        });
-    }
-
+    application.check("RPUSH list x\r\n", ":1\r\n");
     application.check("SETRANGE paged 40000 x\r\n", ":40001\r\n");
     let large = LARGE_BYTES.map(|bytes| hit(&format!("large{bytes}"), &"x".repeat(bytes)));
     redis_store(&mut application, &large);

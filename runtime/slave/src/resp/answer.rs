@@ -1,6 +1,5 @@
 //! Writes outcomes as Redis's replies.
 
-use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::unpack;
 use dkc_kv::operation::{ReplyAggregation, gathered};
 use dkc_kv::{Fault, Record, Refusal, Reply, Value, WATCH_LOST};
@@ -125,30 +124,6 @@ impl Resp {
             }
         }
         Flow::Continue
-    }
-
-    /// Like `write_mget_elements`, for keys that have all been read.
-    pub(super) fn write_mget_records(
-        &mut self,
-        count: usize,
-        records: &[Option<RecordRef<'_>>],
-        output: &mut Output,
-    ) {
-        if self.elements_left == 0 {
-            write_array_head(output.buffer(), count);
-            self.elements_left = count;
-        }
-        self.elements_left -= records.len();
-        self.service.statistics.count_reads(records.len(), records.iter().flatten().count());
-        for found in records {
-            let Some(RecordRef { value, .. }) = found else {
-                self.write(&Value::Nil, output);
-                continue;
-            };
-            write_bulk_head(output.buffer(), value.len());
-            output.put(value);
-            output.put(b"\r\n");
-        }
     }
 
     /// Collects the partial results of a multi-key command, which are all small, and writes the combined

@@ -44,7 +44,6 @@ use connection::reply_suppression::ReplySuppression;
 use connection::users::Denials;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
-use dkc_kv::borrowed::RecordRef;
 use dkc_kv::operation::{Act, KeyAct, ReplyAggregation, SetAnswer, StringAct};
 use dkc_kv::{Command, Key, Operation, Operations, Read, Refusal, Reply, StoreMode, Value, Write};
 use dkc_platform::random;
@@ -78,8 +77,7 @@ use crate::admission::Admission;
 use crate::memory::MemoryShare;
 use crate::output::Output;
 use crate::protocol::{
-    CommandTarget, Commands, Fallback, Flow, MultiGet, Outcome, ParseOutcome, Part, Protocol, Request,
-    Service,
+    CommandTarget, Commands, Fallback, Flow, Outcome, ParseOutcome, Part, Protocol, Request, Service,
 };
 use crate::reach::CUT_OFF;
 use crate::timeouts::WaitState;
@@ -369,42 +367,6 @@ impl Protocol for Resp {
 
     fn answer(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
         self.write_answer(answer, part, output)
-    }
-
-    fn is_multi_get(request: &Request<Resp>) -> bool {
-        let Commands::Many(many) = &request.commands else { return false };
-        matches!(request.answer, Answer::Gathered(ReplyAggregation::Array, _))
-            && matches!(many.commands.get(many.taken), Some(Command::Read(Read::Get { .. })))
-    }
-
-    fn multi_get(request: &Request<Resp>, keys_max: usize) -> Option<MultiGet<'_>> {
-        let Request { commands: Commands::Many(many), answer: Answer::Gathered(ReplyAggregation::Array, _) } =
-            request
-        else {
-            return None;
-        };
-        let commands = &many.commands[many.taken..];
-        let keys = commands.iter().take(keys_max).map(|command| match command {
-            Command::Read(Read::Get { key }) => Some(&key.bytes[..]),
-            _ => None,
-        });
-        Some(MultiGet {
-            namespace: commands.first()?.namespace(),
-            keys: keys.collect::<Option<_>>()?,
-            is_last: commands.len() <= keys_max,
-        })
-    }
-
-    fn answer_multi_get(
-        &mut self,
-        answer: &Answer,
-        _: &MultiGet<'_>,
-        records: &[Option<RecordRef<'_>>],
-        output: &mut Output,
-    ) {
-        if let Answer::Gathered(_, count) = answer {
-            self.write_mget_records(*count, records, output);
-        }
     }
 
     async fn execute_alone(
