@@ -26,6 +26,7 @@ use tokio::time::Instant;
 use super::combined;
 use super::lanes::Execution;
 use super::large_replies::ValueReservation;
+use super::window::IN_FLIGHT_MAX_BYTES;
 use crate::protocol::{Outcome, Protocol};
 
 /// A transaction takes two rounds of replication, so writes are combined only if they would take more.
@@ -154,9 +155,10 @@ impl<P: Protocol> Execution<'_, '_, P> {
             (Command::Read(_), RouteError::Unknown { after_ms, why }) => {
                 RouteError::Unreachable { after_ms, why }
             }
-            // The reads are repeated in groups. If a whole group finds no memory, each is repeated alone.
+            // The reads are repeated in groups, or alone if they are large. Only then does each know its
+            // size.
             (_, RouteError::NoRoom { bytes }) if reply_is_bounded => {
-                RouteError::NoRoom { bytes: bytes.div_ceil(commands.len()) }
+                RouteError::NoRoom { bytes: bytes.div_ceil(commands.len()).min(IN_FLIGHT_MAX_BYTES) }
             }
             (_, error) => error,
         };

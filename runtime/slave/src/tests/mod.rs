@@ -454,12 +454,21 @@ async fn a_popped_element_is_returned_even_without_free_memory() {
 /// A slave whose memory holds only a few of the collections returns all of them, in order.
 #[tokio::test]
 async fn collections_that_do_not_fit_together_are_answered_one_by_one_and_in_order() {
+    // An atomic `MGET` needs memory for its whole reply. With a cache, it reads key by key.
+    check_large_replies(None, 3).await;
+    check_large_replies(Some(dkc_cluster::config::PairCache { bytes: 1 << 16, ttl_ms: 1 }), 12).await;
+}
+
+async fn check_large_replies(cache: Option<dkc_cluster::config::PairCache>, text_count: usize) {
     const PART_BYTES: usize = 64 * 1024;
     const PARTS: usize = 8;
     let store = Store::default().with_tablets(4);
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let parameters = Parameters { slave_memory_bytes: 2 << 20, ..Parameters::default() };
-    let slave = TestSlave::start_with(Cluster::start(1, 4, script).await, parameters).await;
+    let slave = TestSlave::start_pairs(Cluster::start(1, 4, script).await, parameters, |pairs| {
+        pairs[2].cache = cache
+    })
+    .await;
     let mut answers = redis::Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     let part = |n: usize, i: usize| format!("{n}-{i}-").repeat(PART_BYTES / 3)[..PART_BYTES].to_owned();
     let mut ask = Vec::new();
@@ -481,7 +490,7 @@ async fn collections_that_do_not_fit_together_are_answered_one_by_one_and_in_ord
             ask.extend_from_slice(&redis::encode(args));
         }
     }
-    let texts: Vec<String> = (0..12).map(|n| format!("{{t{n}}}text")).collect();
+    let texts: Vec<String> = (0..text_count).map(|n| format!("{{t{n}}}text")).collect();
     let all: Vec<&str> = std::iter::once("mget").chain(texts.iter().map(String::as_str)).collect();
     ask.extend_from_slice(&redis::encode(&all));
     ask.extend_from_slice(&redis::encode(&["mget", "none", "{t3}list", "small"]));
@@ -501,7 +510,8 @@ async fn collections_that_do_not_fit_together_are_answered_one_by_one_and_in_ord
         assert_eq!(answers.next().await, line("+QUEUED"));
         assert!(answers.next().await == redis::RespReply::All('*', vec![list]), "transaction {n}");
     }
-    let texts = (0..12).map(|n| redis::RespReply::Text(part(n, 0).repeat(PARTS).into_bytes())).collect();
+    let texts =
+        (0..text_count).map(|n| redis::RespReply::Text(part(n, 0).repeat(PARTS).into_bytes())).collect();
     assert!(answers.next().await == redis::RespReply::All('*', texts));
     let small = redis::RespReply::Text(b"1".to_vec());
     assert_eq!(answers.next().await, redis::RespReply::All('*', vec![line("$-1"), line("$-1"), small]));
