@@ -82,7 +82,7 @@ fn the_atomic_option_of_a_pair_reaches_its_slave_and_can_be_reset() {
     assert!(!loopback.ok("show pair --id 0").contains("atomic"));
 
     let has_note = |line: &str| loopback.ok(line).contains("--atomic changes nothing");
-    assert!(!has_note(&modify("--atomic")));
+    assert!(!has_note(&modify("--atomic --cache-bytes 1MiB")));
     assert!(has_note(&modify("--namespace {app}")));
     assert!(!has_note(&modify("--reset atomic")));
     assert!(has_note(&modify("--atomic")));

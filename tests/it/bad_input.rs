@@ -187,6 +187,11 @@ done
         Some(read_file("/tmp/refused")).filter(|text| !text.is_empty())
     });
     assert!(refused.contains("SERVER_ERROR"), "{refused}");
+    let refused = wait_for("a delete to be refused", Duration::from_secs(60), || {
+        Some(exchange(lab, "h4", 11211, "delete f:0\r\nquit\r\n"))
+            .filter(|reply| reply.contains("disks are full"))
+    });
+    assert!(refused.contains("free space") && !refused.contains("delete keys"), "{refused}");
     lab.dkc("data print -n c0 k").ok().prints("\"k\" => \"before\"");
     // If a node dies now, its supervisor restarts it on a completely full disk.
     lab.sh("h1", "pkill -9 -f '[d]kcd'; head -c 1000M /dev/zero >> /var/lib/dkc/filler")

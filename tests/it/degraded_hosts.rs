@@ -162,3 +162,22 @@ fn keys_expire_in_time_while_the_clock_of_one_server_is_off_and_after_it() {
     keys_expire_after_their_ttl(&lab, "corrected");
     wait_until_well(&lab);
 }
+
+#[test]
+#[ignore = "needs root for a lab"]
+fn a_server_behind_a_slow_link_is_named_and_catches_up() {
+    let lab = bootstrapped(4, &[]);
+    lab.dkc("stop cluster -n c0 --no 2 --yes").ok();
+    // These values cannot be compressed, and take half a minute on the link.
+    let fill = r#"exec 3<>/dev/tcp/127.0.0.1/11211
+        for n in $(seq 200); do
+            printf 'set page%s 0 0 40000\r\n%s\r\n' "$n" "$(head -c 30000 /dev/urandom | base64 -w0)" >&3
+            read -r answer <&3 && echo "$answer"
+        done"#;
+    assert_eq!(lab.on("h4", &["bash", "-c", fill]).ok().stdout.matches("STORED").count(), 200);
+    lab.run(&["slowlink", "h3", "2mbit"]).ok();
+    lab.dkc("start cluster -n c0 --no 2 --yes");
+    let is_named = |problem: &String| problem.contains("to No.2 carries only");
+    wait_for_slowly("the slow link", LIMIT, || problems(&lab).iter().any(is_named).then_some(()));
+    wait_until_well(&lab);
+}

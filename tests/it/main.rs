@@ -110,6 +110,7 @@ mod systemd;
 mod tls;
 mod tour;
 mod transcripts;
+mod true_answers;
 mod tutorial;
 mod two_slots;
 mod upgrade;

@@ -193,7 +193,8 @@ fn a_cluster_a_sentinel_and_a_redis_without_psync_are_migrated() {
     assert_equal(1, &scanned, &[&managed]);
 
     // The migration must not overwrite a key that was set through the pair, or restore a deleted one.
-    run_command(&old, "mset changed old deleted old");
+    run_command(&old, "mset changed old deleted old cache:{}:page 7");
+    assert_eq!(ask(&fetching, "incr cache:{}:page"), run_command(&old, "incr cache:{}:page"));
     ["set changed new", "del deleted"].iter().for_each(|line| drop(ask(&fetching, line)));
     assert!(loopback.exits(&migrate(&old, "--namespace rest"), 4).contains("--keep-existing"));
     let elsewhere = format!(
@@ -208,7 +209,11 @@ fn a_cluster_a_sentinel_and_a_redis_without_psync_are_migrated() {
     ["set changed new", "del deleted"].iter().for_each(|line| drop(run_command(&old, line)));
     assert_equal(1, &fetching, &[&old]);
 
-    // The marks of the two keys stay hidden without the upstream, but an application's keys of such names do not.
+    assert_eq!(ask(&fetching, "dbsize"), run_command(&old, "dbsize"));
+    assert!(!loopback.ok("data export -n c0 --namespace rest").contains(":moved"));
+
+    // The marks of the three keys stay hidden without the upstream, but an application's keys of such names
+    // do not.
     for line in
         ["set {a}:moved ''", "set {b}:moved '' ex 1000", "set {c}:moved v ex 7776000", "sadd {d}:moved m"]
     {

@@ -17,6 +17,23 @@ fn allow_sudo(lab: &Lab) {
     lab.sh("h1", line).ok();
 }
 
+/// Checks that the unit of the node in this directory hides nothing that the node reads from its host.
+#[track_caller]
+fn check_host_is_readable(lab: &Lab, node: &str) {
+    let call = dkc_cluster::call::Call::Figures.to_line();
+    let find = format!("find /var/lib/dkc /home/dkc -maxdepth 5 -type d -name {node} 2>/dev/null | head -1");
+    let dir = lab.sh("h1", &find).stdout.trim().to_owned();
+    let reply = lab.on("h1", &[&format!("{dir}/dkcd"), "ctl", "--dir", &dir, &call]).stdout;
+    let figures = dkc_cluster::call::CallReply::of_line(&reply).and_then(|reply| reply.into_figures());
+    let figures = figures.unwrap_or_else(|| panic!("no figures: {reply}"));
+    assert_eq!(figures.unreadable_host_facts, [""; 0]);
+    if !node.contains("slave") {
+        assert_eq!(figures.host_memory_bytes, dkc_platform::host::memory_bytes());
+        let has_record = || (lab.sh("h1", &format!("test -s {dir}/data/clock")).status == 0).then_some(());
+        wait_for("the clock's record", Duration::from_secs(60), has_record);
+    }
+}
+
 /// Runs the whole life cycle of a cluster with one server on h1, where the shell logs in as `user`.
 #[track_caller]
 fn check_lifecycle_as_system_service(lab: &Lab, user: &str) {
@@ -32,6 +49,8 @@ fn check_lifecycle_as_system_service(lab: &Lab, user: &str) {
     lab.on("h1", &["systemd-analyze", "security", "--no-pager", "--threshold=20", UNIT]).ok();
     lab.dkc("data set -n c0 kept yes").ok();
     lab.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
+
+    check_host_is_readable(lab, "c0-0");
 
     let killed = shown(lab, "MainPID");
     lab.on("h1", &["kill", "-9", &killed]).ok();
@@ -171,6 +190,7 @@ fn a_user_service_is_sandboxed_where_the_system_allows_it(lab: &Lab) {
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("data set -n c0 kept yes").ok();
     as_user(lab, &format!("systemd-analyze --user security --no-pager --threshold=20 {UNIT}")).ok();
+    check_host_is_readable(lab, "c0-0");
     lab.dkc("deploy --yes").ok().says("nothing to do");
     lab.dkc("status --drift --exit-code").ok();
 
@@ -215,6 +235,7 @@ fn a_slave_restarts_in_place_and_keeps_a_connection(lab: &Lab) {
         wait_for("the slave's reply", Duration::from_secs(60), || (replies() == count).then_some(()));
     };
     wait_for_replies(1);
+    check_host_is_readable(lab, "c1-slave0");
     lab.dkc("restart slave --id 0 --yes").ok();
     lab.sh("h1", "touch /run/restarted").ok();
     wait_for_replies(2);

@@ -115,6 +115,22 @@ fn unit_in(
 }
 
 #[test]
+fn only_a_servers_unit_shows_all_of_proc_and_waits_for_the_clock() {
+    let inventory = three_servers();
+    for node in inventory.node_names() {
+        let (config, host) =
+            (render::node_config(&inventory, &node).unwrap(), (ServiceManager::SystemdSystem, true));
+        let text = render::unit_text(&node, "/var/lib/dkc/node", "dkc", crate::lab::unit_host(host), &config)
+            .unwrap();
+        assert_eq!(
+            [!text.contains("ProcSubset"), text.contains(" time-sync.target")],
+            [node.is_server(); 2],
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn service_parameters_are_written_into_the_unit() {
     let set = [
         ("before_start_units", Setting::Text("app.service data.mount".into())),

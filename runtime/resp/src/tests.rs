@@ -99,7 +99,8 @@ fn refusal(line: &str) -> String {
 
 #[test]
 fn invalid_commands_are_refused_by_the_parser() {
-    assert_eq!(refusal("PSYNC x 0"), "ERR unknown command 'PSYNC', with args beginning with: 'x' '0' ");
+    assert_eq!(refusal("FOO x 0"), "ERR unknown command 'FOO', with args beginning with: 'x' '0' ");
+    assert!(refusal("PSYNC x 0").contains("dkc backup"));
     assert_eq!(refusal("get"), "ERR wrong number of arguments for 'get' command");
     assert_eq!(refusal("set k v nx xx"), "ERR syntax error");
     assert_eq!(refusal("set k v ex 0"), "ERR invalid expire time in 'set' command");

@@ -249,8 +249,21 @@ async fn serve(
                     let _ = connection.sender.send(Kind::PeerAnswer, frame.id, frame.group, &nobody);
                 }
                 Kind::Feed => {
-                    let role = dkc_kv::codec::pack(&FeedReply::Role(*stop.role.lock()));
-                    let _ = connection.sender.send(Kind::PeerAnswer, frame.id, frame.group, &role);
+                    let reply = match dkc_kv::codec::unpack(&frame.body, "request") {
+                        Ok(dkc_cluster::feed::FeedRequest::Link) => {
+                            FeedReply::Link(dkc_cluster::feed::LinkState {
+                                silent_ms: Some(0),
+                                is_copying: false,
+                            })
+                        }
+                        _ => FeedReply::Role(*stop.role.lock()),
+                    };
+                    let _ = connection.sender.send(
+                        Kind::PeerAnswer,
+                        frame.id,
+                        frame.group,
+                        &dkc_kv::codec::pack(&reply),
+                    );
                 }
                 // A slave asks for the servers' time.
                 Kind::PeerControl => {

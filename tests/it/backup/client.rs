@@ -97,13 +97,18 @@ impl Client {
         self.line()
     }
 
+    /// Skips all input, and returns whether the slave closes the connection.
+    pub fn is_closed(&mut self) -> bool {
+        self.0.read_to_end(&mut Vec::new()).is_ok()
+    }
+
     fn line(&mut self) -> String {
         let mut line = Vec::new();
         self.0.read_until(b'\n', &mut line).expect("an answer");
         String::from_utf8_lossy(&line).trim_end().to_owned()
     }
 
-    fn answer(&mut self) -> Answer {
+    pub fn answer(&mut self) -> Answer {
         let line = self.line();
         match line.split_at(1) {
             ("$" | "*", "-1") => Answer::Nil,

@@ -122,7 +122,7 @@ fn a_standby_copies_every_type_and_fails_over_and_back() {
     source.ok(words!["SET", "brief", "v", "PX", "1500"]);
     wait_for("the expiry", LIMIT, || (ask(&first, "exists brief") == "0").then_some(()));
     pass(&first, &second, "followed");
-    wait_for("its removal", LIMIT, || (ask(&second, "exists brief") == "0").then_some(()));
+    wait_for("its removal", LIMIT, || (ask(&second, "dbsize") == ask(&first, "dbsize")).then_some(()));
     Seen::through(&mut target, &second_items).assert_equals(&Seen::through(&mut source, &first_items));
     wait_for("the user", LIMIT, || ask(&second, "acl users").contains("shop").then_some(()));
     for write in ["set k v", "flushall", "mset a 1 b 2"] {
@@ -133,6 +133,21 @@ fn a_standby_copies_every_type_and_fails_over_and_back() {
     let metrics = runs(&format!("{node}/dkcd"), &["ctl", "--dir", &node, r#"{"do":"metrics"}"#]);
     assert!(metrics.contains("dkc_standby_lag_seconds "), "{metrics}");
     assert!(loopback.ok("status cluster -n c1").contains("read-only standby of c0"));
+
+    // Without its primary, the standby hides the keys that expire, and says that its link is down.
+    let has_link =
+        |state: &str| ask(&second, "info replication").contains(&format!("master_link_status:{state}"));
+    wait_for("the link", LIMIT, || has_link("up").then_some(()));
+    ask(&first, "set session valid ex 8");
+    pass(&first, &second, "expiring");
+    let primary = [loopback.pid(0), loopback.pid(1)];
+    primary.iter().for_each(|pid| crate::support::send_signal(*pid, Signal::SIGSTOP));
+    wait_for("the hidden key", LIMIT, || {
+        (ask(&second, "get session").is_empty() && has_link("down")).then_some(())
+    });
+    assert_eq!(ask(&second, "exists session expiring"), "1");
+    primary.iter().for_each(|pid| crate::support::send_signal(*pid, Signal::SIGCONT));
+    loopback.wait_until_running();
 
     // A crash of the primary loses its recent changes, so the standby compares.
     loopback.ok("stop slave --id 1 --yes");
@@ -158,7 +173,18 @@ fn a_standby_copies_every_type_and_fails_over_and_back() {
     }
     promotions_end_with_their_command_or_a_cancellation(&loopback);
     assert!(loopback.ok("standby promote -n c1 --dry-run").contains("writes pause for at most 5 s"));
+    ask(&first, "config set notify-keyspace-events Ex");
+    let subscribe = || {
+        let mut subscriber = Client::to(&first);
+        subscriber.ok(words!["SUBSCRIBE", "__keyevent@0__:expired"]);
+        subscriber
+    };
+    let mut subscriber = subscribe();
     loopback.ok("standby promote -n c1 --yes");
+    assert!(subscriber.is_closed(), "it would miss messages");
+    let mut subscriber = subscribe();
+    ask(&first, "set fleeting 1 px 1");
+    assert_eq!(subscriber.answer().array()[2].text(), b"fleeting");
     assert!(loopback.exits("standby promote -n c1 --cancel", 1).contains("is the primary"));
     pass(&first, &second, "promoted");
     assert!(loopback.exits("data set -n c0 k v", 1).contains("fenced"));

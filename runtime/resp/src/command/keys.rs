@@ -38,7 +38,7 @@ pub const ROWS: &[CommandInfo] = &group("generic", [
         |args| on_key(args.next()?, KeyAct::ExpiresAt { in_seconds: false })),
     row("pttl", 2, Reads, Constant, Basic, one(READ), KEYSPACE | FAST,
         |args| on_key(args.next()?, KeyAct::Remaining { in_seconds: false })),
-    row("randomkey", 1, Reads, Constant, Basic, NO_KEYS, KEYSPACE | SLOW, |_| Ok(Request::RandomKey)),
+    row("randomkey", 1, Reads, Constant, Settings, NO_KEYS, KEYSPACE | SLOW, |_| Ok(Request::RandomKey)),
     row("rename", 3, Writes, Constant, Basic, two(TAKE, REPLACE), KEYSPACE | SLOW,
         |args| rename(args, false)),
     row("renamenx", 3, Writes, Constant, Basic, two(TAKE, CREATE), KEYSPACE | FAST,

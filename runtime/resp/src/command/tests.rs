@@ -11,6 +11,8 @@ use crate::testing::{EXAMPLES, words_of};
 
 /// These commands always answer with an error.
 const REFUSED: [&str; 2] = ["function|kill", "script|kill"];
+/// These are parsed, and then answer an error without reading their key.
+const UNTRACKED: [&str; 2] = ["object|freq", "object|idletime"];
 
 /// Returns the arguments and the request of each example of a row.
 fn examples_of(row: &CommandInfo) -> Vec<(Vec<Bytes>, Request)> {
@@ -68,7 +70,11 @@ fn the_command_table_declares_the_access_and_capability_that_each_command_needs(
             // The slave answers this command itself, so only a transfer can use keys that the client names.
             let is_local = row.access == Access::NoData || row.keys == (0, 0, 0);
             let is_transfer = examples_of(row).iter().any(|(_, request)| KeyTransfer::of(request).is_some());
-            assert!(is_local || is_transfer || REFUSED.contains(&row.name), "{}", row.name);
+            assert!(
+                is_local || is_transfer || [REFUSED, UNTRACKED].concat().contains(&row.name),
+                "{}",
+                row.name
+            );
             continue;
         };
         assert_eq!(most, declared(row.access), "whether {} uses the log and adds data", row.name);
@@ -93,7 +99,7 @@ fn the_command_table_declares_the_access_and_capability_that_each_command_needs(
 
 #[test]
 fn the_command_table_declares_the_keys_that_each_parser_finds() {
-    for row in rows() {
+    for row in rows().filter(|row| !UNTRACKED.contains(&row.name)) {
         for (args, request) in examples_of(row) {
             let named: Vec<&Bytes> =
                 args[row.name.split('|').count()..].iter().filter(|word| word.starts_with(b"key")).collect();

@@ -171,7 +171,11 @@ async fn scripts_can_drain_a_full_namespace_or_disk() {
 #[tokio::test]
 async fn large_reads_queue_without_errors() {
     const READERS: usize = 10;
-    let script = |_: NodeId, request: &Request, _: TabletId| {
+    let store = Store::default();
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+        if request.command.namespace().is_settings() {
+            return store.carry_out(request, tablet);
+        }
         if request.reply_is_bounded {
             return Act::Answer(Answer::TooLarge { bytes: 25_000_000 });
         }

@@ -1,7 +1,6 @@
 //! Compares a fixed sequence of commands with the real Redis, where replies depend on Redis's encodings or
-//! configuration. Three cases are not compared: `OBJECT REFCOUNT` of small numbers, which Redis shares,
-//! `OBJECT IDLETIME` of a key that was read, and the encoding of a value that had another encoding before.
-//! `activity.rs` tests `OBJECT FREQ`, which Redis answers only under an LFU policy.
+//! configuration. Two cases are not compared: `OBJECT REFCOUNT` of small numbers, which Redis shares, and the
+//! encoding of a value that had another encoding before.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +16,6 @@ const COMMANDS: &[&str] = &[
     "set k text",
     "object encoding k",
     "object refcount k",
-    "object idletime k",
     "set k @",
     "object encoding k",
     "rpush list a",
@@ -44,8 +42,6 @@ const COMMANDS: &[&str] = &[
     "object encoding manynumbers",
     "object encoding absent",
     "object refcount absent",
-    "object idletime absent",
-    "object freq absent",
     "object encoding",
     "object encoding a b",
     "object help",

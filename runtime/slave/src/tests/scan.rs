@@ -54,7 +54,7 @@ async fn step_in_transaction(client: &mut Answers, commands: &[&[&str]]) -> (Str
 }
 
 #[tokio::test]
-async fn a_scan_in_a_transaction_follows_its_count_unless_it_must_be_atomic() {
+async fn a_scan_in_a_transaction_follows_its_count() {
     let (_slaves, mut all) = two().await;
     let client = &mut all[0];
     for number in 0..100 {
@@ -70,7 +70,7 @@ async fn a_scan_in_a_transaction_follows_its_count_unless_it_must_be_atomic() {
     assert_eq!(found.len(), 100);
     let (cursor, keys) =
         step_in_transaction(client, &[&["SCAN", "0", "COUNT", "12"], &["DEL", "key0"]]).await;
-    assert_eq!((cursor.as_str(), keys.len()), ("0", 100));
+    assert_eq!((cursor == "0", keys.len()), (false, 12));
 }
 
 #[tokio::test]

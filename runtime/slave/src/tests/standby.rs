@@ -33,7 +33,6 @@ async fn a_standby_answers_xpending_and_xinfo_consumers_although_it_refuses_writ
         ("xpending x g idle 1000 - + 9", "[[1-1 c :"),
         ("xinfo consumers x g", "[[name c pending :1 idle :"),
         ("multi; xlen x; xpending x g - + 9 c; exec", "[:1 [[1-1 c :"),
-        ("object idletime x", ":"),
         ("xack x g 1-1", "-READONLY"),
         ("multi; xpending x g - + 9; xack x g 1-1; exec", "-READONLY"),
         ("watch x; multi; xpending x g - + 9; exec", "-READONLY"),

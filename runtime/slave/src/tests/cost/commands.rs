@@ -241,7 +241,7 @@ async fn no_command_grows_faster_than_in_redis() {
 
 /// The commands that take a log entry even if they change nothing.
 const ALWAYS_LOGGED: &str = "copy flushall flushdb georadius georadiusbymember geosearchstore lset \
-    object|idletime publish rename sdiffstore sinterstore sort spublish sunionstore xackdel xautoclaim \
+    publish rename sdiffstore sinterstore sort spublish sunionstore xackdel xautoclaim \
     xclaim xdelex xgroup|delconsumer xgroup|destroy xgroup|setid xinfo|consumers xreadgroup xsetid \
     zdiffstore zinterstore zrangestore zunionstore";
 /// These commands change several databases.

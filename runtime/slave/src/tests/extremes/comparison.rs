@@ -8,13 +8,12 @@ use super::redis::{examples, fixture, needs_own_connection};
 use super::*;
 
 /// The beginnings of calls whose replies are random, depend on the time, or differ deliberately.
-const INCOMPARABLE: [&str; 14] = [
+const INCOMPARABLE: [&str; 13] = [
     "dump",
     "geopos",
     "georadiusbymember_ro",
     "hrandfield",
     "move",
-    "object idletime",
     "randomkey",
     "scan",
     "spop",

@@ -105,7 +105,7 @@ impl Client {
 }
 
 /// Commands whose example cannot succeed on a connection of its own.
-const ALWAYS_REFUSED: [&str; 3] = ["auth", "discard", "exec"];
+const ALWAYS_REFUSED: [&str; 4] = ["auth", "discard", "exec", "lastsave"];
 /// These succeed only on a pair with an emulation.
 const NEED_EMULATION: [&str; 5] = ["asking", "cluster", "readonly", "readwrite", "sentinel"];
 /// The slave parses these, but the scripted servers keep no subscribers and cannot answer them.
