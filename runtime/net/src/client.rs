@@ -386,7 +386,8 @@ impl Client {
         self.exchange(kind, group, body, Limit::Until(Instant::now() + timeout)).await
     }
 
-    /// Like [`Client::request`], but the time that the request and its reply spend on the link does not count.
+    /// Like [`Client::request`], but the time that the request and its reply spend on the link does not
+    /// count.
     pub async fn transfer(
         &self,
         kind: Kind,

@@ -1,6 +1,6 @@
-//! Decides how long a request waits if it or its reply may be large. Such a *transfer* has no deadline, because
-//! the speed of its link is unknown. It fails only if the peer has had the whole request for a while, and no
-//! reply is under way.
+//! Decides how long a request waits if it or its reply may be large. Such a *transfer* has no deadline,
+//! because the speed of its link is unknown. It fails only if the peer has had the whole request for a while,
+//! and no reply is under way.
 //!
 //! Numbered Pings serve as markers. Frames keep their order, so the Pong to a marker proves that the peer has
 //! read everything before the marker, and that everything it had sent until then has arrived.

@@ -16,8 +16,8 @@ const PROBED_MAX: usize = 16;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Router {
-    /// Returns whether a majority of the servers answers, or else whether some tablet has a leader that answers
-    /// a read of the namespace. A server that is itself cut off does not count.
+    /// Returns whether a majority of the servers answers, or else whether some tablet has a leader that
+    /// answers a read of the namespace. A server that is itself cut off does not count.
     pub async fn reaches_cluster(&self, namespace: Option<&Namespace>) -> bool {
         let shared = self.current();
         let targets = shared.targets();

@@ -100,8 +100,9 @@ pub(super) fn send(
 }
 
 impl Router {
-    /// Makes one attempt to execute bounded reads of one tablet in their order. A read that would need a retry
-    /// fails. Returns `None`, and sends nothing, if the reads cannot share a frame or their leader is not ready.
+    /// Makes one attempt to execute bounded reads of one tablet in their order. A read that would need a
+    /// retry fails. Returns `None`, and sends nothing, if the reads cannot share a frame or their leader is
+    /// not ready.
     pub fn try_reads_in_order(
         &self,
         calls: Vec<Call>,

@@ -1,5 +1,5 @@
-//! Implements the encoder and the decoder of `cjson.lua`. serde_json does not fit, because Lua strings may hold any
-//! bytes, and applications compare the output byte for byte.
+//! Implements the encoder and the decoder of `cjson.lua`. serde_json does not fit, because Lua strings may
+//! hold any bytes, and applications compare the output byte for byte.
 
 use dkc_kv::decimal::float_text;
 use mlua::{Lua, Result, Table, Value};

@@ -72,8 +72,8 @@ impl<P: Protocol> Service<P> {
         }
     }
 
-    /// Returns the quota of a namespace, if it has one. The outer `None` means that the cluster has not answered
-    /// in time.
+    /// Returns the quota of a namespace, if it has one. The outer `None` means that the cluster has not
+    /// answered in time.
     pub async fn quota_for_stats(&self, namespace: &Namespace) -> Option<Option<Quota>> {
         let question = Read::Channels(Box::new(LeaderQuery::new(namespace.clone(), LeaderQueryKind::Quota)));
         match with_stats_timeout(self.router.execute(Command::Read(question))).await?.ok()? {

@@ -16,7 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(4);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Since when the slave has not reached its cluster, once that has lasted for `PATIENCE`.
+/// When the slave lost its cluster, once that has lasted for `PATIENCE`.
 #[derive(Default)]
 pub(crate) struct Reach(Mutex<Option<Instant>>);
 

@@ -25,8 +25,8 @@ use crate::{Item, Rows, Tablet};
 const TOKEN: u64 = 1 << 62;
 /// A version that no key has, which aborts the transaction on every replica.
 const NO_VERSION: u64 = TOKEN - 1;
-/// The watched keys are in two generations. When the young one has this many keys and this age, it replaces the
-/// old one, whose keys are forgotten.
+/// The watched keys are in two generations. When the young one has this many keys and this age, it replaces
+/// the old one, whose keys are forgotten.
 const GENERATION_KEYS: usize = 4096;
 const GENERATION_MS: u64 = 60_000;
 /// A generation of this size is replaced at any age.

@@ -214,8 +214,8 @@ pub enum Kind {
     /// A leader asks another server for its terms. The body lists groups, each as a u16. The `PeerAnswer` has
     /// a u64 for each, which is 0 if the server takes no part in that group. Since wire version 22.
     TermQuery = 38,
-    /// A slave's [`SlaveSurvey`]. The `PeerAnswer` lists a [`SurveyAnswer`] for each slave that was asked. Since
-    /// wire version 22.
+    /// A slave's [`SlaveSurvey`]. The `PeerAnswer` lists a [`SurveyAnswer`] for each slave that was asked.
+    /// Since wire version 22.
     Survey = 39,
     /// A server passes the question of a survey to a slave. Since wire version 22.
     SurveyQuestion = 40,

@@ -149,7 +149,8 @@ impl Process {
         *self.still_since.lock() = Some(Instant::now());
     }
 
-    /// Resumes a suspended host whose time of day has stood still too, so that it cannot notice the suspension.
+    /// Resumes a suspended host whose time of day has stood still too, so that it cannot notice the
+    /// suspension.
     pub fn resume_unaware(&self) {
         let lost_ms = self.still_since.lock().map_or(0, |since| since.elapsed().as_millis() as i64);
         self.set_clock_offset_ms(self.clock_offset_ms() - lost_ms);

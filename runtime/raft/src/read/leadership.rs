@@ -61,8 +61,8 @@ impl Group {
         }
     }
 
-    /// Returns `None` unless this node leads, is one of the voters, and has voted in no later term. A change of
-    /// voters shows here before its second step, and until then every election needs a majority of these.
+    /// Returns `None` unless this node leads, is one of the voters, and has voted in no later term. A change
+    /// of voters shows here before its second step, and until then every election needs a majority of these.
     fn term_and_other_voters(&self) -> Option<(u64, Vec<NodeId>)> {
         let metrics = self.metrics.borrow_watched();
         let [voters] = &metrics.membership_config.membership().get_joint_config()[..] else { return None };

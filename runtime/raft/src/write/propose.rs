@@ -305,7 +305,8 @@ impl Proposer {
     /// Writes that the evaluation leaves out are answered with `Busy`, and a batch that changes nothing may
     /// be answered without an entry.
     ///
-    /// `base` is an entry that was applied before the batch was planned. Only its leader may append the batch.
+    /// `base` is an entry that was applied before the batch was planned. Only its leader may append the
+    /// batch.
     async fn propose(
         &self,
         mut batch: Batch,

@@ -1,6 +1,6 @@
-//! Tests a leader's reads, with and without a lease, when clocks or memory fail. For example, the leader's host is suspended, or a
-//! follower that confirmed the lease restarts before the lease expires. Each test sends a read to the old
-//! leader after a new leader has acknowledged a write.
+//! Tests a leader's reads, with and without a lease, when clocks or memory fail. For example, the leader's
+//! host is suspended, or a follower that confirmed the lease restarts before the lease expires. Each test
+//! sends a read to the old leader after a new leader has acknowledged a write.
 
 use std::cell::Cell;
 use std::rc::Rc;

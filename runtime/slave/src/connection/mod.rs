@@ -301,9 +301,9 @@ impl<P: Protocol> Connection<'_, P> {
         }
     }
 
-    /// Executes a batch with dependencies. It first fetches the keys from the upstream, if any, and probes the
-    /// records of `mg` and `gat` commands (see `probes.rs`). If either step shows that the commands cannot be
-    /// sent as runs, it splits the batch, and executes and answers the parts in turn.
+    /// Executes a batch with dependencies. It first fetches the keys from the upstream, if any, and probes
+    /// the records of `mg` and `gat` commands (see `probes.rs`). If either step shows that the commands
+    /// cannot be sent as runs, it splits the batch, and executes and answers the parts in turn.
     async fn prepare_and_execute(&mut self, mut batch: PipelineBatch<P>) {
         self.note(WaitReason::NotWaiting);
         if let Some(upstream) = &self.service.upstream {

@@ -32,9 +32,9 @@ pub(super) async fn execute<P: Protocol>(
     outcomes
 }
 
-/// Fetches the keys of a batch with dependencies from the upstream. If a command would be refused because that
-/// fails, the batch is executed in parts. Each part then tries to fetch its own keys,
-/// which it may no longer need if an earlier part has overwritten them.
+/// Fetches the keys of a batch with dependencies from the upstream. If a command would be refused because
+/// that fails, the batch is executed in parts. Each part then tries to fetch its own keys, which it may no
+/// longer need if an earlier part has overwritten them.
 pub(super) async fn prepare<P: Protocol>(upstream: &Upstream, batch: &mut PipelineBatch<P>) {
     let calls = batch.calls();
     let is_written_before = |place: usize, key: &Key| {

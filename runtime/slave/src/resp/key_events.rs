@@ -77,8 +77,8 @@ impl Resp {
         Settings::default().change(&self.service, copy).await.map(drop)
     }
 
-    /// Applies the copy if one of these channels or patterns may concern key events, and the selected database
-    /// has other letters. After an error, a subscriber could miss events.
+    /// Applies the copy if one of these channels or patterns may concern key events, and the selected
+    /// database has other letters. After an error, a subscriber could miss events.
     pub(super) async fn restore_key_events(&self, names: &[Bytes]) -> Result<(), String> {
         let may_match = |name: &Bytes| match name.iter().position(|byte| b"*?[\\".contains(byte)) {
             Some(fixed) if fixed < CHANNELS.len() => CHANNELS.starts_with(&name[..fixed]),

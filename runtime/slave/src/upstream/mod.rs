@@ -2,9 +2,10 @@
 //! the cluster lacks, the slave first copies the key from the upstream. The command then runs as usual.
 //!
 //! When a client writes or deletes a key through a pair with an upstream, the slave also writes the key's
-//! *mark*, a hidden empty key, normally in the same slot. A key that has a mark is *settled*: only the cluster's state
-//! counts for it, and no slave fetches it from the upstream again. Copying a key does not settle it. A pair
-//! can also *mirror* its writes, which means that it copies each written key back to the upstream.
+//! *mark*, a hidden empty key, normally in the same slot. A key that has a mark is *settled*: only the
+//! cluster's state counts for it, and no slave fetches it from the upstream again. Copying a key does not
+//! settle it. A pair can also *mirror* its writes, which means that it copies each written key back to the
+//! upstream.
 //!
 //! *Invariant:* a value from the upstream never replaces a later write and never revives a deleted key,
 //! whichever slaves are involved. The mark is written before the command that writes or deletes the key. A

@@ -24,8 +24,8 @@ pub struct SplitFence {
     /// The first slot that moves to the child in the last split that this node has proposed.
     ///
     /// The value stays set, because a read of the state before the split may still wait for its confirmation.
-    /// Every check must therefore compare it with the last slot of the state that it has used. A tablet never regains slots, so the value has
-    /// no effect on later states.
+    /// Every check must therefore compare it with the last slot of the state that it has used. A tablet never
+    /// regains slots, so the value has no effect on later states.
     pub first_slot: Mutex<Option<SlotId>>,
     /// Every entry with a `Permit` holds a read lock until it is answered. [`Self::close`] takes the write
     /// lock to wait for those entries.

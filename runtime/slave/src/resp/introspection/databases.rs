@@ -20,7 +20,8 @@ pub(super) struct Database {
 }
 
 impl Resp {
-    /// Returns `None` if a tablet does not count its keys in time. `expiry` and `evicted` are read on request.
+    /// Returns `None` if a tablet does not count its keys in time. `expiry` and `evicted` are read on
+    /// request.
     pub(super) async fn databases(&self, wants_expiry: bool, wants_evicted: bool) -> Option<Vec<Database>> {
         with_stats_timeout(self.service.twin_pairs.ask_about_all()).await?.ok()?;
         let named =

@@ -1,8 +1,8 @@
 //! Implements `INFO`, with the field names that clients and monitoring tools read. Clients and traffic
 //! describe the slave, keys all databases, and the quota the selected database.
 //!
-//! *Invariant:* a field that dkc cannot know is left out. Only `INFO keyspace` fails instead, because an empty
-//! section would mean that there are no keys.
+//! *Invariant:* a field that dkc cannot know is left out. Only `INFO keyspace` fails instead, because an
+//! empty section would mean that there are no keys.
 
 use std::sync::atomic::Ordering;
 
@@ -178,8 +178,8 @@ impl Resp {
             + NEVER
     }
 
-    /// If the selected database has a quota, `used_memory` is the size of its data and `maxmemory` is the quota,
-    /// because alerts divide one by the other. Otherwise `used_memory` is the slave's resident memory.
+    /// If the selected database has a quota, `used_memory` is the size of its data and `maxmemory` is the
+    /// quota, because alerts divide one by the other. Otherwise `used_memory` is the slave's resident memory.
     fn memory_fields(&self, figures: &ClusterFigures) -> String {
         let (resident, memory) = (resident_bytes(), &self.service.memory);
         let peak =

@@ -1,9 +1,9 @@
 //! Reports the replication role in `ROLE`, `INFO` and `HELLO`. A slave of a standby cluster is a replica.
 //! So is a slave that is cut off from its cluster, whose link is then down.
 //!
-//! A pair that emulates Sentinel or Redis Cluster is a master on a standby too, because it may be named as one (see
-//! `discovery.rs`). Sentinel clients such as ioredis and redis-rb verify that role, and could not even read
-//! if it differed.
+//! A pair that emulates Sentinel or Redis Cluster is a master on a standby too, because it may be named as
+//! one (see `discovery.rs`). Sentinel clients such as ioredis and redis-rb verify that role, and could not
+//! even read if it differed.
 
 use bytes::Bytes;
 use dkc_cluster::config::Emulation;
@@ -25,8 +25,8 @@ impl Resp {
             || (self.service.emulation.kind.is_none() && self.service.router.is_standby())
     }
 
-    /// Asks a server for the role, so that a client sees a promotion at once. Returns the link of a replica, or
-    /// `None` for a master.
+    /// Asks a server for the role, so that a client sees a promotion at once. Returns the link of a replica,
+    /// or `None` for a master.
     pub(crate) async fn link_to_master(&self) -> Option<LinkState> {
         if let Some(time) = self.service.reach.cut_off_for() {
             return Some(LinkState { silent_ms: Some(time.as_millis() as u64), is_copying: false });

@@ -159,8 +159,8 @@ impl Transaction {
         true
     }
 
-    /// Lets the slave run a `SCAN` that has nothing to be atomic with. The slave knows the positions of its own
-    /// cursors.
+    /// Lets the slave run a `SCAN` that has nothing to be atomic with. The slave knows the positions of its
+    /// own cursors.
     fn release_lone_scan(&mut self) {
         if matches!(self.listings[..], [dkc_resp::Request::Scan(_)])
             && self.queue.len() == 1

@@ -1,6 +1,6 @@
-//! Reads the sections of a table or blob file. The libraries sfa 1.0.0 and lsm-tree 3.1.10 allocate memory for
-//! counts that no checksum has covered yet, so one flipped bit would abort the process. This file checks those
-//! counts first.
+//! Reads the sections of a table or blob file. The libraries sfa 1.0.0 and lsm-tree 3.1.10 allocate memory
+//! for counts that no checksum has covered yet, so one flipped bit would abort the process. This file checks
+//! those counts first.
 
 use std::fs::File;
 use std::io::ErrorKind::{InvalidData, InvalidInput};
