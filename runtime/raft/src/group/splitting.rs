@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
+use dkc_platform::retry::Retry;
 use dkc_tablet::Split;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -15,6 +16,9 @@ use tokio::time::Instant;
 use super::{COMMIT_MARGIN, Group, GroupError};
 use crate::types::{ApplyOutcome, Proposal};
 use crate::write::propose::{ProposeError, propose};
+
+const START_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const START_POLLS_MAX: u32 = 20;
 
 impl Group {
     /// Proposes a split and waits until it is applied. This node must be the leader, and the group's members
@@ -64,7 +68,10 @@ impl Group {
     /// Starts an election with a pre-vote, unless this node knows a leader. After a split, the parent's
     /// leader calls it on the child, so that the child gets a leader without waiting for an election timeout.
     pub async fn stand(&self) {
-        let is_follower = self.metrics().borrow_watched().state == ServerState::Follower;
+        let state = || self.metrics().borrow_watched().state;
+        // A replica counts as a learner until its Raft task has run for the first time.
+        Retry::times(START_POLLS_MAX, START_POLL_INTERVAL).until(|| state() != ServerState::Learner).await;
+        let is_follower = state() == ServerState::Follower;
         // openraft starts a triggered election even if elections are disabled.
         if is_follower && self.leader().is_none() && self.election.may_elect() {
             let _ = self.raft.trigger().elect(true).await;
