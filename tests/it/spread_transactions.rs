@@ -53,7 +53,12 @@ fn assert_reads_start_no_format(loopback: &Loopback, port: &str) {
         let lines = format!("{lines};quit;").replace(';', "\r\n");
         crate::support::exchange(port.parse().expect("a port"), &lines)
     };
-    run(format!("set {one} 0;set {other} 0;xgroup create jobs workers 0 mkstream"));
+    // As one pipeline, these would be a transaction that writes.
+    for line in
+        [format!("set {one} 0"), format!("set {other} 0"), "xgroup create jobs workers 0 mkstream".into()]
+    {
+        run(line);
+    }
     let read = format!("multi;get {one};get {other};xpending jobs workers - + 1;exec");
     let unchanged = run(format!("watch {one} {other} absent;{read}"));
     assert!(unchanged.contains("*3\r\n$1\r\n0\r\n$1\r\n0\r\n*0\r\n"), "{unchanged}");

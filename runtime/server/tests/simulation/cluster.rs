@@ -111,8 +111,8 @@ impl Cluster {
     }
 
     /// Creates three servers that are `round_trip` apart, with parameters that allow for `allowed_ms`.
-    pub fn with_latency(round_trip: Duration, allowed_ms: u64) -> Cluster {
-        let parameters = Parameters { round_trip_ms: allowed_ms, ..Parameters::default() };
+    pub fn with_latency(read: ReadPolicy, round_trip: Duration, allowed_ms: u64) -> Cluster {
+        let parameters = Parameters { read, round_trip_ms: allowed_ms, ..Parameters::default() };
         world().network().set_regions(3, round_trip);
         Cluster::with_members((1..=3).map(entry).collect(), 3, parameters)
     }

@@ -4,6 +4,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use dkc_cluster::config::ReadPolicy;
 use dkc_kv::{Command, Expiry, Read, StoreMode, Write};
 use dkc_platform::simulation;
 use dkc_platform::simulation::process::CrashKind;
@@ -51,8 +52,13 @@ async fn longest(client: &Client, during: Duration) -> [Duration; 2] {
 }
 
 /// Returns the longest latencies, first in a steady state and then after a server has lost power.
-async fn play(round_trip: Duration, allowed_ms: u64, is_steady: bool) -> [[Duration; 2]; 2] {
-    let cluster = Cluster::with_latency(round_trip, allowed_ms);
+async fn play(
+    policy: ReadPolicy,
+    round_trip: Duration,
+    allowed_ms: u64,
+    is_steady: bool,
+) -> [[Duration; 2]; 2] {
+    let cluster = Cluster::with_latency(policy, round_trip, allowed_ms);
     cluster.found().await.expect("it is founded");
     cluster
         .all()
@@ -67,11 +73,18 @@ async fn play(round_trip: Duration, allowed_ms: u64, is_steady: bool) -> [[Durat
 
 #[test]
 fn reads_and_writes_are_answered_at_any_network_latency() {
+    check_latencies(ReadPolicy::Index);
+    check_latencies(ReadPolicy::Lease);
+}
+
+fn check_latencies(policy: ReadPolicy) {
     for (round_trip_ms, allowed_ms) in [(0, 0), (20, 0), (80, 0), (120, 120), (200, 200), (200, 0)] {
         let round_trip = Duration::from_millis(round_trip_ms);
         for (seed, slack) in [(1, SLACK), (2, SLACK + SLOW_SYNCS), (3, SLACK)] {
             let found = Cell::default();
-            simulation::run(seed, || async { found.set(play(round_trip, allowed_ms, slack == SLACK).await) });
+            simulation::run(seed, || async {
+                found.set(play(policy, round_trip, allowed_ms, slack == SLACK).await)
+            });
             let [[read, write], [read_after_partition, _]] = found.get();
             println!(
                 "{round_trip_ms} ms, {allowed_ms} allowed, seed {seed}: {read:?} {write:?} {read_after_partition:?}"
@@ -79,7 +92,8 @@ fn reads_and_writes_are_answered_at_any_network_latency() {
             // If the configured round-trip time is too short, reads have to wait, but they are still
             // answered.
             if allowed_ms > 0 || round_trip_ms <= 100 {
-                assert!(read <= slack + round_trip / 2 && write <= slack + round_trip);
+                let confirmation = if policy == ReadPolicy::Lease { round_trip / 2 } else { round_trip };
+                assert!(read <= slack + confirmation && write <= slack + round_trip);
                 assert!(read_after_partition <= ELECTION + round_trip * 10);
             }
         }

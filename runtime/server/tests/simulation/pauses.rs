@@ -156,9 +156,8 @@ fn dropping_replicas_delays_neither_ring_updates_nor_writes() {
 
 #[test]
 fn a_tablet_that_is_split_off_has_its_leader_at_the_first_attempt() {
-    let mut longest =
-        Vec::from_iter((1..=SEEDS).map(|seed| simulation::run(seed, longest_write_during_splits)));
-    longest.sort();
+    crate::show_log();
+    let longest = Vec::from_iter((1..=SEEDS).map(|seed| simulation::run(seed, longest_write_during_splits)));
     println!("{longest:?}");
     assert!(longest.iter().all(|longest| *longest < PAUSE_MAX), "{longest:?}");
 }

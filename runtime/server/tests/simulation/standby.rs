@@ -341,7 +341,7 @@ fn the_mutants_of_the_feed_and_the_standby_are_noticed() {
     let known = [
         (FeedSkipsEntry, 1),
         (FeedReordered, 1),
-        (MarkerTooEarly, 249),
+        (MarkerTooEarly, 288),
         (TwoPrimaries, 1),
         (StandbyReadsWhileApplying, 1),
     ];

@@ -44,7 +44,6 @@ const COMMANDS: &[&str] = &[
     "object refcount absent",
     "object encoding",
     "object encoding a b",
-    "object help",
     "object HELP me",
     "object",
     "config set nonsense 1",
@@ -412,7 +411,9 @@ async fn help_and_the_key_count_use_the_wording_of_redis() {
         reply.push(String::from_utf8(text).unwrap());
     }
     assert!(reply[1].contains("db0:keys=2") && reply[0].starts_with(&reply[1]), "{reply:?}");
-    let own: Vec<&str> = fields[0].difference(&fields[1]).map(String::as_str).collect();
+    let mut own: Vec<&str> = fields[0].difference(&fields[1]).map(String::as_str).collect();
+    // Redis has these since 7.2.
+    own.retain(|name| !name.starts_with("acl_access_denied_") && *name != "pubsub_clients");
     let only_of_a_slave = [
         "auth_cmds",
         "auth_errors",

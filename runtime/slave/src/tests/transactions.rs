@@ -124,10 +124,10 @@ async fn an_atomic_pair_sends_each_command_across_slots_as_one_transaction() {
         "watch b; mset a 1 b 2; multi; get b; exec",
     ];
     compare_with_redis(&slave, &lines).await;
-    assert_eq!(sent.load(Ordering::SeqCst), 5);
+    assert_eq!(sent.load(Ordering::SeqCst), 2, "the commands of a pipeline share a transaction");
     // Consecutive reads share a transaction.
     compare_with_redis(&slave, &["mget x y z; exists x y x"]).await;
-    assert_eq!(sent.load(Ordering::SeqCst), 6);
+    assert_eq!(sent.load(Ordering::SeqCst), 3);
 
     // A command without a reply keeps its order too.
     let mut pipeline = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());

@@ -202,7 +202,11 @@ fn a_layout_changes_while_any_one_host_is_off() {
 fn a_layout_changes_between_distant_regions() {
     for round_trip_ms in [40, 200] {
         let run = run_and_check(round_trip_ms, None, |record| async move {
-            let cluster = Cluster::with_latency(Duration::from_millis(round_trip_ms), round_trip_ms);
+            let cluster = Cluster::with_latency(
+                dkc_cluster::config::Parameters::default().read,
+                Duration::from_millis(round_trip_ms),
+                round_trip_ms,
+            );
             let stage = Stage::on(cluster, record, false).await?;
             stage.change_layout_and_back().await?;
             stage.finish().await

@@ -191,7 +191,8 @@ async fn a_slow_redis_upstream_causes_no_data_loss() {
             let reply = redis(&mut client, line).await;
             assert!(reply == want || want.is_empty() && refused(&reply), "{line}: {reply}, not {want}");
         }
-        let lines = [&["SET", "p", "1"][..], &["INCR", "n"], &["INCR", "p"], &["MSET", "p", "7", "q", "8"]];
+        let lines =
+            [&["SET", "p", "1"][..], &["INCR", "n"], &["INCR", "p"], &["MSET", "p", "7", "{p}q", "8"]];
         let lines: Vec<u8> = lines.iter().flat_map(|args| encode(args)).collect();
         client.stream.write_all(&lines).await.unwrap();
         assert_eq!(reply_text(client.next().await), "+OK");
@@ -219,7 +220,7 @@ async fn a_slow_redis_upstream_causes_no_data_loss() {
             ("HGETALL h", "[f v]"),
             ("SMEMBERS set", "[m]"),
             ("ZSCORE z m", "1"),
-            ("MGET p q", "[7 8]"),
+            ("MGET p {p}q", "[7 8]"),
         ] {
             assert_eq!(redis(&mut client, line).await, want, "{line}");
         }
