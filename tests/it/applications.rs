@@ -231,7 +231,7 @@ fn a_user_created_in_the_shell_has_its_rights_at_every_slave_until_it_is_removed
     assert_all_reply("set shop:k v", "NOPERM");
     ask(&ports[0], "flushall");
     assert!(loopback.ok("data user list -n c0").contains("-set"));
-    for refused in ["set -n c0 shop +nothing", "set -n c0 default -set", "rm -n c0 nobody"] {
+    for refused in ["set -n c0 shop +nothing", "set -n c0 default ~shop:*", "rm -n c0 nobody"] {
         assert!(loopback.exits(&format!("data user {refused}"), 1).contains("nothing changed"));
     }
     loopback.ok("data user rm -n c0 shop");

@@ -72,7 +72,7 @@ pub async fn submit(member: &Member, write: Write) -> Option<Answer> {
     let epoch = member.server().and_then(|s| Some(s.ring().map()?.place_of(TabletId(0))?.epoch)).unwrap_or(0);
     let item = Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write };
     let (respond, answered) = ReplySender::task();
-    let until = Instant::now() + ASK_MAX;
+    let (respond, until) = (respond.accepting_no_entry(true), Instant::now() + ASK_MAX);
     {
         let _inside = process.enter();
         group.write(QueuedWrite { item, epoch, until, reply_is_bounded: false, respond });
@@ -144,6 +144,26 @@ async fn suspended_leader(policy: ReadPolicy, resume: fn(&Process)) -> bool {
     write_surely(&others(&cluster, &old), "new").await;
     resume(&process);
     read(&old).await.is_some_and(|value| value == "old")
+}
+
+/// Returns whether a leader whose clocks stood still finds nothing to delete, although a new leader has
+/// written the key.
+async fn write_without_effect_is_stale() -> bool {
+    let cluster = founded(Parameters::default().read, 3, 0).await;
+    write_surely(&cluster.all(), "old").await;
+    let old = leader(&cluster.all()).await;
+    let delete = async || {
+        submit(&old, Write::Delete { key: key(1), version: None }).await
+            == Some(Answer::Reply(Reply::NotFound))
+    };
+    assert!(!delete().await && delete().await);
+    let process = old.process().expect("it runs");
+    process.suspend();
+    others(&cluster, &old).iter().for_each(|other| partition(&old, other));
+    tokio::time::sleep(SILENCE).await;
+    write_surely(&others(&cluster, &old), "new").await;
+    process.resume_unaware();
+    delete().await
 }
 
 /// Returns whether a read is stale after a follower confirms the leader and restarts at once. Both followers
@@ -300,4 +320,11 @@ fn a_witness_in_a_later_term_confirms_no_read() {
 fn witnesses_confirm_no_read_after_a_transfer_or_a_removal() {
     assert_eq!(seeds_with(None::<Mutant>, || handed_over(ReadPolicy::Index)), [0; 0]);
     assert_eq!(seeds_with(None::<Mutant>, || last_voter(ReadPolicy::Index)), [0; 0]);
+}
+
+#[test]
+fn by_default_no_write_without_effect_is_stale_although_all_clocks_stood_still() {
+    let [with_fix, without] =
+        [None, Some(AnyMutant::NoEffectWithoutLease)].map(|m| seeds_with(m, write_without_effect_is_stale));
+    assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; unconfirmed {without:?}");
 }

@@ -29,8 +29,13 @@ const SHOWN_MAX: usize = 300;
 ///   window. The simulation sometimes fills the leader's store at that moment, but a thousand seeds were not
 ///   enough.
 /// - `ValuesMovedOutOfTurn`: a row must be ingested between the two steps that move its value.
-const NOT_DETECTED_YET: [Mutant; 3] =
-    [Mutant::DropWithoutVoteFloor, Mutant::ReadWhileSplitting, Mutant::ValuesMovedOutOfTurn];
+/// - `EffectsAtAnyIndex`: a change of members or a split must be appended while the leader evaluates a batch.
+const NOT_DETECTED_YET: [Mutant; 4] = [
+    Mutant::EffectsAtAnyIndex,
+    Mutant::DropWithoutVoteFloor,
+    Mutant::ReadWhileSplitting,
+    Mutant::ValuesMovedOutOfTurn,
+];
 
 /// The mutants whose bug can no longer be switched on.
 const IMPOSSIBLE: [Mutant; 2] = [Mutant::LeaderRestore, Mutant::TimeOfCandidate];
@@ -61,9 +66,10 @@ const PLAYED: [Mutant; 20] = [
 ];
 
 /// The newer mutants that the tests in `clocks`, `leases` and `watches` detect.
-const NEWER_PLAYED: [AnyMutant; 4] = [
+const NEWER_PLAYED: [AnyMutant; 5] = [
     AnyMutant::ClockJumpFollowedAtOnce,
     AnyMutant::TabletClockStaysAhead,
+    AnyMutant::NoEffectWithoutLease,
     AnyMutant::WitnessTermIgnored,
     AnyMutant::WatchResolvedTooEarly,
 ];
