@@ -217,3 +217,35 @@ fn scripts_and_transactions_behave_as_in_redis() {
     (0..1_200).for_each(|number| drop(pipe(&mut client, &format!("eval 'return {number} --{padding}' 0"))));
     assert_eq!(last(&mut client, &format!("evalsha {digest} 0")), "7");
 }
+
+#[test]
+fn client_kill_refuses_an_address_that_two_clients_have() {
+    let loopback = Loopback::registered(1);
+    let [one, other] = slaves(&loopback, [("c0", "{app}"), ("c0", "{app}")]);
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let connect = |from: std::net::SocketAddr, port: &str| {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.set_reuseaddr(true).expect("the option is set");
+        socket.bind(from).expect("the address is free");
+        let slave = format!("127.0.0.1:{port}").parse().expect("an address");
+        runtime.block_on(socket.connect(slave)).expect("the slave listens")
+    };
+    let first = connect(([127, 0, 0, 1], 0).into(), &one);
+    let address = first.local_addr().expect("it is bound");
+    let _second = connect(address, &other);
+    let mut operator = Client::to(&one);
+    let wait_for_clients = |operator: &mut Client, count: usize| {
+        wait_for("the clients", LIMIT, || {
+            (last(operator, "client list").matches(&format!(" addr={address} ")).count() == count)
+                .then_some(())
+        })
+    };
+    wait_for_clients(&mut operator, 2);
+    for line in [format!("client kill {address}"), format!("client kill addr {address}")] {
+        let answer = last(&mut operator, &line);
+        assert!(answer.starts_with("-ERR several clients"), "{line}: {answer}");
+    }
+    drop(first);
+    wait_for_clients(&mut operator, 1);
+    assert_eq!(last(&mut operator, &format!("client kill addr {address}")), "1");
+}

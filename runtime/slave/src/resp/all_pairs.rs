@@ -176,10 +176,8 @@ impl Resp {
         else {
             return Ok(());
         };
-        let clients = self.service.on_all_pairs(Task::List(Vec::new()), self.client.id).await?.lines;
-        let field = [b"addr=", &address[..]].concat();
-        let lines = AsRef::<[u8]>::as_ref(&clients).split(|byte| *byte == b'\n');
-        match lines.filter(|line| line.split(|byte| *byte == b' ').nth(1) == Some(&field)).count() {
+        let with_address = Task::List(vec!["addr".into(), address.clone()]);
+        match self.service.on_all_pairs(with_address, self.client.id).await?.count {
             0 | 1 => Ok(()),
             _ => Err("ERR several clients of the application have this address; use CLIENT KILL ID".into()),
         }
