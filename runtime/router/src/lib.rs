@@ -377,6 +377,16 @@ impl Router {
         self.execute_with_start_time(Instant::now(), calls, admit)
     }
 
+    /// Like [`Router::execute_all`], but gives up after `timeout` if that is shorter than the deadline.
+    pub fn execute_within(
+        &self,
+        timeout: Duration,
+        calls: Vec<Call>,
+    ) -> impl Future<Output = Vec<Result<Reply, RouteError>>> + use<> {
+        let (now, spent) = (Instant::now(), self.current().deadline().saturating_sub(timeout));
+        self.execute_with_start_time(now.checked_sub(spent).unwrap_or(now), calls, None)
+    }
+
     /// Like [`Router::execute_admitted`], with a deadline that counts from `started`.
     pub fn execute_with_start_time(
         &self,

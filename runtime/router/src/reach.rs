@@ -7,7 +7,6 @@ use dkc_kv::{Command, Read};
 use dkc_net::is_large;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use tokio::time::Instant;
 
 use crate::{Call, RouteError, Router};
 
@@ -27,12 +26,9 @@ impl Router {
         if answering == 0 || 2 * answering > targets.len() || is_large(targets.len()) {
             return answering > 0;
         }
-        let now = Instant::now();
-        let started = now.checked_sub(shared.deadline().saturating_sub(PROBE_TIMEOUT)).unwrap_or(now);
         let count = Command::Read(Read::Count { namespace: self.resolve(namespace) });
-        let probe = |tablet| {
-            self.execute_with_start_time(started, vec![Call::for_tablet(tablet, count.clone())], None)
-        };
+        let probe =
+            |tablet| self.execute_within(PROBE_TIMEOUT, vec![Call::for_tablet(tablet, count.clone())]);
         let probes: FuturesUnordered<_> =
             view.ring.tablets.iter().take(PROBED_MAX).map(|place| probe(place.tablet)).collect();
         probes

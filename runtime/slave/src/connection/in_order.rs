@@ -21,7 +21,6 @@ use dkc_kv::operation::{Act, KeyAct};
 use dkc_kv::{Command, Key, Operation, Operations};
 use dkc_router::{Call, Placement, RouteError};
 use dkc_tablet::transactions::spans_slots;
-use tokio::time::Instant;
 
 use super::combined;
 use super::lanes::Execution;
@@ -186,9 +185,7 @@ impl<P: Protocol> Execution<'_, '_, P> {
                 places.push(*place);
             }
         }
-        let (now, spent) = (Instant::now(), service.router.deadline().saturating_sub(timeout));
-        let outcomes =
-            service.router.execute_with_start_time(now.checked_sub(spent).unwrap_or(now), probes, None).await;
+        let outcomes = service.router.execute_within(timeout, probes).await;
         let is_unreachable =
             |(_, outcome): &(usize, Outcome)| matches!(outcome, Err(RouteError::Unreachable { .. }));
         let failed: BTreeMap<usize, Outcome> =
