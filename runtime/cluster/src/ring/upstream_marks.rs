@@ -32,7 +32,12 @@ pub fn is_name(candidate: &[u8], suffix: &str) -> bool {
 /// Returns whether a record is a mark. An application may use such a name too, so the record must also have a
 /// mark's value and lifetime.
 pub fn is_mark(key: &[u8], value_bytes: u64, modified_at_ms: u64, expires_at_ms: Option<u64>) -> bool {
-    value_bytes == 0 && expires_at_ms == Some(modified_at_ms + TTL.as_millis() as u64) && is_name(key, MARK)
+    has_value_and_lifetime(value_bytes, modified_at_ms, expires_at_ms) && is_name(key, MARK)
+}
+
+/// Returns whether a record has the value and the lifetime of a mark, whatever its name is.
+pub fn has_value_and_lifetime(value_bytes: u64, modified_at_ms: u64, expires_at_ms: Option<u64>) -> bool {
+    value_bytes == 0 && expires_at_ms == Some(modified_at_ms + TTL.as_millis() as u64)
 }
 
 /// Like [`is_mark`], for a record that was read with its whole value.

@@ -53,6 +53,9 @@ async fn select(
 
 fn is_mark_or_gone(reply: &Reply) -> bool {
     let Reply::Record(record) = reply else { return *reply == Reply::NotFound };
-    record.value.is_empty()
-        && record.expires_at_ms == Some(record.modified_at_ms + upstream_marks::TTL.as_millis() as u64)
+    upstream_marks::has_value_and_lifetime(
+        record.value.len() as u64,
+        record.modified_at_ms,
+        record.expires_at_ms,
+    )
 }
