@@ -34,6 +34,9 @@ pub(super) fn slot_of_row(row: &[u8]) -> SlotId {
     SlotId(row.first_chunk().map_or(0, |slot| u16::from_be_bytes(*slot)))
 }
 
+/// How long `DBSIZE` waits for the tablets to count the marks of an upstream.
+const MARK_COUNT_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
+
 impl<P: Protocol> Service<P> {
     /// Returns up to `limit` keys after the scan position `after`, all from one tablet, and the position at
     /// which to continue. That position is `None` at the end of the last tablet.
@@ -57,10 +60,10 @@ impl<P: Protocol> Service<P> {
         self.router.count_on_all_tablets(Read::Count { namespace: namespace.clone() }).await
     }
 
-    /// Returns the number of keys. After a restart, the tablets first have to count the marks of an upstream.
-    /// If that takes long, the number includes some marks, and the next call continues.
-    pub async fn exact_count(&self, namespace: &Namespace) -> Result<u64, RouteError> {
-        let until = tokio::time::Instant::now() + std::time::Duration::from_secs(1);
+    /// Returns the number of keys for `DBSIZE`. After a restart, the tablets first have to count the marks of
+    /// an upstream. After [`MARK_COUNT_WAIT`], the result includes the marks that are not counted yet.
+    pub async fn count_for_dbsize(&self, namespace: &Namespace) -> Result<u64, RouteError> {
+        let until = tokio::time::Instant::now() + MARK_COUNT_WAIT;
         loop {
             let census = self.router.read_namespace(Read::Expiring { namespace: namespace.clone() });
             let (census, count) = futures::join!(census, self.count(namespace));

@@ -71,7 +71,7 @@ impl Resp {
             Request::Channels(question) => inquire(&self.service.router, &self.namespace, question).await,
             Request::Scan(_) | Request::Keys { .. } | Request::RandomKey => self.list(&request).await,
             Request::Count => {
-                let count = Value::Integer(self.service.exact_count(&self.namespace).await? as i64);
+                let count = Value::Integer(self.service.count_for_dbsize(&self.namespace).await? as i64);
                 self.repeats = Repeats::Count(count.clone());
                 Ok(count)
             }
