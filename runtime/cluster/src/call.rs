@@ -107,7 +107,8 @@ pub struct Figures {
     pub tablet_clock_ahead_ms: Option<u64>,
     /// The memory of a server's host.
     pub host_memory_bytes: Option<u64>,
-    /// What the node cannot read from its host, with the consequence.
+    /// A message for each fact that the node cannot read from its host, such as the boot id. Each message
+    /// also says what does not work without that fact.
     pub unreadable_host_facts: Vec<String>,
     /// The speed of each link to another server that is too slow for the data that waits.
     pub slow_links_bytes_per_s: BTreeMap<NodeId, u64>,

@@ -29,7 +29,8 @@ impl Reach {
         self.0.lock().map(|since| since.elapsed())
     }
 
-    /// Checks the router's connections periodically. `namespace` returns one that the slave may read.
+    /// Checks periodically whether the router reaches the cluster, and records the result. A check may read
+    /// from the namespace that `namespace` returns, so the slave must have the right to use it.
     pub async fn watch(&self, router: &Router, namespace: impl Fn() -> Option<Namespace>) {
         let mut lost_at = None;
         loop {

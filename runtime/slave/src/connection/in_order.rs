@@ -7,7 +7,8 @@
 //! | up to the last write | a run | a transaction (`combined.rs`) |
 //! | the reads after it | one frame of reads | a read-only transaction |
 //!
-//! *Invariant (O2):* no command takes effect before an earlier one that succeeds.
+//! *Invariant (O2):* successful commands take effect in the order in which the client sent them. A command
+//! that ends in `UNKNOWN` may still take effect after later commands.
 //!
 //! *Invariant:* a command fails only for a reason of its own. If a transaction is refused, its commands run
 //! separately. If it reaches its deadline, the commands whose keys are unreachable fail, and the others run.
@@ -110,7 +111,8 @@ impl<P: Protocol> Execution<'_, '_, P> {
         }
     }
 
-    /// Returns the outcomes of the reads before the first one that needs another attempt.
+    /// Sends the reads in one frame, and returns their outcomes in order. The result ends before the first
+    /// read that got no answer. The caller must execute that read and the later ones again.
     async fn try_one_frame(&self, positions: &[usize]) -> Vec<Outcome> {
         if self.connection.window.recent_bytes() > REPLY_BOUNDED_MAX_BYTES {
             return Vec::new();

@@ -163,7 +163,8 @@ impl Resp {
         })
     }
 
-    /// Fails unless all slaves of the application answer a survey, which those of older releases do not.
+    /// Sends a survey to the connected slaves of the namespace, and fails if one of them does not answer. A
+    /// slave of 0.5.0 or earlier never answers.
     pub(super) async fn require_all_slaves(&self) -> Result<(), String> {
         let nobody = Task::List(vec!["id".into(), "1".into()]);
         self.service.on_all_pairs(nobody, self.client.id).await.map(drop)

@@ -180,7 +180,8 @@ impl Resp {
         write_error(output.buffer(), error);
     }
 
-    /// Counts an error reply, and separately one that Redis would not give.
+    /// Counts an error reply for `INFO errorstats`. If the error is particular to dkc, such as `TOOLARGE`,
+    /// this also counts it as a refusal for `status`.
     fn count_refusal(&self, error: &str) {
         self.service.statistics.count_error(error);
         let Some(reason) = Reason::of(error) else { return };

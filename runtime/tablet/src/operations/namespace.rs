@@ -22,7 +22,8 @@ const WEIGHT_MAX: u64 = 32;
 /// How often `RANDOMKEY` draws before it looks through all rows for a live key.
 const DRAWS_MAX: usize = 8;
 
-/// The most rows that one `SCAN` examines, including those of expired and flushed keys.
+/// One `SCAN` call examines at most this many keys. Expired and flushed keys count too, until their rows are
+/// removed.
 const SCANNED_MAX: usize = 10_000;
 
 /// The keys that have a common prefix.
@@ -172,7 +173,8 @@ impl<R: Rows> View<'_, R> {
         Ok(keys)
     }
 
-    /// Returns the reply to one `SCAN`. Its cursors are those of a slave's `SCAN`, so a client may mix both.
+    /// Returns one page of a `SCAN` in a script or transaction. The slave runs all other `SCAN` calls and
+    /// uses the same cursor format, so a client may continue a scan in either way.
     fn scan_keys(
         &self,
         namespace: &Namespace,
