@@ -319,7 +319,8 @@ pub(super) fn config_step(
 }
 
 /// Returns the action that gives a node the added parameters of the inventory, for a program with this
-/// vocabulary. It leaves the other settings as they are, because their changes need the checks of a deploy.
+/// vocabulary. It also sets `read=index` if the inventory has that value. It leaves the other settings as
+/// they are, because their changes need the checks of a deploy.
 pub(super) fn added_parameters_step(
     inventory: &Inventory,
     place: &ObservedNode<'_>,

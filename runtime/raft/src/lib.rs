@@ -1,7 +1,7 @@
 //! Runs one Raft group by connecting openraft to the shared log, the state store and the network.
 //!
 //! A server opens one [`Group`] for each replica of a tablet that it holds, and one for the meta group.
-//! openraft elects leaders and replicates the log. This crate adds write batching, lease reads, streamed
+//! openraft elects leaders and replicates the log. This crate adds write batching, leader reads, streamed
 //! snapshots, hibernation and the repair of replicas. `dkc-server` decides which groups to open, and when to
 //! split, move, purge or hibernate them. `dkc-tablet` defines the meaning of a tablet's entries, and
 //! `dkc-cluster` defines the commands of the meta group.
@@ -10,7 +10,7 @@
 //!  writes                      reads                  messages of other servers
 //!    │                           │                                │
 //!    ▼                           ▼                                ▼
-//!  write (queue, proposer)     read ── lease check ──┐         inbound
+//!  write (queue, proposer)     read ── leader check ─┐         inbound
 //!    │                           │                   ▼            │
 //!    └───────────────────────────┼─────────────► openraft ◄───────┘
 //!                                ▼                │      │
@@ -45,8 +45,8 @@
 //!   dropped replica acknowledged.
 //! - (D5) The rows, the applied log id and the membership of an entry are stored in one commit.
 //! - (D6) A snapshot is installed completely or not at all.
-//! - (L1) The leader checks its lease after it has read the rows. A restarted server keeps the promise on
-//!   which that lease depends.
+//! - (L1) The leader confirms that it still leads after it has read the rows. With `read=lease` it checks
+//!   its lease, and a restarted server keeps the promise on which that lease depends.
 //! - (O1) The writes of a run (pipelined commands that depend on each other) share one entry and keep their
 //!   order.
 //! - (R1) All replicas apply the same entries. A replica stops at an entry that it cannot apply, and skips it

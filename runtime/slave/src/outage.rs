@@ -1,5 +1,8 @@
-//! Remembers that a pair has found unreachable keys. Its pipelines then probe their keys first, because a
-//! transaction that waits for a dead tablet keeps locking its keys in the healthy ones.
+//! Remembers for a while that a pair could not reach some keys.
+//!
+//! After such an outage, pipelines probe their keys first, because a transaction that waits for a dead tablet
+//! keeps locking its keys in the healthy ones. After an outage of the ACL users, health checks do not wait
+//! for the users.
 
 use std::time::Duration;
 

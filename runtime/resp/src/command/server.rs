@@ -207,7 +207,7 @@ const SLOWLOG: &[Subcommand] = &[
 pub const REDIS_VERSION: &str = "7.4.7";
 
 /// Returns the reply to `INFO` in a script. A script runs on a server, which does not know the slave's
-/// figures, so this has only the constant fields by which scripts recognise their Redis.
+/// figures, so this has only the role and the constant fields by which scripts recognise their Redis.
 pub fn info_for_script(sections: &[Bytes], is_primary: bool) -> Value {
     let is_named = |name: &str| sections.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
     let is_wanted =
