@@ -162,6 +162,8 @@ async fn run_locked(
 ) -> Result<(), StartError> {
     check_identity(&directory, config.node_uuid)?;
     check_not_removed(&directory)?;
+    let data = directory.join(layout::DATA_DIR);
+    durable_file::sync_directories_in(&data).map_err(|source| StartError::File { path: data, source })?;
     dkc_platform::watchdog::start();
     let warnings = config.warnings();
     // Log the warnings only after a successful start, so that a failed start prints one clear line.

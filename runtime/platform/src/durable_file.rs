@@ -59,6 +59,22 @@ pub fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
+/// Syncs a directory and its direct subdirectories. A process that was killed in [`replace`] can leave a file
+/// that its successor sees, but that a power cut would still undo.
+pub fn sync_directories_in(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            match sync_directory(&entry.path()) {
+                // It belongs to another user, as `lost+found` does.
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+                synced => synced?,
+            }
+        }
+    }
+    sync_directory(directory)
+}
+
 /// Syncs a directory that holds backups. Backups often go to network shares, and some of those answer
 /// `EINVAL` because they cannot sync directories. That answer is accepted here and nowhere else.
 pub fn sync_backup_directory(directory: &Path) -> io::Result<()> {

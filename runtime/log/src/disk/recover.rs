@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use dkc_base::ids::GroupId;
+use dkc_platform::durable_file::{sync_directory, sync_directory_of};
 use nix::fcntl::{Flock, FlockArg};
 use parking_lot::{Condvar, Mutex};
 
@@ -76,6 +77,11 @@ impl Replay {
 pub(super) fn open(directory: &Path, options: LogOptions) -> Result<(Arc<Shared>, Writer), LogError> {
     fs::create_dir_all(directory).map_err(LogError::io("make", directory))?;
     let directory_lock = lock_directory(directory)?;
+    // A killed process may have created the directory or renamed a segment without syncing. Records will be
+    // acknowledged in that segment, so a power cut must not undo its name.
+    sync_directory_of(directory)
+        .and_then(|()| sync_directory(directory))
+        .map_err(LogError::io("sync", directory))?;
     let (pool, paths) = SegmentPool::open(directory, options.segment_bytes)?;
     let (mut locations, replays, last) = read_segments(&paths)?;
     let (file, at) = match last {

@@ -396,7 +396,7 @@ impl SegmentPool {
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        File::open(&self.directory)?.sync_all()
+        dkc_platform::durable_file::sync_directory(&self.directory)
     }
 }
 

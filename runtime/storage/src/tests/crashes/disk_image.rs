@@ -134,6 +134,15 @@ impl DiskImage {
 
     /// Replaces the files with a state that a power cut could leave. The child must have ended.
     pub fn cut_power(self, random: &mut Rng) -> DiskImage {
+        self.replace_files(Some(random))
+    }
+
+    /// Like [`Self::cut_power`], but loses everything that was not synced.
+    pub fn lose_unsynced(self) -> DiskImage {
+        self.replace_files(None)
+    }
+
+    fn replace_files(self, random: Option<&mut Rng>) -> DiskImage {
         let (root, next) = (fs::metadata(&self.root).unwrap().ino(), self.root.with_extension("next"));
         self.write_survivor(root, &next, random);
         fs::remove_dir_all(&self.root).unwrap();
@@ -141,16 +150,21 @@ impl DiskImage {
         DiskImage::durable(self.root)
     }
 
-    fn write_survivor(&self, inode: u64, path: &Path, random: &mut Rng) {
+    fn write_survivor(&self, inode: u64, path: &Path, mut random: Option<&mut Rng>) {
         match &self.inodes[&inode] {
             (_, Durable::Directory(listings)) => {
                 fs::create_dir(path).unwrap();
-                let kept = [0, random.usize(..listings.len()), listings.len() - 1][random.usize(..3)];
+                let kept = random.as_mut().map_or(0, |random| {
+                    [0, random.usize(..listings.len()), listings.len() - 1][random.usize(..3)]
+                });
                 for (name, inode) in &listings[kept] {
-                    self.write_survivor(*inode, &path.join(name), random);
+                    self.write_survivor(*inode, &path.join(name), random.as_deref_mut());
                 }
             }
-            (file, Durable::File(synced)) => torn(synced, Content::of(file), random).write_to(path),
+            (file, Durable::File(synced)) => match random {
+                Some(random) => torn(synced, Content::of(file), random).write_to(path),
+                None => synced.write_to(path),
+            },
         }
     }
 }

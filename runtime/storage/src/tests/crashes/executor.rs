@@ -39,7 +39,6 @@ struct Executor {
     install: Option<Install>,
     snapshots: VecDeque<TabletSnapshot>,
     storage: Storage,
-    log: SharedLog,
 }
 
 #[test]
@@ -55,20 +54,24 @@ fn child_process_that_executes_crash_test_requests() {
     }));
     let socket = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned().unwrap());
     tracer::submit(&socket, std::env::var_os(tracer::READS_VARIABLE).is_some());
-    let mut executor = None;
+    let (mut executor, mut log) = (None, None);
+    let open_log = || Some(SharedLog::open(&directory.join(disk_image::LOG), LOG_OPTIONS).unwrap());
     while let Ok(request) = receive(&socket) {
         let mut reply = Reply::default();
         match (request, &mut executor) {
-            (Request::Open, _) => executor = Some(Executor::open(&directory)),
+            (Request::Open, _) => (log, executor) = (open_log(), Some(Executor::open(&directory))),
+            (Request::OpenLog, _) => log = open_log(),
             (Request::TryOpen { reads_all, may_find_damage }, _) => {
                 try_open(&directory, reads_all, may_find_damage)
             }
-            (Request::Close, _) => executor = None,
+            (Request::Close, _) => (executor, log) = (None, None),
             (Request::Store(request), Some(open)) => reply.reading = open.store_request(request).unwrap(),
-            (Request::Log { group, change, is_awaited }, Some(open)) => {
-                open.log_change(group, change, is_awaited)
+            (Request::Log { group, change, is_awaited }, _) => {
+                change_log(log.as_ref().unwrap(), group, change, is_awaited)
             }
-            (Request::ReadLog, Some(open)) => reply.log = (0..GROUPS).map(|it| open.read_log(it)).collect(),
+            (Request::ReadLog, _) => {
+                reply.log = (0..GROUPS).map(|it| read_log(log.as_ref().unwrap(), it)).collect()
+            }
             (request, None) => panic!("{request:?} before the store is open"),
         }
         if let Some(open) = &executor {
@@ -138,7 +141,6 @@ fn read_snapshot(snapshot: &TabletSnapshot, slots: RangeInclusive<u16>) -> Resul
 impl Executor {
     fn open(directory: &Path) -> Executor {
         Executor {
-            log: SharedLog::open(&directory.join(disk_image::LOG), LOG_OPTIONS).unwrap(),
             storage: Storage::open(&directory.join(disk_image::STATE), STORE_OPTIONS).unwrap(),
             ingestion: None,
             install: None,
@@ -231,39 +233,39 @@ impl Executor {
         }
         Ok(())
     }
+}
 
-    fn log_change(&self, group: u16, change: LogChange, is_awaited: bool) {
-        let (log, (sender, receiver)) = (self.log.group(GroupId(group)), mpsc::channel());
-        let done: Done = Box::new(move |result| {
-            result.unwrap();
-            // The receiver is gone unless the change is awaited.
-            let _ = sender.send(());
-        });
-        match change {
-            LogChange::Append { first, payloads } => {
-                log.append((first..).zip(payloads.iter().map(|it| it.bytes())).collect(), done);
-            }
-            LogChange::Vote(vote) => log.save_vote(vote.bytes(), done),
-            LogChange::Committed(committed) => return log.save_committed(committed.bytes()),
-            LogChange::Truncate(index) => log.truncate_from(index, done),
-            LogChange::Purge(index, marker) => log.purge_to(index, marker.bytes(), done),
-            LogChange::Drop => log.drop_group(done),
+fn change_log(log: &SharedLog, group: u16, change: LogChange, is_awaited: bool) {
+    let (log, (sender, receiver)) = (log.group(GroupId(group)), mpsc::channel());
+    let done: Done = Box::new(move |result| {
+        result.unwrap();
+        // The receiver is gone unless the change is awaited.
+        let _ = sender.send(());
+    });
+    match change {
+        LogChange::Append { first, payloads } => {
+            log.append((first..).zip(payloads.iter().map(|it| it.bytes())).collect(), done);
         }
-        if is_awaited {
-            receiver.recv().unwrap();
-        }
+        LogChange::Vote(vote) => log.save_vote(vote.bytes(), done),
+        LogChange::Committed(committed) => return log.save_committed(committed.bytes()),
+        LogChange::Truncate(index) => log.truncate_from(index, done),
+        LogChange::Purge(index, marker) => log.purge_to(index, marker.bytes(), done),
+        LogChange::Drop => log.drop_group(done),
     }
+    if is_awaited {
+        receiver.recv().unwrap();
+    }
+}
 
-    fn read_log(&self, group: u16) -> (LoggedGroup, Option<(usize, u32)>) {
-        let log = self.log.group(GroupId(group));
-        let (state, entries) = (log.state(), log.read(0..u64::MAX).unwrap());
-        let index = |entry: Option<&(u64, Bytes)>| entry.map(|(index, _)| *index);
-        assert_eq!((state.first_index, state.last_index), (index(entries.first()), index(entries.last())));
-        let group = LoggedGroup {
-            vote: state.vote.as_deref().map(fingerprint),
-            purged: state.purged.map(|(index, marker)| (index, fingerprint(&marker))),
-            entries: entries.iter().map(|(index, payload)| (*index, fingerprint(payload))).collect(),
-        };
-        (group, state.committed.as_deref().map(fingerprint))
-    }
+fn read_log(log: &SharedLog, group: u16) -> (LoggedGroup, Option<(usize, u32)>) {
+    let log = log.group(GroupId(group));
+    let (state, entries) = (log.state(), log.read(0..u64::MAX).unwrap());
+    let index = |entry: Option<&(u64, Bytes)>| entry.map(|(index, _)| *index);
+    assert_eq!((state.first_index, state.last_index), (index(entries.first()), index(entries.last())));
+    let group = LoggedGroup {
+        vote: state.vote.as_deref().map(fingerprint),
+        purged: state.purged.map(|(index, marker)| (index, fingerprint(&marker))),
+        entries: entries.iter().map(|(index, payload)| (*index, fingerprint(payload))).collect(),
+    };
+    (group, state.committed.as_deref().map(fingerprint))
 }

@@ -51,8 +51,18 @@ impl LogModel {
         }
         let group = random.choice([0, 0, 0, 0, 1, 1, 1, 2]).unwrap();
         let change = self.draw(group, random);
-        self.apply(group, &change);
         let is_awaited = random.bool() && !matches!(change, LogChange::Committed(_));
+        self.submit(child, group, change, is_awaited)
+    }
+
+    pub fn submit(
+        &mut self,
+        child: &mut Child,
+        group: usize,
+        change: LogChange,
+        is_awaited: bool,
+    ) -> Result<(), Crashed> {
+        self.apply(group, &change);
         child.ask(&Request::Log { group: group as u16, change, is_awaited })?;
         if is_awaited {
             self.states.drain(..self.states.len() - 1);

@@ -32,7 +32,7 @@ use fastrand::Rng;
 use self::disk_image::DiskImage;
 use self::log_model::LogModel;
 use self::read_faults::ReadFaults;
-use self::requests::{Request, Values};
+use self::requests::{LogChange, Request, Values};
 use self::store_model::StoreModel;
 use self::tracer::{Child, Crashed};
 
@@ -166,6 +166,39 @@ fn the_real_store_and_log_match_their_models_after_every_crash() {
     println!("from seed {first}: {coverage:?}");
     assert!(coverage.requests > coverage.seeds * CRASHES as u64, "the crashes left no time for requests");
     assert!(coverage.failed_reads > 0 || coverage.seeds == 1, "no read has failed");
+}
+
+/// A killed process can leave a rename that is visible but not durable. This kills the log before each file
+/// operation up to its second segment. The next process acknowledges a vote, and then the power fails.
+#[test]
+fn a_power_cut_after_a_kill_loses_nothing_that_was_acknowledged_in_between() {
+    let random = &mut Rng::with_seed(0);
+    let values = Values::new(random);
+    let open =
+        |log: &mut LogModel, child: &mut Child| child.ask(&Request::OpenLog).and_then(|_| log.recover(child));
+    for limit in 0.. {
+        let (directory, mut log) = (scratch_directory(), LogModel::new(values));
+        let mut child = Child::start(DiskImage::create(directory.path()), Some(limit), false, None);
+        let survived = open(&mut log, &mut child).and_then(|()| {
+            (0..2).try_for_each(|first| {
+                let payloads = vec![values.of_length(40 << 10, random)];
+                log.submit(&mut child, 0, LogChange::Append { first, payloads }, true)?;
+                log.submit(&mut child, 0, LogChange::Purge(first, values.of_length(8, random)), true)
+            })
+        });
+        let mut disk = child.end();
+        disk.note_names();
+
+        let mut child = Child::start(disk, None, false, None);
+        open(&mut log, &mut child).unwrap();
+        log.submit(&mut child, 1, LogChange::Vote(values.of_length(8, random)), true).unwrap();
+
+        let mut child = Child::start(child.end().lose_unsynced(), None, false, None);
+        open(&mut log, &mut child).unwrap();
+        if survived.is_ok() {
+            return assert!(limit > 10, "the log has made only {limit} file operations");
+        }
+    }
 }
 
 /// Without the check in `repair/`, the engine deletes blob files that have live values. The gate has the

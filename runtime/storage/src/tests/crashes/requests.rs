@@ -196,6 +196,8 @@ pub enum LogChange {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
     Open,
+    /// Opens the log without the store.
+    OpenLog,
     /// Opens the log and the store while reads fail. The child answers no further request.
     TryOpen {
         /// Whether the start verifies all tables.
