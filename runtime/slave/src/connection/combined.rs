@@ -69,6 +69,21 @@ pub(super) fn transaction(commands: &[&Command]) -> Command {
     }
 }
 
+/// Returns a `GET` as an operation, which a run can log without an evaluation by the leader.
+pub(super) fn for_run(command: &Command) -> Command {
+    let Command::Read(Read::Get { key }) = command else { return command.clone() };
+    let get = Operation { key: key.bytes.clone(), act: Act::String(StringAct::Get) };
+    Command::Read(Read::Operations(Box::new(Operations::one(key.namespace.clone(), get))))
+}
+
+/// Returns the reply to `command`, given the reply to its form [`for_run`].
+pub(super) fn from_run(command: &Command, reply: Reply) -> Reply {
+    match (command, reply) {
+        (Command::Read(Read::Get { .. }), Reply::Value(Value::Nil)) => Reply::NotFound,
+        (_, reply) => reply,
+    }
+}
+
 /// Divides the reply to a [`transaction`] among its commands. Returns `None` if the transaction has had no
 /// effect, because it has met a limit that the commands may not meet one by one.
 pub(super) fn replies(commands: &[&Command], reply: Reply) -> Option<Vec<Reply>> {

@@ -91,7 +91,10 @@ impl<P: Protocol> Execution<'_, '_, P> {
                 return Box::pin(self.as_transaction(fitting)).await;
             }
         }
-        Ok(self.run(stretches[0]).await)
+        let outcomes = self.run(stretches[0], combined::for_run).await.into_iter().zip(stretches[0]);
+        Ok(outcomes
+            .map(|(outcome, place)| outcome.map(|it| combined::from_run(self.command(*place), it)))
+            .collect())
     }
 
     /// Executes one or more of the first commands, which all read.

@@ -45,7 +45,7 @@ pub(super) async fn execute<P: Protocol>(
 
 impl<P: Protocol> Execution<'_, '_, P> {
     async fn lanes(&self, plan: &Plan, outcomes: &mut [Outcome]) {
-        let runs = futures::future::join_all(plan.runs.iter().map(|run| self.run(run)));
+        let runs = futures::future::join_all(plan.runs.iter().map(|run| self.run(run, Command::clone)));
         let (of_runs, concurrent) =
             futures::join!(runs, self.concurrently(&plan.concurrent, plan.has_barrier));
         let reads = self.concurrently(&plan.reads, plan.has_barrier).await;
@@ -78,13 +78,13 @@ impl<P: Protocol> Execution<'_, '_, P> {
 
     /// Executes the commands at these positions in order. The router executes nothing after a refused
     /// command, so this function resolves the refusal with `outcome_after_refusal` and sends the remaining
-    /// commands as a new run.
-    pub async fn run(&self, positions: &[usize]) -> Vec<Outcome> {
+    /// commands as a new run. `to_send` returns the form in which a command is sent.
+    pub async fn run(&self, positions: &[usize], to_send: fn(&Command) -> Command) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(positions.len());
         self.note_writes(positions);
         while outcomes.len() < positions.len() {
             let left = &positions[outcomes.len()..];
-            let commands = left.iter().map(|place| self.calls[*place].command.clone()).collect();
+            let commands = left.iter().map(|place| to_send(&self.calls[*place].command)).collect();
             let results = self.connection.service.router.execute_in_order(commands, self.admit()).await;
             for (place, outcome) in left.iter().zip(results) {
                 if matches!(outcome, Err(RouteError::Refused(_))) {
