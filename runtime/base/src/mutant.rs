@@ -268,6 +268,8 @@ newer_mutants! {
     WatchResolvedTooEarly,
     /// A leader counts a voter as a witness of a read, whatever term that voter reports.
     WitnessTermIgnored,
+    /// A slave returns the answer to a witnessed read without waiting for its witnesses.
+    WitnessesNotAwaited,
 }
 
 impl AnyMutant {

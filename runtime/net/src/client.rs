@@ -300,6 +300,11 @@ impl Client {
         self.shared.sender.number()
     }
 
+    /// Returns the write that will carry the next request.
+    pub fn next_write(&self) -> connection::NextWrite {
+        self.shared.sender.next_write()
+    }
+
     fn is_answering(&self) -> bool {
         self.is_open() && !self.is_silent()
     }

@@ -122,6 +122,8 @@ struct Shared {
     /// Wakes the reader when this side closes the connection.
     reader: AtomicWaker,
     received_count: AtomicU64,
+    /// How often the writer has taken the queued frames.
+    writes_begun: AtomicU64,
     /// The number of full slices of large writes.
     written_slices: AtomicU64,
     /// The wire version that was negotiated in the handshake. Every frame carries it.
@@ -148,6 +150,7 @@ impl Shared {
             bulk: Arc::default(),
             reader: AtomicWaker::new(),
             received_count: AtomicU64::new(0),
+            writes_begun: AtomicU64::new(0),
             written_slices: AtomicU64::new(0),
             wire,
             script_sources: ScriptSources::new(wire),
@@ -165,6 +168,20 @@ impl Shared {
         self.space_freed.notify_waiters();
         self.ended.notify_waiters();
         self.reader.wake();
+    }
+}
+
+/// A future write to the socket. No frame that is queued after its creation leaves in an earlier write.
+pub struct NextWrite {
+    shared: Arc<Shared>,
+    begun_before: u64,
+}
+
+impl NextWrite {
+    /// Returns whether the write has not begun yet, and still can.
+    pub fn is_pending(&self) -> bool {
+        self.shared.writes_begun.load(Ordering::SeqCst) == self.begun_before
+            && self.shared.queue.lock().closed.is_none()
     }
 }
 
@@ -213,6 +230,13 @@ impl Sender {
             self.shared.work.notify_one();
         }
         Ok(())
+    }
+
+    pub(crate) fn next_write(&self) -> NextWrite {
+        NextWrite {
+            shared: self.shared.clone(),
+            begun_before: self.shared.writes_begun.load(Ordering::SeqCst),
+        }
     }
 
     /// Queues one frame.
@@ -636,6 +660,7 @@ fn yield_to_ready_tasks() -> impl Future<Output = ()> {
 fn take_queued(shared: &Shared, taken: &mut BytesMut) -> (Vec<(usize, Bytes)>, bool) {
     taken.clear();
     let mut queue = shared.queue.lock();
+    shared.writes_begun.fetch_add(1, Ordering::SeqCst);
     std::mem::swap(&mut queue.buffer, taken);
     queue.unbuffered_bytes += taken.len();
     (std::mem::take(&mut queue.tails), queue.closed.is_some())

@@ -45,6 +45,7 @@
 //! 6. `watch.rs` keeps a slave's ring map up to date.
 //! 7. `partner.rs` sends the commands to another cluster after a standby was promoted.
 //! 8. `names.rs` and `in_flight/moved.rs` follow a namespace that has changed its layout.
+//! 9. `witnesses.rs` confirms a read with other voters while its leader answers it.
 
 mod batch;
 mod cached_reads;
@@ -85,6 +86,7 @@ mod tests_of_scripts;
 mod tests_of_slow_commands;
 mod torn_read;
 mod watch;
+mod witnesses;
 
 use std::collections::HashSet;
 use std::future::Future;

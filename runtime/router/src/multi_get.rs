@@ -18,6 +18,7 @@ use crate::batch::{ReplyBatch, all_done};
 use crate::in_flight::FIRST_ATTEMPT_TIMEOUT;
 use crate::read_batch::leader_of;
 use crate::session::TabletState;
+use crate::witnesses::LeaderRead;
 use crate::{AdmitValue, Outcome, RouteError, Router, Shared};
 
 /// The encoded answers to [`Router::get_many`].
@@ -72,10 +73,14 @@ impl Router {
             let (shared, state, batch) = (shared.clone(), route.state.clone(), batch.clone());
             let receiver = Box::new(FrameInFlight { shared, state, node, deadline, batch, index });
             let client = client.lane_at(started);
-            client.submit(Kind::Reads, route.place.tablet.group(), started + timeout, receiver, |out| {
-                let timeout_ms = timeout.as_millis().max(1) as u32;
-                encode_gets(route.place.epoch, timeout_ms, namespace, positions.map(|at| keys[at]), out);
-            });
+            let (client, kind, until) = (&client, Kind::Reads, started + timeout);
+            LeaderRead { view: &view, route: &route, leader: node, client, kind, until }.submit(
+                receiver,
+                |_, out| {
+                    let timeout_ms = timeout.as_millis().max(1) as u32;
+                    encode_gets(route.place.epoch, timeout_ms, namespace, positions.map(|at| keys[at]), out);
+                },
+            );
         }
         let shared = self.shared.clone();
         Some(async move { MultiGetAnswers { shared, frame_of_key, bodies: all_done(batch).await } })

@@ -22,6 +22,7 @@ use crate::batch::{ReplyBatch, all_done};
 use crate::in_flight::{FIRST_ATTEMPT_TIMEOUT, InFlightCommand};
 use crate::routes::{Route, View};
 use crate::session::TabletState;
+use crate::witnesses::{LeaderRead, is_simple_read};
 use crate::{AdmitValue, Call, Outcome, RouteError, Router, Shared, TOO_SLOW, relay};
 
 /// A call and its index among the calls that were started together.
@@ -90,7 +91,7 @@ pub(super) fn send(
                         batch,
                     };
                     let lane = (!batched.are_tracked()).then(|| client.clone().lane_at(started));
-                    batched.submit(lane.as_ref().unwrap_or(&client), &route);
+                    batched.submit(lane.as_ref().unwrap_or(&client), &view, &route);
                 }
             }
             None => rest.extend(calls),
@@ -137,7 +138,7 @@ impl Router {
             batch: batch.clone(),
             shared,
         };
-        reads.submit(&client.lane_at(started), &route);
+        reads.submit(&client.lane_at(started), &view, &route);
         Some(all_done(batch))
     }
 }
@@ -163,17 +164,25 @@ impl ReadsInFlight {
         self.calls.iter().any(|(_, call)| call.is_tracked)
     }
 
-    fn submit(self, client: &Client, route: &Route<'_>) {
+    fn submit(self, client: &Client, view: &View, route: &Route<'_>) {
         let timeout = self.shared.deadline().min(FIRST_ATTEMPT_TIMEOUT);
         let (epoch, timeout_ms) =
             (route.place.epoch, timeout.max(Duration::from_millis(1)).as_millis() as u32);
         let group = route.place.tablet.group();
         let are_tracked = self.are_tracked();
         let until = self.deadline.min(Instant::now() + timeout);
-        client.submit_held(Kind::Reads, group, until, Box::new(self), |held, out| {
+        let encode = |held: &Self, out: &mut _| {
             let commands = held.calls.iter().map(|(_, call)| &call.command);
             Reads::encode(epoch, timeout_ms, are_tracked, commands, out);
-        });
+        };
+        if self.shared.is_following
+            && !are_tracked
+            && self.calls.iter().all(|(_, call)| is_simple_read(&call.command))
+        {
+            let read = LeaderRead { view, route, leader: self.node, client, kind: Kind::Reads, until };
+            return read.submit(Box::new(self), encode);
+        }
+        client.submit_held(Kind::Reads, group, until, Box::new(self), encode);
     }
 
     fn send_alone(&self, (index, call): IndexedCall) {

@@ -14,6 +14,8 @@ use dkc_tablet::{KEEP_MIN_MS, REPLIES_PER_SESSION_MAX};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
+use crate::witnesses::Witnesses;
+
 /// The maximum span of a session's sequence numbers, counted from its oldest unanswered write. It is half the
 /// number of replies that a tablet remembers, so the tablet never forgets a reply that may still be needed.
 const WINDOW_MAX: usize = REPLIES_PER_SESSION_MAX / 2;
@@ -24,6 +26,7 @@ pub(super) struct TabletState {
     /// When the tablet last refused the session because its session table was full.
     crowded_at: Mutex<Option<Instant>>,
     leader: AtomicU64,
+    pub witnesses: Witnesses,
 }
 
 /// One session of this router with one tablet.
@@ -77,7 +80,13 @@ impl Session {
 impl TabletState {
     pub fn new(tablet: TabletId, leader: NodeId) -> TabletState {
         let session = Mutex::new(Session::new());
-        TabletState { tablet, session, crowded_at: Mutex::default(), leader: AtomicU64::new(leader.0) }
+        TabletState {
+            tablet,
+            session,
+            crowded_at: Mutex::default(),
+            leader: AtomicU64::new(leader.0),
+            witnesses: Witnesses::default(),
+        }
     }
 
     /// Creates the state of a tablet that was split off `parent`. Both share the current session.

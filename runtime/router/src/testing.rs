@@ -275,6 +275,10 @@ async fn serve(
                         let _ = connection.sender.send(Kind::ProgressIs, 0, frame.group, &progress.encode());
                     }
                 }
+                // Like a cluster with leases, these servers are no witnesses.
+                Kind::TermQuery => {
+                    drop(connection.sender.send(Kind::PeerAnswer, frame.id, frame.group, &[0; 8]))
+                }
                 Kind::RingWatch => {
                     answer_watch(&connection.sender, frame, ring.clone(), stop.watches.clone())
                 }

@@ -13,6 +13,7 @@
 //! relay      u64 node id of the leader | request
 //! read any   u32 staleness in ms | request
 //! reads      u32 epoch | u32 timeout in ms | u8 1 = are tracked | for each: u32 length | command
+//! witnessed  u64 term | u8 count | u64 node id of each witness | u8 kind | request or reads
 //! run        u32 epoch | u64 session | u64 answered below | u8 1 = is a retry | u32 timeout in ms
 //!            | for each: u64 sequence | u32 length | command
 //! answers    for each: u32 length | answer
@@ -34,8 +35,8 @@ use dkc_kv::codec::PutFields;
 use dkc_kv::{Command, codec};
 
 use super::{
-    Answer, CertifyOutcome, EnrolAnswer, EnrolRequest, Hello, Progress, READS_MAX, RUN_MAX, ReadAny, Reads,
-    Refusal, Relay, Request, Run, UNORDERED_READS_MAX,
+    Answer, CertifyOutcome, EnrolAnswer, EnrolRequest, Hello, Kind, Progress, READS_MAX, RUN_MAX, ReadAny,
+    Reads, Refusal, Relay, Request, Run, UNORDERED_READS_MAX, Witnessed,
 };
 use crate::meta::codec::{decode_versioned, encode_versioned};
 use crate::ring::{RingDifference, RingMap};
@@ -174,6 +175,30 @@ impl ReadAny {
         require_bytes(&body, 4, "read of any replica")?;
         let staleness_max_ms = body.get_u32();
         Ok(ReadAny { staleness_max_ms, request: Request::decode(body)? })
+    }
+}
+
+impl Witnessed {
+    /// Appends the body of a witnessed read. A tablet has far fewer than 256 voters.
+    pub fn encode(term: u64, witnesses: &[NodeId], kind: Kind, body: &[u8], out: &mut BytesMut) {
+        out.put_u64(term);
+        out.put_u8(witnesses.len() as u8);
+        witnesses.iter().for_each(|node| out.put_u64(node.0));
+        out.put_u8(kind as u8);
+        out.extend_from_slice(body);
+    }
+
+    /// Decodes a witnessed read, but not the body inside it.
+    pub fn decode(mut body: Bytes) -> Result<Witnessed, BadBody> {
+        let what = "witnessed read";
+        require_bytes(&body, 9, what)?;
+        let (term, count) = (body.get_u64(), usize::from(body.get_u8()));
+        require_bytes(&body, 8 * count + 1, what)?;
+        let witnesses = (0..count).map(|_| NodeId(body.get_u64())).collect();
+        let number = body.get_u8();
+        let kind = [Kind::Request, Kind::Reads].into_iter().find(|kind| *kind as u8 == number);
+        let kind = kind.ok_or(BadBody::Layout { what, rule: "it holds a request or reads" })?;
+        Ok(Witnessed { term, witnesses, kind, body })
     }
 }
 

@@ -53,7 +53,7 @@ pub enum BadFrame {
 
 impl Kind {
     /// All frame kinds.
-    pub const ALL: [Kind; 35] = [
+    pub const ALL: [Kind; 36] = [
         Kind::Hello,
         Kind::HelloAccepted,
         Kind::Refused,
@@ -89,6 +89,7 @@ impl Kind {
         Kind::Survey,
         Kind::SurveyQuestion,
         Kind::SurveyAnswer,
+        Kind::Witnessed,
     ];
 
     /// Returns the kind with this number, or `None` if this release does not know it.

@@ -96,7 +96,7 @@ pub const WIRE_VERSION_AGREED_TIME: u8 = 21;
 pub const WIRE_VERSION_NO_EFFECT: u8 = 21;
 /// From this version on, a node accepts frames of up to [`DOUBLE_ANSWER_FRAME_MAX_BYTES`].
 pub const WIRE_VERSION_DOUBLE_ANSWERS: u8 = Capability::ConditionalDeletes.wire_version();
-/// The first version with `Kind::TermQuery`.
+/// The first version with `Kind::TermQuery` and `Kind::Witnessed`.
 pub const WIRE_VERSION_WITNESSES: u8 = 22;
 /// From this version on, `Reads` may have [`READS_MAX`] reads, and its replies are from moments in their
 /// order.
@@ -211,8 +211,9 @@ pub enum Kind {
     /// A [`FeedRequest`](crate::feed::FeedRequest) from a slave or from the other cluster of a primary and
     /// its standby. The `PeerAnswer` holds the reply. Since wire version 15.
     Feed = 37,
-    /// A leader asks another server for its terms. The body lists groups, each as a u16. The `PeerAnswer` has
-    /// a u64 for each, which is 0 if the server takes no part in that group. Since wire version 22.
+    /// A leader or a slave asks a server for its terms. The body lists groups, each as a u16. The `PeerAnswer`
+    /// has a u64 for each. It is 0 if the server takes no part in that group, and for a slave with
+    /// `read=lease`. Since wire version 22.
     TermQuery = 38,
     /// A slave's [`SlaveSurvey`]. The `PeerAnswer` lists a [`SurveyAnswer`] for each slave that was asked.
     /// Since wire version 22.
@@ -221,6 +222,22 @@ pub enum Kind {
     SurveyQuestion = 40,
     /// The answer to `SurveyQuestion`, with its id. Since wire version 22.
     SurveyAnswer = 41,
+    /// A slave's [`Witnessed`] read, which is answered like the frame inside it. Since wire version 22.
+    Witnessed = 42,
+}
+
+/// A `Request` or `Reads` whose sender asks other voters for their term. The sender uses the answer only if
+/// they all report `term`. If they form a majority with the leader of that term, it need not ask anyone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Witnessed {
+    /// The term that the witnesses must report.
+    pub term: u64,
+    /// The servers that the sender asks.
+    pub witnesses: Vec<NodeId>,
+    /// The kind of the frame inside.
+    pub kind: Kind,
+    /// The body of the frame inside.
+    pub body: Bytes,
 }
 
 /// A server's report on a Raft group for which a request is slow.

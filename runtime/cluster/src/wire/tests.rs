@@ -69,7 +69,7 @@ fn the_number_of_each_kind_never_changes() {
         numbers,
         [
             1, 2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31,
-            32, 33, 34, 35, 36, 37, 38, 39, 40, 41
+            32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42
         ]
     );
     assert!(Kind::ALL.iter().all(|kind| Kind::from_number(*kind as u8) == Some(*kind)));
@@ -421,4 +421,15 @@ fn the_encoding_of_a_run_of_writes_never_changes() {
     assert!(Run::decode(encoded(|out| Run::encode(&first, [&second; RUN_MAX].into_iter(), out))).is_err());
     let read = numbered(5, Command::Read(dkc_kv::Read::Get { key }));
     assert!(Run::decode(encoded(|out| Run::encode(&first, [&read].into_iter(), out))).is_err());
+}
+
+#[test]
+fn a_witnessed_read_has_its_golden_bytes_and_no_shorter_head_decodes() {
+    let mut out = BytesMut::new();
+    Witnessed::encode(7, &[NodeId(2)], Kind::Reads, b"x", &mut out);
+    let body = out.freeze();
+    assert_eq!(body[..], *b"\0\0\0\0\0\0\0\x07\x01\0\0\0\0\0\0\0\x02\x1dx");
+    let want = Witnessed { term: 7, witnesses: vec![NodeId(2)], kind: Kind::Reads, body: "x".into() };
+    assert_eq!(Witnessed::decode(body.clone()), Ok(want));
+    assert!((0..body.len() - 1).all(|end| Witnessed::decode(body.slice(..end)).is_err()));
 }

@@ -23,6 +23,8 @@ use crate::respond::{ReplySender, log_send_error};
 pub struct GetBatch {
     pub sender: Sender,
     pub epoch: u32,
+    /// See [`QueuedRead::witnessed_term`].
+    pub witnessed_term: Option<u64>,
     pub rows: DataRows,
     pub frames: Vec<GetFrame>,
 }
@@ -61,7 +63,7 @@ impl Group {
 
     /// Sends the complete frames of `found`, or returns false if they may be stale.
     async fn send_if_leader(&self, batch: &GetBatch, found: &EncodedAnswers) -> bool {
-        let term = self.leading_term(Some(found.applied)).await;
+        let term = self.leading_term(Some(found.applied), batch.witnessed_term).await;
         if term.ok() != Some(found.applied.leader_id.term)
             || self.awaits_split(found.last_slot)
             || !batch.sender.has_room_for_large()
@@ -89,6 +91,7 @@ impl Group {
                     read: Read::Get { key },
                     epoch: batch.epoch,
                     reply_is_bounded: true,
+                    witnessed_term: batch.witnessed_term,
                     until: frame.until,
                     respond,
                 }

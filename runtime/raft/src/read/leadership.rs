@@ -10,6 +10,7 @@ use dkc_base::ids::NodeId;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::config::ReadPolicy;
+use dkc_cluster::wire::Witnessed;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ForwardReason, LinearizableReadError, RaftError};
@@ -37,6 +38,19 @@ impl Group {
     /// Returns the term in which this replica has last voted.
     pub fn voted_term(&self) -> u64 {
         self.log_ends.term()
+    }
+
+    /// Returns the term that this replica reports to a slave. With leases, a slave needs no witnesses.
+    pub fn term_for_slave(&self) -> Option<u64> {
+        (self.tuning.read_policy() == ReadPolicy::Index).then(|| self.voted_term())
+    }
+
+    /// Returns the read's term if this node leads in it, and forms a majority with the read's witnesses. If
+    /// they report that term, no later leader was elected before the read began.
+    pub fn witnessed_term(&self, read: &Witnessed) -> Option<u64> {
+        let (term, others) = self.term_and_other_voters()?;
+        let asked = others.iter().filter(|node| read.witnesses.contains(node)).count();
+        (term == read.term && asked >= others.len().div_ceil(2)).then_some(term)
     }
 
     /// Asks witnesses. A round of heartbeats serves instead during a change of voters, and if the witnesses

@@ -56,7 +56,7 @@ impl Group {
         if locks == Locks::Overtake {
             return Some((read, Answer::Busy));
         }
-        let QueuedRead { read, epoch, reply_is_bounded, until, respond } = read;
+        let QueuedRead { read, epoch, reply_is_bounded, until, respond, .. } = read;
         let item =
             Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write: read.logged()? };
         self.write(QueuedWrite { item, epoch, until, reply_is_bounded, respond });

@@ -5,7 +5,8 @@
 //!
 //! - After reading, this node confirms that it still leads (`leadership.rs`). So no later leader can have
 //!   acknowledged a write that the read missed. A check before reading would not notice a process that is
-//!   paused between the check and the read.
+//!   paused between the check and the read. A slave can make this check itself, with witnesses that it asks
+//!   after the read has begun.
 //! - The last entry applied at the time of reading is from the leader's current term. So the state includes
 //!   all writes that earlier leaders acknowledged. It also includes this leader's, because a leader
 //!   acknowledges a write only after applying it.
@@ -73,6 +74,8 @@ pub struct QueuedRead {
     pub epoch: u32,
     /// If true, a reply larger than `REPLY_BOUNDED_MAX_BYTES` is replaced by its size.
     pub reply_is_bounded: bool,
+    /// The term in which the sender's own witnesses confirm this leader. See [`Group::witnessed_term`].
+    pub witnessed_term: Option<u64>,
     pub until: Instant,
     pub respond: ReplySender,
 }
@@ -211,7 +214,9 @@ impl Group {
         let routed = reads.iter().map(QueuedRead::read_and_epoch);
         let ReadState { replies, applied, last_slot, is_overdue, mode } =
             self.machine.read_with_locks(routed, bytes_max, now_ms, locks).await;
-        let leading_term = self.leading_term(applied).await?;
+        let witnessed =
+            reads.iter().map(|read| read.witnessed_term).reduce(|all, one| all.filter(|_| all == one));
+        let leading_term = self.leading_term(applied, witnessed.flatten()).await?;
         match applied {
             _ if self.is_splitting(last_slot, reads) => Err(ReadRefusal::NotReady),
             _ if is_overdue && !self.is_scan_on_full_disks(reads) => {
@@ -246,7 +251,10 @@ impl Group {
     }
 
     /// Confirms the leadership after a read of the state at `applied`, and returns the term.
-    async fn leading_term(&self, applied: Option<LogId>) -> Result<u64, ReadRefusal> {
+    async fn leading_term(&self, applied: Option<LogId>, witnessed: Option<u64>) -> Result<u64, ReadRefusal> {
+        if let Some(term) = witnessed.filter(|term| applied.is_some_and(|it| it.leader_id.term == *term)) {
+            return Ok(term);
+        }
         if mutant::is_active(Mutant::ReadWithoutLease) {
             return Ok(applied.map_or(0, |applied| applied.leader_id.term));
         }

@@ -25,6 +25,7 @@ use crate::batch::ReplyBatch;
 use crate::late_reply::LateReply;
 use crate::routes::{Route, View};
 use crate::session::{Session, TabletState};
+use crate::witnesses::{LeaderRead, is_simple_read};
 use crate::{Call, RouteError, Shared, TOO_SLOW, nearest_replica, relay};
 
 /// The first backoff. It doubles with each failure, up to `BACKOFF_MAX`.
@@ -312,9 +313,13 @@ impl InFlightCommand {
                 if let count @ 1.. = self.sendable_later_commands(&client, view, route.place.tablet) {
                     return self.submit_run(&client, group, until, count);
                 }
-                client.submit_held(Kind::Request, group, until, self, |held, out| {
-                    client.script_sources().encode(&held.request, out);
-                });
+                let encode = |held: &Self, out: &mut _| client.script_sources().encode(&held.request, out);
+                if self.may_have_witnesses() {
+                    let read =
+                        LeaderRead { view, route, leader, client: &client, kind: Kind::Request, until };
+                    return read.submit(self, encode);
+                }
+                client.submit_held(Kind::Request, group, until, self, encode);
             }
             Err(error) => {
                 self.last_error = match error {
@@ -327,6 +332,14 @@ impl InFlightCommand {
                 self.retry_after_backoff();
             }
         }
+    }
+
+    /// Returns true for a slave's first attempt of a read that the leader answers from one tablet's rows.
+    fn may_have_witnesses(&self) -> bool {
+        self.shared.is_following
+            && self.failures == 0
+            && !self.is_cached
+            && is_simple_read(&self.request.command)
     }
 
     /// Sets whether the request asks the server to push an invalidation when the key changes. That needs a

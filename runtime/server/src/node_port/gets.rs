@@ -38,7 +38,7 @@ pub struct GetCollector<'a> {
     ring: &'a KnownRing,
     replicas: &'a Replicas,
     connection: &'a Connection,
-    tablets: BTreeMap<(GroupId, u32, Namespace), TabletGets>,
+    tablets: BTreeMap<(GroupId, u32, Namespace, Option<u64>), TabletGets>,
 }
 
 impl<'a> GetCollector<'a> {
@@ -47,11 +47,11 @@ impl<'a> GetCollector<'a> {
     }
 
     /// Returns `None` if the caller must handle the frame.
-    pub fn take(&mut self, frame: &Frame) -> Option<()> {
+    pub fn take(&mut self, frame: &Frame, witnessed_term: Option<u64>) -> Option<()> {
         let gets = PlainGets::decode(frame.kind, &frame.body)?;
         let namespace = Namespace::from_bytes(gets.namespace)?;
         let slot_of_key = |key: &&[u8]| (key.len() <= KEY_MAX_BYTES).then(|| slot_of(&namespace, key));
-        let tablet = match self.tablets.entry((frame.group, gets.epoch, namespace.clone())) {
+        let tablet = match self.tablets.entry((frame.group, gets.epoch, namespace.clone(), witnessed_term)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let (ring, group) = (self.ring.map()?, self.replicas.get(frame.group)?);
@@ -63,7 +63,7 @@ impl<'a> GetCollector<'a> {
                     return None;
                 }
                 let (sender, rows) = (self.connection.sender.clone(), DataRows::new(namespace.clone()));
-                let batch = GetBatch { sender, epoch: gets.epoch, rows, frames: Vec::new() };
+                let batch = GetBatch { sender, epoch: gets.epoch, witnessed_term, rows, frames: Vec::new() };
                 let (held_slots, middle) = (place.first_slot..=place.last_slot, middle_of(place));
                 new.insert(TabletGets { group, held_slots, middle, slots: Vec::new(), batch })
             }

@@ -22,7 +22,14 @@ pub async fn refusal(group: Arc<Group>, request: Request, until: Instant) -> Ans
     let is_read = matches!(command, Command::Read(_));
     if is_read {
         group
-            .read(vec![QueuedRead { read: Read::Get { key }, epoch, reply_is_bounded, until, respond }])
+            .read(vec![QueuedRead {
+                read: Read::Get { key },
+                epoch,
+                reply_is_bounded,
+                witnessed_term: None,
+                until,
+                respond,
+            }])
             .await;
     } else {
         let write = Write::Operations(Box::new(TransactionStep::Conclude(None).at(key)));

@@ -212,7 +212,16 @@ fn dispatch_frames(
 ) {
     let mut reads = Reads::new();
     let mut gets = GetCollector::new(&port.ring, &port.replicas, connection);
-    for frame in batch {
+    for mut frame in batch {
+        let mut witnessed_term = None;
+        if frame.kind == Kind::Witnessed {
+            let read = match wire::Witnessed::decode(frame.body) {
+                Ok(read) => read,
+                Err(error) => return connection.sender.close(&error.to_string()),
+            };
+            witnessed_term = port.replicas.get(frame.group).and_then(|group| group.witnessed_term(&read));
+            (frame.kind, frame.body) = (read.kind, read.body);
+        }
         if matches!(frame.kind, Kind::Request | Kind::Run | Kind::Relay) {
             dkc_platform::blocking::leave_runtime_if_large(frame.body.len());
         }
@@ -226,10 +235,10 @@ fn dispatch_frames(
             continue;
         }
         match frame.kind {
-            Kind::Request | Kind::Reads if gets.take(&frame).is_some() => {}
-            Kind::Request => port.requests.take(frame, connection, &mut reads),
+            Kind::Request | Kind::Reads if gets.take(&frame, witnessed_term).is_some() => {}
+            Kind::Request => port.requests.take(frame, witnessed_term, connection, &mut reads),
             Kind::Reads if connection.sender.wire_version() >= wire::WIRE_VERSION_READS => {
-                port.requests.take_reads(frame, connection, &mut reads);
+                port.requests.take_reads(frame, witnessed_term, connection, &mut reads);
             }
             Kind::Run if connection.sender.wire_version() >= wire::WIRE_VERSION_RUNS => {
                 port.requests.take_run(frame, connection);
@@ -259,6 +268,18 @@ fn dispatch_frames(
                 handle_survey(port.clone(), connection.peer.clone(), frame, connection.sender.clone()),
             ),
             Kind::SurveyAnswer => port.surveys.take_answer(&connection.sender, frame),
+            Kind::TermQuery => {
+                let term_of = |id| {
+                    let group = port.replicas.get(id).filter(|_| port.rollback_check.takes_part())?;
+                    if connection.alpn == Alpn::Peer {
+                        Some(group.voted_term())
+                    } else {
+                        group.term_for_slave()
+                    }
+                };
+                let terms = witnesses::answer(frame.body, term_of);
+                send(&connection.sender, Kind::PeerAnswer, frame.id, frame.group, &terms);
+            }
             Kind::Certify => handle_certify(port, frame, connection),
             Kind::RingWatch => {
                 poll_or_queue(work, handle_ring_watch(port.clone(), frame, connection.sender.clone()))
@@ -270,12 +291,6 @@ fn dispatch_frames(
             }
             kind if messages::is_raft_message(kind) => {
                 poll_or_queue(work, handle_raft(port.clone(), frame, connection.sender.clone()));
-            }
-            Kind::TermQuery => {
-                let takes_part = port.rollback_check.takes_part();
-                let term_of = |id| Some(port.replicas.get(id).filter(|_| takes_part)?.voted_term());
-                let terms = witnesses::answer(frame.body, term_of);
-                send(&connection.sender, Kind::PeerAnswer, frame.id, frame.group, &terms);
             }
             Kind::ReadIndex => {
                 poll_or_queue(work, handle_read_index(port.clone(), frame, connection.sender.clone()))

@@ -107,7 +107,13 @@ impl Requests {
 
     /// Checks one request, and answers it at once if a check fails. Otherwise a write goes into its group's
     /// queue, and a read is added to `reads` for the caller to execute.
-    pub fn take(&self, frame: Frame, connection: &Connection, reads: &mut Reads) {
+    pub fn take(
+        &self,
+        frame: Frame,
+        witnessed_term: Option<u64>,
+        connection: &Connection,
+        reads: &mut Reads,
+    ) {
         let respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
         let mut request = Request::decode(frame.body);
         if let Ok(request) = &mut request
@@ -117,13 +123,19 @@ impl Requests {
             return connection.sender.close(&unknown.to_string());
         }
         match self.access(connection, frame.group).admit(request, |request| request) {
-            Ok(request) => self.route(frame.group, request, connection, respond, reads),
+            Ok(request) => self.route(frame.group, request, witnessed_term, connection, respond, reads),
             Err(answer) => respond.send(answer),
         }
     }
 
     /// Accepts a frame with several reads on one tablet. They are answered in one frame.
-    pub fn take_reads(&self, frame: Frame, connection: &Connection, reads: &mut Reads) {
+    pub fn take_reads(
+        &self,
+        frame: Frame,
+        witnessed_term: Option<u64>,
+        connection: &Connection,
+        reads: &mut Reads,
+    ) {
         let (sender, id) = (connection.sender.clone(), frame.group);
         let decoded = wire::Reads::decode(frame.body).map_err(|error| Answer::Refused(error.to_string()));
         let is_permitted = |decoded: &wire::Reads| {
@@ -148,7 +160,9 @@ impl Requests {
         let until = request_deadline(timeout_ms);
         let responds = ReplySender::together(sender, frame.id, id, commands.len());
         let taken = commands.into_iter().zip(responds).filter_map(|(command, respond)| match command {
-            Command::Read(read) => Some(QueuedRead { read, epoch, reply_is_bounded: true, until, respond }),
+            Command::Read(read) => {
+                Some(QueuedRead { read, epoch, reply_is_bounded: true, witnessed_term, until, respond })
+            }
             Command::Write(_) => None,
         });
         reads.entry(id).or_insert_with(|| (group, Vec::new())).1.extend(taken);
@@ -260,7 +274,7 @@ impl Requests {
         };
         self.count_reads(1);
         let Request { epoch, reply_is_bounded, .. } = request;
-        let read = QueuedRead { read, epoch, reply_is_bounded, until, respond };
+        let read = QueuedRead { read, epoch, reply_is_bounded, witnessed_term: None, until, respond };
         Some((group, read, Duration::from_millis(u64::from(staleness_max_ms))))
     }
 
@@ -277,6 +291,7 @@ impl Requests {
         &self,
         id: GroupId,
         request: Request,
+        witnessed_term: Option<u64>,
         connection: &Connection,
         respond: ReplySender,
         reads: &mut Reads,
@@ -299,6 +314,7 @@ impl Requests {
                     read,
                     epoch: request.epoch,
                     reply_is_bounded: request.reply_is_bounded,
+                    witnessed_term,
                     until,
                     respond,
                 });

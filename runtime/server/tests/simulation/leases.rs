@@ -11,7 +11,7 @@ use dkc_base::ids::TabletId;
 use dkc_base::mutant::AnyMutant;
 use dkc_cluster::config::{Parameters, ReadPolicy};
 use dkc_cluster::wire::Answer;
-use dkc_kv::{Expiry, Read, Reply, StoreMode, Write};
+use dkc_kv::{Command, Expiry, Read, Reply, StoreMode, Write};
 use dkc_platform::simulation;
 use dkc_platform::simulation::process::{CrashKind, Process};
 use dkc_platform::simulation::task::spawn_in;
@@ -20,7 +20,7 @@ use dkc_raft::{Group, QueuedRead, QueuedWrite, ReplySender};
 use dkc_tablet::Item;
 use tokio::time::Instant;
 
-use crate::clients::key;
+use crate::clients::{Client, key};
 use crate::cluster::{Cluster, Member};
 
 const SEEDS: u64 = 20;
@@ -86,7 +86,14 @@ async fn read(member: &Member) -> Option<String> {
     let epoch = member.server()?.ring().map()?.place_of(TabletId(0))?.epoch;
     let (respond, answered) = ReplySender::task();
     let until = Instant::now() + Duration::from_millis(100);
-    let read = QueuedRead { read: Read::Get { key: key(1) }, epoch, reply_is_bounded: false, until, respond };
+    let read = QueuedRead {
+        read: Read::Get { key: key(1) },
+        epoch,
+        reply_is_bounded: false,
+        witnessed_term: None,
+        until,
+        respond,
+    };
     drop(spawn_in(&process, async move { group.read(vec![read]).await }));
     match tokio::time::timeout(ASK_MAX, answered).await {
         Ok(Ok(Answer::Reply(Reply::Record(record)))) => Some(String::from_utf8_lossy(&record.value).into()),
@@ -251,6 +258,30 @@ async fn deposed_unawares() -> bool {
     read(&old).await.is_some_and(|value| value == "old")
 }
 
+/// Returns whether a slave's read is stale at a leader that no other server reaches. The slave reaches all of
+/// them, and has used a witness before.
+async fn deposed_behind_a_slave() -> bool {
+    let cluster = founded(ReadPolicy::Index, 3, 0).await;
+    write_surely(&cluster.all(), "old").await;
+    let client = Client::new(1, &cluster, cluster.all().iter().map(|member| member.entry.clone()).collect());
+    let is_old = async || {
+        let reply = client.execute(Command::Read(Read::Get { key: key(1) })).await;
+        matches!(reply, Ok(Reply::Record(record)) if record.value == "old")
+    };
+    for _ in 0..10 {
+        assert!(is_old().await);
+        tokio::time::sleep(SILENCE / 8).await;
+    }
+    let old = leader(&cluster.all()).await;
+    let rest = others(&cluster, &old);
+    rest.iter().for_each(|other| partition(&old, other));
+    old.process().expect("it runs").suspend();
+    tokio::time::sleep(SILENCE).await;
+    write_surely(&rest, "new").await;
+    old.process().expect("it runs").resume_unaware();
+    is_old().await
+}
+
 /// Returns the seeds in which the scenario finds its fault. With a mutant, the first such seed is enough.
 pub fn seeds_with<F: Future<Output = bool>>(
     mutant: Option<impl Into<AnyMutant> + Copy>,
@@ -314,6 +345,15 @@ fn a_witness_in_a_later_term_confirms_no_read() {
     let [with_fix, without] =
         [None, Some(AnyMutant::WitnessTermIgnored)].map(|m| seeds_with(m, deposed_unawares));
     assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; in any term {without:?}");
+}
+
+#[test]
+fn a_slave_returns_no_answer_that_its_witnesses_have_not_confirmed() {
+    let [with_fix, unawaited, in_any_term] =
+        [None, Some(AnyMutant::WitnessesNotAwaited), Some(AnyMutant::WitnessTermIgnored)]
+            .map(|m| seeds_with(m, deposed_behind_a_slave));
+    assert_eq!(with_fix, [0; 0]);
+    assert!(!unawaited.is_empty() && !in_any_term.is_empty(), "{unawaited:?}, {in_any_term:?}");
 }
 
 #[test]

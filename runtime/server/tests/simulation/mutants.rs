@@ -66,11 +66,12 @@ const PLAYED: [Mutant; 20] = [
 ];
 
 /// The newer mutants that the tests in `clocks`, `leases` and `watches` detect.
-const NEWER_PLAYED: [AnyMutant; 5] = [
+const NEWER_PLAYED: [AnyMutant; 6] = [
     AnyMutant::ClockJumpFollowedAtOnce,
     AnyMutant::TabletClockStaysAhead,
     AnyMutant::NoEffectWithoutLease,
     AnyMutant::WitnessTermIgnored,
+    AnyMutant::WitnessesNotAwaited,
     AnyMutant::WatchResolvedTooEarly,
 ];
 

@@ -32,6 +32,7 @@ fn slow_disk_reads_delay_neither_cached_reads_nor_each_other() {
                 read: Read::Get { key },
                 epoch: 0,
                 reply_is_bounded: true,
+                witnessed_term: None,
                 until,
                 respond,
             });

@@ -101,7 +101,14 @@ impl Leader {
     /// Returns whether the tablet answers a read without a key. A closed fence blocks such a read.
     async fn is_readable(&self, timeout: Duration) -> bool {
         let (until, respond) = (Instant::now() + timeout, ReplySender::nobody());
-        let read = QueuedRead { read: Read::Standby, epoch: 1, reply_is_bounded: false, until, respond };
+        let read = QueuedRead {
+            read: Read::Standby,
+            epoch: 1,
+            reply_is_bounded: false,
+            witnessed_term: None,
+            until,
+            respond,
+        };
         !matches!(self.group.answers(&[read]).await[..], [Answer::NotLeader { .. }])
     }
 

@@ -280,7 +280,8 @@ impl Recording {
         {
             let ((respond, answer), until) = (ReplySender::task(), Instant::now() + self.patience);
             // A tablet checks the slots of a read with a key, and ignores its epoch.
-            let queued = QueuedRead { read: read(), epoch: 0, reply_is_bounded, until, respond };
+            let queued =
+                QueuedRead { read: read(), epoch: 0, reply_is_bounded, witnessed_term: None, until, respond };
             Box::pin(group.read(vec![queued])).await;
             match answer.await {
                 Ok(Answer::Reply(reply)) => return Ok(reply),
