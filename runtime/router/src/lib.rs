@@ -53,6 +53,7 @@ mod continuity;
 mod in_flight;
 mod late_reply;
 mod latency;
+mod leader_read;
 mod multi_get;
 mod names;
 mod nearest_replica;

@@ -16,9 +16,9 @@ use tokio::time::Instant;
 
 use crate::batch::{ReplyBatch, all_done};
 use crate::in_flight::FIRST_ATTEMPT_TIMEOUT;
+use crate::leader_read::LeaderRead;
 use crate::read_batch::leader_of;
 use crate::session::TabletState;
-use crate::witnesses::LeaderRead;
 use crate::{AdmitValue, Outcome, RouteError, Router, Shared};
 
 /// The encoded answers to [`Router::get_many`].

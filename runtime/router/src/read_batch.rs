@@ -20,9 +20,9 @@ use tokio::time::Instant;
 
 use crate::batch::{ReplyBatch, all_done};
 use crate::in_flight::{FIRST_ATTEMPT_TIMEOUT, InFlightCommand};
+use crate::leader_read::{LeaderRead, is_simple_read};
 use crate::routes::{Route, View};
 use crate::session::TabletState;
-use crate::witnesses::{LeaderRead, is_simple_read};
 use crate::{AdmitValue, Call, Outcome, RouteError, Router, Shared, TOO_SLOW, relay};
 
 /// A call and its index among the calls that were started together.

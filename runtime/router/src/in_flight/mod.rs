@@ -23,9 +23,9 @@ use tokio::time::Instant;
 
 use crate::batch::ReplyBatch;
 use crate::late_reply::LateReply;
+use crate::leader_read::{LeaderRead, is_simple_read};
 use crate::routes::{Route, View};
 use crate::session::{Session, TabletState};
-use crate::witnesses::{LeaderRead, is_simple_read};
 use crate::{Call, RouteError, Shared, TOO_SLOW, nearest_replica, relay};
 
 /// The first backoff. It doubles with each failure, up to `BACKOFF_MAX`.
