@@ -105,9 +105,7 @@ fn a_redis_under_writes_is_migrated_despite_a_kill_and_exported_again() {
     );
     let preview = loopback.ok(&format!("{line} --dry-run"));
     assert!(preview.contains("of database 1 into namespace default-1"), "{preview}");
-    assert!(preview.contains("1 function library; add --with-functions"), "{preview}");
-    let line = format!("{line} --with-functions");
-    loopback.dkc(&format!("{line} --dry-run")).ok().says("would load 1 function library");
+    assert!(preview.contains("would load 1 function library"), "{preview}");
     loopback.exits(&migrate(&redis, "--keep-existing"), 4);
     ask(&port, "set mine 1");
     assert!(loopback.exits(&line, 5).contains("--confirm c0"));

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, mpsc as blocking};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dkc_archive::libraries::Libraries;
 use dkc_archive::migrate::{
@@ -24,7 +24,7 @@ use crate::errors::{Advice, CommandError, State, codes, remedy};
 use crate::execution::operation::load::LoadTarget;
 use crate::execution::session::Session;
 use crate::interrupt::Interrupt;
-use crate::ui::numbers;
+use crate::ui::{Answer, numbers};
 use crate::words::arguments::{Secret, SecretText, parse_duration};
 
 /// Time allowed for one request, long enough for slow disks and a slow link.
@@ -33,13 +33,17 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const DIRECTORY: &str = "migrations";
 /// The keys are assumed to need at most this multiple of the source's memory on a disk.
 const DISK_BYTES_PER_MEMORY_BYTE: u64 = 2;
+/// The time without writes after which the migration checks whether the source has other clients.
+const IDLE_DEFAULT: Duration = Duration::from_secs(10);
+/// The pause after the operator has answered that the applications may still write.
+const QUESTION_PAUSE: Duration = Duration::from_secs(30);
 const VERB: &str = "data migrate";
 const PASSWORD_FILE_MAX_BYTES: usize = 4096;
 
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "The command copies all keys, follows the changes as a replica does, and compares both sides. When it says so, \
-                  stop the applications' writes. It then ends by itself, and you can point the applications at dkc. If it is \
+                  stop the applications. It ends once they have disconnected, and you can point the applications at dkc. If it is \
                   interrupted, run it again to resume, unless applications have switched. If the source loses its data, the \
                   command stops and keeps the copy. --dry-run reads all keys, and reports what would fail later.\n\n\
                   Database N of the source becomes database N of the namespace. If the URL ends with /N, only that database \
@@ -71,9 +75,9 @@ pub struct Args {
     /// File with the Sentinels' password, if it differs from the master's
     #[arg(long, value_name = "FILE", requires = "sentinel")]
     sentinel_password_file: Option<PathBuf>,
-    /// End when the source has had no writes for this long
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
-    idle: Duration,
+    /// End when the source has had no writes for this long, even if clients are still connected to it
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    idle: Option<Duration>,
     /// Scan the source repeatedly instead of connecting as a replica
     #[arg(long)]
     scan: bool,
@@ -83,7 +87,7 @@ pub struct Args {
     /// Delete the keys that the namespace has now, even if the source has lost them, and copy it again
     #[arg(long, conflicts_with = "keep_existing")]
     start_over: bool,
-    /// Also load the source's function libraries; they replace those of the same name
+    /// Let the source's function libraries replace those of the same name
     #[arg(long)]
     with_functions: bool,
 }
@@ -97,6 +101,7 @@ pub fn may_have_password(url: &str) -> bool {
 enum Call {
     Request(Box<ControlRequest>, blocking::SyncSender<Result<ControlReply, MigrateError>>),
     Confirm(String, blocking::SyncSender<Result<(), MigrateError>>),
+    Switch(String, blocking::SyncSender<Result<bool, MigrateError>>),
     KeepCopy(String),
     Libraries(Libraries),
     Begin(&'static str, u64),
@@ -144,6 +149,10 @@ impl Shell for Channel {
 
     fn accept_libraries(&self, libraries: Libraries) {
         self.send(Call::Libraries(libraries));
+    }
+
+    fn is_switch_confirmed(&self, doubt: String) -> Result<bool, MigrateError> {
+        self.wait_for(|answer| Call::Switch(doubt, answer))
     }
 
     fn check_stop(&self) -> Result<(), MigrateError> {
@@ -215,20 +224,11 @@ pub async fn run(session: &mut Session, server: &mut Server, args: Args) -> Resu
     finish(session, server, report, keeps_existing)
 }
 
-/// Loads the source's function libraries if they are wanted, and describes those that are left out.
-async fn load_libraries(session: &mut Session, server: &Server, job: &Job, is_wanted: bool) -> Vec<String> {
+/// Loads the source's function libraries, and describes those that are left out.
+async fn load_libraries(session: &mut Session, server: &Server, job: &Job, replaces: bool) -> Vec<String> {
     let found = std::mem::take(&mut *job.libraries.lock().unwrap_or_else(PoisonError::into_inner));
-    if is_wanted || found.is_empty() {
-        return libraries::load(session, server, &found, job.options.keeps_existing).await;
-    }
-    // A second migration would delete and copy all keys again.
-    let advice = if session.settings.dry_run {
-        "add --with-functions"
-    } else {
-        "without --with-functions, you must copy libraries with FUNCTION DUMP and FUNCTION RESTORE"
-    };
-    session.ui.warn(&format!("the source has {}; {advice}", found.count()));
-    Vec::new()
+    libraries::load(session, server, &found, libraries::Existing::of(job.options.keeps_existing, replaces))
+        .await
 }
 
 /// Checks the quotas and the disks before any key is deleted. That reads every key, so it is skipped if
@@ -318,14 +318,24 @@ async fn run_migration_thread<T: Send + 'static>(
             (job.client_certificate.clone(), job.starts_over);
         work(&settings, &channel)
     });
-    let mut requests =
-        Requests { session, server, pass, is_connected: true, has_started: false, failure: None };
+    let mut requests = Requests {
+        session,
+        server,
+        pass,
+        is_connected: true,
+        has_started: false,
+        switch: Switch::Unasked,
+        failure: None,
+    };
     let (progress, mut phase) = (session.ui.progress(session.settings.output), None);
     while let Some(call) = called.recv().await {
         // The thread waits for each answer, so sending it cannot fail.
         match call {
             Call::Request(request, answer) => drop(answer.send(requests.send(&request).await)),
             Call::Confirm(warning, answer) => drop(answer.send(requests.confirm(&warning))),
+            Call::Switch(doubt, answer) => {
+                drop(answer.send(Ok(requests.is_switch_confirmed(&doubt))));
+            }
             Call::KeepCopy(reason) => requests.failure = Some(source_loss_error(reason)),
             Call::Libraries(found) => *libraries.lock().unwrap_or_else(PoisonError::into_inner) = found,
             Call::Begin(name, total) => {
@@ -355,11 +365,40 @@ struct Requests<'r> {
     pass: Pass,
     is_connected: bool,
     has_started: bool,
+    switch: Switch,
     /// The error that has stopped the migration, if it arose on this side.
     failure: Option<CommandError>,
 }
 
+/// What the operator has said about the clients that are still connected to the source.
+enum Switch {
+    Unasked,
+    DeclinedAt(Instant),
+    Confirmed,
+}
+
 impl Requests<'_> {
+    /// Asks at a terminal. A script is told once what the migration waits for, because `--yes` cannot know.
+    fn is_switch_confirmed(&mut self, doubt: &str) -> bool {
+        let Session { ui, is_interactive, .. } = self.session;
+        match self.switch {
+            Switch::Confirmed => return true,
+            Switch::DeclinedAt(at) if !is_interactive || at.elapsed() < QUESTION_PAUSE => return false,
+            Switch::Unasked | Switch::DeclinedAt(_) => {}
+        }
+        let is_confirmed = if *is_interactive {
+            ui.warn(doubt);
+            ui.ask_yes("Have all applications stopped writing to it for good?") == Answer::Yes
+        } else {
+            ui.warn(&format!(
+                "{doubt}, so the migration keeps following it; --idle TIME ends it after a pause"
+            ));
+            false
+        };
+        self.switch = if is_confirmed { Switch::Confirmed } else { Switch::DeclinedAt(Instant::now()) };
+        is_confirmed
+    }
+
     async fn send(&mut self, request: &ControlRequest) -> Result<ControlReply, MigrateError> {
         let cluster = self.server.cluster.clone();
         let temporary =
@@ -497,7 +536,7 @@ fn upstream_resets(inventory: &Inventory, server: &Server) -> String {
             commands += &format!("modify pair --id {id} --listen {} --reset upstream; ", word(&pair.listen));
         }
     }
-    format!("{commands}deploy -n {}", server.cluster)
+    format!("{commands}deploy -n {0} --confirm {0}", server.cluster)
 }
 
 fn show_dry_run(session: &Session, cluster: &ClusterName, preview: &Preview) -> Result<(), CommandError> {
@@ -602,7 +641,8 @@ fn options(session: &Session, server: &Server, args: Args) -> Result<Options, Co
         ca_file: args.ca_file,
         namespace: server.namespace.clone(),
         value_max_bytes: server.value_max_bytes,
-        idle: args.idle,
+        idle: args.idle.unwrap_or(IDLE_DEFAULT),
+        awaits_clients: args.idle.is_none(),
         scans: args.scan,
         keeps_existing: args.keep_existing,
         state_file: session.store.dir().join(DIRECTORY).join(state_name),

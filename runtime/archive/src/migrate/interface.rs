@@ -28,6 +28,8 @@ pub struct Options {
     pub value_max_bytes: usize,
     /// The migration ends once the source has had no writes for this long.
     pub idle: Duration,
+    /// It also waits until the source has no other client, or the operator says that none will write.
+    pub awaits_clients: bool,
     /// Scan the source even if it accepts replicas.
     pub scans: bool,
     /// Copy only the keys that applications have not yet used in the cluster, once.
@@ -103,11 +105,9 @@ pub trait Shell {
         MigrateError::Refused(reason)
     }
     /// Receives the function libraries of the source, to load them once the migration has ended.
-    #[doc(hidden)]
-    fn accept_libraries(&self, libraries: Libraries) {
-        let libraries = libraries.count();
-        self.warn(&format!("the source has {libraries}; copy them with FUNCTION DUMP and FUNCTION RESTORE"));
-    }
+    fn accept_libraries(&self, libraries: Libraries);
+    /// Returns whether the operator says that the source gets no more writes. `doubt` says why it might.
+    fn is_switch_confirmed(&self, doubt: String) -> Result<bool, MigrateError>;
     /// Fails if the operator has interrupted the migration.
     fn check_stop(&self) -> Result<(), MigrateError>;
     /// Starts a phase that is expected to handle this number of keys.

@@ -324,6 +324,15 @@ impl<'m> Migration<'m> {
         self.check_history().map(drop)
     }
 
+    /// Returns whether an idle source may be taken as final. A pause does not show that its applications have
+    /// stopped.
+    pub fn may_end(&mut self) -> Result<bool, MigrateError> {
+        if !self.options.awaits_clients {
+            return Ok(true);
+        }
+        self.source.possible_writers()?.map_or(Ok(true), |doubt| self.shell.is_switch_confirmed(doubt))
+    }
+
     /// Sends the replacements that are still buffered. It deletes keys only if the source still has its data.
     pub fn finish(&mut self) -> Result<(), MigrateError> {
         if self.target.has_deletions() {
@@ -345,7 +354,9 @@ impl<'m> Migration<'m> {
         match self.source.libraries()? {
             Ok(libraries) if libraries.is_empty() => {}
             Ok(libraries) => self.shell.accept_libraries(libraries),
-            Err(reason) => self.shell.warn(&format!("cannot read the source's function libraries: {reason}")),
+            Err(reason) => {
+                lines.push(format!("any function libraries, which the source does not list: {reason}"))
+            }
         }
         Ok(lines)
     }

@@ -34,7 +34,8 @@ pub fn run(migration: &mut Migration<'_>) -> Result<Equal, MigrateError> {
     let follower = if migration.options.scans { None } else { synchronise(migration, keys)? };
     let Some(follower) = follower else { return scan_until_equal(migration) };
     migration.written_offsets = follower.feeds.iter().map(Feed::offset).collect();
-    let outcome = Replication { follower, checked: Instant::now() }.follow(migration);
+    let outcome =
+        Replication { follower, checked: Instant::now(), next_question_at: Instant::now() }.follow(migration);
     if matches!(outcome, Err(MigrateError::Temporary(_))) {
         // The writes since the last checkpoint are the ones that a failover is most likely to lose.
         migration.state.change(|state| state.set_written(&migration.written_offsets))?;
@@ -128,6 +129,8 @@ fn store_snapshots(migration: &mut Migration<'_>, feeds: &mut [Feed], keys: u64)
 struct Replication {
     follower: Follower,
     checked: Instant,
+    /// When to ask again whether the source has other clients.
+    next_question_at: Instant,
 }
 
 impl Replication {
@@ -136,16 +139,17 @@ impl Replication {
         self.follower.take_changed();
         self.compare(migration, None)?;
         warn_of_left_out(migration);
-        if self.follower.last_write.elapsed() < idle {
+        if self.follower.last_write.elapsed() < idle || migration.options.awaits_clients {
+            let clients = if migration.options.awaits_clients { ", once they have disconnected" } else { "" };
             shell.say(&format!(
-                "dkc is in step with the source. Stop the applications' writes now; the migration ends {} after the last one",
+                "dkc is in step with the source. Stop the applications' writes now; the migration ends {} after the last one{clients}",
                 humantime::format_duration(idle)
             ));
         }
         let mut repairs = 0;
         loop {
             shell.begin("follow", 0);
-            while self.follower.last_write.elapsed() < idle || !self.catches_up_without_writes(migration)? {
+            while !self.has_ended(migration)? {
                 self.step(migration, None)?;
                 self.follower.wait(POLL_INTERVAL);
             }
@@ -166,6 +170,20 @@ impl Replication {
                 return Ok(equal);
             }
         }
+    }
+
+    /// Returns whether the source's writes have ended.
+    fn has_ended(&mut self, migration: &mut Migration<'_>) -> Result<bool, MigrateError> {
+        if self.follower.last_write.elapsed() < migration.options.idle
+            || Instant::now() < self.next_question_at
+        {
+            return Ok(false);
+        }
+        if !migration.may_end()? {
+            self.next_question_at = Instant::now() + CHECKPOINT_INTERVAL;
+            return Ok(false);
+        }
+        self.catches_up_without_writes(migration)
     }
 
     /// Compares these keys, or all keys for `None`, while it follows the source. A key that changes meanwhile
@@ -256,7 +274,7 @@ fn scan_until_equal(migration: &mut Migration<'_>) -> Result<Equal, MigrateError
     shell.warn(SCAN_LIMITS);
     let mut is_first = true;
     loop {
-        let is_equal = if last_difference.elapsed() < migration.options.idle {
+        let is_equal = if last_difference.elapsed() < migration.options.idle || !migration.may_end()? {
             scan_once(migration)?
         } else if let Some(equal) = conclude(migration, scan_once)? {
             return Ok(equal);

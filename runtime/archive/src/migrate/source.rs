@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dkc_base::ids::NodeAddress;
 use dkc_base::ordering::{Gather, Order};
+use dkc_base::text::{count, quoted};
+use dkc_cluster::config::DATABASES;
 use dkc_kv::rdb::file::{SavedKey, decode_dump};
 use dkc_platform::clock::now_ms;
 use dkc_resp::reply::ServerReply;
@@ -195,6 +197,7 @@ impl Source {
         };
         let mut all = Vec::new();
         for shard in &mut self.shards {
+            let counted = shard.count_databases()?;
             let info = shard.link.require(&[b"INFO", b"keyspace"])?;
             // A slave omits the section while it cannot count, which must not look like an empty source.
             let Some(section) = info.text().filter(|text| text.contains("# Keyspace")) else {
@@ -203,10 +206,39 @@ impl Source {
                     shard.link.address
                 )));
             };
-            let databases = section.lines().filter_map(counts);
-            all.push(databases.filter(|(_, keys)| *keys > 0).gather());
+            let mut databases: BTreeMap<u64, u64> = section.lines().filter_map(counts).gather();
+            databases.extend(counted);
+            databases.retain(|_, keys| *keys > 0);
+            all.push(databases);
         }
         Ok(all)
+    }
+
+    /// Returns why an application may still write to the source, or `None` if no other client is connected.
+    /// Sentinels and replicas do not count.
+    pub fn possible_writers(&mut self) -> Result<Option<String>, MigrateError> {
+        if self.health()?.iter().any(|health| health.history.is_replica) {
+            return Ok(Some("the source is a replica, which does not see the clients of its primary".into()));
+        }
+        let mut addresses = Vec::new();
+        for Shard { link, .. } in &mut self.shards {
+            let replies = (
+                link.request(&[b"CLIENT", b"ID"])?,
+                link.request(&[b"CLIENT", b"LIST", b"TYPE", b"normal"])?,
+            );
+            let (ServerReply::Integer(own_id), ServerReply::Text(Some(list))) = replies else {
+                return Ok(Some(format!("{} does not list its clients", link.address)));
+            };
+            for line in String::from_utf8_lossy(&list).lines() {
+                let field =
+                    |name: &str| line.split(' ').find_map(|it| it.strip_prefix(name)).unwrap_or_default();
+                if field("id=") != own_id.to_string() && !field("name=").starts_with("sentinel-") {
+                    addresses.push(field("addr=").to_owned());
+                }
+            }
+        }
+        let others = count(addresses.len(), "other client");
+        Ok(addresses.first().map(|first| format!("the source has {others}, such as {first}")))
     }
 
     /// Returns the memory that all shards use, or `None` if one does not tell.
@@ -311,6 +343,30 @@ impl Source {
 }
 
 impl Shard {
+    /// Asks for the size of each database that a namespace can have, because some servers list only the
+    /// selected one in `INFO`. Leaves out the databases for which the server refuses a command.
+    fn count_databases(&mut self) -> Result<Vec<(u64, u64)>, MigrateError> {
+        let select = |database: u64| dkc_resp::command(&[&b"SELECT"[..], database.to_string().as_bytes()]);
+        let questions =
+            (0..DATABASES.into()).flat_map(|it| [select(it), dkc_resp::command(&[&b"DBSIZE"[..]])]);
+        self.link.send(&questions.collect::<Vec<_>>().concat())?;
+        let mut counted = Vec::new();
+        for database in 0..DATABASES.into() {
+            let (selected, size) = (self.link.reply()?, self.link.reply()?);
+            if !matches!(selected, ServerReply::Error(_)) {
+                self.database = database;
+                counted.extend(if let ServerReply::Integer(keys) = size {
+                    Some((database, keys as u64))
+                } else {
+                    None
+                });
+            }
+        }
+        // `INFO` may describe only the selected database.
+        self.select(0)?;
+        Ok(counted)
+    }
+
     fn select(&mut self, database: u64) -> Result<&mut Link, MigrateError> {
         if self.database != database {
             self.link.require(&[b"SELECT", database.to_string().as_bytes()])?;
@@ -350,7 +406,7 @@ fn decode_dumped_key(
                 field_expiries,
             }))
         }
-        [ServerReply::Error(reason), ..] => Err(reason.clone()),
+        [ServerReply::Error(reason), ..] => Err(format!("{reason} (for the key {})", quoted(key))),
         _ => Err("an invalid reply to DUMP".into()),
     }
 }

@@ -1,8 +1,5 @@
 //! Loads the function libraries of an import or a migration. It sends `FUNCTION LOAD` to a Redis pair, so the
 //! slave applies the same checks and limits as for an application.
-//!
-//! That needs `--with-functions`, because older scripts run `FUNCTION RESTORE` afterwards, which refuses a
-//! library that exists.
 
 use bytes::Bytes;
 use dkc_archive::libraries::Libraries;
@@ -15,14 +12,33 @@ use crate::errors::changes::{self, Change};
 use crate::execution::session::Session;
 use crate::ui::numbers;
 
-/// Loads the libraries for the server's namespace, or announces that in a dry run. They replace libraries of
-/// the same name, unless `keeps_existing` is set. Returns the ones that are left out, with a line for each
-/// reason. It has no other error, so that the command still reports what has happened to the keys.
+/// What happens if the namespace already has another library of the same name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::commands::data) enum Existing {
+    Kept,
+    Replaced,
+    /// It is kept, and the new one is reported as left out.
+    Reported,
+}
+
+impl Existing {
+    pub fn of(keeps_existing: bool, replaces: bool) -> Existing {
+        match (keeps_existing, replaces) {
+            (true, _) => Existing::Kept,
+            (false, true) => Existing::Replaced,
+            (false, false) => Existing::Reported,
+        }
+    }
+}
+
+/// Loads the libraries for the server's namespace, or announces that in a dry run. Returns the ones that are
+/// left out, with a line for each reason. It has no other error, so that the command still reports what has
+/// happened to the keys.
 pub(in crate::commands::data) async fn load(
     session: &mut Session,
     server: &Server,
     libraries: &Libraries,
-    keeps_existing: bool,
+    existing: Existing,
 ) -> Vec<String> {
     if libraries.is_empty() {
         return Vec::new();
@@ -32,13 +48,13 @@ pub(in crate::commands::data) async fn load(
         if !session.inventory().is_ok_and(has_pair) {
             return vec![describe_without_pair(server, libraries)];
         }
-        let except = if keeps_existing { ", except those that exist" } else { "" };
+        let except = if existing == Existing::Kept { ", except those that exist" } else { "" };
         session.ui.say(&format!("would load {}{except}", libraries.count()));
         return Vec::new();
     }
     // The operator's own connection may be in a transaction, or logged in as another user.
     let own_console = std::mem::take(&mut session.console);
-    let left_out = load_each(session, server, libraries, keeps_existing).await;
+    let left_out = load_each(session, server, libraries, existing).await;
     session.console = own_console;
     left_out.unwrap_or_else(|error| vec![format!("{}, or some of them: {}", libraries.count(), error.what)])
 }
@@ -47,13 +63,18 @@ async fn load_each(
     session: &mut Session,
     server: &Server,
     libraries: &Libraries,
-    keeps_existing: bool,
+    existing: Existing,
 ) -> Result<Vec<String>, CommandError> {
     let words: &[&'static str] =
-        if keeps_existing { &["FUNCTION", "LOAD"] } else { &["FUNCTION", "LOAD", "REPLACE"] };
+        if existing == Existing::Replaced { &["FUNCTION", "LOAD", "REPLACE"] } else { &["FUNCTION", "LOAD"] };
     let (mut loaded, mut left_out) = (0_u64, Vec::new());
     for (name, source) in libraries.iter() {
-        if keeps_existing && exists(session, server, name).await? {
+        if existing != Existing::Replaced
+            && let Some(present) = present_source(session, server, name).await?
+        {
+            if existing == Existing::Reported && present != *source {
+                left_out.push(format!("the function library {name:?} exists; --with-functions replaces it"));
+            }
             continue;
         }
         changes::note(Change::Write);
@@ -69,14 +90,27 @@ async fn load_each(
     Ok(left_out)
 }
 
-async fn exists(session: &mut Session, server: &Server, name: &str) -> Result<bool, CommandError> {
-    let words = ["FUNCTION", "LIST", "LIBRARYNAME"];
+/// Returns the source of the namespace's library of this name.
+async fn present_source(
+    session: &mut Session,
+    server: &Server,
+    name: &str,
+) -> Result<Option<Bytes>, CommandError> {
+    let words = ["FUNCTION", "LIST", "WITHCODE", "LIBRARYNAME"];
     let Some(Reply::List(found)) = request(session, server, &words, name.to_owned().into()).await? else {
-        return Ok(false);
+        return Ok(None);
     };
     // The pattern ignores case, but the names of libraries do not.
-    let wanted = Reply::Text(name.into());
-    Ok(found.iter().any(|library| matches!(library, Reply::List(fields) if fields.get(1) == Some(&wanted))))
+    let source_of = |library: &Reply| match library {
+        Reply::List(fields) => match &fields[..] {
+            [_, Reply::Text(own), .., Reply::Text(source)] if own == name.as_bytes() => {
+                Some(Bytes::from(source.clone()))
+            }
+            _ => None,
+        },
+        _ => None,
+    };
+    Ok(found.iter().find_map(source_of))
 }
 
 /// Sends one command to a pair of the namespace. Returns `None` if no slave with such a pair answers.
