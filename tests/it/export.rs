@@ -113,7 +113,7 @@ fn an_export_matches_the_import_and_truncated_files_change_nothing() {
     loopback.ok("data set -n c0 --namespace other plain changed");
     assert!(import("--keep-existing").contains("kept as they were"));
     assert_eq!(loopback.ok("data print -n c0 --namespace other plain").trim(), "\"plain\" => \"changed\"");
-    import("");
+    import("--confirm c0");
     assert_eq!(content(&exported(&loopback, "--namespace other")), content(&written));
     assert_eq!(content(&exported(&loopback, "--prefix large-")).len(), 2);
 
@@ -197,7 +197,7 @@ fn a_killed_import_gives_the_same_result_when_repeated(loopback: &Loopback, from
     drop(input);
     assert!(
         loopback
-            .ok(&format!("data import -n c0 --namespace killed {}", from.display()))
+            .ok(&format!("data import -n c0 --namespace killed {} --confirm c0", from.display()))
             .contains("12 records")
     );
     assert_eq!(content(&exported(loopback, "--namespace killed")), content(&records()));

@@ -103,10 +103,10 @@ fn an_import_evicts_present_keys_only_with_the_confirmation_word(target: &Target
         program.output().unwrap().status.code()
     };
     // A repetition adds nothing, although twice the file would exceed the quota.
-    for options in ["", "", " --keep-existing"] {
+    for options in ["", " --confirm c0", " --keep-existing"] {
         loopback.ok(&(import(&old) + options));
     }
-    assert_eq!([piped(&old), piped(&new)], [Some(0), Some(5)]);
+    assert_eq!([piped(&old), piped(&new)], [Some(1), Some(5)]);
     assert!(loopback.exits(&(import(&new) + " --yes"), 5).contains("are evicted"));
     let plan = loopback.ok(&(import(&new) + " --dry-run"));
     let word = word_after(&plan, "to confirm: ").to_string();
@@ -193,19 +193,20 @@ fn function_libraries_are_loaded_or_reported(target: &Target) {
     );
     let [snapshot, log] = ["dump.rdb", "appendonlydir"].map(|name| redis.directory.path().join(name));
     let import = |path: &Path, options: &str| {
-        target.loopback.dkc(&format!("data import -n c0 {} --with-functions {options}", path.display()))
+        target.loopback.dkc(&format!("data import -n c0 {} --confirm c0 {options}", path.display()))
     };
     let call = |name: &str| ask(&target.port, &format!("fcall {name} 0"));
 
     import(&log, "--dry-run").ok().says("would load 2 function libraries");
-    assert!(target.import(&log, 1).contains("2 function libraries: add --with-functions"));
     assert!(call("changed").contains("not found"));
     import(&log, "").ok().says("2 function libraries loaded");
     assert_eq!([call("changed"), call("added")], ["2", "3"]);
     assert!(call("deleted").contains("not found"));
     import(&snapshot, "--keep-existing").ok().says("1 function library loaded");
     assert_eq!([call("changed"), call("deleted")], ["2", "1"]);
-    import(&snapshot, "").ok();
+    import(&snapshot, "").exits(1).says("\"changed\" exists; --with-functions replaces it");
+    assert_eq!(call("changed"), "2");
+    import(&snapshot, "--with-functions").ok();
     assert_eq!(call("changed"), "1");
 
     import(&snapshot, "--namespace other").exits(1).says("a Redis pair for other");

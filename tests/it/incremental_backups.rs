@@ -33,7 +33,7 @@ fn set(loopback: &Loopback, keys: impl Iterator<Item = u32>, value: &str) {
     }
     let from = loopback.stage.state().join("changes.jsonl");
     fs::write(&from, text).unwrap();
-    loopback.ok(&format!("data import -n c0 {}", from.display()));
+    loopback.ok(&format!("data import -n c0 {} --confirm c0", from.display()));
 }
 
 /// Runs `backup test` on the newest backup, which is the encrypted increment `six`.
@@ -49,7 +49,7 @@ fn check_backup_test(loopback: &Loopback, at: &Path, key: &str) {
         })
     };
     assert!(loopback.exits("backup test -n c0", 4).contains("--identity"));
-    assert!(loopback.ok("backup test six").contains("six is only verified"));
+    assert!(loopback.exits("backup test six", 4).contains("--identity"));
     assert!(
         loopback
             .ok(&format!("backup test six --restore --identity {key} --dry-run"))

@@ -56,7 +56,7 @@ impl Ring {
     pub fn import(&self, text: &str) {
         let from = self.loopback.stage.state().join("from.jsonl");
         fs::write(&from, text).unwrap();
-        self.loopback.ok(&format!("data import -n c0 {}", from.display()));
+        self.loopback.ok(&format!("data import -n c0 {} --confirm c0", from.display()));
     }
 
     pub fn exported(&self) -> String {

@@ -1,14 +1,18 @@
-//! `data export` writes all keys of a namespace with their values, page by page, in bounded memory. Each key
-//! is read atomically. Only an RDB file is a consistent snapshot of the whole namespace.
+//! `data export` writes one moment of all keys of a namespace with their values, page by page, in bounded
+//! memory.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
-use dkc_cluster::control::{BadBase64, Blob, ControlReply, ControlRequest, ExportedRecord};
+use dkc_base::ids::Namespace;
+use dkc_cluster::config::DATABASES;
+use dkc_cluster::control::{BadBase64, ExportedRecord};
 use dkc_kv::rdb::file_writer::Audience;
+use dkc_resp::settings::{LIBRARIES, USERS};
 
 use super::export_sink::{Sink, warn_of_flags};
-use super::namespaces::{warn_of_empty_export, warn_of_unexported_parts};
+use super::export_snapshot::{Snapshot, with_snapshot};
+use super::namespaces::warn_of_empty_export;
+use super::server::word;
 use super::{Server, export_rdb};
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
@@ -17,15 +21,13 @@ use dkc_archive::commands::{self, RedisCommands, STREAM_MAX_BYTES};
 use dkc_archive::lines;
 use dkc_archive::rdb_export::RdbExport;
 
-/// Time allowed for one page, long enough for a slow link.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of records between progress updates.
 const PROGRESS_RECORDS: u64 = 1000;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "An RDB file shows the namespace and its Redis databases 1 to 15 at one moment. In the other formats, different keys are from different \
-                  moments. `data import` reads the JSON lines; `redis-cli --pipe` and a memcached port load the commands.\n\nEXAMPLES\n  data export -n c0 --to c0.jsonl\n  \
+    after_help = "An export shows one moment. An RDB file has all Redis databases and functions of the namespace. The other formats hold one \
+                  database, so the command fails if there is more, unless you choose with --database or --prefix. `data import` reads the JSON lines; `redis-cli --pipe` and a memcached port load the commands.\n\nEXAMPLES\n  data export -n c0 --to c0.jsonl\n  \
                   data export -n c0 --prefix user: --to users.jsonl\n  data export -n c0 --format redis --to c0.resp\n  data export -n c0 --format rdb --to dump.rdb"
 )]
 pub struct Args {
@@ -35,6 +37,9 @@ pub struct Args {
     /// Only keys with this prefix
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     prefix: String,
+    /// Only this Redis database, without the functions
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(..i64::from(DATABASES)))]
+    database: Option<u32>,
     /// Format of the export
     #[arg(long, value_enum, default_value_t = ExportFormat::Json)]
     format: ExportFormat,
@@ -76,6 +81,15 @@ impl ExportFormat {
 
 pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
     server.follow_twin(session).await?;
+    if let Some(number) = args.database {
+        if args.format.rdb_audience().is_some() {
+            return Err(CommandError::usage(
+                "an RDB file has all databases, so --database needs another format",
+            ));
+        }
+        server.namespace =
+            server.namespace.database(number).map_err(|error| CommandError::usage(error.to_string()))?;
+    }
     let sink = Sink::open(session, args.to.as_deref())?;
     if args.format == ExportFormat::Json
         && args.to.as_ref().is_some_and(|path| path.extension() == Some("rdb".as_ref()))
@@ -107,15 +121,14 @@ async fn export_records(
     if let Some(progress) = &progress {
         progress.begin(&task, server.count().await?);
     }
-    let (mut records, mut left_out, mut cursor) = (0, 0, None);
+    let (mut records, mut left_out, namespace) = (0, 0, server.namespace.clone());
     let mut redis = RedisCommands::new(STREAM_MAX_BYTES);
-    loop {
-        let (namespace, prefix) = (server.namespace.clone(), Blob::Text(args.prefix.as_str().into()));
-        let request = ControlRequest::Export { namespace, prefix, cursor: cursor.take() };
-        let (page, next) = match server.request_control(&request, PAGE_TIMEOUT).await? {
-            ControlReply::Exported { records, next } => (records, next),
-            other => return Err(CommandError::bug(format!("unexpected reply to an export: {other:?}"))),
-        };
+    let take = |mut page: Vec<ExportedRecord>| {
+        if !args.prefix.is_empty() {
+            page.retain(|record| {
+                record.key.to_bytes().is_ok_and(|key| key.starts_with(args.prefix.as_bytes()))
+            });
+        }
         for record in page {
             match encode_record(record, args.format, &mut redis)? {
                 Some(bytes) => sink.write(&bytes)?,
@@ -126,11 +139,14 @@ async fn export_records(
                 progress.advance(&task, records, &numbers::count(records, "record"));
             }
         }
-        match next {
-            Some(next) => cursor = Some(next),
-            None => break,
-        }
-    }
+        Ok(())
+    };
+    let is_whole = args.database.is_none() && args.prefix.is_empty();
+    let other_parts = with_snapshot(session, server, async |snapshot| {
+        snapshot.read(&namespace, take).await?;
+        if is_whole { other_parts(session, snapshot, &namespace).await } else { Ok(Vec::new()) }
+    })
+    .await?;
     if args.format == ExportFormat::Json {
         sink.write(lines::end_line(records).as_bytes())?;
     }
@@ -142,11 +158,44 @@ async fn export_records(
     if records == 0 {
         warn_of_empty_export(session, server, &args.prefix).await;
     }
-    if args.format != ExportFormat::Memcached && args.prefix.is_empty() {
-        warn_of_unexported_parts(session, server).await;
-    }
     warn_of_flags(session, redis.with_flags);
-    check_complete(redis.lost, left_out)
+    check_complete(redis.lost, left_out)?;
+    if other_parts.is_empty() {
+        return Ok(());
+    }
+    let export = format!("data export -n {} --namespace {}", server.cluster, word(namespace.as_str()));
+    Err(CommandError::new(&codes::DATA_REFUSED, format!("a part of namespace {namespace} is left out"))
+        .causes(other_parts)
+        .now("database 0 is exported")
+        .next(format!(
+            "data export --format rdb --to dump.rdb     (exports everything)\n{export} --database 0"
+        )))
+}
+
+/// Describes the other Redis databases and the functions of a namespace, which only an RDB file can hold.
+async fn other_parts(
+    session: &Session,
+    snapshot: &mut Snapshot<'_>,
+    namespace: &Namespace,
+) -> Result<Vec<String>, CommandError> {
+    let mut parts = Vec::new();
+    for (number, database) in
+        (1..DATABASES).map_while(|number| Some((number, namespace.database(number).ok()?)))
+    {
+        if snapshot.has_keys(&database).await? {
+            parts.push(format!("the keys of database {number}, which are in namespace {database}"));
+        }
+    }
+    let settings =
+        if namespace.is_settings() { Vec::new() } else { snapshot.records(&namespace.settings()).await? };
+    let has = |name: &str| {
+        settings.iter().any(|record| record.key.to_bytes().is_ok_and(|key| key == name.as_bytes()))
+    };
+    if has(USERS) {
+        session.ui.warn(&format!("the export lacks the users of {namespace}; data user list shows them"));
+    }
+    parts.extend(has(LIBRARIES).then(|| "the function libraries".to_owned()));
+    Ok(parts)
 }
 
 /// Fails if the format could not represent everything. `lost` has a line for each stream that lost pending

@@ -3,26 +3,27 @@
 //! *Invariant:* a file is checked to its end before the first record is stored. A pipe can be read only once,
 //! so it is checked as it is read.
 //!
-//! *Invariant:* a record that may evict present keys is stored only with the confirmation word.
+//! *Invariant:* a record that replaces a present key, or may evict one, is stored only with the confirmation
+//! word.
 //!
 //! *Invariant:* data that is not stored is always reported.
 
+mod batches;
 mod room;
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use dkc_archive::growth::GrowthMeter;
 use dkc_archive::import::{Files, ImportError, ImportLimits, Source};
 use dkc_base::ids::Namespace;
 use dkc_base::units::format_size;
-use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, ImportGuard};
 use dkc_kv::quota::Policy;
 use dkc_platform::retry::Retry;
 
+use self::batches::Import;
 use self::room::RoomCheck;
 use super::Server;
-use super::redis::libraries;
+use super::redis::libraries::{self, Existing};
 use super::server::{evicted_count, word};
 use crate::errors::{Advice, CommandError, codes};
 use crate::execution::operation::load::LoadTarget;
@@ -38,7 +39,7 @@ const EVICTION_POLLS_MAX: u32 = 10;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "A file is checked as a whole before the first record is stored. An import that was interrupted can be repeated. \
+    after_help = "A file is checked as a whole before the first record is stored. An import that was interrupted can be repeated with the confirmation word. \
                   Files may be compressed with gzip or zstd.\n\n\
                   From one cluster to another, in a pipe: dkc data export -n c0 | dkc data import -n c1 -\n\n\
                   EXAMPLES\n  data import -n c1 c0.jsonl\n  data import -n c1 --keep-existing c0.jsonl\n  data import -n c1 dump.rdb.gz\n  \
@@ -48,10 +49,10 @@ pub struct Args {
     /// An export, an RDB file, an append-only file or its directory; - reads standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Leave keys alone that exist; otherwise they are replaced
+    /// Leave keys alone that exist; replacing them needs the confirmation word
     #[arg(long)]
     keep_existing: bool,
-    /// Also load the function libraries of an RDB or append-only file; they replace those of the same name
+    /// Let the function libraries of an RDB or append-only file replace those of the same name
     #[arg(long)]
     with_functions: bool,
     /// The database of an RDB or append-only file (default: 0)
@@ -65,39 +66,49 @@ pub async fn run(
     args: Args,
     is_namespace_chosen: bool,
 ) -> Result<(), CommandError> {
-    server.follow_twin(session).await?;
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     let limits = ImportLimits { database: args.database, value_max_bytes: server.value_max_bytes, now_ms };
     let mut files = Files::open(&args.file, limits).map_err(unchanged_error)?;
+    if files.is_file() {
+        let mut reader = files.reader().map_err(unchanged_error)?;
+        choose_namespace(session, server, &mut files.source(&mut *reader), is_namespace_chosen).await?;
+    }
     let (total, bound) = files.check_and_measure(&server.namespace).map_err(unchanged_error)?;
     files.notes.iter().for_each(|note| session.ui.warn(note));
     let mut reader = files.reader().map_err(unchanged_error)?;
     let mut source = files.source(&mut *reader);
-    let origin = source.namespace().map_err(unchanged_error)?;
-    let inventory = session.inventory()?;
-    let is_other = |origin: &&Namespace| {
-        **origin != server.namespace
-            && inventory.serving_namespace(&server.cluster, origin) != server.namespace
-    };
-    if let Some(origin) = origin.as_ref().filter(|_| !is_namespace_chosen).filter(is_other) {
-        confirm_namespace(session, origin, &server.namespace)?;
-    }
+    let origin = choose_namespace(session, server, &mut source, is_namespace_chosen).await?;
     let target = target_text(&server.namespace, origin.as_ref());
     let may_evict = warn_of_quota(session, server)?;
     let observed =
         LoadTarget::observe(session, "data import", &server.cluster, vec![server.namespace.clone()]).await?;
-    // Looking up the keys takes another pass, which is needless if they fit even as new keys.
-    let fits = bound.as_ref().is_some_and(|bound| observed.has_room_for(bound));
-    let mut room =
-        (!fits).then(|| RoomCheck { target: observed, meter: GrowthMeter::new(args.keep_existing, now_ms) });
+    // Looking up the keys takes another pass, which is needless if they fit even as new keys, and none can
+    // exist.
+    let fits = bound.as_ref().is_some_and(|bound| observed.has_room_for(bound))
+        && (args.keep_existing || server.count().await? == 0);
+    let mut room = (!fits).then(|| RoomCheck::new(observed, args.keep_existing, now_ms));
     if session.settings.dry_run {
-        let total = check_room(session, server, &mut source, room).await?;
+        let (total, replaced) = check_room(session, server, &mut source, room).await?;
+        if replaced > 0 {
+            let (warning, cluster) = (replacement_warning(server, replaced), &server.cluster);
+            session.ui.warn(&format!("{warning}. In a script, confirm that with --confirm {cluster}"));
+        }
         let unloaded = load_libraries(session, server, &args, &mut source).await;
         show_dry_run(session, &format!("{}, {target}", server.cluster), &args, &source, total, unloaded);
         return session.exit_if_pending(total > 0);
     }
+    // A script gives only one word, so the longer word for an eviction covers the replacements too.
+    let given = session.settings.confirm.as_deref().and_then(|word| word.split('@').next());
+    let is_confirmed = given == Some(server.cluster.as_str());
+    let mut existing = Existing::of(args.keep_existing, is_confirmed);
     if bound.is_some() && !fits {
-        check_room(session, server, &mut source, room.take()).await?;
+        if let (_, replaced @ 1..) = check_room(session, server, &mut source, room.take()).await? {
+            session.ui.warn(&replacement_warning(server, replaced));
+            if !is_confirmed {
+                session.confirm_word("This overwrites data.", server.cluster.as_str())?;
+            }
+            existing = Existing::Replaced;
+        }
         drop(source);
         reader = files.reader().map_err(unchanged_error)?;
         source = files.source(&mut *reader);
@@ -109,14 +120,16 @@ pub async fn run(
     let is_default = origin.as_ref() == Some(&server.namespace) && server.namespace == Namespace::default();
     let place = if is_default { String::new() } else { format!(" in {target}") };
     let before = if may_evict { evicted_count(session, server).await } else { None };
-    let stored = import_records(session, server, &args, &mut source, total, &place, pipe_room).await;
+    let stored =
+        import_records(session, Import::new(server, &args, existing), &mut source, total, &place, pipe_room)
+            .await;
     if may_evict {
         report_evictions(session, server, before).await;
     }
     source.warnings().iter().for_each(|warning| session.ui.warn(warning));
-    stored?;
+    let unreplaced = stored?;
     let unloaded = load_libraries(session, server, &args, &mut source).await;
-    let left_out = [source.left_out(), unloaded].concat();
+    let left_out = [unreplaced, source.left_out(), unloaded].concat();
     if left_out.is_empty() {
         return Ok(());
     }
@@ -135,28 +148,26 @@ pub async fn run(
         .causes(left_out))
 }
 
-/// Loads the function libraries if the operator wants them, and describes those that are left out.
+/// Loads the function libraries, and describes those that are left out.
 async fn load_libraries(
     session: &mut Session,
     server: &Server,
     args: &Args,
     source: &mut Source<'_>,
 ) -> Vec<String> {
-    let found = source.take_libraries();
-    if args.with_functions || found.is_empty() {
-        return libraries::load(session, server, &found, args.keep_existing).await;
-    }
-    vec![format!("{}: add --with-functions", found.count())]
+    let existing = Existing::of(args.keep_existing, args.with_functions);
+    libraries::load(session, server, &source.take_libraries(), existing).await
 }
 
-/// Reads all records without storing them, and returns their number. With `room`, they must pass its check.
+/// Reads all records without storing them, and returns their number. With `room`, they must pass its check,
+/// and the second number counts the keys that they would replace.
 async fn check_room(
     session: &mut Session,
     server: &mut Server,
     source: &mut Source<'_>,
     room: Option<RoomCheck>,
-) -> Result<u64, CommandError> {
-    let Some(mut room) = room else { return source.count().map_err(unchanged_error) };
+) -> Result<(u64, u64), CommandError> {
+    let Some(mut room) = room else { return Ok((source.count().map_err(unchanged_error)?, 0)) };
     let mut total = 0;
     while let Some(batch) = source.next_batch().map_err(unchanged_error)? {
         if session.interrupt.is_requested() {
@@ -166,7 +177,7 @@ async fn check_room(
         total += batch.len() as u64;
     }
     room.target.admit(session, &room.meter.growth()).await?;
-    Ok(total)
+    Ok((total, room.replaced))
 }
 
 /// Warns if the namespace has a quota. Returns whether that quota evicts keys.
@@ -210,17 +221,25 @@ async fn report_evictions(session: &Session, server: &Server, before: Option<u64
     }
 }
 
-/// Warns that the export comes from another namespace, and asks for confirmation. Only an operator at a
-/// terminal is asked, because scripts rely on the default namespace.
-fn confirm_namespace(session: &Session, origin: &Namespace, target: &Namespace) -> Result<(), CommandError> {
-    session.ui.warn(&format!(
-        "this is an export of namespace {origin}, but its records go into namespace {target}; \
-         to keep the namespace, add --namespace {origin}"
-    ));
-    if session.is_interactive && !session.settings.dry_run {
-        session.confirm(&format!("Import into namespace {target}?"))?;
+/// Directs the import to the namespace that an export names, unless the operator has chosen one. Returns the
+/// export's namespace.
+async fn choose_namespace(
+    session: &Session,
+    server: &mut Server,
+    source: &mut Source<'_>,
+    is_chosen: bool,
+) -> Result<Option<Namespace>, CommandError> {
+    let origin = source.namespace().map_err(unchanged_error)?;
+    if let Some(origin) = origin.as_ref().filter(|_| !is_chosen) {
+        server.namespace = session.inventory()?.serving_namespace(&server.cluster, origin);
     }
-    Ok(())
+    server.follow_twin(session).await?;
+    Ok(origin)
+}
+
+fn replacement_warning(server: &Server, replaced: u64) -> String {
+    let (keys, namespace) = (numbers::count(replaced, "key"), &server.namespace);
+    format!("the import replaces {keys} of namespace {namespace}, unless you add --keep-existing")
 }
 
 fn target_text(target: &Namespace, origin: Option<&Namespace>) -> String {
@@ -257,18 +276,17 @@ fn show_dry_run(
     ));
 }
 
+/// Stores the records. Returns a line about the keys that were kept for lack of the confirmation word.
 async fn import_records(
     session: &mut Session,
-    server: &mut Server,
-    args: &Args,
+    mut import: Import<'_>,
     source: &mut Source<'_>,
     total: u64,
     place: &str,
     mut pipe_room: Option<RoomCheck>,
-) -> Result<(), CommandError> {
+) -> Result<Vec<String>, CommandError> {
     let progress = session.ui.progress(session.settings.output);
     progress.begin("import", total);
-    let mut import = Import { server, args, guard: None, is_kept: false, stored: 0, kept: 0 };
     let mut next = None;
     let outcome = loop {
         let batch = match next.take().unwrap_or_else(|| source.next_batch()) {
@@ -291,68 +309,15 @@ async fn import_records(
     let summary = format!("{}{place}{kept}{}", numbers::count(stored, "record"), expired_text(source));
     progress.end("import", &summary, outcome.is_ok());
     if is_empty {
-        let database = args.database.map(|number| format!(" in database {number}")).unwrap_or_default();
+        let database =
+            import.args.database.map(|number| format!(" in database {number}")).unwrap_or_default();
         session.ui.warn(&format!("nothing is imported, because the file has no usable keys{database}"));
     }
-    outcome.map(|_| ()).map_err(|error| command_error(error).now(format!("{stored} records are stored")))
-}
-
-/// Sends batches to the server, and counts the records that were stored and the existing keys that were kept.
-struct Import<'s> {
-    server: &'s mut Server,
-    args: &'s Args,
-    guard: Option<ImportGuard>,
-    /// The last record's key already existed and was kept, so its continuation records are skipped.
-    is_kept: bool,
-    stored: u64,
-    kept: u64,
-}
-
-impl Import<'_> {
-    async fn store(
-        &mut self,
-        mut records: Vec<ExportedRecord>,
-        meanwhile: impl FnOnce(),
-    ) -> Result<(), CommandError> {
-        if self.is_kept {
-            let continuing = records.iter().take_while(|record| record.continues).count();
-            records.drain(..continuing);
-        }
-        let Some(last) = records.last().map(|record| record.key.clone()) else { return Ok(()) };
-        let (namespace, keeps_existing) = (self.server.namespace.clone(), self.args.keep_existing);
-        let (stored, count) = (self.stored, records.len());
-        let request = ControlRequest::guarded_import(namespace, records, keeps_existing, self.guard.take());
-        let kept = match self.server.request_while(&request, BATCH_TIMEOUT, meanwhile).await {
-            Ok(ControlReply::Imported { kept }) => kept,
-            Ok(ControlReply::ImportedGuarded { kept, guard }) => {
-                self.guard = Some(guard);
-                kept
-            }
-            Ok(other) => return Err(CommandError::bug(format!("unexpected reply to an import: {other:?}"))),
-            Err(error) => {
-                return Err(error
-                    .now(format!("{stored} records are stored, and perhaps some of the next {count}"))
-                    .next(self.repeat_advice()));
-            }
-        };
-        self.is_kept = kept.contains(&last);
-        self.kept += kept.len() as u64;
-        self.stored += (count - kept.len()) as u64;
-        Ok(())
-    }
-
-    /// Returns the line that repeats this import. `Server::with_scope` adds any namespace but the default.
-    fn repeat_advice(&self) -> String {
-        let mut line = format!("data import {}", word(&self.args.file.to_string_lossy()));
-        if self.server.namespace == Namespace::default() {
-            line += " --namespace default";
-        }
-        line.extend(self.args.database.map(|number| format!(" --database {number}")));
-        if self.args.keep_existing {
-            line += " --keep-existing     (first delete any large collection that is incomplete)";
-        }
-        line
-    }
+    outcome.map_err(|error| command_error(error).now(format!("{stored} records are stored")))?;
+    let (keys, cluster) = (numbers::count(import.kept, "key"), &import.server.cluster);
+    let unreplaced =
+        format!("{keys} that the namespace already has; to replace them, add --confirm {cluster}");
+    Ok(Vec::from_iter((import.existing == Existing::Reported && import.kept > 0).then_some(unreplaced)))
 }
 
 fn unchanged_error(error: ImportError) -> CommandError {

@@ -5,7 +5,6 @@ use std::io::IsTerminal as _;
 
 use dkc_base::ids::{ClusterName, Namespace, SlaveId};
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::DATABASES;
 use dkc_cluster::control::DataRequest;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::twins::MovedNamespace;
@@ -146,28 +145,6 @@ pub async fn warn_of_empty_export(session: &Session, server: &mut Server, prefix
     };
     let keys = if prefix.is_empty() { "no keys".into() } else { format!("no key that begins with {prefix}") };
     session.ui.warn(&format!("the export is empty, because the namespace {searched} has {keys}{others}"));
-}
-
-/// Warns of the data that belongs to the exported namespace, but is stored under other names: its further
-/// Redis databases, its users and its functions.
-pub async fn warn_of_unexported_parts(session: &Session, server: &mut Server) {
-    let (cluster, exported) = (&server.cluster.clone(), server.namespace.clone());
-    let Ok(inventory) = session.inventory() else { return };
-    let Ok(stored) = StoredNamespaces::query(session, &inventory, cluster).await else { return };
-    let stored: BTreeSet<_> =
-        stored.names.iter().map(|name| inventory.serving_namespace(cluster, name)).gather();
-    let parts = (1..DATABASES).flat_map(|number| exported.database(number)).chain([exported.settings()]);
-    for namespace in parts.filter(|part| *part != exported && stored.contains(part)) {
-        let count = server.request(DataRequest::Count { namespace: namespace.clone() }).await;
-        if matches!(count, Ok(Reply::Count { records: 1.., .. })) {
-            let content =
-                if namespace.is_settings() { "the users and functions" } else { "another database" };
-            session.ui.warn(&format!(
-                "the export lacks {content} of {exported}; for that: data export -n {cluster} --namespace {}",
-                word(namespace.as_str())
-            ));
-        }
-    }
 }
 
 /// Returns the namespace that the session would use at the prompt.

@@ -208,7 +208,7 @@ impl Server {
         let reply = self.client.ask_while(request, timeout, meanwhile).await.map_err(|error| {
             // The request was sent, so it may have been executed.
             let error = unknown_outcome(&self.cluster, error.to_string());
-            let is_read = matches!(request, ControlRequest::Export { .. } | ControlRequest::Namespaces);
+            let is_read = matches!(request, ControlRequest::Namespaces);
             if is_read { error.now_unchanged() } else { error }
         })?;
         check_reply(&self.cluster, reply)

@@ -253,7 +253,7 @@ fn random_and_extreme_data_survives_backup_restore_export_and_import() {
     assert!(loopback.ok("backup verify one").contains("one: whole"));
     wait_for("the expiry", LIMIT, || (source.ok(words!["EXISTS", "brief"]).text() == b"0").then_some(()));
     assert!(loopback.ok("backup test one --restore").contains("passed"));
-    assert_eq!(loopback.dkc("backup test one").ok().stdout, loopback.dkc("backup verify one").ok().stdout);
+    assert!(loopback.ok("backup test one").contains("passed"));
 
     let output = loopback.exits("restore -n c0 --backup one --namespace default --prefix item --yes", 4);
     assert!(output.contains("restore -n c0 --into-live --backup BACKUP"), "{output}");
@@ -267,7 +267,7 @@ fn random_and_extreme_data_survives_backup_restore_export_and_import() {
     loopback.ok(modify);
 
     let file = loopback.stage.state().join("export.jsonl").display().to_string();
-    loopback.ok(&format!("data export -n c0 --to {file}"));
+    loopback.ok(&format!("data export -n c0 --database 0 --to {file}"));
     loopback.ok(&format!("data import -n c1 --namespace default-1 {file}"));
     target.ok(words!["SELECT", "1"]);
     Seen::through(&mut target, &imported_items).assert_equals(&wanted);

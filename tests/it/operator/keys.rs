@@ -44,7 +44,7 @@ impl Keys {
         }
         let file = loopback.stage.inventory().with_extension("jsonl");
         std::fs::write(&file, lines).expect("the records are written");
-        once_served(loopback, &format!("data import -n c0 {} --yes", file.display()));
+        once_served(loopback, &format!("data import -n c0 {} --confirm c0", file.display()));
     }
 
     /// Asserts that `found` has exactly these keys and values.

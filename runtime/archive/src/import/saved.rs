@@ -75,7 +75,8 @@ pub struct Converter {
     limits: ImportLimits,
     /// For each reason, the number of skipped keys and the names of the first ones.
     left_out: BTreeMap<String, (u64, Vec<String>)>,
-    /// The skipped databases that a namespace can have too. It is empty if the operator has selected one.
+    /// The skipped databases, where [`DATABASES`] stands for all higher numbers. It is empty if the operator
+    /// has selected one.
     pub other_databases: BTreeSet<u64>,
 }
 
@@ -106,7 +107,7 @@ impl Converter {
     fn is_wanted(&mut self, database: u64, key: &[u8]) -> bool {
         if self.limits.database.is_none() && database != 0 {
             self.note(key, format!("in database {database} (--database {database} imports it)"));
-            self.other_databases.extend((database < DATABASES.into()).then_some(database));
+            self.other_databases.insert(database.min(DATABASES.into()));
         }
         database == self.limits.database.unwrap_or(0)
     }

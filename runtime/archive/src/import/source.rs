@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use dkc_base::ids::Namespace;
+use dkc_cluster::config::DATABASES;
 use dkc_cluster::control::{BULK_IMPORT_RECORDS, ExportedRecord};
 use dkc_inventory::planning::forecast::Growth;
 use dkc_kv::rdb::file::{Purpose, SaveFile};
@@ -64,6 +65,11 @@ impl Files {
         Ok(Files { inputs, limits, replay, is_incomplete, notes: Vec::new() })
     }
 
+    /// Returns false for a pipe, which can be read only once.
+    pub fn is_file(&self) -> bool {
+        self.inputs[0].is_file()
+    }
+
     /// Validates the input and returns the number of records. A pipe cannot be read twice, so it is skipped
     /// and the result is 0.
     pub fn check(&mut self) -> Result<u64, ImportError> {
@@ -74,7 +80,7 @@ impl Files {
     #[doc(hidden)]
     pub fn check_and_measure(&mut self, namespace: &Namespace) -> Result<(u64, Option<Growth>), ImportError> {
         let (mut total, mut growth) = (0, None);
-        if self.inputs[0].is_file() {
+        if self.is_file() {
             let mut reader = self.reader()?;
             let mut source = self.source(&mut *reader);
             let growth = growth.insert(Growth::default());
@@ -253,7 +259,12 @@ impl Source<'_> {
     /// Returns the numbers of the databases that were left out, as far as a namespace can have them.
     #[doc(hidden)]
     pub fn other_databases(&self) -> impl Iterator<Item = u32> {
-        self.converter.other_databases.iter().map(|number| *number as u32)
+        self.converter.other_databases.range(..u64::from(DATABASES)).map(|number| *number as u32)
+    }
+
+    /// Returns whether a database was left out that no namespace can have.
+    pub fn has_excess_databases(&self) -> bool {
+        self.converter.other_databases.contains(&DATABASES.into())
     }
 
     /// Describes the data that is not imported, with a line for each reason.

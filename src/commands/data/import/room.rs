@@ -14,9 +14,16 @@ use crate::execution::session::Session;
 pub(super) struct RoomCheck {
     pub target: LoadTarget,
     pub meter: GrowthMeter,
+    keeps_existing: bool,
+    /// The present keys that the records replace.
+    pub replaced: u64,
 }
 
 impl RoomCheck {
+    pub(super) fn new(target: LoadTarget, keeps_existing: bool, now_ms: u64) -> RoomCheck {
+        RoomCheck { target, meter: GrowthMeter::new(keeps_existing, now_ms), keeps_existing, replaced: 0 }
+    }
+
     /// Counts records that are not stored yet, less the values that they replace.
     pub(super) async fn count(
         &mut self,
@@ -34,7 +41,9 @@ impl RoomCheck {
             // A key of unknown size counts as new, which can only overstate the growth.
             let mut sizes = replies.into_iter().map(|reply| size_in(reply).unwrap_or(0));
             for record in records {
-                self.meter.add(&server.namespace, record, sizes.next().unwrap_or(0));
+                let present_bytes = sizes.next().unwrap_or(0);
+                self.replaced += u64::from(present_bytes > 0 && !record.continues && !self.keeps_existing);
+                self.meter.add(&server.namespace, record, present_bytes);
             }
         }
         Ok(())

@@ -1,0 +1,128 @@
+//! Sends the batches of an import to a server.
+
+use std::collections::HashSet;
+use std::hash::BuildHasher;
+
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, ImportGuard};
+
+use super::{Args, BATCH_TIMEOUT, Existing, Server, word};
+use crate::errors::CommandError;
+
+/// Counts the records that were stored and the existing keys that were kept.
+pub(super) struct Import<'s> {
+    pub server: &'s mut Server,
+    pub args: &'s Args,
+    pub existing: Existing,
+    guard: Option<ImportGuard>,
+    /// The last record's key already existed and was kept, so its continuation records are skipped.
+    is_kept: bool,
+    /// With [`Existing::Reported`], the hashes of the keys that this import has stored. It may replace those.
+    own_keys: HashSet<u64>,
+    pub stored: u64,
+    pub kept: u64,
+}
+
+impl<'s> Import<'s> {
+    pub fn new(server: &'s mut Server, args: &'s Args, existing: Existing) -> Import<'s> {
+        Import {
+            server,
+            args,
+            existing,
+            guard: None,
+            is_kept: false,
+            own_keys: HashSet::new(),
+            stored: 0,
+            kept: 0,
+        }
+    }
+
+    /// Stores a batch. It may call `meanwhile` while the server works.
+    pub async fn store(
+        &mut self,
+        mut records: Vec<ExportedRecord>,
+        meanwhile: impl FnOnce(),
+    ) -> Result<(), CommandError> {
+        if self.is_kept {
+            let continuing = records.iter().take_while(|record| record.continues).count();
+            records.drain(..continuing);
+        }
+        let mut meanwhile = Some(meanwhile);
+        while !records.is_empty() {
+            let (count, replaces) = match self.existing {
+                Existing::Reported => self.leading_run(&records),
+                existing => (records.len(), existing == Existing::Replaced),
+            };
+            let rest = records.split_off(count);
+            self.send(records, replaces, || meanwhile.take().into_iter().for_each(|work| work())).await?;
+            records = rest;
+        }
+        Ok(())
+    }
+
+    /// Returns the number of leading records whose keys are all new to this import, or all its own, and
+    /// whether they are its own.
+    fn leading_run(&mut self, records: &[ExportedRecord]) -> (usize, bool) {
+        let is_own = self.own_keys.contains(&self.hash(&records[0].key));
+        let belongs = |record: &&ExportedRecord| {
+            let hash = self.hash(&record.key);
+            if is_own { self.own_keys.contains(&hash) } else { self.own_keys.insert(hash) }
+        };
+        (records.iter().take_while(belongs).count(), is_own)
+    }
+
+    fn hash(&self, key: &Blob) -> u64 {
+        self.own_keys.hasher().hash_one(key.to_bytes().unwrap_or_default())
+    }
+
+    async fn send(
+        &mut self,
+        records: Vec<ExportedRecord>,
+        replaces: bool,
+        meanwhile: impl FnOnce(),
+    ) -> Result<(), CommandError> {
+        let (stored, count, last) =
+            (self.stored, records.len(), records.last().map(|record| record.key.clone()));
+        let request = ControlRequest::guarded_import(
+            self.server.namespace.clone(),
+            records,
+            !replaces,
+            self.guard.take(),
+        );
+        let kept = match self.server.request_while(&request, BATCH_TIMEOUT, meanwhile).await {
+            Ok(ControlReply::Imported { kept }) => kept,
+            Ok(ControlReply::ImportedGuarded { kept, guard }) => {
+                self.guard = Some(guard);
+                kept
+            }
+            Ok(other) => return Err(CommandError::bug(format!("unexpected reply to an import: {other:?}"))),
+            Err(error) => {
+                return Err(error
+                    .now(format!("{stored} records are stored, and perhaps some of the next {count}"))
+                    .next(self.repeat_advice()));
+            }
+        };
+        for key in &kept {
+            self.own_keys.remove(&self.hash(key));
+        }
+        self.is_kept = last.is_some_and(|last| kept.contains(&last));
+        self.kept += kept.len() as u64;
+        self.stored += (count - kept.len()) as u64;
+        Ok(())
+    }
+
+    /// Returns the line that repeats this import. `Server::with_scope` adds any namespace but the default.
+    fn repeat_advice(&self) -> String {
+        let mut line = format!("data import {}", word(&self.args.file.to_string_lossy()));
+        if self.server.namespace == Namespace::default() {
+            line += " --namespace default";
+        }
+        line.extend(self.args.database.map(|number| format!(" --database {number}")));
+        if self.args.keep_existing {
+            line += " --keep-existing     (first delete any large collection that is incomplete)";
+        } else {
+            line += &format!(" --confirm {}", self.server.cluster);
+        }
+        line
+    }
+}
