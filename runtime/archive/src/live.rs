@@ -9,7 +9,8 @@ use dkc_kv::change::Attributes;
 use dkc_kv::codec::{decode_reply, encode_command};
 use dkc_kv::operation::stream::StreamPart;
 use dkc_kv::operation::{Act, KeyAct};
-use dkc_kv::{Command, Operation, Operations, Read, Reply, Value, Write};
+use dkc_kv::{Command, Operation, Operations, Read, Reply, StoreMode, Value, Write};
+use dkc_resp::settings::USERS;
 use dkc_tablet::rows::ROW_OVERHEAD_BYTES;
 
 use super::twins::{BackupTwins, Moves};
@@ -73,7 +74,7 @@ fn blob_length(blob: &Blob) -> u64 {
 /// Returns the request that asks what a quota counts for each key. [`size_in`] decodes its replies.
 #[doc(hidden)]
 pub fn size_request<'k>(namespace: &Namespace, keys: impl Iterator<Item = &'k Blob>) -> ControlRequest {
-    request(namespace, keys, &KeyAct::Size, |one| Command::Read(Read::Operations(one)))
+    request(namespace, keys, &KeyAct::Size)
 }
 
 /// Returns the size in one reply to [`size_request`], which is 0 for an absent key.
@@ -82,31 +83,77 @@ pub fn size_in(reply: Result<Blob, String>) -> Result<u64, String> {
     match reply?.to_bytes().ok().and_then(|bytes| decode_reply(&bytes.into()).ok()) {
         Some(Reply::Value(Value::Integer(bytes))) => Ok(bytes as u64),
         Some(Reply::Value(Value::Nil)) => Ok(0),
-        other => Err(format!("unexpected reply to MEMORY USAGE: {other:?}")),
+        other => Err(format!("unexpected reply to the lookup of a key: {other:?}")),
     }
 }
 
-/// Returns the request that deletes the keys. Unlike the import of tombstones, it works in a full namespace.
-#[doc(hidden)]
-pub fn delete_request<'k>(namespace: &Namespace, keys: impl Iterator<Item = &'k Blob>) -> ControlRequest {
-    let delete = KeyAct::Delete { others: Vec::new() };
-    request(namespace, keys, &delete, |one| Command::Write(Write::Operations(one)))
+/// Returns the request that asks for the version of each key, which is 0 for an absent key. [`size_in`]
+/// decodes its replies.
+pub fn version_request<'k>(namespace: &Namespace, keys: impl Iterator<Item = &'k Blob>) -> ControlRequest {
+    request(namespace, keys, &KeyAct::Version)
 }
 
-fn request<'k>(
-    namespace: &Namespace,
-    keys: impl Iterator<Item = &'k Blob>,
-    act: &KeyAct,
-    command: fn(Box<Operations>) -> Command,
-) -> ControlRequest {
-    let encode = |key: &Blob| {
-        let operation =
-            Operation { key: key.to_bytes().unwrap_or_default().into(), act: Act::Key(act.clone()) };
+fn request<'k>(namespace: &Namespace, keys: impl Iterator<Item = &'k Blob>, act: &KeyAct) -> ControlRequest {
+    let read = |key: &Blob| Command::Read(Read::Operations(Box::new(operation(namespace, key, act.clone()))));
+    execution(keys.map(read))
+}
+
+fn operation(namespace: &Namespace, key: &Blob, act: KeyAct) -> Operations {
+    let key = key.to_bytes().unwrap_or_default().into();
+    Operations::one(namespace.clone(), Operation { key, act: Act::Key(act) })
+}
+
+/// Returns the request that executes these commands concurrently.
+pub fn execution(commands: impl Iterator<Item = Command>) -> ControlRequest {
+    let encode = |command: Command| {
         let mut encoded = BytesMut::new();
-        encode_command(&command(Box::new(Operations::one(namespace.clone(), operation))), &mut encoded);
+        encode_command(&command, &mut encoded);
         Blob::compact(&encoded)
     };
-    ControlRequest::Execute { commands: keys.map(encode).collect() }
+    ControlRequest::Execute { commands: commands.map(encode).collect() }
+}
+
+/// Returns the write that deletes a key if it has this version. It also works in a full namespace.
+pub fn delete_at(namespace: &Namespace, key: &Blob, version: u64) -> Command {
+    let delete = operation(namespace, key, KeyAct::Delete { others: Vec::new() });
+    let watched = Some(vec![(delete.key.bytes.clone(), version)]);
+    Command::Write(Write::Operations(Box::new(Operations { watched, ..delete })))
+}
+
+/// Returns the write that stores the first record of a key if the key has this version, or `None` if one
+/// write cannot do that.
+pub fn store_at(
+    namespace: &Namespace,
+    record: &ExportedRecord,
+    version: u64,
+) -> Result<Option<Command>, String> {
+    // The cluster's own limit is at least as large, or else it refuses the value.
+    let mut writes = record.writes(namespace, false, record.content.largest_value_bytes())?;
+    let (Some(mut write), None) = (writes.pop(), writes.pop()) else { return Ok(None) };
+    match &mut write {
+        Write::Store { mode: mode @ StoreMode::Set, .. } => {
+            *mode = if version == 0 { StoreMode::Add } else { StoreMode::Cas(version) };
+        }
+        Write::Operations(all) => all.watched = Some(vec![(all.key.bytes.clone(), version)]),
+        _ => return Ok(None),
+    }
+    Ok(Some(Command::Write(write)))
+}
+
+/// Returns whether a write of [`delete_at`] or [`store_at`] has found its version.
+pub fn is_applied(reply: Result<Blob, String>) -> Result<bool, String> {
+    match reply?.to_bytes().ok().and_then(|bytes| decode_reply(&bytes.into()).ok()) {
+        Some(Reply::Stored { .. }) => Ok(true),
+        Some(Reply::NotStored | Reply::NotFound | Reply::Exists | Reply::Value(Value::NilArray)) => Ok(false),
+        Some(Reply::Value(Value::Array(answers))) => {
+            match answers.iter().find(|it| matches!(it, Value::Fault(_))) {
+                Some(Value::Fault(fault)) => Err(fault.to_string()),
+                _ => Ok(true),
+            }
+        }
+        Some(Reply::Value(Value::Fault(fault))) => Err(fault.to_string()),
+        other => Err(format!("unexpected reply to a write: {other:?}")),
+    }
 }
 
 /// Filters out the records and hash fields that had expired when the plan was made.
@@ -190,7 +237,7 @@ impl<'b> Batches<'b> {
     pub fn next_batch(&mut self) -> Result<Option<(Namespace, Vec<ExportedRecord>)>, ArchiveError> {
         loop {
             if let Some((namespace, mut batches)) = self.reading.take()
-                && let Some(batch) = batches.next_batch(|record| self.is_wanted(record))?
+                && let Some(batch) = batches.next_batch(|record| self.is_wanted(&namespace, record))?
             {
                 self.reading = Some((namespace.clone(), batches));
                 let batch = self.remains.filter(batch, self.wanted);
@@ -218,8 +265,10 @@ impl<'b> Batches<'b> {
         Ok(true)
     }
 
-    fn is_wanted(&self, record: &ExportedRecord) -> bool {
-        record.key.to_bytes().is_ok_and(|key| self.wanted.has(&key))
+    /// The users stay as they are, because a backup may have one whose access was withdrawn since.
+    fn is_wanted(&self, namespace: &Namespace, record: &ExportedRecord) -> bool {
+        let is_users = |key: &[u8]| namespace.is_settings() && key == USERS.as_bytes();
+        record.key.to_bytes().is_ok_and(|key| self.wanted.has(&key) && !is_users(&key))
     }
 }
 

@@ -9,7 +9,7 @@ use dkc_platform::clock::now_ms;
 use serde_json::{Value, json};
 
 use super::client::{Answer, Client, words};
-use super::interrupt::{IMPORTS, kill_at};
+use super::interrupt::kill_command_when;
 use super::round_trip::{Seen, change_large_keys, fill};
 use crate::applications::{LIMIT, ask, slaves};
 use crate::export::content;
@@ -588,7 +588,11 @@ fn an_interrupted_live_restore_resumes_and_its_undo_has_the_values_from_before()
     loopback.ok("backup create -n c0 --name one --yes");
     redis.run_all(&set_all("new"));
     let before = redis.ok(get_all());
-    kill_at(IMPORTS, &loopback, "c0", "restore -n c0 --into-live --backup one --yes");
+    let (mut restore, observer) = (loopback.stage.program(), std::sync::Mutex::new(Client::to(&port)));
+    restore.args("restore -n c0 --into-live --backup one --yes".split(' '));
+    let (all, unchanged) = (get_all(), redis.ok(get_all()));
+    let has_written = move |_: &str| observer.lock().unwrap().ok(all.clone()) != unchanged;
+    kill_command_when(std::sync::Arc::new(has_written), &loopback, "c0", &mut restore);
     assert!(redis.ok(get_all()) != before);
     assert!(loopback.ok("restore -n c0 --into-live --backup one --dry-run").contains("was interrupted"));
     loopback.ok("resume --yes");

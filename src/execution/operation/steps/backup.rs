@@ -14,8 +14,8 @@ use std::time::Duration;
 use dkc_base::ids::{Namespace, NodeId, TabletId};
 use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::control::{
-    ControlReply, ControlRequest, DataRequest, ExportedContent, ExportedRecord, ImportGuard, NodeStatus,
-    RoleStatus, SnapshotPage, SnapshotPart, packed,
+    Blob, ControlReply, ControlRequest, DataRequest, ExportedContent, ExportedRecord, ImportGuard,
+    NodeStatus, RoleStatus, SnapshotPage, SnapshotPart, packed,
 };
 use dkc_cluster::feed::{FeedPosition, FeedReply, FeedRequest};
 use dkc_cluster::ring::SlotId;
@@ -47,10 +47,10 @@ const TABLETS_AT_ONCE: usize = 4;
 /// The most snapshots that one backup tries. A server loses its snapshot when it restarts.
 const SNAPSHOTS_MAX: u32 = 3;
 /// The most attempts to store one batch before the step fails.
-const ATTEMPTS_MAX: u32 = 20;
+pub(super) const ATTEMPTS_MAX: u32 = 20;
 /// The most times that a restored namespace is counted before a mismatch with the backup fails the step.
 const COUNT_ATTEMPTS_MAX: u32 = 60;
-const RESTORE_RETRY_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const RESTORE_RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The batches that are only imported after the cluster has taken no table. Each attempt sends a batch twice.
 const BATCHES_WITHOUT_TABLES: u32 = 32;
 /// The number of servers that record the time of a backup, so that it survives the loss of some of them.
@@ -423,7 +423,9 @@ pub(super) struct BatchImporter<'s, 'a> {
     idle_clients: RefCell<Vec<ControlClient>>,
     stored: Cell<u64>,
     total: u64,
-    is_guarded: bool,
+    is_beside_applications: bool,
+    /// The keys that were not stored because they exist.
+    kept: RefCell<Vec<Blob>>,
     guard: Cell<Option<ImportGuard>>,
     /// The last slot of each tablet in ascending order, or nothing if the importer sends no tables.
     last_slots: Vec<SlotId>,
@@ -438,7 +440,8 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
             idle_clients,
             stored,
             total,
-            is_guarded: false,
+            is_beside_applications: false,
+            kept: RefCell::default(),
             guard,
             last_slots,
             batches_until_tables,
@@ -456,10 +459,14 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         }
     }
 
-    /// Makes the importer fail if another client changes a collection between its parts. The caller must then
-    /// store one batch at a time.
-    pub(super) fn guarded(self) -> Self {
-        BatchImporter { is_guarded: true, ..self }
+    /// Makes the importer keep existing keys, and fail if another client changes a collection between its
+    /// parts. The caller must then store one batch at a time, and count the records.
+    pub(super) fn beside_applications(self) -> Self {
+        BatchImporter { is_beside_applications: true, ..self }
+    }
+
+    pub(super) fn take_kept(&self) -> Vec<Blob> {
+        self.kept.take()
     }
 
     /// Stores one batch. If an endpoint fails and the batch is repeatable, it is retried at the next
@@ -470,7 +477,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         mut records: Vec<ExportedRecord>,
         meanwhile: &dyn Fn(),
     ) -> Result<(), StepError> {
-        let count = records.len() as u64;
+        let count = if self.is_beside_applications { 0 } else { records.len() as u64 };
         self.steps.stop_if_requested()?;
         self.load_tables(namespace, &mut records, meanwhile).await;
         if records.is_empty() {
@@ -478,8 +485,8 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
             return Ok(());
         }
         let attempts = if is_repeatable(&records) { ATTEMPTS_MAX } else { 1 };
-        let mut request = if self.is_guarded {
-            ControlRequest::guarded_import(namespace.clone(), records, false, self.guard.take())
+        let mut request = if self.is_beside_applications {
+            ControlRequest::guarded_import(namespace.clone(), records, true, self.guard.take())
         } else {
             ControlRequest::Import { namespace: namespace.clone(), records, keeps_existing: false }
         };
@@ -503,7 +510,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         Err(StepError::Refused(format!("records cannot be stored: {last}")))
     }
 
-    fn count_stored(&self, records: u64) {
+    pub(super) fn count_stored(&self, records: u64) {
         let stored = self.stored.get() + records;
         self.stored.set(stored);
         (self.steps.on_progress)(&format!("{stored} of {} records stored", self.total));
@@ -555,6 +562,9 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         };
         match client.ask_while(request, PAGE_TIMEOUT, meanwhile).await {
             Ok(reply @ (ControlReply::Imported { .. } | ControlReply::ImportedGuarded { .. })) => {
+                if let ControlReply::Imported { kept } | ControlReply::ImportedGuarded { kept, .. } = &reply {
+                    self.kept.borrow_mut().extend_from_slice(kept);
+                }
                 if let ControlReply::ImportedGuarded { guard, .. } = reply {
                     self.guard.set(Some(guard));
                 }

@@ -4,62 +4,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_archive::live::{Batches, delete_request, quota_bytes, size_in, size_request, tombstone};
+use dkc_archive::live::{
+    Batches, delete_at, execution, is_applied, quota_bytes, size_in, size_request, tombstone,
+};
 use dkc_archive::{Backup, Manifest, TabletWriter, UnfinishedBackup};
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_base::text::{count, quoted};
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, SnapshotPage};
 use dkc_inventory::planning::LiveRestoration;
 use dkc_kv::Refusal;
 
 use super::StepError;
-use super::backup::{BatchImporter, PAGE_TIMEOUT, parse_location, planned_backup, unexpected_reply};
+use super::backup::{PAGE_TIMEOUT, parse_location, planned_backup, unexpected_reply};
+use super::named_keys::NamedKeys;
+use super::replace_keys::Replacer;
+use super::saved_versions::{KeyNumbers, KeyState, SavedVersions};
 use super::servers::Servers;
-
-/// The number of deleted keys that an error names.
-const DELETED_SHOWN: usize = 10;
-
-/// The keys that an undo has deleted to make room for their earlier values.
-#[derive(Default)]
-struct DeletedKeys {
-    keys: usize,
-    first_names: Vec<String>,
-}
-
-impl DeletedKeys {
-    fn add(&mut self, namespace: &Namespace, key: &Blob) {
-        self.keys += 1;
-        if self.first_names.len() < DELETED_SHOWN {
-            self.first_names.push(format!("{} in {namespace}", quoted(&key.to_bytes().unwrap_or_default())));
-        }
-    }
-
-    /// Extends the reason for which the undo has failed. An earlier attempt may have deleted keys too.
-    fn explain(&self, reason: &str, backup: &str) -> String {
-        let more = if self.keys > self.first_names.len() { ", …" } else { "" };
-        let deleted = match self.keys {
-            0 => String::new(),
-            keys => format!(
-                ", and this attempt deleted {}: {}{more}",
-                count(keys, "key"),
-                self.first_names.join(", ")
-            ),
-        };
-        format!(
-            "{reason}. Keys that had grown may be missing, because the undo deletes them to make room{deleted}. \
-             The backup {backup} still has their earlier values. Raise the quota or delete other keys, and \
-             then run resume"
-        )
-    }
-}
-
-/// The records that one pass over the backup writes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Keys {
-    All,
-    /// Only the values that the cluster does not have, and no tombstones.
-    Changed,
-}
 
 impl Servers<'_> {
     pub async fn save_replaced(
@@ -85,12 +44,14 @@ impl Servers<'_> {
         };
         let (mut writer, mut batches, mut saved) =
             (unfinished.rewrite(&manifest)?, Batches::of(&backup, wanted).following(moves.clone()), 0);
-        let mut previous: Option<(Namespace, Blob)> = None;
+        let (versions, mut numbers) = (SavedVersions::create(self)?, KeyNumbers::default());
         while let Some((namespace, records)) = batches.next_batch()? {
-            let mut keys: Vec<Blob> =
-                records.into_iter().filter(|item| !item.continues).map(|item| item.key).collect();
-            // A collection that changed while an undo backup read it is in that backup twice.
-            keys.retain(|key| previous.replace((namespace.clone(), key.clone())) != previous);
+            let (first, groups) = numbers.group(&namespace, &records);
+            let keys: Vec<Blob> =
+                groups[saved - first as usize..].iter().map(|group| group[0].key.clone()).collect();
+            // The versions come first, so that a key which changes between the two reads is not replaced.
+            let present = self.versions_of(&namespace, keys.iter()).await?;
+            versions.write(saved as u64, &Vec::from_iter(present.into_iter().map(KeyState::Saved)))?;
             saved += keys.len();
             self.save_keys(namespace, keys, &mut writer).await?;
             (self.on_progress)(&format!("{saved} keys saved"));
@@ -101,6 +62,7 @@ impl Servers<'_> {
                 "a namespace has changed its layout; run the restore again".into(),
             ));
         }
+        versions.sync()?;
         let chunks = writer.finish()?;
         Ok(unfinished.finish(&Manifest { chunks, ..manifest })?)
     }
@@ -146,15 +108,17 @@ impl Servers<'_> {
     }
 
     pub async fn restore_live(&self, wanted: &LiveRestoration) -> Result<(), StepError> {
-        let backup = planned_backup(&wanted.from)?;
-        match self.store_all(&backup, wanted, Keys::All).await {
+        let (backup, versions) = (planned_backup(&wanted.from)?, SavedVersions::open(self)?);
+        let store_all =
+            async || Replacer::new(self, wanted, &versions).run(self.batches(&backup, wanted).await?).await;
+        let changed = match store_all().await {
             Err(StepError::Refused(reason))
                 if backup.manifest.is_undo && Refusal::quoted_in(&reason) == Refusal::QuotaUsed =>
             {
-                let mut deleted = DeletedKeys::default();
+                let mut deleted = NamedKeys::default();
                 let second_pass = async {
-                    self.delete_grown(&backup, wanted, &mut deleted).await?;
-                    self.store_all(&backup, wanted, Keys::Changed).await
+                    self.make_room(&backup, wanted, &versions, &mut deleted).await?;
+                    store_all().await
                 };
                 let outcome = second_pass.await;
                 outcome.map_err(|error| match error {
@@ -165,108 +129,97 @@ impl Servers<'_> {
                 })
             }
             outcome => outcome,
+        }?;
+        if changed.keys > 0 {
+            return Err(StepError::Refused(format!(
+                "applications have written to some keys during the restore, and those keep their values ({}). \
+                 All other keys are restored, and the backup undo-{} undoes that. Pause those writes, and run \
+                 the restore again for these keys",
+                changed.list(),
+                self.operation
+            )));
         }
+        versions.remove();
+        Ok(())
     }
 
-    async fn store_all(
+    async fn batches<'b>(
+        &self,
+        backup: &'b Backup,
+        wanted: &'b LiveRestoration,
+    ) -> Result<Batches<'b>, StepError> {
+        Ok(Batches::of(backup, wanted).following(self.present_moves().await?).verified())
+    }
+
+    /// Prepares an undo in a namespace whose quota is used up. A full tablet refuses even a smaller or an
+    /// equal value. So this deletes the keys that are larger than in the undo backup, and marks as done those
+    /// that already have its value. Afterwards, no tablet exceeds the size that it will have after the undo.
+    async fn make_room(
         &self,
         backup: &Backup,
         wanted: &LiveRestoration,
-        keys: Keys,
+        versions: &SavedVersions,
+        deleted: &mut NamedKeys,
     ) -> Result<(), StepError> {
-        let moves = self.present_moves().await?;
-        let mut batches = Batches::of(backup, wanted).following(moves).verified();
-        let importer = BatchImporter::new(self, wanted.from.records).guarded();
-        while let Some((namespace, mut records)) = batches.next_batch()? {
-            if keys == Keys::Changed {
-                records.retain(|record| !wanted.has_expired(record.expires_at_ms));
-                self.drop_unchanged(&namespace, &mut records).await?;
+        let (mut batches, mut numbers) = (self.batches(backup, wanted).await?, KeyNumbers::default());
+        let (mut next, mut earlier_bytes) = (batches.next_batch()?, 0);
+        while let Some((namespace, records)) = next {
+            next = batches.next_batch()?;
+            let (first, mut groups) = numbers.group(&namespace, &records);
+            let add = |sum: u64, record: &ExportedRecord| {
+                quota_bytes(record, wanted.planned_at_ms) + if record.continues { sum } else { 0 }
+            };
+            let mut sizes = Vec::from_iter(groups.iter().map(|group| group.iter().fold(earlier_bytes, add)));
+            // A key that continues is judged with its last batch.
+            if next.as_ref().is_some_and(|(name, records)| numbers.is_last(name, &records[0])) {
+                earlier_bytes = groups.pop().and(sizes.pop()).unwrap_or(0);
             }
-            importer.store(&namespace, records, &|| ()).await?;
+            let (mut states, heads) =
+                (versions.read(first, groups.len())?, Vec::from_iter(groups.iter().map(|it| &it[0])));
+            for (place, is_present) in self.are_present(&namespace, &heads).await?.into_iter().enumerate() {
+                if is_present && groups[place].len() == 1 {
+                    states[place] = KeyState::Done;
+                }
+            }
+            versions.write(first, &states)?;
+            self.delete_larger(&namespace, &heads, (&sizes, &states), deleted).await?;
         }
         Ok(())
     }
 
-    /// Deletes the keys that are larger than their value in the undo backup. A full tablet refuses even a
-    /// smaller value. After these deletions, no tablet exceeds the size that it will have after the undo.
-    async fn delete_grown(
-        &self,
-        backup: &Backup,
-        wanted: &LiveRestoration,
-        deleted: &mut DeletedKeys,
-    ) -> Result<(), StepError> {
-        let moves = self.present_moves().await?;
-        let mut batches = Batches::of(backup, wanted).following(moves).verified();
-        // A batch waits for the next one, in which its last key may continue.
-        let mut waiting: Option<(Namespace, Vec<(Blob, u64)>)> = None;
-        while let Some((namespace, records)) = batches.next_batch()? {
-            let mut sizes = Vec::new();
-            for record in records {
-                let bytes = quota_bytes(&record, wanted.planned_at_ms);
-                if !record.continues {
-                    sizes.push((record.key, bytes));
-                } else if let Some(last) =
-                    sizes.last_mut().or(waiting.as_mut().and_then(|item| item.1.last_mut()))
-                {
-                    last.1 += bytes;
-                }
-            }
-            if !sizes.is_empty()
-                && let Some((namespace, sizes)) = waiting.replace((namespace, sizes))
-            {
-                self.delete_larger(&namespace, &sizes, deleted).await?;
-            }
-        }
-        match waiting {
-            Some((namespace, sizes)) => self.delete_larger(&namespace, &sizes, deleted).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Deletes each key that has more than the given size.
+    /// Deletes each key that has more than its size in `sizes`, unless it has changed since it was saved.
     async fn delete_larger(
         &self,
         namespace: &Namespace,
-        sizes: &[(Blob, u64)],
-        deleted: &mut DeletedKeys,
+        records: &[&ExportedRecord],
+        (sizes, states): (&[u64], &[KeyState]),
+        deleted: &mut NamedKeys,
     ) -> Result<(), StepError> {
-        let replies =
-            self.execute_commands(size_request(namespace, sizes.iter().map(|(key, _)| key))).await?;
+        let keys = || records.iter().map(|record| &record.key);
+        let versions = self.versions_of(namespace, keys()).await?;
         let mut larger = Vec::new();
-        for ((key, bytes), reply) in sizes.iter().zip(replies) {
-            if size_in(reply).map_err(StepError::Refused)? > *bytes {
-                deleted.add(namespace, key);
-                larger.push(key);
+        for (place, reply) in self.execute(size_request(namespace, keys())).await?.into_iter().enumerate() {
+            let is_saved = [KeyState::Begun, KeyState::Saved(versions[place])].contains(&states[place]);
+            if is_saved && size_in(reply).map_err(StepError::Refused)? > sizes[place] {
+                larger.push((&records[place].key, versions[place]));
             }
         }
-        let request = delete_request(namespace, larger.into_iter());
-        let replies = self.execute_commands(request).await?;
-        replies.into_iter().try_for_each(|reply| reply.map(drop)).map_err(StepError::Refused)
-    }
-
-    async fn execute_commands(
-        &self,
-        request: ControlRequest,
-    ) -> Result<Vec<Result<Blob, String>>, StepError> {
-        self.stop_if_requested()?;
-        match self.ask_any(&request, PAGE_TIMEOUT).await? {
-            ControlReply::Executed(replies) => Ok(replies),
-            other => Err(unexpected_reply("commands on keys", &other)),
+        let request = execution(larger.iter().map(|(key, version)| delete_at(namespace, key, *version)));
+        for ((key, _), reply) in larger.iter().zip(self.execute(request).await?) {
+            if is_applied(reply).map_err(StepError::Refused)? {
+                deleted.add(namespace, key);
+            }
         }
+        Ok(())
     }
 
-    /// Removes the records that the cluster already has. A tablet that was full before the restore has
-    /// refused its records, and would refuse those of the undo too.
-    async fn drop_unchanged(
+    /// Returns for each record whether it is the whole present value of its key.
+    pub(super) async fn are_present(
         &self,
         namespace: &Namespace,
-        records: &mut Vec<ExportedRecord>,
-    ) -> Result<(), StepError> {
-        let mut keys: Vec<Blob> =
-            records.iter().filter(|item| !item.continues).map(|item| item.key.clone()).collect();
-        keys.dedup();
-        // Only the keys that consist of one record are compared.
-        let mut present = BTreeMap::new();
+        records: &[&ExportedRecord],
+    ) -> Result<Vec<bool>, StepError> {
+        let (keys, mut present) = (Vec::from_iter(records.iter().map(|it| it.key.clone())), BTreeMap::new());
         self.export_keys(namespace, &keys, |page| {
             for record in &page.records {
                 present.insert(record.key.to_bytes().ok(), (!record.continues).then(|| record.clone()));
@@ -274,22 +227,9 @@ impl Servers<'_> {
             Ok(())
         })
         .await?;
-        records
-            .retain(|record| present.remove(&record.key.to_bytes().ok()).flatten().as_ref() != Some(record));
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_failed_undo_names_the_deleted_keys_and_the_backup_that_has_them() {
-        let mut deleted = DeletedKeys::default();
-        (0..12).for_each(|number| deleted.add(&Namespace::default(), &Blob::Text(format!("k{number}"))));
-        let text = deleted.explain("OOM", "undo-1");
-        assert!(text.contains("deleted 12 keys: \"k0\" in default,") && !text.contains("k10"), "{text}");
-        assert!(text.contains("The backup undo-1 still has") && text.ends_with("run resume"), "{text}");
+        let is_present = |record: &&ExportedRecord| {
+            present.remove(&record.key.to_bytes().ok()).flatten().as_ref() == Some(*record)
+        };
+        Ok(records.iter().map(is_present).collect())
     }
 }

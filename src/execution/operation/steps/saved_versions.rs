@@ -1,0 +1,119 @@
+//! Remembers, for each key of a live restore, the version that its undo backup has saved.
+//!
+//! The file lies beside the operation's journal, so `resume` finds it. It has a big-endian u64 for each key,
+//! in the order of the backup. The restore overwrites a key's version with its progress.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::{Blob, ExportedRecord};
+use dkc_platform::durable_file::{self, PRIVATE_MODE};
+
+use super::StepError;
+use super::servers::Servers;
+use crate::local::store::journal_dir_for;
+
+const BEGUN: u64 = u64::MAX - 1;
+const DONE: u64 = u64::MAX;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyState {
+    /// The undo has the value of this version. It is 0 for an absent key.
+    Saved(u64),
+    /// The restore has replaced the saved value with a part of its own.
+    Begun,
+    Done,
+}
+
+pub(super) struct SavedVersions {
+    path: PathBuf,
+    file: File,
+}
+
+impl SavedVersions {
+    fn path(servers: &Servers<'_>) -> PathBuf {
+        journal_dir_for(servers.authority_dir).join(format!("{}.versions", servers.operation))
+    }
+
+    pub fn create(servers: &Servers<'_>) -> Result<SavedVersions, StepError> {
+        let path = SavedVersions::path(servers);
+        let file = durable_file::create_new(&path, PRIVATE_MODE).map_err(|error| failure(&path, &error))?;
+        Ok(SavedVersions { path, file })
+    }
+
+    pub fn open(servers: &Servers<'_>) -> Result<SavedVersions, StepError> {
+        let path = SavedVersions::path(servers);
+        let file = OpenOptions::new().read(true).write(true).open(&path);
+        Ok(SavedVersions { file: file.map_err(|error| failure(&path, &error))?, path })
+    }
+
+    /// Returns the states of `count` keys, beginning with the key of the number `first`.
+    pub fn read(&self, first: u64, count: usize) -> Result<Vec<KeyState>, StepError> {
+        let mut bytes = vec![0; 8 * count];
+        self.file.read_exact_at(&mut bytes, 8 * first).map_err(|error| failure(&self.path, &error))?;
+        let state = |bytes: &[u8; 8]| match u64::from_be_bytes(*bytes) {
+            BEGUN => KeyState::Begun,
+            DONE => KeyState::Done,
+            version => KeyState::Saved(version),
+        };
+        Ok(bytes.as_chunks().0.iter().map(state).collect())
+    }
+
+    pub fn write(&self, first: u64, states: &[KeyState]) -> Result<(), StepError> {
+        let number = |state: &KeyState| match state {
+            KeyState::Saved(version) => *version,
+            KeyState::Begun => BEGUN,
+            KeyState::Done => DONE,
+        };
+        let bytes: Vec<u8> = states.iter().map(number).flat_map(u64::to_be_bytes).collect();
+        self.file.write_all_at(&bytes, 8 * first).map_err(|error| failure(&self.path, &error))
+    }
+
+    pub fn sync(&self) -> Result<(), StepError> {
+        let synced = self.file.sync_all().and_then(|()| durable_file::sync_directory_of(&self.path));
+        synced.map_err(|error| failure(&self.path, &error))
+    }
+
+    /// A file that remains does no harm.
+    pub fn remove(self) {
+        let _ = std::fs::remove_file(self.path);
+    }
+}
+
+fn failure(path: &std::path::Path, error: &io::Error) -> StepError {
+    StepError::Refused(format!("cannot use {}: {error}; run the restore again", path.display()))
+}
+
+/// Numbers the keys of a backup. Consecutive records of one key share its number, even if a collection starts
+/// again because it changed while an undo backup read it.
+#[derive(Default)]
+pub(super) struct KeyNumbers {
+    previous: Option<(Namespace, Blob)>,
+    count: u64,
+}
+
+impl KeyNumbers {
+    /// Groups a batch by key, and returns the number of the first group's key. That key may have begun in an
+    /// earlier batch.
+    pub fn group<'r>(
+        &mut self,
+        namespace: &Namespace,
+        records: &'r [ExportedRecord],
+    ) -> (u64, Vec<&'r [ExportedRecord]>) {
+        let groups: Vec<_> = records.chunk_by(|one, next| one.key == next.key).collect();
+        let first =
+            self.count - u64::from(records.first().is_some_and(|record| self.is_last(namespace, record)));
+        self.count = first + groups.len() as u64;
+        self.previous =
+            records.last().map(|record| (namespace.clone(), record.key.clone())).or(self.previous.take());
+        (first, groups)
+    }
+
+    /// Returns whether the record belongs to the last key so far.
+    pub fn is_last(&self, namespace: &Namespace, record: &ExportedRecord) -> bool {
+        self.previous.as_ref().is_some_and(|(name, key)| name == namespace && *key == record.key)
+    }
+}
