@@ -63,7 +63,7 @@ pub struct Args {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Field {
-    /// No upstream any more: all has moved
+    /// No upstream any more; the keys that only it has are no longer served
     Upstream,
     /// No password and no TLS: the pair listens on loopback
     Password,

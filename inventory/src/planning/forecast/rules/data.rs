@@ -1,8 +1,18 @@
-//! Requires the confirmation word for a plan that deletes data.
+//! Requires the confirmation word for a plan that deletes data, or leaves it out of reach or unprotected.
+
+use dkc_cluster::config::{NodeFile, Pair, layout};
 
 use super::{RuleInputs, Verdict};
+use crate::planning::{HostAction, Step};
+use crate::wanted::model::NodeName;
 
 pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
+    case.plan
+        .steps
+        .iter()
+        .filter_map(|step| pair_losses(case, step))
+        .flatten()
+        .for_each(|line| verdict.confirm(line));
     let (name, deleted) = (&case.timeline.cluster, &case.timeline.deleted);
     verdict.needs_word |= case.timeline.is_promoted_by_force || !deleted.is_empty();
     let members = case.inventory.servers_of(name);
@@ -15,4 +25,33 @@ pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
         let verb = if members.contains(node) { "holds" } else { "held when it was removed" };
         format!("deletes the data that {node} {verb}")
     }));
+}
+
+/// Describes the upstreams and passwords that a step removes from a slave's configuration.
+fn pair_losses(case: &RuleInputs<'_>, step: &Step) -> Option<Vec<String>> {
+    let name = &case.timeline.cluster;
+    let node =
+        step.node.as_ref().filter(|node| matches!(node, NodeName::Slave(cluster, _) if cluster == name))?;
+    let HostAction::WriteFile { path, text, .. } = step.action.on_host()? else { return None };
+    let after = NodeFile::parse(text, layout::CONFIG).ok().filter(|_| path.ends_with(layout::CONFIG))?.config;
+    let before = case.observed.node(node)?.written_config()?;
+    let mut lines = Vec::new();
+    for old in before.pairs() {
+        let (listen, namespace) = (&old.listen, &old.namespace);
+        let successors = || after.pairs().iter().filter(|new| new.namespace == *namespace);
+        if old.upstream.is_some()
+            && successors().next().is_some()
+            && successors().all(|new| new.upstream.is_none())
+        {
+            lines.push(format!(
+                "{listen} of {node} no longer serves the keys that only its upstream has; from a Redis, data migrate \
+                 --keep-existing copies them"
+            ));
+        }
+        let is_opened = |new: &Pair| new.listen == *listen && new.password_sha256.is_none();
+        if old.password_sha256.is_some() && successors().any(is_opened) {
+            lines.push(format!("{listen} of {node} serves {namespace} without a password"));
+        }
+    }
+    Some(lines)
 }
