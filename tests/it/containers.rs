@@ -150,6 +150,33 @@ fn two_stores_run_side_by_side_with_the_arguments_of_redis_server() {
 
 #[test]
 #[ignore = "needs Redis"]
+fn a_new_store_loads_all_databases_of_a_redis_once() {
+    let (loopback, redis) = (Loopback::bare(0), crate::export::Redis::start());
+    let (old, directory) = (redis.port.to_string(), loopback.stage.state().join("store"));
+    std::fs::create_dir_all(&directory).unwrap();
+    let save = || {
+        assert_eq!(ask(&old, "save"), "OK");
+        std::fs::copy(redis.directory.path().join("dump.rdb"), directory.join("dump.rdb")).unwrap();
+    };
+    ask(&old, "set order paid ex 9999");
+    ask(&old, "-n 3 eval \"for i = 1, 9000 do redis.call('rpush', 'jobs', ('x'):rep(300)) end\" 0");
+    ask(&old, "function load \"#!lua name=shop\nredis.register_function('one', function() end)\"");
+    save();
+    let refusal = loopback.exits(&format!("serve --redis {} --dir {}", free_port(), directory.display()), 78);
+    assert!(refusal.contains("would leave out 1 function library"), "{refusal}");
+    ask(&old, "function flush");
+    save();
+
+    let mut store = Foreground::start(&loopback, "serve", "store");
+    assert_eq!([ask(&store.redis, "-n 3 llen jobs"), ask(&store.redis, "persist order")], ["9000", "1"]);
+    assert_eq!(ask(&store.redis, "getset order sent"), "paid");
+    store.terminate();
+    assert!(store.child.wait().unwrap().success());
+    assert_eq!(ask(&Foreground::start(&loopback, "serve", "store").redis, "get order"), "sent");
+}
+
+#[test]
+#[ignore = "needs Redis"]
 fn the_image_takes_bare_options_and_a_password_from_a_variable() {
     let (loopback, port) = (Loopback::bare(0), free_port());
     let options = format!("--port {port} --dir {}", loopback.stage.state().join("store").display());
@@ -420,7 +447,7 @@ fn the_image_runs_in_both_roles_without_privileges_on_a_read_only_root() {
     lab.sh("admin", &unpack).ok();
     let sidecar = "USER=1234 /run/secrets/dkc=/root/secret";
     for (role, options, command, user) in
-        [("serve", "", "", "65532"), ("sidecar", sidecar, "-- sidecar", "1234")]
+        [("serve", "", "", "65532"), ("sidecar", sidecar, "-- sidecar --memcached 11211", "1234")]
     {
         let container = format!("{project}/tests/lab/container /root/bundle /data=/root/{role} {options}");
         let lab = &lab;

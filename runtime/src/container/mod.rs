@@ -6,10 +6,11 @@
 mod node;
 mod one_node;
 mod redis_conf;
+mod redis_data;
 mod serve;
 mod sidecar;
 mod signals;
 
 pub use redis_conf::is_tuning_directive;
-pub use serve::{ServeArguments, serve};
+pub use serve::{ServeArguments, is_in_image, serve};
 pub use sidecar::{SidecarArguments, sidecar};

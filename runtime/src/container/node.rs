@@ -42,7 +42,7 @@ pub struct CommonArguments {
     /// Port for the Redis protocol, or off (default: 6379)
     #[arg(long, value_name = "PORT", env = "DKC_REDIS_LISTEN", value_parser = port)]
     pub redis: Option<Port>,
-    /// Port for the memcached protocol, or off (default: 11211)
+    /// Port for the memcached protocol, or off (default: 11211; off for a sidecar with a Redis port)
     #[arg(long, value_name = "PORT", env = "DKC_MEMCACHED_LISTEN", value_parser = port)]
     pub memcached: Option<Port>,
     /// Start nothing. Exit with 0 if the process in this directory is ready, and otherwise with 1

@@ -20,7 +20,8 @@ use dkc_server::StartError;
 
 use super::node::{self, CommonArguments, Port, REDIS_PORT, RunningNode, invalid, unwritable};
 use super::one_node;
-use super::redis_conf::RedisConf;
+use super::redis_conf::{RedisConf, Variables, check_mounts};
+use super::redis_data::RedisData;
 use super::signals::Signals;
 use crate::cli::{Failure, run_on_threads};
 use crate::host_size::{self, SizeSource};
@@ -29,6 +30,8 @@ use crate::host_size::{self, SizeSource};
 const EXIT_USAGE: i32 = 2;
 /// The password has no option of dkc's own, because `ps` shows options.
 const PASSWORD_VARIABLE: &str = "DKC_PASSWORD";
+/// The container image sets this variable.
+const IMAGE_VARIABLE: &str = "DKC_IN_IMAGE";
 const SERVER_DIR: &str = "server";
 const SLAVE_DIR: &str = "slave";
 /// Redis clients get one slot, so that every command works as on a standalone Redis.
@@ -59,7 +62,7 @@ pub struct ServeArguments {
     dir: Option<PathBuf>,
     #[command(flatten)]
     common: CommonArguments,
-    /// Address to listen on. Without a password, anyone who can reach it can read and change the data
+    /// Address to listen on. Outside the image, any but loopback needs a password or --protected-mode no
     #[arg(long, value_name = "ADDRESS", env = "DKC_BIND", default_value = "127.0.0.1")]
     bind: IpAddr,
     /// Answer the clients of Redis Cluster (cluster), or of a Sentinel with a master of this name
@@ -85,9 +88,15 @@ fn with_port(word: &str) -> Result<NodeAddress, String> {
     if has_port { Ok(address) } else { Err("expected a host and a port, such as dkc:6379".into()) }
 }
 
+/// Returns whether this process runs in dkc's container image.
+pub fn is_in_image() -> bool {
+    std::env::var_os(IMAGE_VARIABLE).is_some_and(|value| !value.is_empty())
+}
+
 /// Runs `dkc serve` to its end.
 pub fn serve(mut arguments: ServeArguments) -> ExitCode {
-    let mut conf = match RedisConf::read(&arguments.redis_server) {
+    let variables: Variables<'_> = &|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
+    let mut conf = match RedisConf::read(&arguments.redis_server, is_in_image().then_some(variables)) {
         Ok(conf) => conf,
         Err(message) => return Failure { message, status: EXIT_USAGE }.report(),
     };
@@ -104,21 +113,6 @@ pub fn serve(mut arguments: ServeArguments) -> ExitCode {
         conf.dir.clone().unwrap_or_default().join(format!("dkc-data-{}", port.unwrap_or(0)))
     });
     node::main(&arguments.common, &root.join(SLAVE_DIR), || run(&arguments, &conf, &root))
-}
-
-/// Refuses to create an empty store where Redis would have loaded data.
-fn check_no_redis_data(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), Failure> {
-    let directory = arguments.dir.as_deref().or(conf.dir.as_deref()).unwrap_or(Path::new("."));
-    let is_new = !root.join(SERVER_DIR).exists();
-    let Some(file) = conf.data_file_in(directory).filter(|_| is_new) else { return Ok(()) };
-    let problem = format!("serve does not load the data of Redis in {}", file.display());
-    if conf.is_given {
-        return Err(invalid(format!(
-            "{problem}; choose another --dir, and copy the keys with Redis's MIGRATE"
-        )));
-    }
-    eprintln!("note: {problem}");
-    Ok(())
 }
 
 /// Returns the parameters that suit the container. Without a memory limit, the store shares its machine with
@@ -176,6 +170,9 @@ fn addresses(default: IpAddr, conf: &RedisConf) -> Result<Vec<IpAddr>, Failure> 
     if all.contains(&IpAddr::V6(Ipv6Addr::UNSPECIFIED)) {
         all.retain(|ip| ip.is_ipv6() || !ip.is_unspecified());
     }
+    if conf.requires_password && conf.password.is_none() {
+        return Err(invalid("ALLOW_EMPTY_PASSWORD requires a password; set DKC_PASSWORD"));
+    }
     if conf.is_protected && conf.password.is_none() && !all.iter().all(IpAddr::is_loopback) {
         return Err(invalid(
             "protected-mode admits only local clients; add --bind 127.0.0.1, --requirepass PASSWORD or \
@@ -209,7 +206,10 @@ fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), 
     // A later value replaces an earlier one.
     let settings = [fitted_parameters()?, all_parameters(&arguments.parameter, conf)?].concat();
     let (parameters, added) = parse_parameters(&settings)?;
-    check_no_redis_data(arguments, conf, root)?;
+    if is_in_image() {
+        let file = Path::new(arguments.redis_server.first().map_or("", String::as_str));
+        check_mounts(Path::new("/"), &[root, file]).map_err(invalid)?;
+    }
     for note in conf.notes() {
         eprintln!("note: {note}");
     }
@@ -221,6 +221,8 @@ fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), 
     let (server_dir, slave_dir) = (root.join(SERVER_DIR), root.join(SLAVE_DIR));
     std::fs::create_dir_all(root.join(layout::RUN_DIR)).map_err(unwritable(root))?;
     let _lock = DirectoryLock::take(&root.join(layout::DAEMON_LOCK)).map_err(StartError::from)?;
+    let file = conf.data_file_in(arguments.dir.as_deref().or(conf.dir.as_deref()).unwrap_or(Path::new(".")));
+    let data = RedisData::find(file, (root, &server_dir), parameters.value_max_bytes as usize)?;
     let server = one_node::server_config(&server_dir, parameters)?;
     let slave = one_node::slave_config(&server, pairs);
     one_node::write([(&server_dir, &server), (&slave_dir, &slave)], &added)?;
@@ -230,13 +232,14 @@ fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), 
     run_on_threads(
         &role,
         added.worker_threads(),
-        run_nodes(root, &signals, (server_dir, server), (slave_dir, slave)),
+        run_nodes(root, &signals, data, (server_dir, server), (slave_dir, slave)),
     )?
 }
 
 async fn run_nodes(
     root: &Path,
     signals: &Signals,
+    data: Option<RedisData>,
     server: (PathBuf, NodeConfig),
     slave: (PathBuf, NodeConfig),
 ) -> Result<(), Failure> {
@@ -256,6 +259,20 @@ async fn run_nodes(
         None => return server_node.stop().await,
     }
     one_node::remove_added_parameters(&root.join(SERVER_DIR))?;
+    if let Some(data) = data {
+        let (directory, namespace) = (root.join(SERVER_DIR), REDIS_NAMESPACE.parse().map_err(invalid)?);
+        let loading = tokio::task::spawn_blocking(move || data.load(&directory, &namespace));
+        let loaded = async {
+            tokio::select! {
+                loaded = loading => Some(loaded.unwrap_or_else(|error| Err(Failure::new(error.to_string())))),
+                () = &mut signal => None,
+            }
+        };
+        match server_node.run_while_alive(loaded).await? {
+            Some(Ok(())) => {}
+            ended => return server_node.stop().await.and(ended.unwrap_or(Ok(()))),
+        }
+    }
     let listeners: Vec<String> =
         slave.1.pairs().iter().map(|pair| format!("{} on {}", pair.protocol, pair.listen)).collect();
     let (mut slave_node, directory) = (RunningNode::start(&slave.0, slave.1), slave.0);
@@ -290,14 +307,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bind_and_protected_mode_restrict_the_default_address_of_the_image() {
+    fn bind_and_protected_mode_restrict_the_default_address() {
         for (line, want) in [
             ("--bind localhost --protected-mode yes", Some("[127.0.0.1]")),
-            ("--bind * ::*", Some("[::]")),
+            ("--bind * ::* --protected-mode no", Some("[::]")),
             ("--protected-mode yes --requirepass p", Some("[0.0.0.0]")),
             ("--protected-mode yes", None),
+            ("--bind 0.0.0.0", None),
+            ("--protected-mode no", Some("[0.0.0.0]")),
         ] {
-            let conf = RedisConf::read(&line.split(' ').map(String::from).collect::<Vec<_>>()).unwrap();
+            let conf = RedisConf::read(&line.split(' ').map(String::from).collect::<Vec<_>>(), None).unwrap();
             let found = addresses(IpAddr::from([0_u8; 4]), &conf).ok().map(|all| format!("{all:?}"));
             assert_eq!(found.as_deref(), want, "{line}");
         }

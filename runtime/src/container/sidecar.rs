@@ -16,7 +16,7 @@ use dkc_platform::retry::Retry;
 use dkc_platform::{confine, durable_file};
 use dkc_server::StartError;
 
-use super::node::{self, CommonArguments, DRAINING, RunningNode, invalid, unwritable};
+use super::node::{self, CommonArguments, DRAINING, Port, RunningNode, invalid, unwritable};
 use super::signals::Signals;
 use crate::cli::{Failure, join_now, run_on_threads};
 use crate::join::{WantedPair, read_token};
@@ -62,7 +62,11 @@ pub struct SidecarArguments {
 }
 
 /// Runs `dkc sidecar` to its end.
-pub fn sidecar(arguments: SidecarArguments) -> ExitCode {
+pub fn sidecar(mut arguments: SidecarArguments) -> ExitCode {
+    // Both ports serve one namespace, so memcached's `flush_all` would erase the Redis keys.
+    if !matches!(arguments.common.redis, Some(Port(None))) {
+        arguments.common.memcached.get_or_insert(Port(None));
+    }
     node::main(&arguments.common, &arguments.dir.join(SLAVE_DIR), || run(&arguments))
 }
 

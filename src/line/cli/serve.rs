@@ -2,19 +2,14 @@
 
 use std::ffi::OsString;
 
+pub(crate) use dkcd::container::is_in_image;
+
 use crate::words::arguments::Secret;
 
 /// The id of the argument of `serve` that receives them.
 const REDIS_SERVER: &str = "redis_server";
 /// The options that Redis has too, with values that dkc's parser would refuse.
 const OPTIONS_SHARED_WITH_REDIS: [&str; 2] = ["--bind", "--timeout"];
-
-/// The container image sets this variable.
-const IN_IMAGE: &str = "DKC_IN_IMAGE";
-
-pub(crate) fn is_in_image() -> bool {
-    std::env::var_os(IN_IMAGE).is_some_and(|value| !value.is_empty())
-}
 
 /// Marks the arguments of `redis-server` as secret, because a password may be among them. The crate that
 /// defines `serve` does not know [`Secret`].

@@ -3,6 +3,7 @@
 //! *Invariant:* a directive is applied, refused, or reported as having no effect. No message repeats the
 //! values of a directive, because a password may be among them.
 
+mod image;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -20,14 +21,16 @@ use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::{DATABASES, Parameter, PasswordHash, Setting};
 use dkc_resp::acl::User;
 use dkc_resp::units::size_bytes;
+pub use image::{Variables, check_mounts};
 use syntax::Directive;
 pub use unsupported::is_tuning_directive;
 
 const FILE_MAX_BYTES: u64 = 4 << 20;
 /// The smallest quota.
 const MAXMEMORY_MIN_BYTES: u64 = 1_000_000;
-/// The default names of Redis's data files.
-const DATA_FILES: [&str; 3] = ["dump.rdb", "appendonly.aof", "appendonlydir"];
+/// The directives that name Redis's data files, with their defaults. The append-only files come first.
+const DATA_FILES: [(&str, &str); 3] =
+    [("appenddirname", "appendonlydir"), ("appendfilename", "appendonly.aof"), ("dbfilename", "dump.rdb")];
 /// The directives that add to earlier ones of the same name, instead of replacing them.
 const CUMULATIVE: [&str; 5] = ["include", "loadmodule", "rename-command", "sentinel", "user"];
 /// The modules that come with Redis 8. They add only commands, so a store without them is still safe.
@@ -48,12 +51,15 @@ pub struct BindAddress {
 /// The settings that a `redis.conf` and the options after it ask for.
 #[derive(Debug, Default, PartialEq)]
 pub struct RedisConf {
-    /// Whether there is a file, or an option other than `--bind` and `--timeout`, which dkc has too.
+    /// Whether there is a file, or an option other than those that say where dkc listens, and `--timeout`.
     pub is_given: bool,
     pub port: Option<u16>,
     pub bind: Vec<BindAddress>,
     pub password: Option<PasswordHash>,
+    /// Whether only loopback may be served without a password.
     pub is_protected: bool,
+    /// Whether a store without a password is refused.
+    pub requires_password: bool,
     pub dir: Option<PathBuf>,
     pub connections_max: Option<u32>,
     /// The commands that `rename-command` disables, in lower case.
@@ -63,22 +69,31 @@ pub struct RedisConf {
     maxmemory_bytes: u64,
     /// The policy of the quotas, if they evict keys.
     eviction: Option<&'static str>,
-    data_files: Vec<PathBuf>,
+    is_append_only: bool,
+    /// The names of the data files, by directive.
+    data_files: BTreeMap<String, PathBuf>,
     differences: BTreeSet<&'static str>,
     without_effect: BTreeSet<String>,
 }
 
 impl RedisConf {
-    /// Reads `[FILE] [--NAME VALUE...]...`. A later directive replaces an earlier one.
-    pub fn read(words: &[String]) -> Result<RedisConf, String> {
+    /// Reads `[FILE] [--NAME VALUE...]...`. A later directive replaces an earlier one. In the image, its
+    /// `variables` come between the file and the options.
+    pub fn read(words: &[String], variables: Option<Variables<'_>>) -> Result<RedisConf, String> {
         let path = words.first().filter(|word| !word.starts_with('-'));
-        let mut directives = match path {
-            Some(path) => syntax::parse_file(path, &read_file(path)?)?,
-            None => Vec::new(),
+        // Redis is protected by default, but its images are not.
+        let mut directives = match variables {
+            Some(_) => Vec::new(),
+            None => syntax::parse_options(&["--protected-mode=yes".into()])?,
         };
+        if let Some(path) = path {
+            directives.extend(syntax::parse_file(path, &read_file(path)?)?);
+        }
+        directives.extend(variables.map(image::directives).transpose()?.into_iter().flatten());
         directives.extend(syntax::parse_options(&words[usize::from(path.is_some())..])?);
         let mut conf = RedisConf::from_directives(&with_includes(directives, 0)?)?;
         conf.is_given |= path.is_some();
+        conf.requires_password = variables.is_some_and(image::requires_password);
         Ok(conf)
     }
 
@@ -110,7 +125,7 @@ impl RedisConf {
             [only] => Ok(only.as_slice()),
             _ => Err("expected one value; quote it if it is empty or has spaces, or write --NAME=VALUE"),
         };
-        self.is_given |= name != "bind" && name != "timeout";
+        self.is_given |= !matches!(name.as_str(), "bind" | "protected-mode" | "timeout");
         match name.as_str() {
             "port" => {
                 let port = value.parse::<u16>().ok().filter(|port| *port > 0);
@@ -127,7 +142,7 @@ impl RedisConf {
             "protected-mode" => self.is_protected = yes_or_no(&value)?,
             "dir" => self.dir = Some(OsStr::from_bytes(single?).into()),
             "dbfilename" | "appendfilename" | "appenddirname" => {
-                self.data_files.push(OsStr::from_bytes(single?).into());
+                self.data_files.insert(name.clone(), OsStr::from_bytes(single?).into());
             }
             "maxclients" => {
                 let parameter = Parameter::named("connections_max").expect("it is in the table");
@@ -170,7 +185,7 @@ impl RedisConf {
                 if name == "save" {
                     check_save_points(&value)?;
                 } else {
-                    yes_or_no(&value)?;
+                    self.is_append_only = yes_or_no(&value)?;
                 }
                 self.differences.insert("save and appendonly change nothing: dkc keeps every write on disk");
             }
@@ -207,10 +222,12 @@ impl RedisConf {
             .then(|| format!("{}:{}", self.maxmemory_bytes, self.eviction.unwrap_or("refuse")))
     }
 
-    /// Returns a file in this directory that Redis might have loaded.
+    /// Returns the data of Redis in this directory. If it has both kinds, `appendonly` decides, as in Redis.
     pub fn data_file_in(&self, directory: &Path) -> Option<PathBuf> {
-        let names = self.data_files.iter().cloned().chain(DATA_FILES.map(PathBuf::from));
-        let names = names.filter(|name| name.file_name().is_some());
+        let mut names =
+            DATA_FILES.map(|(key, usual)| self.data_files.get(key).map_or(usual.as_ref(), PathBuf::as_path));
+        names.rotate_right(usize::from(!self.is_append_only));
+        let names = names.into_iter().filter(|name| name.file_name().is_some());
         names.map(|name| directory.join(name)).find(|path| path.exists())
     }
 

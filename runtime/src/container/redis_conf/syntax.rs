@@ -70,6 +70,15 @@ pub fn parse_options(words: &[String]) -> Result<Vec<Directive>, String> {
     Ok(directives)
 }
 
+/// Parses a variable that holds options. They are located by the variable's name, because any word may be a
+/// part of a password.
+pub fn parse_variable(name: &str, options: &str) -> Result<Vec<Directive>, String> {
+    let words = split(name, options.as_bytes())?;
+    let words = Vec::from_iter(words.iter().map(|word| String::from_utf8_lossy(word).into_owned()));
+    let directives = parse_options(&words).map_err(|_| format!("{name}: expected --NAME VALUE"))?;
+    Ok(directives.into_iter().map(|directive| Directive { place: name.into(), ..directive }).collect())
+}
+
 fn split(place: &str, line: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     let words = inline::words(line).ok_or_else(|| format!("{place}: unbalanced quotes"))?;
     Ok(words.iter().map(|word| word.to_vec()).collect())

@@ -10,7 +10,79 @@ fn file(text: &[u8]) -> Result<RedisConf, String> {
 
 /// Reads arguments that are separated by `|`.
 fn options(line: &str) -> Result<RedisConf, String> {
-    RedisConf::read(&line.split('|').map(String::from).collect::<Vec<_>>())
+    RedisConf::read(&line.split('|').map(String::from).collect::<Vec<_>>(), None)
+}
+
+/// Reads variables of the form `NAME=VALUE` in the image, beside these options.
+fn in_image(variables: &[&str], options: &[&str]) -> Result<RedisConf, String> {
+    let read =
+        |name: &str| variables.iter().find_map(|it| it.strip_prefix(&format!("{name}="))).map(String::from);
+    RedisConf::read(&Vec::from_iter(options.iter().map(|word| word.to_string())), Some(&read))
+}
+
+#[test]
+fn the_variables_of_other_images_are_applied_or_refused() {
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(secret.path(), "s e\n").unwrap();
+    let from_file = format!("REDIS_PASSWORD_FILE={}", secret.path().display());
+    for variable in [
+        "REDIS_PASSWORD=s e",
+        "VALKEY_PASSWORD=s e",
+        &from_file,
+        "REDIS_ARGS=--save 60 1 --requirepass 's e'",
+        "VALKEY_EXTRA_FLAGS=--requirepass \"s e\"",
+    ] {
+        assert_eq!(
+            in_image(&[variable], &[]).unwrap().password,
+            Some(PasswordHash::of(b"s e")),
+            "{variable}"
+        );
+    }
+    let overridden = in_image(&["REDIS_PASSWORD=unused"], &["--requirepass", "p"]).unwrap();
+    assert_eq!(overridden.password, Some(PasswordHash::of(b"p")));
+    let variables = [
+        "REDIS_DISABLE_COMMANDS=FLUSHDB, FLUSHALL",
+        "REDIS_ALLOW_REMOTE_CONNECTIONS=no",
+        "REDIS_PORT_NUMBER=7000",
+        "REDIS_TLS_ENABLED=no",
+        "ALLOW_EMPTY_PASSWORD=no",
+    ];
+    let conf = in_image(&variables, &[]).unwrap();
+    assert_eq!(conf.disabled_commands, ["flushdb", "flushall"]);
+    assert!(conf.port == Some(7000) && conf.bind[0].ip.is_loopback() && conf.requires_password, "{conf:?}");
+    for variable in [
+        "REDIS_TLS_ENABLED=yes",
+        "VALKEY_ACLFILE=/users.acl",
+        "REDIS_REPLICATION_MODE=slave",
+        "REDIS_DATA_DIR=/elsewhere",
+        "REDIS_PASSWORD_FILE=/no/such/file",
+        "REDIS_ARGS=--user hunter2 on",
+        "REDIS_ARGS=hunter2",
+    ] {
+        let (error, name) = (in_image(&[variable], &[]).unwrap_err(), variable.split('=').next().unwrap());
+        assert!(error.contains(name) && !error.contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
+fn a_mount_of_another_image_must_be_in_use() {
+    let root = tempfile::tempdir().unwrap();
+    assert_eq!(check_mounts(root.path(), &[]), Ok(()));
+    std::fs::create_dir(root.path().join("bitnami")).unwrap();
+    assert!(check_mounts(root.path(), &["/data".as_ref()]).unwrap_err().contains("/bitnami"));
+    assert_eq!(check_mounts(root.path(), &["/bitnami/redis/data".as_ref()]), Ok(()));
+}
+
+#[test]
+fn appendonly_chooses_between_the_data_files_of_redis() {
+    let directory = tempfile::tempdir().unwrap();
+    let chosen = |line: &str| options(line).unwrap().data_file_in(directory.path());
+    let [log, snapshot] = ["appendonly.aof", "own.rdb"].map(|name| directory.path().join(name));
+    std::fs::write(&log, "").unwrap();
+    assert_eq!(chosen("--dbfilename|own.rdb"), Some(log.clone()));
+    std::fs::write(&snapshot, "").unwrap();
+    assert_eq!(chosen("--dbfilename|own.rdb"), Some(snapshot));
+    assert_eq!(chosen("--dbfilename|own.rdb|--appendonly|yes"), Some(log));
 }
 
 #[test]
@@ -197,6 +269,7 @@ fn every_spelling_gives_the_same_settings_and_damage_reveals_no_password() {
             ..RedisConf::default()
         });
         assert_eq!(file(text.as_bytes()), want, "seed {seed}: {text}");
+        let want = want.map(|conf| RedisConf { is_protected: true, ..conf });
         assert_eq!(options(&words.join("|")), want, "seed {seed}: {words:?}");
 
         let at = random.usize(..text.len());

@@ -1,0 +1,96 @@
+//! Translates the variables and mounts with which the images of Redis, Redis Stack, Valkey and Bitnami are
+//! configured.
+//!
+//! *Invariant:* a setting that concerns access or the place of data is applied or refused.
+
+use std::path::Path;
+
+use dkc_base::saved_text;
+
+use super::syntax::{self, Directive};
+
+const PREFIXES: [&str; 2] = ["REDIS_", "VALKEY_"];
+/// Each row has a variable without its prefix, the values that ask for nothing, and the equivalent of any
+/// other.
+const REFUSED: [(&str, &[&str], &str); 6] = [
+    ("ACLFILE", &[], "create the users with ACL SETUSER, which dkc stores"),
+    ("TLS_ENABLED", &["no", "false", "0"], "for TLS, use a cluster and dkc register pair --password"),
+    ("REPLICATION_MODE", &["master", "primary"], "to follow a Redis, use a cluster and dkc data migrate"),
+    ("DATA_DIR", &["/data"], "mount the volume at /data, or set DKC_DIR"),
+    ("OVERRIDES_FILE", &[], "give the file as the container's command"),
+    ("CONF_FILE", &[], "give the file as the container's command"),
+];
+/// The paths at which other images look for data or settings, each with the way to use it here.
+const MOUNTS: [(&str, &str); 3] = [
+    ("/bitnami", "mount the volume at /data, or set DKC_DIR to the directory that has the data"),
+    ("/opt/bitnami", "give the configuration file as the container's command"),
+    ("/redis-stack.conf", "give the file as the container's command"),
+];
+
+/// Looks up a variable of the environment.
+pub type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// Returns the directives that the variables stand for.
+pub(super) fn directives(variables: Variables<'_>) -> Result<Vec<Directive>, String> {
+    let mut all = Vec::new();
+    for prefix in PREFIXES {
+        let read = |suffix: &str| {
+            let name = format!("{prefix}{suffix}");
+            value(variables, &name).map(|value| value.map(|value| (name, value)))
+        };
+        for (suffix, harmless, equivalent) in REFUSED {
+            if let Some((name, _)) = read(suffix)?.filter(|(_, it)| !harmless.contains(&&*it.to_lowercase()))
+            {
+                return Err(format!("serve does not support {name}; {equivalent}"));
+            }
+        }
+        let mut add = |place: &str, name: &str, values: &[&str]| {
+            let values = values.iter().map(|value| value.as_bytes().to_vec()).collect();
+            all.push(Directive { place: place.into(), name: name.into(), values });
+        };
+        for (suffix, directive) in [("PASSWORD", "requirepass"), ("PORT_NUMBER", "port")] {
+            read(suffix)?.inspect(|(name, value)| add(name, directive, &[value]));
+        }
+        if let Some((name, commands)) = read("DISABLE_COMMANDS")? {
+            commands.split(',').for_each(|command| add(&name, "rename-command", &[command.trim(), ""]));
+        }
+        if let Some((name, _)) = read("ALLOW_REMOTE_CONNECTIONS")?.filter(|(_, value)| !is_yes(value)) {
+            add(&name, "bind", &["127.0.0.1"]);
+        }
+        for (name, options) in [read("EXTRA_FLAGS")?, read("ARGS")?].into_iter().flatten() {
+            all.extend(syntax::parse_variable(&name, &options)?);
+        }
+    }
+    Ok(all)
+}
+
+/// Returns whether the variables forbid a store without a password.
+pub(super) fn requires_password(variables: Variables<'_>) -> bool {
+    variables("ALLOW_EMPTY_PASSWORD").is_some_and(|value| !value.is_empty() && !is_yes(&value))
+}
+
+/// Refuses a mount of another image that none of the `used` paths leads to. `root` is the container's root.
+pub fn check_mounts(root: &Path, used: &[&Path]) -> Result<(), String> {
+    let is_ignored =
+        |mount: &str| root.join(&mount[1..]).exists() && !used.iter().any(|path| path.starts_with(mount));
+    match MOUNTS.into_iter().find(|(mount, _)| is_ignored(mount)) {
+        Some((mount, advice)) => Err(format!("serve would ignore {mount}; {advice}")),
+        None => Ok(()),
+    }
+}
+
+/// Returns a variable's value. As in Bitnami's images, `NAME_FILE` names a file that has it.
+fn value(variables: Variables<'_>, name: &str) -> Result<Option<String>, String> {
+    let read = |name: &str| variables(name).filter(|value| !value.is_empty());
+    let Some(path) = read(&format!("{name}_FILE")) else { return Ok(read(name)) };
+    let text = std::fs::read(&path).map(saved_text::plain);
+    match text.map(|text| String::from_utf8_lossy(&text).trim_end_matches(['\r', '\n']).to_owned()) {
+        Ok(text) if text.is_empty() => Err(format!("{name}_FILE: {path} is empty")),
+        Ok(text) => Ok(Some(text)),
+        Err(error) => Err(format!("{name}_FILE: cannot read {path}: {error}")),
+    }
+}
+
+fn is_yes(value: &str) -> bool {
+    matches!(&*value.to_lowercase(), "yes" | "true" | "1")
+}

@@ -1,0 +1,130 @@
+//! Loads the RDB or append-only files that a new store finds in its directory.
+//!
+//! *Invariant:* the store serves no client before all keys are loaded, and it never changes the files.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use dkc_archive::import::{Files, ImportError, ImportLimits};
+use dkc_base::ids::Namespace;
+use dkc_cluster::config::DATABASES;
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_platform::{clock, durable_file};
+
+use super::node::{self, invalid, unwritable};
+use crate::cli::Failure;
+
+/// This file exists in the store's directory from its creation until the load has ended.
+const UNFINISHED: &str = "loading";
+const UNFINISHED_MODE: u32 = 0o600;
+const BATCH_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The checked data of a Redis, which is yet to be loaded.
+pub struct RedisData {
+    path: PathBuf,
+    unfinished: PathBuf,
+    limits: ImportLimits,
+    databases: Vec<u32>,
+}
+
+impl RedisData {
+    /// Checks the file that Redis would load. Returns `None` if there is none, or if the store has been in
+    /// use.
+    pub fn find(
+        file: Option<PathBuf>,
+        (root, server_dir): (&Path, &Path),
+        value_max_bytes: usize,
+    ) -> Result<Option<RedisData>, Failure> {
+        let unfinished = root.join(UNFINISHED);
+        let path = match (file, unfinished.exists()) {
+            (None, true) => {
+                let advice =
+                    format!("put them back, or delete {} to use the keys so far", unfinished.display());
+                return Err(invalid(format!(
+                    "the files of Redis are gone before they were loaded; {advice}"
+                )));
+            }
+            (Some(path), is_unfinished) if is_unfinished || !server_dir.exists() => path,
+            _ => return Ok(None),
+        };
+        let limits = ImportLimits { database: None, value_max_bytes, now_ms: clock::now_ms() };
+        let mut data = RedisData { path, unfinished, limits, databases: vec![0] };
+        let left_out = data.check().map_err(|error| data.unreadable(&error))?;
+        if !left_out.is_empty() {
+            return Err(data.refusal(&format!("it would leave out {}", left_out.join("; "))));
+        }
+        durable_file::replace(&data.unfinished, b"", UNFINISHED_MODE)
+            .map_err(unwritable(&data.unfinished))?;
+        Ok(Some(data))
+    }
+
+    /// Finds the databases that have keys, and describes what cannot be loaded.
+    fn check(&mut self) -> Result<Vec<String>, ImportError> {
+        let mut files = self.open(None)?;
+        let mut reader = files.reader()?;
+        let mut source = files.source(&mut *reader);
+        source.count()?;
+        self.databases.extend(source.other_databases());
+        let mut left_out = Vec::new();
+        if source.has_excess_databases() {
+            left_out.push(format!("the databases after the first {DATABASES}"));
+        }
+        for database in &self.databases {
+            let mut files = self.open(Some(*database))?;
+            let mut reader = files.reader()?;
+            let mut source = files.source(&mut *reader);
+            source.count()?;
+            let libraries = source.take_libraries();
+            left_out.extend((*database == 0 && !libraries.is_empty()).then(|| libraries.count()));
+            left_out.extend(source.left_out());
+        }
+        Ok(left_out)
+    }
+
+    fn open(&self, database: Option<u32>) -> Result<Files, ImportError> {
+        let mut files =
+            Files::open(&self.path, ImportLimits { database: database.map(u64::from), ..self.limits })?;
+        // The check also finds commands that follow a snapshot.
+        files.check()?;
+        Ok(files)
+    }
+
+    /// Stores all databases through the server in this directory.
+    pub fn load(self, server_dir: &Path, namespace: &Namespace) -> Result<(), Failure> {
+        let unreadable = |error| self.unreadable(&error);
+        for database in &self.databases {
+            let namespace = namespace.database(*database).map_err(invalid)?;
+            let mut files = self.open(Some(*database)).map_err(unreadable)?;
+            let mut reader = files.reader().map_err(unreadable)?;
+            let (mut source, mut guard) = (files.source(&mut *reader), None);
+            while let Some(records) = source.next_batch().map_err(unreadable)? {
+                let request = ControlRequest::guarded_import(namespace.clone(), records, false, guard.take());
+                match node::send_request(server_dir, &request, BATCH_TIMEOUT) {
+                    Some(ControlReply::Imported { .. }) => {}
+                    Some(ControlReply::ImportedGuarded { guard: next, .. }) => guard = Some(next),
+                    Some(ControlReply::Error { message, .. }) => return Err(self.refusal(&message)),
+                    _ => return Err(self.refusal("the server does not answer")),
+                }
+            }
+        }
+        // If the file came back after a power cut, the old values would replace newer ones.
+        std::fs::remove_file(&self.unfinished)
+            .and_then(|()| durable_file::sync_directory_of(&self.unfinished))
+            .map_err(unwritable(&self.unfinished))?;
+        eprintln!("note: loaded {}, which serve neither updates nor reads again", self.path.display());
+        Ok(())
+    }
+
+    fn unreadable(&self, error: &ImportError) -> Failure {
+        match error {
+            ImportError::Unreadable { why, .. }
+            | ImportError::Invalid { why, .. }
+            | ImportError::Refused { why, .. } => self.refusal(why),
+            ImportError::NoDatabases => self.refusal("it is not a file of Redis"),
+        }
+    }
+
+    fn refusal(&self, reason: &str) -> Failure {
+        invalid(format!("cannot load {}: {reason}. To start without it, move it away", self.path.display()))
+    }
+}
