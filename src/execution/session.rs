@@ -291,6 +291,8 @@ impl Session {
             is_terminal: self.is_interactive && self.ui.columns().is_some(),
             is_in_transaction: self.console.is_in_transaction,
             is_script: !self.is_interactive && !self.ui.is_remote(),
+            is_confirmed: self.defaults.yes,
+            is_dry_run: self.defaults.dry_run,
             is_strict: self.ui.is_strict(),
             is_suggestion: false,
         }
@@ -309,6 +311,12 @@ impl Session {
         let first = inventory.pairs_of(cluster).min_by_key(rank).filter(|_| self.is_at_prompt);
         let chosen = self.current_namespace.clone().or(first.map(|pair| pair.namespace.clone()));
         inventory.serving_namespace(cluster, &chosen.unwrap_or_default())
+    }
+
+    /// Returns the default limit of a list that a person reads, or `None` if the output goes to a pipe or a
+    /// file.
+    pub(crate) fn screen_limit<T>(&self, limit: T) -> Option<T> {
+        (self.ui.screen().is_some() || self.ui.is_remote()).then_some(limit)
     }
 
     /// Changes the namespace of an open data prompt, or the session's namespace if none is open. `None`

@@ -365,9 +365,12 @@ fn a_bare_restart_keeps_serving_and_a_script_can_wait_for_health() {
     assert_ne!(steps("restart"), steps("restart c0"));
     let advises_rolling = |line: &str| loopback.ok(&format!("{line} --dry-run")).contains("add --rolling");
     assert!(advises_rolling("restart c0") && !advises_rolling("restart c0/1"));
-    let is_warned =
-        |line: &str| loopback.run(line).stderr.starts_with(b"warning: restart cluster names no target");
-    assert!(is_warned("restart cluster --dry-run") && !is_warned("restart c0 --dry-run"));
+    for line in
+        ["restart cluster --yes", "stop --yes", "stop slave --yes", "--yes -c stop", "exec host -- true"]
+    {
+        loopback.dkc(line).exits(2).says("needs its target");
+    }
+    assert_eq!(loopback.terminal(&["stop", "--yes"]).expect("needs its target").ends(), 2);
     loopback.ok("stop c0/2 --yes");
     let output = loopback.run("status cluster -n c0 --short --wait --timeout 1s");
     assert!(

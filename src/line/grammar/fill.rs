@@ -406,6 +406,12 @@ impl Filler<'_> {
         let inventory = &self.context.inventory;
         let is_place = entity.is_place();
         let main = unfilled_main_options(&self.outline).into_iter().find(|(arg, _)| slots::takes_hosts(arg));
+        // In `replace OLD NEW`, a host before the server would swap the two.
+        let lacks_server =
+            self.slots.server.is_some_and(|arg| arg.is_required_set() && !self.outline.has_option(arg));
+        if is_place && main.is_some() && lacks_server {
+            return Err(mistake::no_server(&mention.word));
+        }
         if is_place && (main.is_some() || self.slots.positional == Positional::Addresses) {
             let words: Words = match (entity, main) {
                 (Entity::Group(_), Some((arg, _))) if slots::is_repeatable(arg) => vec![entity.to_string()],

@@ -213,6 +213,11 @@ pub fn no_slave(target: &str) -> CommandError {
     CommandError::unchanged(&codes::UNKNOWN_NAME, format!("{target} has no slave")).next(LIST_NODES)
 }
 
+pub fn no_server(target: &str) -> CommandError {
+    CommandError::unchanged(&codes::UNKNOWN_NAME, format!("{target} has no server; name the old one first"))
+        .next(LIST_NODES)
+}
+
 pub fn no_free_host(group: &str) -> CommandError {
     CommandError::unchanged(&codes::UNKNOWN_NAME, format!("{group} has no free host"))
         .next(format!("{LIST_NODES} {group}"))

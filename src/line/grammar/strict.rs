@@ -14,27 +14,26 @@ use crate::words::spellings::has;
 use crate::words::syntax::{Mark, Outline, Positional, Syntax, slots};
 use crate::words::target::{Entity, Kind};
 
-/// Refuses a guessed change in strict mode. Any other script gets a warning if a disruptive command has no
-/// target. `typed` are the words of the line.
-pub fn check(mut reading: Reading, typed: &[String], context: &Context) -> Result<Reading, CommandError> {
+/// Refuses a guessed change in strict mode. A disruptive command needs its target in any mode, unless the
+/// operator is asked. `typed` are the words of the line.
+pub fn check(reading: Reading, typed: &[String], context: &Context) -> Result<Reading, CommandError> {
     let is_strict = context.is_strict || asks_for_strict(typed);
-    let may_warn = context.is_script && !context.inventory.clusters.is_empty();
-    let is_checked = |line: &&Words| is_strict || may_warn && is_disruptive(line);
+    let skips_question = |line: &[String]| {
+        let settings = parse_any_line(line).map(|line| line.settings).unwrap_or_default();
+        (context.is_script || context.is_confirmed || settings.yes)
+            && !settings.dry_run
+            && !context.is_dry_run
+    };
+    let has_clusters = !context.inventory.clusters.is_empty();
+    let is_checked = |line: &&Words| is_strict || has_clusters && is_disruptive(line) && skips_question(line);
     let is_change = |line: &&Words| {
         parse_any_line(line).is_ok_and(|line| matches!(line.command.kind(), Effect::Local | Effect::Remote))
     };
     let changes = reading.lines.iter().filter(is_checked).filter(is_change);
     let changes: Vec<Outline> = changes.filter_map(|line| path::recognise(line, context)).collect();
-    for outline in &changes {
-        if has_target(outline, context) {
-            continue;
-        } else if is_strict {
-            return Err(missing_target(outline, context));
-        }
-        reading.warnings.push(format!(
-            "{} names no target, so it applies to all; --strict refuses such a line",
-            outline.name()
-        ));
+    if let Some(outline) = changes.iter().find(|outline| !has_target(outline, context)) {
+        let when = if is_strict { "in strict mode" } else { "in a script and with --yes" };
+        return Err(missing_target(outline, context, when));
     }
     let exact: Vec<Outline> = changes.iter().map(|outline| with_exact_names(outline, context)).collect();
     let has_exact_names = exact.iter().zip(&changes).all(|(exact, read)| exact.bare == read.bare);
@@ -107,16 +106,14 @@ fn with_exact_names(outline: &Outline, context: &Context) -> Outline {
     exact
 }
 
-fn missing_target(outline: &Outline, context: &Context) -> CommandError {
+fn missing_target(outline: &Outline, context: &Context, when: &str) -> CommandError {
     let mut named = outline.clone();
     let cluster = outline.slots().cluster.zip(context.likely_cluster());
     named.options.extend(cluster.map(|(arg, name)| (arg, vec![name.to_string()])));
     let guess = cluster.and_then(|_| guess::as_dry_run(named.to_words(), context));
     let lines: Words = guess.into_iter().chain([format!("help {}", outline.name())]).collect();
-    let error = CommandError::unchanged(
-        &codes::NOT_STRICT,
-        format!("{} needs its target in strict mode", outline.name()),
-    );
+    let error =
+        CommandError::unchanged(&codes::NOT_STRICT, format!("{} needs its target {when}", outline.name()));
     let letter = outline.slots().cluster.and_then(Arg::get_short);
     error.causes(letter.map(|letter| format!("the line has no -{letter} CLUSTER"))).next(lines.join("\n"))
 }

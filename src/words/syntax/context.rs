@@ -19,6 +19,10 @@ pub struct Context {
     pub is_in_transaction: bool,
     /// Whether nobody reads a plan before it runs.
     pub is_script: bool,
+    /// Whether `--yes` applies to all lines.
+    pub is_confirmed: bool,
+    /// Whether `--dry-run` applies to all lines.
+    pub is_dry_run: bool,
     /// Whether a change needs its target and its full form.
     pub is_strict: bool,
     /// Whether the line is one that an error wants to offer. Its own errors then offer nothing.

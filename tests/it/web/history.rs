@@ -8,7 +8,7 @@ use crate::loopback::Loopback;
 #[test]
 fn load_and_events_outlive_a_restart() {
     let loopback = Loopback::running(1);
-    loopback.ok("-y -c 'data set hot-key 1; data set hot-key 2; restart cluster'");
+    loopback.ok("-y -c 'data set hot-key 1; data set hot-key 2; restart cluster -n c0'");
     let past = serde_json::from_str::<Value>(&loopback.ok("status --since 1d -o jsonl")).unwrap();
     let slot = slot_of(&Default::default(), b"hot-key").0;
     let sum = |steps: &Value, of: &dyn Fn(&Value) -> Option<u64>| {
@@ -26,6 +26,6 @@ fn load_and_events_outlive_a_restart() {
     let mut shell = loopback.prompt();
     shell.line("top").expect_screen("d day").type_text("d").expect_screen("c0-0: stopped");
     shell.type_text("d").expect_screen("d day").type_text("q").prompt();
-    loopback.ok("stop cluster --yes");
+    loopback.ok("stop cluster -n c0 --yes");
     assert!(loopback.ok("status --since 3h").contains("missing: c0-0: "));
 }
