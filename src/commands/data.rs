@@ -8,6 +8,7 @@ mod companion;
 mod export;
 mod export_rdb;
 mod export_sink;
+mod export_snapshot;
 mod forms;
 mod import;
 mod keys;
@@ -183,9 +184,10 @@ pub enum DataCommand {
         /// Also print its sub-keys, and theirs
         #[arg(long, conflicts_with_all = ["long", "raw"])]
         all: bool,
-        /// Maximum number of elements of a list, hash, set, sorted set or stream
-        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=collections::ELEMENTS_MAX))]
-        limit: u32,
+        /// Maximum number of elements of a list, hash, set, sorted set or stream (default: 100 on a terminal,
+        /// otherwise all)
+        #[arg(long, value_parser = clap::value_parser!(u32).range(1..=collections::ELEMENTS_MAX))]
+        limit: Option<u32>,
         #[command(flatten)]
         style: Style,
         #[command(flatten)]
@@ -269,9 +271,9 @@ pub enum DataCommand {
         /// Only keys with this prefix
         #[arg(long, value_name = "TEXT")]
         prefix: Option<String>,
-        /// Maximum number of keys
-        #[arg(long, default_value_t = 1000)]
-        limit: u32,
+        /// Maximum number of keys (default: 1000 on a terminal, otherwise all)
+        #[arg(long)]
+        limit: Option<u32>,
     },
     /// Count keys and bytes
     #[command(add = Syntax::new().verbs("count").search("size"))]

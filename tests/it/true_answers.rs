@@ -19,12 +19,12 @@ fn show(answer: &Answer) -> String {
 }
 
 /// Sends commands that are separated by ` ; ` as one pipeline, and returns their answers.
-fn pipe(client: &mut Client, line: &str) -> Vec<String> {
+pub fn pipe(client: &mut Client, line: &str) -> Vec<String> {
     let words = |command| shlex::split(command).expect("words").into_iter().map(String::into_bytes).collect();
     client.run_all(&Vec::from_iter(line.split(" ; ").map(words))).iter().map(show).collect()
 }
 
-fn last(client: &mut Client, line: &str) -> String {
+pub fn last(client: &mut Client, line: &str) -> String {
     pipe(client, line).pop().expect("an answer")
 }
 

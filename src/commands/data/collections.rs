@@ -14,6 +14,7 @@ use crate::ui::{Format, Listing, in_one_line, numbers};
 
 /// The most elements that `data print` shows. One reply must hold them.
 pub const ELEMENTS_MAX: i64 = 100_000;
+const SCREEN_ELEMENTS: u32 = 100;
 
 /// One element. Which parts it has depends on the type.
 struct Element {
@@ -39,7 +40,7 @@ pub async fn print(
     session: &Session,
     server: &mut Server,
     key: &str,
-    limit: u32,
+    limit: Option<u32>,
     style: Style,
 ) -> Result<(), CommandError> {
     let type_name = match server.run(resp_args(&["TYPE", key])).await? {
@@ -54,6 +55,16 @@ pub async fn print(
             .next(remedy::omit("--raw", "omit --raw, or add -o json")));
     }
     let length = reply_integer(key, server.run(resp_args(&[length_command(kind), key])).await?)?;
+    let limit = match limit.or(session.screen_limit(SCREEN_ELEMENTS)) {
+        Some(limit) => limit,
+        None if length <= ELEMENTS_MAX => ELEMENTS_MAX as u32,
+        None => {
+            let message = format!("{} has more than {ELEMENTS_MAX} elements", quoted(key.as_bytes()));
+            return Err(
+                CommandError::new(&codes::DATA_REFUSED, message).next("add --limit, or use data export")
+            );
+        }
+    };
     let elements = read_elements(server, key, kind, limit).await?;
     if session.settings.output.is_some() {
         let value: Vec<_> = elements.iter().map(|element| element_document(kind, element)).collect();

@@ -13,6 +13,8 @@ use super::{KEYS_PAGE, companion, quoted, reply_integer, resp_args, sub};
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
 
+const SCREEN_KEYS: u32 = 1000;
+
 pub async fn remove(session: &Session, server: &mut Server, keys: Vec<String>) -> Result<(), CommandError> {
     let mut missing = Vec::new();
     for key in keys {
@@ -96,8 +98,9 @@ pub async fn list(
     session: &Session,
     server: &mut Server,
     prefix: Option<String>,
-    limit: u32,
+    limit: Option<u32>,
 ) -> Result<(), CommandError> {
+    let limit = limit.or(session.screen_limit(SCREEN_KEYS)).unwrap_or(u32::MAX);
     server.follow_twin(session).await?;
     // Fetch one extra key to find out whether there are more.
     let mut found = with_prefix(server, prefix.unwrap_or_default().into(), limit.saturating_add(1)).await?;

@@ -18,6 +18,7 @@ use crate::words::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 
 /// Number of elements that `dump` fetches per request.
 const DUMP_PAGE_ELEMENTS: u64 = 500;
+const DUMP_SCREEN_ELEMENTS: u64 = 1000;
 /// Maximum number of elements in one `pop`.
 const POP_MAX: u64 = 10_000;
 
@@ -120,9 +121,9 @@ pub struct Remove {
 pub struct Dump {
     #[arg(value_name = "NAME", add = crate::words::complete::keys())]
     queue: String,
-    /// Maximum number of elements, from the oldest
-    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
-    limit: u64,
+    /// Maximum number of elements, from the oldest (default: 1000 on a terminal, otherwise all)
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
     #[command(flatten)]
     style: Style,
     #[command(flatten)]
@@ -295,10 +296,11 @@ async fn dump(session: &Session, server: &mut Server, args: Dump, width: Width) 
     let mut opener = args.decrypt.new_opener(session)?;
     let length = elements_of(server, &args.queue, width).await?;
     let width_elements = width as u64;
+    let limit = args.limit.or(session.screen_limit(DUMP_SCREEN_ELEMENTS)).unwrap_or(u64::MAX);
     let mut all = Vec::new();
-    while (all.len() as u64) < args.limit {
+    while (all.len() as u64) < limit {
         let at = all.len() as u64;
-        let count = DUMP_PAGE_ELEMENTS.min(args.limit - at);
+        let count = DUMP_PAGE_ELEMENTS.min(limit - at);
         let (first, last) = (at * width_elements, (at + count) * width_elements - 1);
         let range = resp_args(&["LRANGE", &args.queue, &first.to_string(), &last.to_string()]);
         let page = group_into_queue_elements(reply_strings(server.run(range).await?), width);
@@ -310,8 +312,8 @@ async fn dump(session: &Session, server: &mut Server, args: Dump, width: Width) 
     }
     session.say_nothing_found(all.is_empty());
     print_elements(session, &args.queue, all, args.style, &mut opener)?;
-    if length > args.limit {
-        session.ui.say(&format!("the first {} of {length} elements: --limit shows more", args.limit));
+    if length > limit {
+        session.ui.say(&format!("the first {limit} of {length} elements: --limit shows more"));
     }
     Ok(())
 }
