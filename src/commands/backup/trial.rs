@@ -36,7 +36,7 @@ use dkc_archive::{self as archive, Backup, Pieces, Selection};
 /// twice the data and another 1 GiB.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  backup test\n  backup test -n c0 --identity key.txt\n  backup test nightly --from /mnt/backups --restore"
+    after_help = "EXAMPLES\n  backup test\n  backup test -n c0 --identity key.txt\n  backup test nightly --from /mnt/backups"
 )]
 #[command(add = syntax())]
 pub(crate) struct TestArgs {
@@ -49,9 +49,9 @@ pub(crate) struct TestArgs {
     at: Location,
     #[command(flatten)]
     key: IdentityArgs,
-    /// Restore a named backup in a script or with -o too, where it is otherwise only verified
-    #[arg(long)]
-    restore: bool,
+    /// Has no effect, because a test always restores
+    #[arg(long = "restore", hide = true)]
+    _restore: bool,
 }
 
 fn syntax() -> Syntax {
@@ -75,18 +75,12 @@ async fn find_and_test(session: &Session, args: TestArgs) -> Result<(), CommandE
     let whose = args.of.name.as_ref().map_or(Whose::Unnamed, Whose::Own);
     let (name, from) = find(session, args.backup.as_deref().unwrap_or(LATEST), args.at.from.as_ref(), whose)?;
     let place = location(session, from.as_ref())?;
-    // In release 0.3.0, `backup test BACKUP` meant `backup verify`. Scripts rely on its output and status.
-    let is_released_form = !args.restore && args.backup.as_ref() == Some(&name);
-    let only_verify = |reason: &str| {
-        session.ui.warn(&format!("{name} is only verified, and no test is recorded, because {reason}"));
-        let existing = ExistingBackupArgs { backup: name.clone(), at: Location { from: from.clone() } };
-        verify(session, &VerifyArgs { existing, key: args.key.clone() })
-    };
     if windows::cluster_of(&place, &name)?.is_some() {
-        return only_verify("it holds the changes of a continuous backup");
-    }
-    if is_released_form && !session.is_on_screen() {
-        return only_verify("a script needs --restore to test a named backup");
+        session.ui.warn(&format!(
+            "{name} is only verified, and no test is recorded, because it holds the changes of a continuous backup"
+        ));
+        let existing = ExistingBackupArgs { backup: name.clone(), at: Location { from: from.clone() } };
+        return verify(session, &VerifyArgs { existing, key: args.key.clone() });
     }
     let mut backup = open(session, &name, from.as_ref())?;
     let owner = &backup.manifest.cluster;
@@ -97,11 +91,7 @@ async fn find_and_test(session: &Session, args: TestArgs) -> Result<(), CommandE
     }
     unlock(&mut backup, &args.key)?;
     if !backup.is_readable() {
-        return if is_released_form {
-            only_verify("a restore needs --identity")
-        } else {
-            Err(backup.locked().into())
-        };
+        return Err(backup.locked().into());
     }
     let outcome = judge(session, &backup).await;
     if session.interrupt.is_requested() {

@@ -209,7 +209,7 @@ impl Evidence {
         let best = self.best(now_ms);
         let advice = best.map_or(format!("after the first backup: backup test -n {name}"), |best| {
             let identity = if best.is_encrypted { " --identity FILE" } else { "" };
-            format!("backup test -n {name} {} --restore --from {}{identity}", best.name, word(&best.place))
+            format!("backup test -n {name} {} --from {}{identity}", best.name, word(&best.place))
         });
         let Some(test) = test else { return Item::fail("no test is recorded here", advice) };
         let (tested, ago) = (&test.backup, age(test.tested_at_ms, now_ms));
