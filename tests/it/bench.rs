@@ -34,7 +34,10 @@ fn bench_runs_on_the_host_of_a_slave_or_starts_a_temporary_slave() {
         ran.stdout
     );
     nothing_is_left();
-    lab.dkc("data print -n c0 bench:0").ok().says("xxx");
+    lab.dkc("data keys -n c0 --namespace dkc-bench").ok().never_says("bench:0");
+    bench("--keep").ok();
+    lab.dkc("data print -n c0 --namespace dkc-bench bench:0").ok().says("xxx");
+    lab.dkc("data keys -n c0 --namespace default").ok().never_says("bench:0");
 
     let ran = bench("--idle-slaves 30").ok();
     ran.says("30 idle slaves follow the ring of c0");
@@ -45,7 +48,7 @@ fn bench_runs_on_the_host_of_a_slave_or_starts_a_temporary_slave() {
 
     // With a slave on another host, the load runs on that host.
     lab.dkc("register slave --cluster c0 --host 10.77.0.12").ok();
-    lab.dkc("register pair --id 0 --listen 127.0.0.1:11211").ok();
+    lab.dkc("register pair --id 0 --listen 127.0.0.1:11211 --namespace dkc-bench").ok();
     bench("").exits(1).says("slave 0 on 10.77.0.12").says("status slave");
     preinstall_on(&lab, &["h2"]);
     lab.dkc("deploy --yes").ok();
@@ -96,7 +99,7 @@ fn many_unregistered_slaves_are_counted_on_a_terminal_and_listed_for_scripts() {
 fn an_interrupted_fill_reports_its_writes() {
     let loopback = Loopback::running(1);
     let mut bench = loopback.terminal(&["bench", "--fill", "--keys", "100000000", "--clients", "1"]);
-    let has_written = || loopback.ok("data keys -n c0 --limit 1").contains("bench:");
+    let has_written = || loopback.ok("data keys -n c0 --namespace dkc-bench --limit 1").contains("bench:");
     wait_for("the first key", LIMIT, || has_written().then_some(()));
     assert_eq!(bench.type_text("\x03").expect("writes were sent").ends(), 130);
     assert!(!bench.text().contains("nothing changed"), "{}", bench.text());

@@ -83,7 +83,7 @@ fn power_cuts_of_all_servers_while_they_ingest_lose_nothing_acknowledged() {
     for round in 1..=2 {
         let load = format!(
             "setsid /var/lib/dkc/bin/*/dkc bench --address 127.0.0.1:11211 --clients 8 --size {FILLING_VALUE_BYTES} \
-             --keys 20000 --reads 0 --seconds 60 >/tmp/load 2>&1 </dev/null & echo $! > /tmp/load.pid"
+             --keys 20000 --reads 0 --keep --seconds 60 >/tmp/load 2>&1 </dev/null & echo $! > /tmp/load.pid"
         );
         lab.sh("h4", &load).ok();
         wait_until_acknowledged(&lab, acknowledged(&lab).len() + 200);

@@ -140,7 +140,10 @@ fn tab_offers_members_parameters_and_their_values() {
 fn at_the_prompt_bench_removes_its_keys_and_plans_state_data_loss() {
     let stage = Stage::empty();
     let mut shell = open(&stage, &["playground"], "");
-    seen(&mut shell, "use namespace default; bench --fill --keys 2; bench --seconds 1 --keys 2 --reads 100");
+    seen(
+        &mut shell,
+        "use namespace dkc-bench; bench --fill --keys 2; bench --seconds 1 --keys 2 --reads 100",
+    );
     let kept = seen(&mut shell, "data keys");
     seen(&mut shell, "data set other v; bench --seconds 1 --keys 3000; bench --fill --keys 2 --remove");
     let [left, out, short] = ["data keys", "SERVICEOUT --no 2 --dry-run", "status cluster --short -o jsonl"]

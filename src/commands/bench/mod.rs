@@ -8,6 +8,7 @@ mod place;
 
 use std::time::Duration;
 
+use dkc_base::ids::Namespace;
 use dkc_base::units::Unit;
 use dkc_load::{Figures, Load, LoadResult, Protocol};
 use own_slave::OwnSlave;
@@ -23,13 +24,12 @@ use crate::words::syntax::{Mark, Syntax};
 
 /// Measure a cluster's throughput and latency through a slave
 ///
-/// Writes keys `bench:0` to `bench:KEYS-1` in the default namespace, and reads them with --reads. Each
-/// connection keeps a fixed number of requests in flight. The longest silence is the longest time without any
-/// reply: the outage that applications see during a failover.
+/// Writes keys `bench:0` to `bench:KEYS-1` in the namespace `dkc-bench`, reads them with --reads, and removes
+/// them afterwards. Each connection keeps a fixed number of requests in flight. The longest silence is the
+/// longest time without any reply: the outage that applications see during a failover.
 ///
-/// The load runs where one of the cluster's slaves runs: on this machine if there is one, otherwise on the
-/// slave's host, over SSH. For a cluster without slaves, or with --own-slave, a temporary slave is started on
-/// this machine; it needs the cluster's authority key and network access to the servers.
+/// A temporary slave is started on this machine; it needs the cluster's authority key and network access to
+/// the servers. If a slave has a memcached pair for `dkc-bench`, the load runs on that slave's host instead.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  bench -n c0\n  bench -n c0 --clients 64 --pipeline 16 --reads 90 --seconds 10\n  bench -n c0 --own-slave\n  bench --address 127.0.0.1:11211\n  bench --address redis://127.0.0.1:6379      # a peer, with the same loader"
@@ -69,10 +69,10 @@ pub struct Args {
     /// Write every key once, in order, then stop
     #[arg(long, conflicts_with_all = ["reads", "seconds", "multiget"])]
     pub fill: bool,
-    /// Afterwards remove the keys that were written (default at a terminal, except with --fill)
+    /// Afterwards remove the keys that were written (default, except with --fill)
     #[arg(long, conflicts_with = "keep")]
     pub remove: bool,
-    /// Keep them (default in scripts)
+    /// Keep them
     #[arg(long)]
     pub keep: bool,
     /// Size of each value, such as 100 or 4KiB
@@ -84,6 +84,11 @@ pub struct Args {
     /// How long to run, in seconds or as a time such as 2m
     #[arg(long, default_value_t = 10, value_parser = parse_run_time)]
     pub seconds: u64,
+}
+
+/// Returns the namespace of the load, in which it cannot evict an application's keys.
+fn namespace() -> Namespace {
+    "dkc-bench".parse().expect("a valid name")
 }
 
 fn syntax() -> Syntax {
@@ -125,7 +130,7 @@ struct Row<'a> {
 }
 
 pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
-    args.remove |= session.brief_screen().is_some() && !args.keep && !args.fill;
+    args.remove |= !args.keep && !args.fill;
     let place = match &args.address {
         Some(address) => {
             let (target, protocol) = parse_target(address);

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeUuid, SlaveId};
+use dkc_base::ids::{ClusterId, ClusterName, HostAddress, NodeUuid, SlaveId};
 use dkc_cluster::config::{Pair, Protocol, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::{Inventory, NodeName, Slave};
@@ -20,7 +20,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 
-use super::bench_error;
+use super::{bench_error, namespace};
 use crate::errors::CommandError;
 use crate::execution::session::Session;
 use crate::hosts::world::Host;
@@ -63,7 +63,7 @@ impl OwnSlave {
         let issued = authority.map_err(|error| {
             base_error()
                 .cause(error.to_string())
-                .next("run it where the cluster was registered, or register slave")
+                .next("run it where the cluster was registered, or register a memcached pair for dkc-bench")
         })?;
         let listen = free_address().map_err(|error| base_error().cause(format!("no free port: {error}")))?;
         let config = config_text(&inventory, name, uuid, &listen)
@@ -80,7 +80,7 @@ impl OwnSlave {
         if let Err(reason) = slave.wait_until_ready().await {
             slave.end().await;
             return Err(base_error().causes(reason).next(
-                "check that this machine reaches the servers' ports, or register a slave beside them",
+                "check that this machine reaches the servers' ports, or register a memcached pair for dkc-bench",
             ));
         }
         session.ui.say(&format!("started a temporary slave of {name} on this machine"));
@@ -143,15 +143,9 @@ impl OwnSlave {
     }
 }
 
-/// Returns the certificate subject of a slave that may use the default namespace.
+/// Returns the certificate subject of a slave that may use the namespace of the load.
 pub(super) fn subject(cluster_id: ClusterId, node: NodeUuid) -> Subject {
-    Subject {
-        cluster_id,
-        is_server: false,
-        node,
-        namespaces: vec![Namespace::default()],
-        addresses: Vec::new(),
-    }
+    Subject { cluster_id, is_server: false, node, namespaces: vec![namespace()], addresses: Vec::new() }
 }
 
 fn local_host() -> HostAddress {
@@ -168,7 +162,7 @@ fn free_address() -> io::Result<String> {
 fn config_text(inventory: &Inventory, name: &ClusterName, uuid: NodeUuid, listen: &str) -> Option<String> {
     let mut inventory = inventory.clone();
     let id = SlaveId(inventory.slaves.keys().map(|id| id.0).max().map_or(0, |last| last.saturating_add(1)));
-    let pair = Pair::new(listen, Protocol::Memcache, Default::default());
+    let pair = Pair::new(listen, Protocol::Memcache, namespace());
     let slave =
         Slave { cluster: name.clone(), host: None, node_uuid: uuid, pairs: vec![pair], deployed: None };
     inventory.slaves.insert(id, slave);

@@ -75,9 +75,13 @@ pub(super) fn choose(
     Ok(if on_hosts.is_empty() { LoadLocation::OwnSlave(name.clone()) } else { LoadLocation::Hosts(on_hosts) })
 }
 
-/// Returns whether the load generator can use the pair: memcached over TCP, without a password.
+/// Returns whether the load generator can use the pair: memcached over TCP, without a password, in the
+/// namespace of the load.
 fn is_memcached(pair: &Pair) -> bool {
-    pair.protocol == PairProtocol::Memcache && !pair.listen.starts_with('/') && pair.password_sha256.is_none()
+    pair.namespace == super::namespace()
+        && pair.protocol == PairProtocol::Memcache
+        && !pair.listen.starts_with('/')
+        && pair.password_sha256.is_none()
 }
 
 /// Runs the load on the first of the slaves' hosts that answers.
