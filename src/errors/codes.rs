@@ -209,6 +209,9 @@ codes! {
     LOST_DATA = inventory, Refused,
         "The data of a server was not found. If it restarted empty, its vote could undo acknowledged writes. Check that its disk is mounted, and that no other disk covers its directory. If the data is gone, run `rescue`, or `replace` to move to another host. Without a majority, run `recover`. If no server has data, destroy the cluster and restore a backup. An older copy of the data is refused.",
         "サーバのデータが見つかりません。投票に参加していたため、空のまま起動すると応答済みの書き込みが失われる恐れがあります。ディスクがマウントされているか、別のディスクがディレクトリを隠していないか確認してください。データが失われている場合は `rescue` を、別のホストへ移す場合は `replace` を実行してください。過半数を失った場合は `recover` を実行します。どのサーバにもデータがなければ、クラスタを破棄してバックアップから復元してください。";
+    ROOT_IN_MEMORY = inventory, Refused,
+        "The host's data directory is on a file system in memory, such as tmpfs, so a reboot would delete the server's data. Mount a disk there, or choose another directory with `--data-dir`.",
+        "ホストのデータディレクトリが tmpfs などのメモリ上のファイルシステムにあるため、再起動するとサーバのデータが失われます。ディスクをマウントするか、`--data-dir` で別のディレクトリを指定してください。";
     PUT_BACK = inventory, Refused,
         "The server's data was restored from an older copy, such as a snapshot of a virtual machine or disk, and another server knows of a later state. The server may lack writes that it acknowledged, so it must not vote again. Use `rescue` or `replace`, which copy its data from the other replicas. You can roll back a whole cluster only to copies from a single moment: made while all servers were stopped, or by one snapshot of all. Otherwise `restore` a backup into a new cluster.",
         "サーバのデータが古いコピー（仮想マシンのスナップショットや復元したディスク）に戻されており、他のサーバがより新しい状態を記憶しています。応答済みの書き込みが失われている恐れがあるため、このサーバは投票に参加できません。`rescue` または `replace` で置き換えてください。データは他のレプリカから復元されます。クラスタ全体を戻せるのは、同一時点のコピー（全サーバ停止中に作成したもの、または全体を一括したスナップショット）だけです。時点が異なるコピーは互いに矛盾するため、バックアップを新しいクラスタに `restore` してください。";

@@ -27,6 +27,7 @@ use super::{
 use crate::deployment::config_drift::{closed_by_reload, file_change_in_use};
 use crate::deployment::render;
 use crate::edit::record_deployed;
+use crate::facts::observed::Obstacle;
 use crate::facts::observed::{HostFacts, NodeView, ObservedState, ServiceManager, UNIT_FILE};
 use crate::facts::system_user;
 use crate::wanted::model::{Inventory, NodeName};
@@ -207,6 +208,16 @@ fn node_refusal(inventory: &Inventory, request: &DeployRequest, place: &Observed
     ownership_refusal(host, &place.dir(), &view, uuid).filter(|_| !is_repaired).or_else(|| {
         if request.config_only && !view.exists {
             return Some(Refusal::not_installed(host, node));
+        }
+        // A playground is on this machine, and is meant to be thrown away.
+        let is_remote = inventory.hosts.get(host).is_some_and(|known| !known.local);
+        if node.is_server()
+            && !view.exists
+            && is_remote
+            && place.facts.obstacles.contains(&Obstacle::RootInMemory)
+        {
+            let lost = has_lost_data(inventory, node, &view).then(|| Refusal::lost_data(inventory, place));
+            return lost.or(Some(Refusal::root_in_memory(host, &place.facts.root)));
         }
         // If a server has changed its address, a running node needs the new configuration, so its program
         // must be able to read it.

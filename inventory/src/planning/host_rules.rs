@@ -35,6 +35,12 @@ impl Refusal {
         ])
     }
 
+    pub(super) fn root_in_memory(host: &HostAddress, root: &str) -> Refusal {
+        Refusal::new(error_ids::ROOT_IN_MEMORY, format!("{host}: {root} is in memory"))
+            .because("a reboot would delete the server's data")
+            .advise([format!("on {host}, mount a disk there, or choose another directory with --data-dir")])
+    }
+
     /// Refuses the root of a host that is not registered yet, for which `modify host` would not work.
     #[doc(hidden)]
     pub fn root_of_new_host(host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {

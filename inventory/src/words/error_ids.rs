@@ -62,6 +62,7 @@ pub const QUOTA: &str = "DKC-E0457";
 pub const LAYOUT: &str = "DKC-E0458";
 pub const FAILING_COMMANDS: &str = "DKC-E0459";
 pub const TIMEOUTS: &str = "DKC-E0460";
+pub const ROOT_IN_MEMORY: &str = "DKC-E0461";
 pub const PUT_BACK: &str = "DKC-E0470";
 pub const NOT_RECOVERABLE: &str = "DKC-E0471";
 pub const NOT_RESCUABLE: &str = "DKC-E0472";

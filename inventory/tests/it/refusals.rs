@@ -47,6 +47,10 @@ fn deploy_is_refused_on_an_unsuitable_host() {
         |host| host.root_is_writable = false,
         "Refused: 10.77.0.11: dkc cannot write to /var/lib/dkc",
     );
+    check_deploy(
+        |host| host.obstacles.extend([dkc_inventory::observed::Obstacle::RootInMemory]),
+        "Refused: 10.77.0.11: /var/lib/dkc is in memory",
+    );
     let reason = "others may write there (drwxrwxrwx)";
     check_deploy(
         |host| host.root_exposure = Some(reason.into()),
