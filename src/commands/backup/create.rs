@@ -76,7 +76,7 @@ pub struct SharedBackupArgs {
     /// Encrypt to this age recipient (age1…) or to those in a file; repeatable
     #[arg(long, value_name = "RECIPIENT", value_parser = EncryptTo::parse, value_hint = clap::ValueHint::FilePath)]
     pub encrypt_to: Vec<EncryptTo>,
-    /// Do not encrypt, even if there is a backup-recipients.txt
+    /// Do not encrypt, even if there is a backup-recipients.txt or an encrypted backup in the place
     #[arg(long, conflicts_with = "encrypt_to")]
     pub unencrypted: bool,
     /// Store only the changes since the cluster's newest backup in that place; the first backup is a full one
@@ -206,7 +206,7 @@ pub fn recipients(session: &Session, options: &SharedBackupArgs) -> Result<Vec<S
 }
 
 /// Like [`recipients`], but a backup in the place of the cluster's backup node falls back to the node's
-/// recipients.
+/// recipients, and any other to [`earlier_recipients`].
 pub(crate) fn recipients_of_cluster(
     session: &Session,
     cluster: &ClusterName,
@@ -216,12 +216,26 @@ pub(crate) fn recipients_of_cluster(
     if options.unencrypted || !own.is_empty() {
         return Ok(own);
     }
-    let place = location(session, options.to.as_ref())?.shown();
+    let place = location(session, options.to.as_ref())?;
     let inventory = session.inventory()?;
     let shared = inventory.recorded_backup_node(cluster).filter(|node| {
-        for_admin(&inventory, &node.node(), &node.settings.to).is_ok_and(|to| to.shown() == place)
+        for_admin(&inventory, &node.node(), &node.settings.to).is_ok_and(|to| to.shown() == place.shown())
     });
-    Ok(shared.map(|node| node.settings.encrypt_to).unwrap_or_default())
+    shared.map_or_else(|| earlier_recipients(session, cluster, &place), |node| Ok(node.settings.encrypt_to))
+}
+
+/// Returns the recipients of the cluster's newest encrypted backup in the place, so that the place stays
+/// encrypted.
+fn earlier_recipients(
+    session: &Session,
+    cluster: &ClusterName,
+    place: &BackupLocation,
+) -> Result<Vec<String>, CommandError> {
+    let manifests = archive::list(place)?.into_iter().filter_map(|(_, manifest)| manifest.ok());
+    let encrypted = manifests.filter(|it| it.cluster == *cluster && !it.encrypted_to.is_empty());
+    let Some(newest) = encrypted.max_by_key(|manifest| manifest.taken_at_ms) else { return Ok(Vec::new()) };
+    session.ui.say(&format!("encrypting to the keys of {}; --unencrypted prevents that", newest.name));
+    Ok(newest.encrypted_to)
 }
 
 /// Warns if a backup would leave this machine unencrypted, unless the operator has asked for that.

@@ -1,9 +1,12 @@
 //! `data user` manages the users of a namespace's Redis pairs. They are the same users that Redis's `ACL`
 //! command manages.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use dkc_cluster::config::{Pair, Vocabulary};
-use dkc_inventory::model::NodeName;
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::config::{Pair, Protocol, Vocabulary};
+use dkc_inventory::model::{Inventory, NodeName};
 use dkc_kv::Value;
 use dkc_resp::acl::{DEFAULT, User, user_name};
 use dkc_resp::settings::USERS;
@@ -35,9 +38,12 @@ pub enum UserCommand {
         /// -- precedes rules that begin with a dash
         #[arg(value_name = "RULES", add = Secret::If(may_have_password))]
         rules: Vec<SecretText>,
-        /// Add a new password, and print it once
+        /// Replace the user's passwords with a new one, and print it once
         #[arg(long)]
         password: bool,
+        /// Keep the other passwords valid too
+        #[arg(long, requires = "password")]
+        keep_old_password: bool,
     },
     /// List users with their rights
     List,
@@ -56,11 +62,11 @@ fn syntax() -> Syntax {
         .idiom("enable user KEY", "set KEY on")
         .idiom("user enable KEY", "set KEY on")
         .topic("#user permission acl", "", "list")
-        .refuse("user? passwd|password KEY ...", NEW_PASSWORD, "data user set KEY resetpass --password")
+        .refuse("user? passwd|password KEY ...", NEW_PASSWORD, "data user set KEY --password")
         .refuse(
             "change|reset|rotate password for|of? user? KEY ...",
             NEW_PASSWORD,
-            "data user set KEY resetpass --password",
+            "data user set KEY --password",
         )
         .refuse("#add|#show|#remove? role|roles ...", RULES, "data user list\nhelp data user set")
         .refuse("user? grant|grant-role|revoke-role ...", RULES, "data user list\nhelp data user set")
@@ -82,7 +88,11 @@ struct UserRow {
 pub async fn run(session: &Session, server: &mut Server, command: UserCommand) -> Result<(), CommandError> {
     server.namespace = server.namespace.settings();
     match command {
-        UserCommand::Set { user, rules, password } => set(session, server, &user, &rules, password).await,
+        UserCommand::Set { user, rules, password, keep_old_password } => {
+            let reset = (password && !keep_old_password).then_some("resetpass");
+            let rules = Vec::from_iter(reset.into_iter().chain(rules.iter().map(|rules| &**rules)));
+            set(session, server, &user, &rules, password).await
+        }
         UserCommand::List => list(session, server).await,
         UserCommand::Rm { user } => {
             user_name(user.as_bytes()).map_err(refused)?;
@@ -99,7 +109,7 @@ async fn set(
     session: &Session,
     server: &mut Server,
     name: &str,
-    rules: &[SecretText],
+    rules: &[&str],
     wants_password: bool,
 ) -> Result<(), CommandError> {
     if name != DEFAULT {
@@ -109,8 +119,7 @@ async fn set(
     let before = reply_strings(server.run(resp_args(&["HGET", USERS, name])).await?).concat();
     let password = NewPassword::generate_if(wants_password)?;
     let added = password.as_ref().map(|password| format!(">{}", password.0));
-    let rules =
-        rules.iter().map(|rules| &**rules).chain(added.as_deref()).flat_map(|rules| rules.split_whitespace());
+    let rules = rules.iter().copied().chain(added.as_deref()).flat_map(|rules| rules.split_whitespace());
     let invalid = |reason| if wants_password { misplaced_password() } else { refused(reason) };
     let before = (!before.is_empty()).then(|| User::of_text(&String::from_utf8_lossy(&before)));
     let stored = User::stored_after(name, before.as_ref(), &Vec::from_iter(rules), true).map_err(invalid)?;
@@ -121,11 +130,7 @@ async fn set(
     if name == DEFAULT && stored.is_some() {
         require_new_slaves(session, server).await?;
     }
-    let is_default_off = if name == DEFAULT {
-        stored.is_some()
-    } else {
-        reply_integer(DEFAULT, server.run(resp_args(&["HEXISTS", USERS, DEFAULT])).await?)? == 1
-    };
+    let is_default_off = if name == DEFAULT { stored.is_some() } else { is_default_off(server).await? };
     let user = stored.unwrap_or_else(|| User::of_pair(true));
     match server.run_transaction(vec![write], vec![(Bytes::from(USERS), version)]).await?.as_deref() {
         Some([Value::Integer(_)]) => {
@@ -164,6 +169,30 @@ async fn require_new_slaves(session: &Session, server: &Server) -> Result<(), Co
     let Some(old) = slaves.iter().find(is_old) else { return Ok(()) };
     Err(refused(format!("{} runs an older release, which would still admit default", old.spoken()))
         .next(format!("upgrade -n {cluster}")))
+}
+
+/// Returns the namespace of a Redis pair in which `default` is off.
+pub async fn namespace_without_default(
+    session: &Session,
+    inventory: &Inventory,
+    cluster: &ClusterName,
+) -> Result<Option<Namespace>, CommandError> {
+    let pairs = inventory.pairs_of(cluster).filter(|pair| pair.protocol == Protocol::Redis);
+    let namespaces = BTreeSet::from_iter(pairs.map(|pair| &pair.namespace));
+    let Some(first) = namespaces.first() else { return Ok(None) };
+    let mut server = Server::find(session, cluster.clone(), (*first).clone()).await?;
+    for namespace in namespaces {
+        server.namespace = inventory.serving_namespace(cluster, namespace).settings();
+        if is_default_off(&mut server).await? {
+            return Ok(Some(namespace.clone()));
+        }
+    }
+    Ok(None)
+}
+
+/// `default` is stored only while it is off.
+async fn is_default_off(server: &mut Server) -> Result<bool, CommandError> {
+    Ok(reply_integer(DEFAULT, server.run(resp_args(&["HEXISTS", USERS, DEFAULT])).await?)? == 1)
 }
 
 /// Warns of the pairs through which a client has all permissions without a password.

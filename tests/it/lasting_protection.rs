@@ -1,0 +1,48 @@
+//! Tests that a protection ends only when the operator says so, and that a replaced credential ends at once.
+
+use crate::applications::{LIMIT, slaves};
+use crate::backup::client::Client;
+use crate::loopback::Loopback;
+use crate::support::wait_for;
+use crate::true_answers::last;
+
+#[test]
+fn a_place_with_an_encrypted_backup_stays_encrypted() {
+    let loopback = Loopback::running(1);
+    loopback.ok("data set -n c0 card 4111");
+    let said = loopback.ok(&format!("backup key {}", loopback.stage.state().join("key.txt").display()));
+    let recipient = said.split_whitespace().find(|word| word.starts_with("age1")).expect("a recipient");
+    let place = loopback.stage.state().join("place");
+    let is_encrypted = |name: &str, options: &str| {
+        loopback.ok(&format!("backup create -n c0 --yes --to {} --name {name} {options}", place.display()));
+        std::fs::read_to_string(place.join(name).join("manifest.json")).unwrap().contains(recipient)
+    };
+    assert!(!is_encrypted("first", "") && is_encrypted("second", &format!("--encrypt-to {recipient}")));
+    assert!(
+        is_encrypted("third", "") && !is_encrypted("chosen", "--unencrypted") && is_encrypted("fifth", "")
+    );
+}
+
+#[test]
+fn a_new_password_ends_the_old_ones_and_removing_one_needs_the_word() {
+    let loopback = Loopback::registered(1);
+    let [port] = slaves(&loopback, [("c0", "default")]);
+    let set = |options: &str| {
+        let password = loopback.dkc(&format!("data user set -n c0 web on --password {options}")).ok().stdout;
+        let login = format!("auth web {}", password.trim());
+        wait_for("the password", LIMIT, || (last(&mut Client::to(&port), &login) == "OK").then_some(()));
+        login
+    };
+    let is_valid = |login: &String| last(&mut Client::to(&port), login) == "OK";
+    let earlier = [set(""), set("--keep-old-password")];
+    assert!(earlier.iter().all(is_valid));
+    set("");
+    assert!(!earlier.iter().any(is_valid));
+
+    let modify = format!("modify pair --id 0 --listen 127.0.0.1:{port}");
+    loopback.ok(&format!("{modify} --password"));
+    loopback.ok("deploy --yes");
+    loopback.dkc("tls rotate -n c0 --ca --dry-run").ok().says("applications that use TLS cannot connect");
+    loopback.ok(&format!("{modify} --reset password"));
+    loopback.dkc("deploy --yes").exits(5).says("serves default without a password");
+}
