@@ -60,6 +60,9 @@ pub enum Args {
         /// Also revoke the token that it joined with, if others can still join with it
         #[arg(long)]
         with_token: bool,
+        /// Leave that token valid
+        #[arg(long, conflicts_with = "with_token")]
+        keep_token: bool,
     },
 }
 
@@ -91,9 +94,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Show { of, ca: true } => show_authority(session, &of),
         Args::Show { of, ca: false } => show(session, &of).await,
         Args::Rotate { of, ca } => rotate(session, &of, ca).await,
-        Args::Revoke { of, slave, with_token } => {
+        Args::Revoke { of, slave, with_token, keep_token } => {
             let cluster = session.cluster_name(of.name.as_ref())?;
-            let (plan, _) = plan_revocation(session, cluster, slave, with_token).await?;
+            let (plan, _) = plan_revocation(session, cluster, slave, with_token, keep_token).await?;
             operation::carry_out(session, plan, InventoryChanges::default()).await
         }
     }
@@ -150,6 +153,7 @@ async fn plan_revocation(
     cluster: ClusterName,
     slave: NamedSlave,
     with_token: bool,
+    keeps_token: bool,
 ) -> Result<(Plan, bool), CommandError> {
     let (inventory, observed) = observe_pair(session, "tls revoke", &cluster).await?;
     let operation = operation::begin(session);
@@ -166,7 +170,7 @@ async fn plan_revocation(
             is_connected && inventory.deployed_of(&node).is_some()
         }
     });
-    let request = RevokeRequest { operation, cluster, slave, with_token, holder: holder() };
+    let request = RevokeRequest { operation, cluster, slave, with_token, keeps_token, holder: holder() };
     let plan = planning::revoke(&inventory, &observed, &request).map_err(operation::refused("tls revoke"))?;
     Ok((plan, is_serving))
 }
@@ -189,7 +193,7 @@ pub async fn revoke_before_removal(session: &mut Session, slave: SlaveId) -> Res
         session.ui.say(&format!("would revoke slave {slave} in {cluster} permanently"));
         return Ok(());
     }
-    let revoked = match plan_revocation(session, cluster.clone(), NamedSlave::Id(slave), false).await {
+    let revoked = match plan_revocation(session, cluster.clone(), NamedSlave::Id(slave), false, true).await {
         Ok((plan, _)) if plan.is_empty() => Ok(()),
         Ok((plan, is_serving)) => {
             let given = session.settings.yes;

@@ -31,6 +31,7 @@ use crate::facts::enrolled::tokens;
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RingFacts;
 use crate::wanted::model::{Inventory, NodeName};
+use crate::words::error_ids;
 
 /// The arguments of `tls rotate`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,6 +77,8 @@ pub struct RevokeRequest {
     pub slave: NamedSlave,
     /// Also revoke the token with which the slave joined (`--with-token`).
     pub with_token: bool,
+    /// Leave that token valid (`--keep-token`).
+    pub keeps_token: bool,
     /// The operator, for example `ann@admin1`.
     pub holder: String,
 }
@@ -188,6 +191,19 @@ fn disconnection_impact(inventory: &Inventory, observed: &ObservedState, name: &
             counted(connected.len() as u64, "connected slave")
         ));
     }
+    let parameters =
+        inventory.servers_of(name).first().and_then(|node| crate::render::node_config(inventory, node));
+    if inventory.pairs_of(name).any(|pair| pair.password_sha256.is_some() && !pair.listen.starts_with('/')) {
+        lines.push(format!(
+            "applications that use TLS cannot connect until they trust the new authority: tls show -n {name} --ca"
+        ));
+    }
+    if parameters.is_some_and(|config| config.parameters.metrics_access().is_ok_and(|it| it.token.is_some()))
+    {
+        lines.push(format!(
+            "Prometheus cannot scrape until it trusts the new authority: tls show -n {name} --ca"
+        ));
+    }
     if let Some(facts) = RingFacts::of(inventory, observed, name)
         && let Some(partner) = facts.partner(inventory)
     {
@@ -291,6 +307,16 @@ pub fn revoke(
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);
     let token = valid_token(inventory, observed, name, uuid);
+    if let Some(token) = token.as_ref().filter(|_| !request.with_token && !request.keeps_token) {
+        let revoke = format!("tls revoke -n {name} --slave {}", request.slave);
+        let others = if token.is_reusable() { ", and cuts off all its slaves" } else { "" };
+        let message = format!("slave {} could join again with its token {}", request.slave, token.id);
+        let advice = [
+            format!("{revoke} --with-token     (revokes the token{others})"),
+            format!("{revoke} --keep-token"),
+        ];
+        return Err(Refusal::new(error_ids::IN_USE, message).advise(advice).into());
+    }
     let mut builder =
         RevocationBuilder { inventory, observed, request, uuid, id, plan, steps: Steps::default() };
     if !facts.view.revoked.contains_key(&uuid) {

@@ -28,7 +28,7 @@ fn rotate_request(ca: bool) -> RotateRequest {
 fn revoke_request(slave: u32) -> RevokeRequest {
     let (slave, holder) = (NamedSlave::Id(SlaveId(slave)), "ann@admin1".to_owned());
     let (operation, cluster) = (operation("tls revoke"), cluster());
-    RevokeRequest { operation, cluster, slave, with_token: false, holder }
+    RevokeRequest { operation, cluster, slave, with_token: false, keeps_token: false, holder }
 }
 
 /// Returns the phase and the description of every step.

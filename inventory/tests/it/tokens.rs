@@ -115,8 +115,12 @@ fn a_slave_that_joined_is_shown_until_it_is_adopted_or_revoked_and_can_be_revoke
         cluster: cluster(),
         slave: NamedSlave::Id(ENROLLED_ID_FIRST),
         with_token: false,
+        keeps_token: true,
         holder: "ann@admin1".into(),
     };
+    let undecided = RevokeRequest { keeps_token: false, ..request.clone() };
+    let refused = planning::revoke(&stage.inventory, &stage.observed, &undecided).unwrap_err();
+    assert!(format!("{refused:?}").contains("could join again with its token"), "{refused:?}");
     let plan = planning::revoke(&stage.inventory, &stage.observed, &request).unwrap();
     let fragment =
         format!("1 revoke the identity of slave {ENROLLED_ID_FIRST} ({}) at every server", slave());
@@ -174,6 +178,7 @@ fn a_slave_that_is_connected_and_in_no_inventory_is_shown_and_revoked_by_its_ide
         cluster: cluster(),
         slave: slave().to_string().parse().unwrap(),
         with_token: true,
+        keeps_token: false,
         holder: "ann@admin1".into(),
     };
     let plan = planning::revoke(&stage.inventory, &stage.observed, &request).unwrap();
