@@ -34,6 +34,7 @@ use crate::errors::{CommandError, Exit};
 use crate::execution::operation;
 use crate::execution::session::Session;
 use crate::hosts::observe::{DOWN_TIMEOUT, OnView, Scope};
+use crate::services::backup_node::access::NodeAccess;
 use crate::ui::{Format, Listing, numbers};
 use crate::words::arguments::{Added, ClusterNameFilter, Noun, OptionalCluster};
 use crate::words::shared_forms;
@@ -158,6 +159,8 @@ struct StatusScope {
     slaves: Vec<SlaveId>,
     /// The clusters whose slaves that joined with a token are also shown.
     joined: Vec<ClusterName>,
+    /// The backup nodes of `clusters` that are not among `slaves`. Their problems count as their cluster's.
+    backup_nodes: Vec<SlaveId>,
     hosts: BTreeSet<HostAddress>,
 }
 
@@ -165,6 +168,8 @@ struct StatusScope {
 struct Reports {
     clusters: Vec<ClusterReport>,
     slaves: Vec<SlaveReport>,
+    /// See [`StatusScope::backup_nodes`].
+    backup_nodes: Vec<SlaveReport>,
     joined: Vec<JoinedSlave>,
     /// Slaves that are connected but in no inventory.
     unknown: Vec<UnknownSlave>,
@@ -183,7 +188,9 @@ impl Reports {
         let of_cluster = self.problems.iter().filter(|(name, _)| name.as_str() == cluster);
         let own = of_cluster.flat_map(|(name, all)| {
             all.iter().filter(|problem| match problem.node(name) {
-                Some(NodeName::Slave(_, id)) => slave == Some(id),
+                Some(NodeName::Slave(_, id)) if self.backup_nodes.iter().all(|it| it.id != id) => {
+                    slave == Some(id)
+                }
                 _ => slave.is_none(),
             })
         });
@@ -311,16 +318,20 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
     let names = Vec::from_iter(wanted.clusters.iter().chain(of_slaves).cloned().gather::<BTreeSet<_>>());
     let details = operation::details(&session.world, &inventory, &observed, &names).await;
     let (mut clusters, mut slaves, mut problems) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut backup_nodes = Vec::new();
     for name in names {
         let Some(diagnosis) = Diagnosis::of(&inventory, &observed, &details, &name) else { continue };
         clusters.extend(wanted.clusters.contains(&name).then(|| diagnosis.cluster.only(&wanted.numbers)));
+        backup_nodes
+            .extend(diagnosis.slaves.iter().filter(|it| wanted.backup_nodes.contains(&it.id)).cloned());
         slaves.extend(diagnosis.slaves.into_iter().filter(|slave| wanted.slaves.contains(&slave.id)));
         problems.insert(name, diagnosis.problems);
     }
     slaves.order_by_key(|slave| slave.id);
     // Slaves that joined with a token come and go, so they affect the exit status only when named with
     // `--id`.
-    let states = clusters.iter().map(|c| c.status).chain(slaves.iter().map(|s| s.status));
+    let states =
+        clusters.iter().map(|c| c.status).chain(slaves.iter().chain(&backup_nodes).map(|s| s.status));
     let mut worst = states.max();
     let joined = wanted.joined.iter().flat_map(|name| joined_slaves(&inventory, &observed, name)).collect();
     let unknown = wanted.joined.iter().flat_map(|name| unknown_slaves(&inventory, &observed, name)).collect();
@@ -333,6 +344,7 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
     let mut reports = Reports {
         clusters,
         slaves,
+        backup_nodes,
         joined,
         unknown,
         rollbacks,
@@ -402,6 +414,13 @@ fn requested_scope(inventory: &Inventory, args: &Args) -> Result<StatusScope, Co
             _ => {}
         }
     }
+    // A backup node that checks its cluster adds its own problems itself.
+    let is_whole = args.no.is_empty() && !NodeAccess::is_given();
+    let are_all_selected =
+        |name: &&ClusterName| is_whole && inventory.servers_of(name).iter().all(|it| nodes.contains(it));
+    let backup_nodes =
+        wanted.clusters.iter().filter(are_all_selected).filter_map(|name| inventory.backup_node_of(name));
+    wanted.backup_nodes = backup_nodes.map(|node| node.id).filter(|id| !wanted.slaves.contains(id)).collect();
     if args.noun == Some(Noun::Host) {
         wanted.hosts = selected.hosts;
         wanted.hosts.extend(nodes.iter().filter_map(|node| inventory.host_of(node)));
@@ -431,7 +450,7 @@ fn check_names(inventory: &Inventory, args: &Args) -> Result<(), CommandError> {
 fn hosts_of(inventory: &Inventory, wanted: &StatusScope) -> BTreeSet<HostAddress> {
     let clusters: BTreeSet<&ClusterName> = wanted.clusters.iter().chain(&wanted.joined).gather();
     let servers = clusters.into_iter().flat_map(|name| inventory.servers_of(name));
-    let slaves = wanted.slaves.iter().filter_map(|id| inventory.slave_node(*id));
+    let slaves = wanted.slaves.iter().chain(&wanted.backup_nodes).filter_map(|id| inventory.slave_node(*id));
     let of_nodes = servers.chain(slaves).filter_map(|node| inventory.host_of(&node));
     of_nodes.chain(wanted.hosts.iter().cloned()).gather()
 }
@@ -462,7 +481,7 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
     let is_alone = |slave: &&SlaveReport| reports.clusters.iter().all(|c| c.name != slave.cluster);
     // The summaries and the table may be shortened, but the documents stay complete.
     let (mut shown, debts) = (reports.clusters.clone(), compaction::debts(&reports.details));
-    let mut slaves_by_role = reports.slaves.clone();
+    let mut slaves_by_role = [&reports.slaves[..], &reports.backup_nodes].concat();
     for slave in
         slaves_by_role.iter_mut().filter(|it| session.is_on_screen() && inventory.is_backup_node(it.id))
     {

@@ -40,6 +40,11 @@ pub(crate) struct NodeAccess {
 }
 
 impl NodeAccess {
+    /// Returns whether a backup node has started this process.
+    pub fn is_given() -> bool {
+        std::env::var_os(NODE_DIR_VARIABLE).is_some()
+    }
+
     /// Returns `None` unless the variable is set. Otherwise it makes sure that the inventory exists.
     pub fn from_environment() -> Result<Option<NodeAccess>, CommandError> {
         let Some(dir) = std::env::var_os(NODE_DIR_VARIABLE).filter(|dir| !dir.is_empty()) else {

@@ -101,6 +101,9 @@ fn a_backup_service_runs_once_across_crashes_and_replaces_a_bad_backup() {
     let error = wait_for("the report of a dead service", LIMIT, || report(&node)?.service_error);
     assert!(error.starts_with("backup.yaml is invalid"), "{error}");
     loopback.dkc("status slave --short").ok().prints("slave 0: degraded");
-    assert_ne!(loopback.dkc("status --quiet").status, 0);
+    for line in ["status --quiet", "status c0 --quiet", "status cluster --quiet"] {
+        assert_ne!(loopback.dkc(line).status, 0, "{line}");
+    }
+    loopback.dkc("status cluster -o json").says("backup.yaml is invalid");
     wait_for("the end of the follower", LIMIT, || processes(&node, "follow").is_empty().then_some(()));
 }
