@@ -73,7 +73,7 @@ pub enum Args {
         #[arg(long, conflicts_with = "force")]
         cancel: bool,
     },
-    /// Separate a cluster from its partner; both keep their data and accept writes
+    /// Separate a cluster from its partner; both keep their data, and a former primary stays fenced
     #[command(after_help = "EXAMPLES\n  standby remove -n c1")]
     Remove {
         #[command(flatten)]

@@ -370,7 +370,8 @@ fn stranded_slaves(inventory: &Inventory, observed: &ObservedState, cluster: &Cl
 }
 
 /// Plans to separate a cluster from its partner, and to revoke their link tokens. A partner that does not
-/// answer keeps its role and its tokens.
+/// answer keeps its role and its tokens. A former primary stays fenced, because a slave may not have left it
+/// yet.
 pub fn remove_standby(
     inventory: &Inventory,
     observed: &ObservedState,
@@ -390,7 +391,21 @@ pub fn remove_standby(
     let mut both: Vec<_> =
         [(cluster, own)].into_iter().chain(other.map(|status| (partner, status))).collect();
     both.order_by_key(|(_, status)| status.role == ClusterRole::Primary);
+    let has_primary = both.iter().any(|(_, status)| status.role == ClusterRole::Primary);
     for &(name, status) in &both {
+        if status.role == ClusterRole::Fenced && has_primary {
+            plan.impact.push(format!(
+                "{name} stays fenced, so slaves that still use it get errors; to discard it: destroy cluster -n {name}"
+            ));
+            continue;
+        }
+        if status.role == ClusterRole::Fenced || status.must_fence {
+            let (old, new) =
+                if status.must_fence { (&status.partner, name) } else { (name, &status.partner) };
+            plan.impact.push(format!("{old} can then acknowledge writes that {new} never gets"));
+            plan.danger = Danger::LosesData;
+            plan.confirm = Some(format!("{name}@g{}", inventory.generation));
+        }
         if status.role == ClusterRole::Standby && status.moment_ms.is_none() {
             plan.impact
                 .push(format!("{name} has no complete copy and stays unusable: destroy cluster -n {name}"));

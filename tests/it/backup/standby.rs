@@ -203,6 +203,10 @@ fn a_standby_copies_every_type_and_fails_over_and_back() {
     assert!(loopback.ok("standby remove -n c1 --yes").contains("slaves of c1 may be using c0"));
     assert!(loopback.ok("token list -n c1").contains("revoked by"));
     pass(&second, &first, "separated");
+    assert!(loopback.exits("data set -n c1 own v", 1).contains("fenced"));
+    let refused = loopback.exits("standby remove -n c1 --yes", 5);
+    assert!(refused.contains("c1 can then acknowledge writes that c0 never gets"), "{refused}");
+    loopback.ok(&format!("standby remove -n c1 --confirm {}", word_after(&refused, "--confirm ")));
     loopback.ok("data set -n c1 own v");
     assert!(rows(&loopback, "standby status").is_empty());
 }
