@@ -20,6 +20,7 @@ use crate::execution::operation::{self, InventoryChanges, loss};
 use crate::execution::partner;
 use crate::execution::session::Session;
 use crate::hosts::observe::{self, Scope};
+use crate::services::backup_node::place::for_admin;
 use crate::ui::Answer;
 use crate::words::arguments::NamedCluster;
 use crate::words::syntax::{Mark, Syntax};
@@ -220,6 +221,14 @@ async fn recover(
     let mut plan =
         planning::recover(&edited.inventory, &observed, &request).map_err(operation::refused("recover"))?;
     plan.encrypt_salvage(recipients);
+    if let Some(node) = before.recorded_backup_node(&name).filter(|node| node.settings.is_continuous) {
+        let place =
+            for_admin(before, &node.node(), &node.settings.to).map_or(node.settings.to, |it| it.to_string());
+        plan.impact.push(format!(
+            "the continuous backup may have later writes than these servers, and is not used: backup list --from {}",
+            crate::ui::word(&place)
+        ));
+    }
     if !recipients.is_empty() && !session.settings.dry_run {
         // The temporary key goes there, and the directory may have been lost with the old authority.
         session.store.keep_out_of_git("authority")?;

@@ -13,6 +13,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::clients::runs;
+use crate::host_variants::word_after;
 use crate::loopback::Loopback;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
@@ -130,6 +131,23 @@ fn the_advice_for_a_hanging_server_and_a_host_in_maintenance_works() {
     loopback.ok(&format!("register app shop --on 127.0.0.2 --listen {} --yes", free_port()));
     loopback.ok("maintenance enter 127.0.0.2 --yes");
     follow(&loopback, Kind::Maintenance);
+}
+
+#[test]
+fn the_advice_for_a_slave_that_has_missed_a_recovery_works() {
+    let loopback = Loopback::registered(2);
+    crate::applications::slaves(&loopback, [("c0", "default")]);
+    loopback.ok("--yes -c 'stop slave --id 0; stop cluster -n c0'");
+    let (slave, saved) = (loopback.dir("c0-slave0"), loopback.stage.state().join("saved"));
+    assert!(std::process::Command::new("cp").arg("-a").args([&slave, &saved]).status().unwrap().success());
+    fs::remove_dir_all(loopback.dir("c0-1")).expect("removed");
+    let plan = loopback.ok("recover -n c0 --dry-run");
+    loopback.ok(&format!("recover -n c0 --confirm {}", word_after(&plan, "to confirm: ")));
+    loopback.ok("stop slave --id 0 --yes");
+    fs::remove_dir_all(&slave).and_then(|()| fs::rename(&saved, &slave)).expect("put back");
+    loopback.dkc("start slave --id 0 --yes");
+    follow(&loopback, Kind::OldCluster);
+    loopback.ok("status --quiet --wait=1m");
 }
 
 #[test]
