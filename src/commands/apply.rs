@@ -99,7 +99,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
 }
 
-async fn run_config(session: &mut Session, args: ConfigArgs) -> Result<(), CommandError> {
+pub(super) async fn run_config(session: &mut Session, args: ConfigArgs) -> Result<(), CommandError> {
     let ConfigArgs { of, allow_silent, allow_no_quorum } = args;
     session.ui.note_change(false);
     let Some(clusters) = clusters(session, &of)? else { return Ok(()) };

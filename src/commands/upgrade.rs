@@ -8,15 +8,21 @@ use dkc_inventory::planning::{self, Evidence, UpgradeRequest, UpgradeTarget};
 use dkc_inventory::ring_facts::RingFacts;
 
 use super::apply;
+use super::data::user;
 use super::deploy::own_program;
+use super::modify;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
 use crate::hosts::observe::{self, Scope};
 use crate::hosts::world::builds;
 use crate::hosts::world::program::{Program, SHORT_DIGEST};
-use crate::words::arguments::NamedCluster;
+use crate::words::arguments::{ConfigOrCluster, NamedCluster};
 use crate::words::syntax::{Mark, Shape, Syntax};
+use dkc_base::ids::ClusterName;
+use dkc_cluster::config::FormatHold;
+use dkc_inventory::model::Inventory;
+use dkc_inventory::planning::Holding;
 
 /// Upgrade the program of a cluster, node by node
 ///
@@ -24,12 +30,12 @@ use crate::words::syntax::{Mark, Shape, Syntax};
 /// runs, accepts the configuration and can read the data. Then each node in turn hands over its leaderships
 /// and restarts with the new program. After each node, the cluster must be healthy and accept a test write in
 /// every tablet. Otherwise the operation stops: fix the cause and resume, or roll back. Hosts keep each
-/// node's previous program.
+/// node's previous program, and the data stays readable for it until --finish.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Stopped servers are upgraded first, then running servers, then running slaves. Two \
                   releases can run side by side if they share a wire version. A rollback is possible as long \
                   as the previous program can read the data on disk. Both are checked first.\n\n\
-                  EXAMPLES\n  upgrade -n c0 --dry-run\n  upgrade -n c0\n  upgrade -n c0 --to ./dkc-0.4.0\n  upgrade -n c0 --hold-formats\n  upgrade -n c0 --rollback")]
+                  EXAMPLES\n  upgrade -n c0 --dry-run\n  upgrade -n c0\n  upgrade -n c0 --to ./dkc-0.4.0\n  upgrade -n c0 --finish\n  upgrade -n c0 --rollback")]
 #[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
@@ -40,9 +46,15 @@ pub struct Args {
     /// Return each node to its previous program
     #[arg(long, conflicts_with = "to")]
     pub rollback: bool,
-    /// Keep the data readable for the previous program, until you set the parameter hold_formats to off
+    /// Hold the disk formats even if the program has no newer ones, and fail if that is impossible
     #[arg(long, conflicts_with = "rollback")]
     pub hold_formats: bool,
+    /// Allow newer disk formats at once, so that a write can prevent the rollback
+    #[arg(long, conflicts_with_all = ["rollback", "hold_formats"])]
+    pub no_hold: bool,
+    /// End the hold of the disk formats, and give up the rollback
+    #[arg(long, conflicts_with_all = ["to", "rollback", "hold_formats", "no_hold", "without_slaves"])]
+    pub finish: bool,
     /// Leave the slaves as they are
     #[arg(long)]
     pub without_slaves: bool,
@@ -77,6 +89,14 @@ fn syntax() -> Syntax {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = args.of.name;
     operation::cluster_servers("upgrade", &session.inventory()?, &cluster)?;
+    if args.finish {
+        return finish(session, cluster, args.allow_silent).await;
+    }
+    let holding = match (args.hold_formats, args.no_hold) {
+        (true, _) => Holding::Always,
+        (_, true) => Holding::Never,
+        _ => Holding::IfNeeded,
+    };
     let to = if args.rollback { UpgradeTarget::Before } else { resolve_target(args.to.as_deref())? };
     let hosts = apply::hosts(&session.inventory()?, std::slice::from_ref(&cluster));
     let scope = Scope { wants_programs: true, ..Scope::of(hosts, session.timeout()) };
@@ -88,13 +108,15 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         without_slaves: args.without_slaves,
         allow_silent: args.allow_silent,
     };
-    let (mut plan, edited) =
-        planning::upgrade_with_parameters(&inventory, &observed, &request, args.hold_formats)
-            .map_err(operation::refused("upgrade"))?;
+    let (mut plan, edited) = planning::upgrade_with_parameters(&inventory, &observed, &request, holding)
+        .map_err(operation::refused("upgrade"))?;
     let mut nodes = inventory.nodes_of(&request.cluster);
     nodes.retain(|node| node.is_server() || !request.without_slaves);
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused("upgrade"))?;
+    if !plan.is_empty() && planning::ignores_default_user(&inventory, &observed, &request) {
+        plan.impact.extend(check_default_user(session, &inventory, &request.cluster).await?);
+    }
     let partner =
         RingFacts::of(&inventory, &observed, &request.cluster).and_then(|it| it.partner(&inventory));
     if let Some(partner) = partner.filter(|_| !plan.is_empty()) {
@@ -117,6 +139,44 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         session.ui.say(&summary);
     }
     Ok(())
+}
+
+/// Removes the parameter `hold_formats`, and applies the configuration.
+async fn finish(session: &mut Session, cluster: ClusterName, allow_silent: bool) -> Result<(), CommandError> {
+    let inventory = session.inventory()?;
+    let (known, name) = (&inventory.clusters[&cluster], FormatHold::PARAMETER.to_owned());
+    let group = known.config.as_ref().and_then(|group| inventory.configs.get(group));
+    let (parameters, reset) = match group.is_some_and(|group| group.contains_key(&name)) {
+        true => (vec![format!("{name}=off")], Vec::new()),
+        false => (Vec::new(), vec![name]),
+    };
+    let of = || ConfigOrCluster { name: None, cluster: Some(cluster.clone()) };
+    if inventory.added_parameters_of(known).format_hold().is_some() {
+        modify::config::run(session, modify::config::Args { of: of(), parameters, reset })?;
+    }
+    apply::run_config(session, apply::ConfigArgs { of: of(), allow_silent, allow_no_quorum: false }).await
+}
+
+/// Refuses older slaves while the Redis user `default` is off, because they would admit it. A cluster that
+/// does not answer may need the rollback most, so it gets only a line for the plan.
+async fn check_default_user(
+    session: &Session,
+    inventory: &Inventory,
+    cluster: &ClusterName,
+) -> Result<Option<String>, CommandError> {
+    const ADMITTED: &str = "the older slaves would admit the Redis user default";
+    match user::namespace_without_default(session, inventory, cluster).await {
+        Ok(None) => Ok(None),
+        Ok(Some(namespace)) => {
+            let message = format!("{ADMITTED}, which is off in {namespace}");
+            let namespace = crate::ui::word(namespace.as_str());
+            Err(CommandError::unchanged(&codes::PROGRAM_TOO_OLD, message).next(format!(
+                "give its pairs a password, then: data user set -n {cluster} --namespace {namespace} default on\n\
+                 or add --without-slaves"
+            )))
+        }
+        Err(_) => Ok(Some(format!("{ADMITTED}, even where it was turned off"))),
+    }
 }
 
 /// Resolves `--to`, which defaults to this executable. An existing file takes precedence over a digest with

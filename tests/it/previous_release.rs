@@ -122,8 +122,7 @@ fn applications_and_backups_continue_through_an_upgrade_a_rollback_and_another_u
         }
     }
     for cluster in ["c1", "c0"] {
-        new.run(&format!("modify config -c {cluster} --reset hold_formats"));
-        new.run(&format!("apply config -c {cluster} --yes"));
+        new.run(&format!("upgrade {cluster} --finish --yes"));
     }
     new.assert_runs_everywhere();
     println!("{}", load.end_and_verify().lines().last().unwrap());

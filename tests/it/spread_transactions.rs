@@ -106,7 +106,7 @@ fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
     loopback.ok("status --drift --exit-code");
 
     let pid = loopback.pid(0);
-    loopback.ok("modify config -n c0 hold_formats=off");
+    loopback.ok("upgrade -n c0 --finish --yes");
     loopback.dkc("apply config -c c0 --yes").ok().says("the next write can prevent a rollback to 0.2.0");
     assert_eq!(loopback.pid(0), pid, "a reload ends the hold");
     assert_reads_start_no_format(&loopback, &port);

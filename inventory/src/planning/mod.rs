@@ -167,7 +167,7 @@ pub use text::Detail;
 pub use tidy::remove_leftovers;
 pub use tls::{NamedSlave, RevokeRequest, RotateRequest, revoke, rotate};
 pub use token::{IssueTokenRequest, RevokeTokenRequest, issue_token, revoke_token};
-pub use trial::upgrade_with_parameters;
+pub use trial::{Holding, ignores_default_user, upgrade_with_parameters};
 pub use upgrade::{PROGRAMS_KEPT, UpgradeRequest, UpgradeTarget, upgrade};
 #[doc(hidden)]
 pub use upgrade_order::upgrade_order_warning;

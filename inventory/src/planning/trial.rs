@@ -12,14 +12,25 @@ use crate::facts::observed::ObservedState;
 use crate::wanted::model::{Inventory, NodeName, Overrides};
 use crate::words::error_ids;
 
-/// Like [`upgrade`], and also returns the edit to save before the first step. With `holds_formats`, each
+/// When an upgrade holds the disk formats.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Holding {
+    /// If a write could otherwise prevent the rollback.
+    IfNeeded,
+    /// The plan is refused if that is impossible.
+    Always,
+    /// A write may prevent the rollback.
+    Never,
+}
+
+/// Like [`upgrade`], and also returns the edit to save before the first step. With a hold, each
 /// server starts the new program with `hold_formats` set. A rollback removes that parameter, and
 /// any other that the previous shell does not know.
 pub fn upgrade_with_parameters(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &UpgradeRequest,
-    holds_formats: bool,
+    holding: Holding,
 ) -> Result<(Plan, EditOutcome), PlanRefusals> {
     let name = &request.cluster;
     let servers = inventory.servers_of(name);
@@ -41,7 +52,15 @@ pub fn upgrade_with_parameters(
     let present = present.filter(|_| !ends_hold);
 
     let mut change = ModifyCluster::parameters(name.clone(), Overrides::new(), Vec::new());
-    let starts_hold = holds_formats && present.is_none();
+    let has_newer_formats = |than: &ProgramVersions| {
+        target.is_some_and(|it| it.state.newest > than.state.newest || it.meta.newest > than.meta.newest)
+    };
+    // A server that already has the new program may have started its formats.
+    let is_needed = possible.is_some()
+        && installed.len() == servers.len()
+        && installed.iter().all(|versions| has_newer_formats(versions));
+    let starts_hold =
+        present.is_none() && (holding == Holding::Always || holding == Holding::IfNeeded && is_needed);
     if starts_hold {
         let hold = possible.ok_or_else(|| {
             let refusal =
@@ -108,8 +127,8 @@ pub fn upgrade_with_parameters(
     let Some(target) = target.filter(|_| !plan.is_empty()) else { return Ok((plan, edited)) };
     if let Some(hold) = present.or(possible.filter(|_| starts_hold)) {
         plan.impact.push(format!(
-            "the disk formats of {} are held: commands that need newer ones are refused until you \
-             set hold_formats=off",
+            "the disk formats of {} are held: commands that need newer ones are refused until \
+             upgrade -n {name} --finish",
             hold.release()
         ));
         if !hold.allows_state(state + 1) && !hold.allows_meta(meta + 1) {
@@ -117,7 +136,7 @@ pub fn upgrade_with_parameters(
         }
     } else if possible.is_some() && (target.state.newest > state || target.meta.newest > meta) {
         plan.impact
-            .push("an application's write can prevent the rollback, unless you add --hold-formats".into());
+            .push("the disk formats are not held, so an application's write can prevent the rollback".into());
     }
     Ok((plan, edited))
 }
@@ -166,6 +185,20 @@ pub(super) fn installed_versions<'a>(
     let view = facts.nodes.get(node)?;
     let linked = view.program.as_ref().and_then(|digest| facts.program_versions.get(digest));
     linked.or(view.running_program().map(|program| &program.versions))
+}
+
+/// Returns whether the request installs a program whose slaves admit the Redis user `default` while it is
+/// off.
+pub fn ignores_default_user(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &UpgradeRequest,
+) -> bool {
+    let target = match target_versions(observed, &request.to) {
+        Some(versions) => Some(versions.vocabulary),
+        None => previous_vocabulary(inventory, observed, request),
+    };
+    !request.without_slaves && target.is_some_and(|vocabulary| vocabulary <= Vocabulary::TENTH)
 }
 
 /// Returns the oldest vocabulary of the programs to which a rollback returns the nodes.

@@ -368,15 +368,6 @@ fn impact_lines(name: &ClusterName, upgrades: &[NodeUpgrade<'_>]) -> Vec<String>
             slaves.join(", ")
         ));
     }
-    let forgets_default = |upgrade: &NodeUpgrade<'_>| {
-        let running = upgrade.place.view().status.and_then(|status| status.program);
-        !upgrade.place.node.is_server()
-            && running.is_some_and(|program| program.versions.vocabulary > Vocabulary::TENTH)
-            && upgrade.target.versions.as_ref().is_some_and(|it| it.vocabulary <= Vocabulary::TENTH)
-    };
-    if upgrades.iter().any(forgets_default) {
-        lines.push("the older slaves admit the Redis user default, even where it was turned off".into());
-    }
     lines
 }
 

@@ -88,7 +88,7 @@ impl RollbackReport {
             Some(release) if self.is_hold_late => {
                 Some(format!("hold_formats is {release}, but the data already has newer formats"))
             }
-            Some(release) => Some(format!("the disk formats of {release} are held")),
+            Some(release) => Some(format!("the disk formats of {release} are held until upgrade --finish")),
             None if self.is_possible == Some(false) => None,
             None if self.has_newer_formats => {
                 Some("disk formats are not held, so the next write can prevent it".to_owned())

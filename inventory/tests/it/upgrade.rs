@@ -515,8 +515,13 @@ fn a_hold_reaches_each_server_between_its_link_and_its_start() {
         view.reads = Some(versions_of_0_3_0().vocabulary);
         view.status.as_mut().unwrap().program.as_mut().unwrap().versions = versions_of_0_3_0();
     }
-    let (plan, edited) =
-        planning::upgrade_with_parameters(&inventory, &observed, &request(new_program()), true).unwrap();
+    let (plan, edited) = planning::upgrade_with_parameters(
+        &inventory,
+        &observed,
+        &request(new_program()),
+        planning::Holding::IfNeeded,
+    )
+    .unwrap();
     let node = inventory.node_names().remove(0);
     let hold = dkc_inventory::render::node_file(&edited.inventory, &node).unwrap().added.format_hold();
     assert_eq!(hold.map(|hold| hold.release()), Some("0.3.0"));
@@ -551,11 +556,18 @@ fn a_node_of_0_4_0_gets_only_the_holds_that_it_knows() {
 #[test]
 fn a_hold_that_the_new_program_does_not_know_is_refused() {
     let ((inventory, observed), mut target) = (running(), new_program());
-    planning::upgrade_with_parameters(&inventory, &observed, &request(new_program()), true).unwrap();
+    planning::upgrade_with_parameters(
+        &inventory,
+        &observed,
+        &request(new_program()),
+        planning::Holding::Always,
+    )
+    .unwrap();
     let UpgradeTarget::Program { versions, .. } = &mut target else { panic!("not a program") };
     versions.vocabulary = dkc_cluster::config::Vocabulary::NINTH;
     let refusal =
-        planning::upgrade_with_parameters(&inventory, &observed, &request(target), true).unwrap_err();
+        planning::upgrade_with_parameters(&inventory, &observed, &request(target), planning::Holding::Always)
+            .unwrap_err();
     assert!(refusal.to_string().contains("cannot be held"), "{refusal}");
 }
 
@@ -565,8 +577,13 @@ fn a_hold_ends_if_the_new_program_does_not_know_it() {
     let hold = dkc_cluster::config::Setting::Text("0.4.0".to_owned());
     inventory.clusters.values_mut().next().unwrap().parameters.insert("hold_formats".to_owned(), hold);
     let is_held = |target| {
-        let (plan, edited) =
-            planning::upgrade_with_parameters(&inventory, &observed, &request(target), false).unwrap();
+        let (plan, edited) = planning::upgrade_with_parameters(
+            &inventory,
+            &observed,
+            &request(target),
+            planning::Holding::Never,
+        )
+        .unwrap();
         let is_set = edited.inventory.clusters.values().any(|it| it.parameters.contains_key("hold_formats"));
         (is_set, plan.impact.iter().any(|line| line.contains("are held")))
     };
@@ -618,7 +635,8 @@ fn a_rollback_ends_the_hold_of_a_group_only_for_its_own_cluster() {
             .insert("trial".parse().unwrap(), [("hold_formats".to_owned(), hold.clone())].into());
         let rollback = request(UpgradeTarget::Before);
         let (plan, edited) =
-            planning::upgrade_with_parameters(&inventory, &observed, &rollback, false).unwrap();
+            planning::upgrade_with_parameters(&inventory, &observed, &rollback, planning::Holding::Never)
+                .unwrap();
         assert!(plan.impact.iter().any(|line| line.starts_with("the group trial loses")));
         assert_eq!(plan.undo.strip_suffix(" --hold-formats").is_some(), value != "off", "{}", plan.undo);
         assert_eq!(edited.before, inventory);
@@ -639,7 +657,9 @@ fn only_a_rollback_to_0_3_0_removes_the_limit_of_memcached() {
     }
     let keeps_limit = |observed: &ObservedState| {
         let rollback = request(UpgradeTarget::Before);
-        let (_, edited) = planning::upgrade_with_parameters(&inventory, observed, &rollback, false).unwrap();
+        let (_, edited) =
+            planning::upgrade_with_parameters(&inventory, observed, &rollback, planning::Holding::Never)
+                .unwrap();
         edited.inventory.clusters.values().any(|cluster| cluster.parameters.contains_key(LIMIT))
     };
     assert!(keeps_limit(&observed));

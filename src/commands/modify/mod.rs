@@ -2,7 +2,7 @@
 //! restores a default.
 
 mod cluster;
-mod config;
+pub(super) mod config;
 mod host;
 mod pair;
 mod slave;

@@ -7,7 +7,6 @@ use dkc_cluster::config::AddedParameters;
 use dkc_cluster::meta::RevokedSlave;
 
 use super::{DeployRequest, LaunchRequest, LiveRestoreRequest, Plan, RestoreRequest, StandbyRequest};
-use crate::edit::EditOutcome;
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RebalanceEstimate;
 use crate::planning::forecast::Growth;
@@ -130,14 +129,4 @@ pub fn update_slaves(
     request: &SlavesRequest,
 ) -> Result<(Plan, Vec<NodeName>), PlanRefusals> {
     live::update_slaves(inventory, observed, request).map(|(plan, nodes)| (plan.into(), nodes))
-}
-
-pub fn upgrade_with_parameters(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    request: &UpgradeRequest,
-    holds_formats: bool,
-) -> Result<(Plan, EditOutcome), PlanRefusals> {
-    live::upgrade_with_parameters(inventory, observed, request, holds_formats)
-        .map(|(plan, edit)| (plan.into(), edit))
 }
