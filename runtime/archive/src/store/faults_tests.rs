@@ -109,6 +109,18 @@ fn relay(mut client: TcpStream, port: u16, faults: &Faults) {
 
 #[test]
 #[ignore = "needs Node.js"]
+fn a_denied_object_is_sent_again_on_the_condition_that_it_is_new() {
+    let (denied, exists) = (Fault::Error(403, "AccessDenied"), Fault::Error(412, "PreconditionFailed"));
+    for (request, content) in [(PUT, bytes(100)), (COMPLETE, bytes(LARGE_BYTES))] {
+        let bucket = FaultyBucket::started();
+        let faults = [(request, denied), (request, Fault::LostResponse), (request, exists)];
+        bucket.with_faults(&faults, |store| store.replace("new", &content)).unwrap();
+        assert!(read(&bucket.store, "new") == Some(content));
+    }
+}
+
+#[test]
+#[ignore = "needs Node.js"]
 fn every_request_survives_transient_errors() {
     use Fault::{EmptySuccess, Error, LostResponse, TruncatedResponse};
     let (bucket, large) = (FaultyBucket::started(), bytes(LARGE_BYTES));
@@ -135,7 +147,9 @@ fn every_request_survives_transient_errors() {
     };
     let throttled = failed(&[(PUT, Error(503, "SlowDown")); 10]);
     assert!(throttled.contains("SlowDown") && throttled.contains("after 10 attempts"), "{throttled}");
-    assert!(failed(&[(PUT, Error(403, "AccessDenied"))]).contains("AccessDenied"));
+    assert!(failed(&[(PUT, Error(403, "AccessDenied")); 2]).contains("AccessDenied"));
+    let exists = [(PUT, Error(403, "AccessDenied")), (PUT, Error(412, "PreconditionFailed"))];
+    assert!(failed(&exists).contains("AccessDenied"));
     assert!(failed(&[(PUT, Error(501, "NotImplemented"))]).contains("NotImplemented"));
 
     bucket.store.replace("small", &bytes(100)).unwrap();

@@ -11,7 +11,8 @@ use md5::{Digest as _, Md5};
 use rusty_s3::{Bucket, Credentials, S3Action};
 use ureq::http::Response;
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
-use ureq::{Agent, Body};
+use ureq::typestate::WithBody;
+use ureq::{Agent, Body, RequestBuilder};
 
 use super::access::{Access, Keys};
 use super::retry::{Backoff, Failure, FailureKind, RetryPolicy};
@@ -34,6 +35,10 @@ const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 const ALTERNATE_XML_NAMESPACE: &str = "http://doc.s3.amazonaws.com/2006-03-01/";
 /// The metadata header that holds `Upload::marker`.
 const MARKER_HEADER: &str = "x-amz-meta-dkc-upload";
+/// The header with which a request creates an object, but replaces none.
+const IF_ABSENT: Header = ("if-none-match", "*");
+
+type Header = (&'static str, &'static str);
 
 pub struct S3Client {
     agent: Agent,
@@ -41,6 +46,8 @@ pub struct S3Client {
     keys: Keys,
     pub retry: RetryPolicy,
     has_responded: AtomicBool,
+    /// The bucket has accepted an object only with [`IF_ABSENT`].
+    needs_condition: AtomicBool,
 }
 
 /// A multipart upload in progress.
@@ -58,8 +65,15 @@ impl S3Client {
         let (bucket, agent) = (access.bucket(bucket)?, http_agent(access)?);
         // Fetch the keys now, so that a failing `credential_process` is reported as an access error.
         access.keys.current()?;
-        let has_responded = AtomicBool::new(false);
-        Ok(S3Client { agent, bucket, keys: access.keys.clone(), retry: access.retry, has_responded })
+        let (has_responded, needs_condition) = Default::default();
+        Ok(S3Client {
+            agent,
+            bucket,
+            keys: access.keys.clone(),
+            retry: access.retry,
+            has_responded,
+            needs_condition,
+        })
     }
 
     /// Returns one page of the names directly below a prefix, as XML.
@@ -87,9 +101,42 @@ impl S3Client {
     }
 
     pub fn put(&self, key: &str, bytes: &[u8]) -> Result<(), Failure> {
-        self.with_retries(self.retry, |keys| {
-            self.send(self.bucket.put_object(Some(keys), key), bytes).map(drop)
+        let is_stored = || {
+            let mut stored = Vec::new();
+            let read = |it: Response<Body>| {
+                it.into_body().into_reader().take(bytes.len() as u64 + 1).read_to_end(&mut stored)
+            };
+            self.get(key, 0).map(read).is_ok_and(|read| read.is_ok()) && stored == bytes
+        };
+        self.write_object(is_stored, |keys, condition| {
+            self.send(self.bucket.put_object(Some(keys), key), condition, bytes).map(drop)
         })
+    }
+
+    /// Sends the request that makes an object visible. Amazon's policy against overwriting denies it unless
+    /// it has [`IF_ABSENT`], which some other servers refuse. So only a denial is repeated with that header.
+    /// `is_stored` recognises the object of an attempt whose response was lost.
+    fn write_object(
+        &self,
+        is_stored: impl Fn() -> bool,
+        attempt: impl Fn(&Credentials, Option<Header>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let send = |condition| self.with_retries(self.retry, |keys| attempt(keys, condition));
+        let denial = match self.needs_condition.load(Ordering::Relaxed) {
+            true => None,
+            false => match send(None) {
+                Err(failure) if failure.code == "AccessDenied" => Some(failure),
+                outcome => return outcome,
+            },
+        };
+        match send(Some(IF_ABSENT)) {
+            Err(failure) if failure.code != "PreconditionFailed" => {
+                return Err(denial.filter(|_| failure.code != "NoSuchUpload").unwrap_or(failure));
+            }
+            Err(_) if !is_stored() => return denial.map_or_else(|| send(None), Err),
+            _ => self.needs_condition.store(true, Ordering::Relaxed),
+        }
+        Ok(())
     }
 
     pub fn delete(&self, key: &str) -> Result<(), Failure> {
@@ -115,7 +162,7 @@ impl S3Client {
     pub fn put_part(&self, key: &str, upload: &mut Upload, bytes: &[u8]) -> io::Result<()> {
         let number = upload.etags.len() as u16 + 1;
         let response = self.with_retries(self.retry, |keys| {
-            self.send(self.bucket.upload_part(Some(keys), key, number, &upload.id), bytes)
+            self.send(self.bucket.upload_part(Some(keys), key, number, &upload.id), None, bytes)
         })?;
         let etag = header(&response, "etag").ok_or_else(|| unexpected_response("a part without an etag"))?;
         upload.etags.push(etag.into());
@@ -123,12 +170,16 @@ impl S3Client {
     }
 
     pub fn complete_upload(&self, key: &str, upload: &Upload) -> Result<(), Failure> {
-        let completed = self.with_retries(self.retry, |keys| {
-            let etags = upload.etags.iter().map(String::as_str);
-            let complete = self.bucket.complete_multipart_upload(Some(keys), key, &upload.id, etags);
-            let sent = self.agent.post(signed_url(&complete)).send(complete.body().as_bytes());
-            xml_body(self.check_response(sent)?, "ETag").map(drop)
-        });
+        let completed = self.write_object(
+            || self.is_stored(key, upload),
+            |keys, condition| {
+                let etags = upload.etags.iter().map(String::as_str);
+                let mut complete = self.bucket.complete_multipart_upload(Some(keys), key, &upload.id, etags);
+                let request = signed_request(&mut complete, condition, |url| self.agent.post(url));
+                let sent = request.send(complete.body().as_bytes());
+                xml_body(self.check_response(sent)?, "ETag").map(drop)
+            },
+        );
         match completed {
             // An earlier attempt may have succeeded although its response was lost.
             Err(failure) if failure.code == "NoSuchUpload" && self.is_stored(key, upload) => Ok(()),
@@ -151,10 +202,16 @@ impl S3Client {
     }
 
     /// Sends a PUT with its MD5, which a bucket with object lock requires.
-    fn send<'a>(&self, mut action: impl S3Action<'a>, bytes: &[u8]) -> Result<Response<Body>, Failure> {
+    fn send<'a>(
+        &self,
+        mut action: impl S3Action<'a>,
+        condition: Option<Header>,
+        bytes: &[u8],
+    ) -> Result<Response<Body>, Failure> {
         let digest = BASE64_STANDARD.encode(Md5::digest(bytes));
         action.headers_mut().insert("content-md5", digest.clone());
-        self.check_response(self.agent.put(signed_url(&action)).header("content-md5", &digest).send(bytes))
+        let request = signed_request(&mut action, condition, |url| self.agent.put(url));
+        self.check_response(request.header("content-md5", &digest).send(bytes))
     }
 
     fn with_retries<T>(
@@ -195,6 +252,17 @@ impl S3Client {
 
 fn signed_url<'a>(action: &impl S3Action<'a>) -> String {
     action.sign(SIGNED_URL_VALIDITY).into()
+}
+
+/// Starts a request whose signature covers the optional header.
+fn signed_request<'a>(
+    action: &mut impl S3Action<'a>,
+    header: Option<Header>,
+    start: impl FnOnce(String) -> RequestBuilder<WithBody>,
+) -> RequestBuilder<WithBody> {
+    let Some((name, value)) = header else { return start(signed_url(action)) };
+    action.headers_mut().insert(name, value);
+    start(signed_url(action)).header(name, value)
 }
 
 fn http_agent(access: &Access) -> Result<Agent, String> {
