@@ -135,22 +135,21 @@ async fn post(node: &Node) {
     let Some(url) = &node.secrets.webhook else { return };
     let (receiver, cluster) = (Receiver::of(url), node.cluster.as_str());
     let mut sender = Sender { node, name: "webhook", job: |report| &mut report.webhook, failures: 0 };
+    let send = async |body: &serde_json::Value| {
+        request(&receiver.address(url, body), node.proxy(), Some(body.to_string())).await
+    };
     let mut repeat_at = Instant::now();
     loop {
         let (state, is_repeat_due) = (node.state(), repeat_at <= Instant::now());
         if state.report.webhook.is_none_or(|job| job.succeeded_at_ms.is_none()) {
-            sender
-                .record(
-                    request(url, node.proxy(), Some(receiver.greeting(cluster, now_ms()).to_string())).await,
-                )
-                .await;
+            sender.record(send(&receiver.greeting(cluster, now_ms())).await).await;
         } else if let Some((body, count)) = receiver.message(cluster, &state.alerts, is_repeat_due) {
-            let mut result = request(url, node.proxy(), Some(body.to_string())).await;
+            let mut result = send(&body).await;
             if result.as_ref().is_err_and(RequestError::is_refusal) {
                 let mut brief = state.alerts.without_details();
                 brief.unsent.truncate(count);
                 let body = receiver.message(cluster, &brief, is_repeat_due).map_or(body, |(body, _)| body);
-                result = request(url, node.proxy(), Some(body.to_string())).await;
+                result = send(&body).await;
             }
             if sender.record(result).await {
                 let sent = &state.alerts.unsent[..count];
@@ -195,6 +194,7 @@ struct Sender<'a> {
 impl Sender<'_> {
     /// Records the result of a request. After a failure, it pauses and returns false.
     async fn record(&mut self, result: Result<(), RequestError>) -> bool {
+        let asked = if let Err(RequestError::Throttled(_, pause)) = result { pause } else { Duration::ZERO };
         let error = result.err().map(|error| error.to_string());
         self.node.update(|state| {
             let job = (self.job)(&mut state.report).get_or_insert_default();
@@ -209,7 +209,7 @@ impl Sender<'_> {
             self.failures = 0;
             return true;
         }
-        sleep(backoff(RETRY_PAUSE, self.failures, REPEAT_INTERVAL)).await;
+        sleep(backoff(RETRY_PAUSE, self.failures, REPEAT_INTERVAL).max(asked)).await;
         self.failures = self.failures.saturating_add(1);
         false
     }

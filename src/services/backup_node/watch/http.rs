@@ -13,6 +13,8 @@ use ureq::http::{Request, Uri};
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
 use ureq::{Agent, Error, Proxy};
 
+/// The longest `Retry-After` that is honoured.
+const PAUSE_MAX: Duration = Duration::from_secs(3600);
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// The files in which Debian, Red Hat and SUSE list the authorities that the host trusts.
 const HOST_BUNDLES: [&str; 3] =
@@ -27,6 +29,9 @@ const ANSWER_MAX_BYTES: u64 = 64;
 pub enum RequestError {
     #[display("it answered with HTTP status {_0}")]
     Status(u16),
+    /// The answer has a `Retry-After` in seconds.
+    #[display("it answered with HTTP status {_0}")]
+    Throttled(u16, Duration),
     Other(String),
 }
 
@@ -44,11 +49,11 @@ pub async fn request(url: &str, proxy: Option<&str>, body: Option<String>) -> Re
     let proxy = proxy.map(Proxy::new).transpose().map_err(|_| other("the URL of the proxy is invalid"))?;
     let sending = tokio::task::spawn_blocking(move || send(uri, proxy, body));
     let sent = sending.await.map_err(|_| other("the request was aborted"))?;
-    let (status, answer) = sent.map_err(|error| other(&reason(error)))?;
+    let (status, pause, answer) = sent.map_err(|error| other(&reason(error)))?;
     match (status, IGNORED.iter().find(|(text, _)| answer.trim() == *text)) {
         (200..300, None) => Ok(()),
         (200..300, Some((_, reason))) => Err(other(reason)),
-        _ => Err(RequestError::Status(status)),
+        _ => Err(pause.map_or(RequestError::Status(status), |pause| RequestError::Throttled(status, pause))),
     }
 }
 
@@ -60,8 +65,12 @@ fn authorization(uri: &Uri) -> Option<String> {
     Some(format!("Basic {}", BASE64_STANDARD.encode(decoded)))
 }
 
-/// Returns the status and the start of the answer.
-fn send(uri: Uri, proxy: Option<Proxy>, body: Option<String>) -> Result<(u16, String), Error> {
+/// Returns the status, the pause that the receiver asks for, and the start of the answer.
+fn send(
+    uri: Uri,
+    proxy: Option<Proxy>,
+    body: Option<String>,
+) -> Result<(u16, Option<Duration>, String), Error> {
     let mut config = Agent::config_builder()
         .http_status_as_error(false)
         // A redirect would drop the body, and a login page would then look like a success.
@@ -91,9 +100,14 @@ fn send(uri: Uri, proxy: Option<Proxy>, body: Option<String>) -> Result<(u16, St
         None => agent.run(request.body(())?)?,
     };
     let (status, mut answer) = (response.status().as_u16(), String::new());
+    let seconds = response.headers().get("retry-after").and_then(|it| it.to_str().ok()?.trim().parse().ok());
+    let pause = seconds
+        .filter(|_| matches!(status, 429 | 503))
+        .and_then(|it| Duration::try_from_secs_f64(it).ok())
+        .map(|it| it.min(PAUSE_MAX));
     // The status decides even if the rest of the answer is broken.
     let _ = response.into_body().into_reader().take(ANSWER_MAX_BYTES).read_to_string(&mut answer);
-    Ok((status, answer))
+    Ok((status, pause, answer))
 }
 
 fn authorities_in(file: &str) -> Option<RootCerts> {
@@ -139,12 +153,15 @@ mod tests {
             }
             let length = answer.len();
             let answer = format!(
-                "HTTP/1.1 {status} X\r\nLocation: /secret\r\nContent-Length: {length}\r\n\r\n{answer}"
+                "HTTP/1.1 {status} X\r\nLocation: /secret\r\nRetry-After: 90\r\nContent-Length: {length}\r\n\r\n{answer}"
             );
             stream.write_all(answer.as_bytes()).await.unwrap();
             text.to_lowercase()
         };
         let (result, text) = tokio::join!(request(&url, None, body.map(str::to_owned)), receiver);
+        if status == 429 {
+            assert_eq!(result, Err(RequestError::Throttled(429, Duration::from_secs(90))));
+        }
         (result.map_err(|error| error.to_string()), text)
     }
 
@@ -158,7 +175,7 @@ mod tests {
         }
         assert_eq!(text.matches("authorization").count(), 1);
         assert_eq!(exchange(None, 200, "OK (not found)").await.0.unwrap_err(), "it knows no such check");
-        for status in [302, 404] {
+        for status in [302, 404, 429] {
             let (result, text) = exchange(None, status, "secret").await;
             assert_eq!(result, Err(format!("it answered with HTTP status {status}")));
             assert!(text.starts_with("get /secret "), "{text}");

@@ -57,6 +57,21 @@ impl<'a> Receiver<'a> {
         }
     }
 
+    /// Returns the URL to which a body goes. `url` is the configured one.
+    pub fn address(self, url: &str, body: &Value) -> String {
+        let url = url.split('#').next().unwrap_or(url);
+        match self {
+            // Without `wait`, Discord answers before it has stored the message.
+            Receiver::Chat(Chat::Discord) if !url.contains("wait=") => {
+                format!("{url}{}wait=true", if url.contains('?') { '&' } else { '?' })
+            }
+            Receiver::PagerDuty { .. } if body.get("event_action").is_none() => {
+                url.replacen("/v2/enqueue", "/v2/change/enqueue", 1)
+            }
+            _ => url.to_owned(),
+        }
+    }
+
     /// Returns the first message. For a pager it is an alert that has already ended, which wakes nobody.
     pub fn greeting(self, cluster: &str, now_ms: u64) -> Value {
         let text = format!("dkc watches the cluster {cluster}, and posts its problems here.");
@@ -173,11 +188,17 @@ fn pagerduty_alert(routing_key: &str, cluster: &str, found: &Alert) -> Value {
     if ended_ms.is_some() {
         return pagerduty_event(routing_key, cluster, id, "resolve");
     }
-    let mut event = pagerduty_event(routing_key, cluster, id, "trigger");
-    event["payload"] = json!({
+    let payload = json!({
         "summary": shortened(found.summary(cluster), PAGERDUTY_SUMMARY_MAX_BYTES), "source": cluster,
-        "severity": pager_severity(problem.severity), "custom_details": { "try": problem.advice },
+        "custom_details": { "try": problem.advice },
     });
+    // By default, an alert of any severity pages. A change event only appears in the service's timeline.
+    if problem.severity == Severity::Notice {
+        return json!({ "routing_key": routing_key, "payload": payload });
+    }
+    let mut event = pagerduty_event(routing_key, cluster, id, "trigger");
+    event["payload"] = payload;
+    event["payload"]["severity"] = json!(pager_severity(problem.severity));
     event
 }
 
@@ -294,6 +315,20 @@ mod tests {
         let (body, count) =
             Receiver::Chat(Chat::Slack).message("c0", &alerts.without_details(), false).unwrap();
         assert!(count == 3 && !body.to_string().contains('é'), "{body}");
+    }
+
+    #[test]
+    fn a_notice_pages_nobody_and_discord_confirms_a_message() {
+        let url = "https://events.example/v2/enqueue?routing_key=k";
+        for (severity, path) in [(Severity::Notice, "/v2/change/enqueue?"), (Severity::Weak, "/v2/enqueue?")]
+        {
+            let problem = dkc_inventory::troubles::Problem::new(Kind::Unknown, severity, "No.1", "is odd");
+            let body =
+                pagerduty_alert("k", "c0", &Alert { id: "a".into(), problem, began_ms: 0, ended_ms: None });
+            assert!(Receiver::of(url).address(url, &body).contains(path), "{body}");
+        }
+        let url = "https://chat.example/api/webhooks/1/x?thread_id=2";
+        assert_eq!(Receiver::of(url).address(url, &Value::Null), format!("{url}&wait=true"));
     }
 
     #[test]
