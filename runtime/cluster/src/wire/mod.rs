@@ -211,9 +211,9 @@ pub enum Kind {
     /// A [`FeedRequest`](crate::feed::FeedRequest) from a slave or from the other cluster of a primary and
     /// its standby. The `PeerAnswer` holds the reply. Since wire version 15.
     Feed = 37,
-    /// A leader or a slave asks a server for its terms. The body lists groups, each as a u16. The `PeerAnswer`
-    /// has a u64 for each. It is 0 if the server takes no part in that group, and for a slave with
-    /// `read=lease`. Since wire version 22.
+    /// A leader or a slave asks a server for its terms. The body lists groups, each as a u16. The
+    /// `PeerAnswer` has a u64 for each. It is 0 if the server takes no part in that group, and for a slave
+    /// with `read=lease`. Since wire version 22.
     TermQuery = 38,
     /// A slave's [`SlaveSurvey`]. The `PeerAnswer` lists a [`SurveyAnswer`] for each slave that was asked.
     /// Since wire version 22.
