@@ -166,7 +166,7 @@ fn paused_import(loopback: &Loopback, namespace: &str) -> (Child, ChildStdin) {
 fn an_import_fails_only_if_another_one_writes_the_same_key(loopback: &Loopback, from: &Path) {
     for (paused, other, status) in [("same", "same", 1), ("apart", "beside", 0)] {
         let (shell, input) = paused_import(loopback, paused);
-        loopback.ok(&format!("data import -n c0 --namespace {other} {}", from.display()));
+        loopback.ok(&format!("data import -n c0 --namespace {other} {} --confirm c0", from.display()));
         drop(input);
         let output = shell.wait_with_output().unwrap();
         let text = String::from_utf8_lossy(&output.stderr);
