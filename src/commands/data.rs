@@ -387,10 +387,11 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
         namespaces::note_script_default(session, &cluster)?;
     }
     // The data prompt adds its namespace to every line, also if the operator did not choose one.
-    let is_namespace_chosen = args
-        .namespace
-        .as_ref()
-        .is_some_and(|named| session.data_prompt.is_none() || *named != default_namespace);
+    let is_namespace_chosen = session.current_namespace.is_some()
+        || args
+            .namespace
+            .as_ref()
+            .is_some_and(|named| session.data_prompt.is_none() || *named != default_namespace);
     let namespace = inventory.serving_namespace(&cluster, &args.namespace.unwrap_or(default_namespace));
     let (command, namespace) = match (args.command, namespace) {
         (None, namespace) => return prompt::open(session, cluster, namespace).await,

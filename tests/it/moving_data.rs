@@ -75,6 +75,8 @@ fn an_import_goes_to_the_namespace_of_its_file_and_replaces_keys_only_with_the_w
     loopback.ok(&format!("{import} --confirm c0"));
     assert_eq!(last(&mut app, "mget balance gone"), "[old old]");
     assert_eq!(last(&mut other, "dbsize"), "0");
+    loopback.ok(&format!("-c 'use namespace default; {import}'"));
+    assert_eq!(last(&mut other, "dbsize"), "2");
 }
 
 #[test]

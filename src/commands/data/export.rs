@@ -168,7 +168,7 @@ async fn export_records(
         .causes(other_parts)
         .now("database 0 is exported")
         .next(format!(
-            "data export --format rdb --to dump.rdb     (exports everything)\n{export} --database 0"
+            "data export --format rdb --to dump.rdb     (exports everything)\n{export} --database 0 --to FILE"
         )))
 }
 
@@ -204,7 +204,7 @@ fn check_complete(lost: Vec<String>, left_out: u64) -> Result<(), CommandError> 
     if !lost.is_empty() {
         return Err(CommandError::new(&codes::DATA_REFUSED, "pending entries of large streams are left out")
             .now("everything else is exported")
-            .next("data export --format json     (exports everything)")
+            .next("data export --format json     (has every kind of key)")
             .causes(lost));
     }
     if left_out == 0 {
@@ -216,7 +216,7 @@ fn check_complete(lost: Vec<String>, left_out: u64) -> Result<(), CommandError> 
     );
     Err(CommandError::new(&codes::DATA_REFUSED, what)
         .now("all other records are exported")
-        .next("data export --format json     (exports everything)"))
+        .next("data export --format json     (has every kind of key)"))
 }
 
 /// Encodes a record. Returns `None` if the format cannot represent it.

@@ -97,7 +97,7 @@ pub async fn run(
         show_dry_run(session, &format!("{}, {target}", server.cluster), &args, &source, total, unloaded);
         return session.exit_if_pending(total > 0);
     }
-    // A script gives only one word, so the longer word for an eviction covers the replacements too.
+    // `--confirm` takes one word, so the eviction's word `CLUSTER@…` also confirms replacements.
     let given = session.settings.confirm.as_deref().and_then(|word| word.split('@').next());
     let is_confirmed = given == Some(server.cluster.as_str());
     let mut existing = Existing::of(args.keep_existing, is_confirmed);

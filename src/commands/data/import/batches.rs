@@ -60,8 +60,8 @@ impl<'s> Import<'s> {
         Ok(())
     }
 
-    /// Returns the number of leading records whose keys are all new to this import, or all its own, and
-    /// whether they are its own.
+    /// Counts the leading records that can share a request. Also returns whether this import has stored their
+    /// keys, and so may replace them.
     fn leading_run(&mut self, records: &[ExportedRecord]) -> (usize, bool) {
         let is_own = self.own_keys.contains(&self.hash(&records[0].key));
         let belongs = |record: &&ExportedRecord| {
@@ -118,10 +118,11 @@ impl<'s> Import<'s> {
             line += " --namespace default";
         }
         line.extend(self.args.database.map(|number| format!(" --database {number}")));
-        if self.args.keep_existing {
+        line.extend(self.args.with_functions.then_some(" --with-functions"));
+        if self.args.keep_existing || self.kept > 0 {
             line += " --keep-existing     (first delete any large collection that is incomplete)";
         } else {
-            line += &format!(" --confirm {}", self.server.cluster);
+            line += &format!(" --confirm {}     (replaces existing keys)", self.server.cluster);
         }
         line
     }
