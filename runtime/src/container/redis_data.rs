@@ -31,12 +31,15 @@ impl RedisData {
     /// Checks the file that Redis would load. Returns `None` if there is none, or if the store has been in
     /// use.
     pub fn find(
-        file: Option<PathBuf>,
+        file: impl FnOnce() -> Result<Option<PathBuf>, String>,
         (root, server_dir): (&Path, &Path),
         value_max_bytes: usize,
     ) -> Result<Option<RedisData>, Failure> {
         let unfinished = root.join(UNFINISHED);
-        let path = match (file, unfinished.exists()) {
+        if server_dir.exists() && !unfinished.exists() {
+            return Ok(None);
+        }
+        let path = match (file().map_err(invalid)?, unfinished.exists()) {
             (None, true) => {
                 let advice =
                     format!("put them back, or delete {} to use the keys so far", unfinished.display());
@@ -44,8 +47,8 @@ impl RedisData {
                     "the files of Redis are gone before they were loaded; {advice}"
                 )));
             }
-            (Some(path), is_unfinished) if is_unfinished || !server_dir.exists() => path,
-            _ => return Ok(None),
+            (Some(path), _) => path,
+            (None, false) => return Ok(None),
         };
         let limits = ImportLimits { database: None, value_max_bytes, now_ms: clock::now_ms() };
         let mut data = RedisData { path, unfinished, limits, databases: vec![0] };
@@ -111,7 +114,7 @@ impl RedisData {
         std::fs::remove_file(&self.unfinished)
             .and_then(|()| durable_file::sync_directory_of(&self.unfinished))
             .map_err(unwritable(&self.unfinished))?;
-        eprintln!("note: loaded {}, which serve neither updates nor reads again", self.path.display());
+        eprintln!("note: loaded {}; dkc does not update it, and does not read it again", self.path.display());
         Ok(())
     }
 

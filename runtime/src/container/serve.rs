@@ -171,7 +171,7 @@ fn addresses(default: IpAddr, conf: &RedisConf) -> Result<Vec<IpAddr>, Failure> 
         all.retain(|ip| ip.is_ipv6() || !ip.is_unspecified());
     }
     if conf.requires_password && conf.password.is_none() {
-        return Err(invalid("ALLOW_EMPTY_PASSWORD requires a password; set DKC_PASSWORD"));
+        return Err(invalid("ALLOW_EMPTY_PASSWORD=no requires a password; set DKC_PASSWORD"));
     }
     if conf.is_protected && conf.password.is_none() && !all.iter().all(IpAddr::is_loopback) {
         return Err(invalid(
@@ -221,8 +221,18 @@ fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), 
     let (server_dir, slave_dir) = (root.join(SERVER_DIR), root.join(SLAVE_DIR));
     std::fs::create_dir_all(root.join(layout::RUN_DIR)).map_err(unwritable(root))?;
     let _lock = DirectoryLock::take(&root.join(layout::DAEMON_LOCK)).map_err(StartError::from)?;
-    let file = conf.data_file_in(arguments.dir.as_deref().or(conf.dir.as_deref()).unwrap_or(Path::new(".")));
-    let data = RedisData::find(file, (root, &server_dir), parameters.value_max_bytes as usize)?;
+    // `--dir` overrides the setting `dir`, but Redis may have left its data in either.
+    let find = || {
+        let mut directories =
+            Vec::from_iter([&arguments.dir, &conf.dir].into_iter().flatten().map(PathBuf::as_path));
+        directories.extend(directories.is_empty().then_some(Path::new(".")));
+        directories
+            .into_iter()
+            .rev()
+            .find_map(|directory| conf.data_file_in(directory).transpose())
+            .transpose()
+    };
+    let data = RedisData::find(find, (root, &server_dir), parameters.value_max_bytes as usize)?;
     let server = one_node::server_config(&server_dir, parameters)?;
     let slave = one_node::slave_config(&server, pairs);
     one_node::write([(&server_dir, &server), (&slave_dir, &slave)], &added)?;

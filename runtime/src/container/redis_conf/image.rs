@@ -9,22 +9,25 @@ use dkc_base::saved_text;
 
 use super::syntax::{self, Directive};
 
+const CONFIGURATION: &str = "give the file as the container's command";
 const PREFIXES: [&str; 2] = ["REDIS_", "VALKEY_"];
-/// Each row has a variable without its prefix, the values that ask for nothing, and the equivalent of any
-/// other.
+/// Each row has a variable without its prefix, its harmless values, and the advice for any other value.
 const REFUSED: [(&str, &[&str], &str); 6] = [
     ("ACLFILE", &[], "create the users with ACL SETUSER, which dkc stores"),
     ("TLS_ENABLED", &["no", "false", "0"], "for TLS, use a cluster and dkc register pair --password"),
     ("REPLICATION_MODE", &["master", "primary"], "to follow a Redis, use a cluster and dkc data migrate"),
     ("DATA_DIR", &["/data"], "mount the volume at /data, or set DKC_DIR"),
-    ("OVERRIDES_FILE", &[], "give the file as the container's command"),
-    ("CONF_FILE", &[], "give the file as the container's command"),
+    ("OVERRIDES_FILE", &[], CONFIGURATION),
+    ("CONF_FILE", &[], CONFIGURATION),
 ];
 /// The paths at which other images look for data or settings, each with the way to use it here.
-const MOUNTS: [(&str, &str); 3] = [
+const MOUNTS: [(&str, &str); 6] = [
     ("/bitnami", "mount the volume at /data, or set DKC_DIR to the directory that has the data"),
-    ("/opt/bitnami", "give the configuration file as the container's command"),
-    ("/redis-stack.conf", "give the file as the container's command"),
+    ("/opt/bitnami/redis/etc", CONFIGURATION),
+    ("/opt/bitnami/redis/mounted-etc", CONFIGURATION),
+    ("/opt/bitnami/valkey/etc", CONFIGURATION),
+    ("/opt/bitnami/valkey/mounted-etc", CONFIGURATION),
+    ("/redis-stack.conf", CONFIGURATION),
 ];
 
 /// Looks up a variable of the environment.
@@ -69,7 +72,8 @@ pub(super) fn requires_password(variables: Variables<'_>) -> bool {
     variables("ALLOW_EMPTY_PASSWORD").is_some_and(|value| !value.is_empty() && !is_yes(&value))
 }
 
-/// Refuses a mount of another image that none of the `used` paths leads to. `root` is the container's root.
+/// Refuses a path that another image would use, unless one of the `used` paths is inside it. `root` is the
+/// container's root.
 pub fn check_mounts(root: &Path, used: &[&Path]) -> Result<(), String> {
     let is_ignored =
         |mount: &str| root.join(&mount[1..]).exists() && !used.iter().any(|path| path.starts_with(mount));

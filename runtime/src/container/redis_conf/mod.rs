@@ -69,7 +69,7 @@ pub struct RedisConf {
     maxmemory_bytes: u64,
     /// The policy of the quotas, if they evict keys.
     eviction: Option<&'static str>,
-    is_append_only: bool,
+    is_append_only: Option<bool>,
     /// The names of the data files, by directive.
     data_files: BTreeMap<String, PathBuf>,
     differences: BTreeSet<&'static str>,
@@ -185,7 +185,7 @@ impl RedisConf {
                 if name == "save" {
                     check_save_points(&value)?;
                 } else {
-                    self.is_append_only = yes_or_no(&value)?;
+                    self.is_append_only = Some(yes_or_no(&value)?);
                 }
                 self.differences.insert("save and appendonly change nothing: dkc keeps every write on disk");
             }
@@ -222,13 +222,22 @@ impl RedisConf {
             .then(|| format!("{}:{}", self.maxmemory_bytes, self.eviction.unwrap_or("refuse")))
     }
 
-    /// Returns the data of Redis in this directory. If it has both kinds, `appendonly` decides, as in Redis.
-    pub fn data_file_in(&self, directory: &Path) -> Option<PathBuf> {
-        let mut names =
-            DATA_FILES.map(|(key, usual)| self.data_files.get(key).map_or(usual.as_ref(), PathBuf::as_path));
-        names.rotate_right(usize::from(!self.is_append_only));
-        let names = names.into_iter().filter(|name| name.file_name().is_some());
-        names.map(|name| directory.join(name)).find(|path| path.exists())
+    /// Returns the data of Redis in this directory. If it has both kinds, `appendonly` must say which is
+    /// current.
+    pub fn data_file_in(&self, directory: &Path) -> Result<Option<PathBuf>, String> {
+        let [log_directory, log, snapshot] = DATA_FILES.map(|(key, usual)| {
+            let name = self.data_files.get(key).map_or(usual.as_ref(), PathBuf::as_path);
+            Some(directory.join(name)).filter(|path| name.file_name().is_some() && path.exists())
+        });
+        match (log_directory.or(log), snapshot, self.is_append_only) {
+            (Some(log), Some(snapshot), None) => Err(format!(
+                "add --appendonly yes to load {}, or --appendonly no to load {}",
+                log.display(),
+                snapshot.display()
+            )),
+            (log, snapshot, Some(true)) => Ok(log.or(snapshot)),
+            (log, snapshot, _) => Ok(snapshot.or(log)),
+        }
     }
 
     /// Describes how `serve` differs from a Redis with these settings.

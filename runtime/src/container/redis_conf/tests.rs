@@ -79,10 +79,11 @@ fn appendonly_chooses_between_the_data_files_of_redis() {
     let chosen = |line: &str| options(line).unwrap().data_file_in(directory.path());
     let [log, snapshot] = ["appendonly.aof", "own.rdb"].map(|name| directory.path().join(name));
     std::fs::write(&log, "").unwrap();
-    assert_eq!(chosen("--dbfilename|own.rdb"), Some(log.clone()));
+    assert_eq!(chosen("--dbfilename|own.rdb"), Ok(Some(log.clone())));
     std::fs::write(&snapshot, "").unwrap();
-    assert_eq!(chosen("--dbfilename|own.rdb"), Some(snapshot));
-    assert_eq!(chosen("--dbfilename|own.rdb|--appendonly|yes"), Some(log));
+    assert!(chosen("--dbfilename|own.rdb").unwrap_err().contains("--appendonly yes"));
+    assert_eq!(chosen("--dbfilename|own.rdb|--appendonly|no"), Ok(Some(snapshot)));
+    assert_eq!(chosen("--dbfilename|own.rdb|--appendonly|yes"), Ok(Some(log)));
 }
 
 #[test]
