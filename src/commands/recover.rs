@@ -72,7 +72,8 @@ pub struct Args {
     /// backup-recipients.txt beside the inventory)
     #[arg(long, value_name = "RECIPIENT", value_parser = EncryptTo::parse, value_hint = clap::ValueHint::FilePath)]
     pub encrypt_to: Vec<EncryptTo>,
-    /// Do not encrypt the backup, even if there is a backup-recipients.txt
+    /// Do not encrypt the backup, even if there is a backup-recipients.txt or an encrypted backup in the
+    /// place
     #[arg(long, conflicts_with = "encrypt_to")]
     pub unencrypted: bool,
 }

@@ -280,7 +280,7 @@ fn last_backup(
         directory: create::new_backup_location(session, None, &name)?,
         name,
         operation: operation.into(),
-        encrypt_to: create::default_recipients(session)?,
+        encrypt_to: create::default_recipients(session, cluster)?,
         parent: None,
         blocks_key: None,
     })

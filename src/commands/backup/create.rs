@@ -253,11 +253,10 @@ pub fn warn_if_exposed(session: &Session, options: &SharedBackupArgs) {
 }
 
 /// Returns the recipients of a backup that another command makes.
-pub fn default_recipients(session: &Session) -> Result<Vec<String>, CommandError> {
-    recipients(
-        session,
-        &SharedBackupArgs { to: None, encrypt_to: Vec::new(), unencrypted: false, incremental: false },
-    )
+pub fn default_recipients(session: &Session, cluster: &ClusterName) -> Result<Vec<String>, CommandError> {
+    let options =
+        SharedBackupArgs { to: None, encrypt_to: Vec::new(), unencrypted: false, incremental: false };
+    recipients_of_cluster(session, cluster, &options)
 }
 
 /// Returns the location of a new backup called `name`, as a string for a plan. Fails if the name is taken.

@@ -75,7 +75,7 @@ pub async fn run(session: &mut Session, args: &Args, moves: Moves) -> Result<(),
     let undo_directory = create::new_backup_location(session, None, &undo_name)?;
     let mut encrypt_to = source.backup().manifest.encrypted_to.clone();
     if encrypt_to.is_empty() {
-        encrypt_to = create::default_recipients(session)?;
+        encrypt_to = create::default_recipients(session, cluster)?;
     }
     let past = operation::past(&session.store.journal_dir());
     let request = LiveRestoreRequest::new(

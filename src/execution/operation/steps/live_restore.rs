@@ -132,9 +132,9 @@ impl Servers<'_> {
         }?;
         if changed.keys > 0 {
             return Err(StepError::Refused(format!(
-                "applications have written to some keys during the restore, and those keep their values ({}). \
-                 All other keys are restored, and the backup undo-{} undoes that. Pause those writes, and run \
-                 the restore again for these keys",
+                "some keys have changed since they were saved, and are left as they are ({}). An application has \
+                 written to them, or an interruption has left them incomplete. All other keys are restored, and \
+                 the backup undo-{} undoes that. Pause the writes, and run the restore again for these keys",
                 changed.list(),
                 self.operation
             )));

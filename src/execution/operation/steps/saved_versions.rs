@@ -18,6 +18,7 @@ use crate::local::store::journal_dir_for;
 
 const BEGUN: u64 = u64::MAX - 1;
 const DONE: u64 = u64::MAX;
+const PAGE_KEYS: usize = 65_536;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyState {
@@ -44,10 +45,20 @@ impl SavedVersions {
         Ok(SavedVersions { path, file })
     }
 
+    /// Opens the file for an attempt. An application may have written to a key that an earlier attempt has
+    /// left incomplete, so such a key is now replaced only while it is absent.
     pub fn open(servers: &Servers<'_>) -> Result<SavedVersions, StepError> {
         let path = SavedVersions::path(servers);
         let file = OpenOptions::new().read(true).write(true).open(&path);
-        Ok(SavedVersions { file: file.map_err(|error| failure(&path, &error))?, path })
+        let versions = SavedVersions { file: file.map_err(|error| failure(&path, &error))?, path };
+        let keys = versions.file.metadata().map_err(|error| failure(&versions.path, &error))?.len() / 8;
+        for first in (0..keys).step_by(PAGE_KEYS) {
+            let states = versions.read(first, PAGE_KEYS.min((keys - first) as usize))?;
+            for (number, _) in (first..).zip(states).filter(|(_, state)| *state == KeyState::Begun) {
+                versions.write(number, &[KeyState::Saved(0)])?;
+            }
+        }
+        Ok(versions)
     }
 
     /// Returns the states of `count` keys, beginning with the key of the number `first`.
