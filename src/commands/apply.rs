@@ -9,6 +9,8 @@ use std::path::PathBuf;
 
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::model::Inventory;
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::planning::Plan;
 use dkc_inventory::planning::{self, ApplyRequest, Evidence};
 use dkc_inventory::show;
 
@@ -99,22 +101,34 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
 }
 
-pub(super) async fn run_config(session: &mut Session, args: ConfigArgs) -> Result<(), CommandError> {
+async fn run_config(session: &mut Session, args: ConfigArgs) -> Result<(), CommandError> {
     let ConfigArgs { of, allow_silent, allow_no_quorum } = args;
     session.ui.note_change(false);
     let Some(clusters) = clusters(session, &of)? else { return Ok(()) };
     let hosts = hosts(&session.inventory()?, &clusters);
     let (inventory, observed) = operation::observe(session, hosts).await?;
-    let operation = operation::begin(session);
-    let authorities = authorities_of(session, &inventory, clusters.iter())?;
-    let request = ApplyRequest { operation, clusters, authorities, allow_silent, allow_no_quorum };
-    let mut plan = planning::apply_with_replicas(&inventory, &observed, &request, &new_lock())
-        .map_err(operation::refused("apply config"))?;
-    let nodes: Vec<_> = request.clusters.iter().flat_map(|name| inventory.nodes_of(name)).collect();
-    plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
-        .map_err(operation::refused("apply config"))?;
+    let plan = plan_config(session, (&inventory, &observed), clusters, allow_silent, allow_no_quorum)?;
     let record = InventoryChanges::of_plan(&plan);
     operation::carry_out(session, plan, record).await
+}
+
+/// Plans to bring the configuration of these clusters to their nodes.
+pub(super) fn plan_config(
+    session: &mut Session,
+    (inventory, observed): (&Inventory, &ObservedState),
+    clusters: Vec<ClusterName>,
+    allow_silent: bool,
+    allow_no_quorum: bool,
+) -> Result<Plan, CommandError> {
+    let operation = operation::begin(session);
+    let authorities = authorities_of(session, inventory, clusters.iter())?;
+    let request = ApplyRequest { operation, clusters, authorities, allow_silent, allow_no_quorum };
+    let mut plan = planning::apply_with_replicas(inventory, observed, &request, &new_lock())
+        .map_err(operation::refused("apply config"))?;
+    let nodes: Vec<_> = request.clusters.iter().flat_map(|name| inventory.nodes_of(name)).collect();
+    plan.verify_if_empty((inventory, observed), &nodes, Evidence::Installed, session.settings.exit_code)
+        .map_err(operation::refused("apply config"))?;
+    Ok(plan)
 }
 
 /// Returns the clusters that `config_args` selects. If it names a configuration group without clusters,

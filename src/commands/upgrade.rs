@@ -10,17 +10,17 @@ use dkc_inventory::ring_facts::RingFacts;
 use super::apply;
 use super::data::user;
 use super::deploy::own_program;
-use super::modify;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
 use crate::hosts::observe::{self, Scope};
 use crate::hosts::world::builds;
 use crate::hosts::world::program::{Program, SHORT_DIGEST};
-use crate::words::arguments::{ConfigOrCluster, NamedCluster};
+use crate::words::arguments::NamedCluster;
 use crate::words::syntax::{Mark, Shape, Syntax};
 use dkc_base::ids::ClusterName;
-use dkc_cluster::config::FormatHold;
+use dkc_cluster::config::{FormatHold, Setting};
+use dkc_inventory::edit::{self, EditOutcome, ModifyCluster};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::Holding;
 
@@ -141,20 +141,32 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// Removes the parameter `hold_formats`, and applies the configuration.
+/// Removes the parameter `hold_formats`, and applies the configuration. The edit is saved with the operation.
 async fn finish(session: &mut Session, cluster: ClusterName, allow_silent: bool) -> Result<(), CommandError> {
-    let inventory = session.inventory()?;
+    let clusters = vec![cluster.clone()];
+    let hosts = apply::hosts(&session.inventory()?, &clusters);
+    let (inventory, observed) = operation::observe(session, hosts).await?;
     let (known, name) = (&inventory.clusters[&cluster], FormatHold::PARAMETER.to_owned());
+    let hold = inventory.added_parameters_of(known).format_hold();
+    let mut change = ModifyCluster::parameters(cluster, Default::default(), Vec::new());
     let group = known.config.as_ref().and_then(|group| inventory.configs.get(group));
-    let (parameters, reset) = match group.is_some_and(|group| group.contains_key(&name)) {
-        true => (vec![format!("{name}=off")], Vec::new()),
-        false => (Vec::new(), vec![name]),
-    };
-    let of = || ConfigOrCluster { name: None, cluster: Some(cluster.clone()) };
-    if inventory.added_parameters_of(known).format_hold().is_some() {
-        modify::config::run(session, modify::config::Args { of: of(), parameters, reset })?;
+    if group.is_some_and(|group| group.contains_key(&name)) {
+        change.set.insert(name, Setting::Text("off".to_owned()));
+    } else {
+        change.unset.push(name);
     }
-    apply::run_config(session, apply::ConfigArgs { of: of(), allow_silent, allow_no_quorum: false }).await
+    let mut edited = EditOutcome::nothing(&inventory);
+    if hold.is_some() {
+        edited = edited.and(edit::modify_cluster(&inventory, &change)?);
+    }
+    let mut plan =
+        apply::plan_config(session, (&edited.inventory, &observed), clusters, allow_silent, false)?;
+    plan.base = inventory.generation;
+    if let Some(hold) = hold {
+        plan.impact.push(format!("the next write can make a rollback to {} impossible", hold.release()));
+    }
+    let changes = InventoryChanges { first: hold.map(|_| edited), ..InventoryChanges::of_plan(&plan) };
+    operation::carry_out(session, plan, changes).await
 }
 
 /// Refuses older slaves while the Redis user `default` is off, because they would admit it. A cluster that

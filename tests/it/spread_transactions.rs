@@ -95,7 +95,7 @@ fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
     let transaction = format!("multi\r\nset {one} 1\r\nset {other} 2\r\nexec\r\nquit\r\n");
     let run = || crate::support::exchange(port.parse().expect("a port"), &transaction);
     let refused = run();
-    assert!(refused.contains("hold_formats=off"), "{refused}");
+    assert!(refused.contains("upgrade CLUSTER --finish"), "{refused}");
     assert_eq!(ask(&port, &format!("exists {one}")), "0");
     let exchange = |sent: &str| crate::support::exchange(port.parse().expect("a port"), sent);
     let check_held = || Sources::create(&Namespace::default(), &exchange).check(&exchange, ["-CROSSSLOT"; 4]);
@@ -106,6 +106,7 @@ fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
     loopback.ok("status --drift --exit-code");
 
     let pid = loopback.pid(0);
+    assert!(loopback.ok("upgrade -n c0 --finish --dry-run").contains("rollback to 0.2.0 impossible"));
     loopback.ok("upgrade -n c0 --finish --yes");
     loopback.dkc("apply config -c c0 --yes").ok().says("the next write can prevent a rollback to 0.2.0");
     assert_eq!(loopback.pid(0), pid, "a reload ends the hold");

@@ -56,9 +56,7 @@ pub fn upgrade_with_parameters(
         target.is_some_and(|it| it.state.newest > than.state.newest || it.meta.newest > than.meta.newest)
     };
     // A server that already has the new program may have started its formats.
-    let is_needed = possible.is_some()
-        && installed.len() == servers.len()
-        && installed.iter().all(|versions| has_newer_formats(versions));
+    let is_needed = possible.is_some() && installed.iter().all(|versions| has_newer_formats(versions));
     let starts_hold =
         present.is_none() && (holding == Holding::Always || holding == Holding::IfNeeded && is_needed);
     if starts_hold {
@@ -110,9 +108,10 @@ pub fn upgrade_with_parameters(
     plan.base = inventory.generation;
     let nodes = plan.nodes();
     if let Some(server) = servers.iter().find(|server| starts_hold && !nodes.contains(server)) {
-        let message = format!("{server} needs no upgrade to this program, so the hold would not reach it");
+        let message = format!("{server} is not upgraded, so the hold would not reach it");
         let advice = format!("modify config -c {name} hold_formats=RELEASE, then apply config -c {name}");
-        return Err(Refusal::new(error_ids::PARAMETERS, message).advise([advice]).into());
+        let without = format!("or give up the rollback: upgrade -n {name} --no-hold");
+        return Err(Refusal::new(error_ids::PARAMETERS, message).advise([advice, without]).into());
     }
     plan.impact.extend(
         change.set.iter().map(|(parameter, value)| format!("{name} gets the parameter {parameter}={value}")),

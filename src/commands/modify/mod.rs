@@ -2,7 +2,7 @@
 //! restores a default.
 
 mod cluster;
-pub(super) mod config;
+mod config;
 mod host;
 mod pair;
 mod slave;

@@ -70,7 +70,7 @@ fn programs(case: &NamespaceMove<'_>, cluster: &ClusterName) -> Option<Refusal> 
     let hold = hold.filter(|hold| !hold.allows_state(dkc_kv::Capability::LargeElements.state_format()))?;
     Some(refusal(
         format!("{cluster} holds the disk formats of {}, and a move needs a newer one", hold.release()),
-        format!("modify config -c {cluster} hold_formats=off; apply config -c {cluster}"),
+        format!("upgrade -n {cluster} --finish"),
     ))
 }
 

@@ -61,7 +61,7 @@ fn notice(subject: &str, figures: &Figures, reason: &str, limits: Limits, now_s:
         }
         "name" if limits.holds_formats => (
             "for too long a key or name",
-            "set hold_formats=off to allow long members, or use shorter keys and names",
+            "run upgrade --finish to allow long members, or use shorter keys and names",
         ),
         "value" => ("for too large a value", "raise the parameter value_max_bytes, up to 64 MiB"),
         "name" => ("for too long a key or name", "make the application use shorter keys and names"),

@@ -55,8 +55,8 @@ impl FormatHold {
     /// Returns the error for a command that needs a newer format.
     pub fn refusal(self) -> String {
         format!(
-            "this would prevent a rollback to {}, whose disk formats are held; to end the hold, run `modify \
-             config hold_formats=off` and `apply config`",
+            "this would prevent a rollback to {}, whose disk formats are held; to end the hold, run \
+             `upgrade CLUSTER --finish`",
             self.release
         )
     }

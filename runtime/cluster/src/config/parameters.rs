@@ -406,7 +406,7 @@ parameters! {
              value_max_bytes, or 1MiB if that is 64MiB, as in a new cluster.";
         hold_formats: String = FormatHold::OFF.to_owned(), "", Range::Words(FormatHold::WORDS), Dynamic,
             "Keep the data readable for this release, so that a rollback stays possible. Commands that need a \
-             newer disk format are refused. `upgrade --hold-formats` sets it.";
+             newer disk format are refused. `upgrade` sets it.";
         worker_threads: u64 = 0, "threads", number(0, THREADS_MAX as u64), ServerRestart,
             "Threads on which a server handles requests. 0 means the variable DKC_WORKER_THREADS, \
              or else all cores but one, or one thread with fewer than four cores.";
