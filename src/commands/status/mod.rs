@@ -464,7 +464,8 @@ fn show_short(session: &Session, reports: &Reports, observed: &ObservedState, wa
         None => session.ui.data_line(&format!("{name}: {state}")),
     };
     reports.clusters.iter().for_each(|cluster| line(&cluster.name, cluster.status));
-    reports.slaves.iter().for_each(|slave| line(&format!("slave {}", slave.id), slave.status));
+    let failing = reports.backup_nodes.iter().filter(|node| node.status != State::Running);
+    reports.slaves.iter().chain(failing).for_each(|slave| line(&format!("slave {}", slave.id), slave.status));
     reports.joined.iter().for_each(|slave| line(&format!("slave {}", slave.id), slave.status));
     reports.unknown.iter().for_each(|slave| line(&format!("slave {}", slave.node_uuid), State::Running));
     for host in &wanted.hosts {

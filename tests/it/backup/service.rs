@@ -104,6 +104,7 @@ fn a_backup_service_runs_once_across_crashes_and_replaces_a_bad_backup() {
     for line in ["status --quiet", "status c0 --quiet", "status cluster --quiet"] {
         assert_ne!(loopback.dkc(line).status, 0, "{line}");
     }
+    loopback.dkc("status c0 --short").says("slave 0: degraded");
     loopback.dkc("status cluster -o json").says("backup.yaml is invalid");
     wait_for("the end of the follower", LIMIT, || processes(&node, "follow").is_empty().then_some(()));
 }
