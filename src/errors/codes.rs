@@ -116,8 +116,8 @@ codes! {
         "The command has no preview, so it refuses `--dry-run`. Nothing was done. Run it without `--dry-run`.",
         "このコマンドは事前確認に対応していないため、`--dry-run` を付けると拒否されます。何も実行されていません。実行するには `--dry-run` を外してください。";
     NOT_STRICT = 114, Usage,
-        "In strict mode, a command that changes something needs its target and its full form. Check the line for an empty variable.",
-        "strict モードでは、変更を行うコマンドに対象の指定と完全な形式が必要です。行に空の変数がないか確認してください。";
+        "In a script or with --yes, a disruptive command needs its target. In strict mode, every command that changes something needs its target and its full form. Check the line for an empty variable.",
+        "スクリプト内や --yes 指定時は、サービスを中断するコマンドに対象の指定が必要です。strict モードでは、変更を行うコマンドに対象の指定と完全な形式が必要です。行に空の変数がないか確認してください。";
     UNKNOWN_CODE = 107, Unknown,
         "Unknown error id. `explain` without an id lists all.",
         "その番号のエラーはありません。番号なしの `explain` で一覧を表示できます。";
