@@ -155,15 +155,16 @@ fn all_hosts_get_new_names_after_the_old_ones_are_gone() {
 fn unreadable_or_swapped_data_is_not_called_lost() {
     let lab = Lab::up(3, &[]);
     preinstall_on(&lab, &["h1", "h2", "h3"]);
-    lab.dkc("launch c0 dkc@10.77.0.11 dkc@10.77.0.12 dkc@10.77.0.13 --data-dir /tmp/d --no-slaves --accept-new --yes").ok();
+    lab.dkc("launch c0 dkc@10.77.0.11 dkc@10.77.0.12 dkc@10.77.0.13 --no-slaves --accept-new --yes").ok();
     lab.dkc("--yes -c 'data set kept yes; stop c0'").ok();
-    lab.sh("h1", "chown -R 0:0 /tmp/d/c0-0/data && chmod 700 /tmp/d/c0-0/data").ok();
+    lab.sh("h1", "chown -R 0:0 /var/lib/dkc/c0-0/data && chmod 700 /var/lib/dkc/c0-0/data").ok();
     lab.dkc("status c0").never_says("lost its data");
     lab.dkc("start c0 --yes").exits(4).says("chown -R");
-    lab.sh("h1", "chown -R dkc: /tmp/d/c0-0/data").ok();
+    lab.sh("h1", "chown -R dkc: /var/lib/dkc/c0-0/data").ok();
 
     for (from, node, to) in [("h2", "c0-1", "h3"), ("h3", "c0-2", "h2")] {
-        let (from, to) = (lab.path_on(from, &format!("/tmp/d/{node}")), lab.path_on(to, "/tmp/d"));
+        let (from, to) =
+            (lab.path_on(from, &format!("/var/lib/dkc/{node}")), lab.path_on(to, "/var/lib/dkc"));
         assert!(std::process::Command::new("mv").args([from, to]).status().unwrap().success());
     }
     let repair = "modify host 10.77.0.12 10.77.0.13 --address 10.77.0.13,10.77.0.12";

@@ -209,23 +209,26 @@ fn node_refusal(inventory: &Inventory, request: &DeployRequest, place: &Observed
         if request.config_only && !view.exists {
             return Some(Refusal::not_installed(host, node));
         }
-        // A playground is on this machine, and is meant to be thrown away.
-        let is_remote = inventory.hosts.get(host).is_some_and(|known| !known.local);
-        if node.is_server()
-            && !view.exists
-            && is_remote
-            && place.facts.obstacles.contains(&Obstacle::RootInMemory)
-        {
-            let lost = has_lost_data(inventory, node, &view).then(|| Refusal::lost_data(inventory, place));
-            return lost.or(Some(Refusal::root_in_memory(host, &place.facts.root)));
-        }
         // If a server has changed its address, a running node needs the new configuration, so its program
         // must be able to read it.
         let has_moved = inventory.clusters[node.cluster()].servers.iter().any(|server| server.has_moved);
         let must_read = request.config_only || (has_moved && view.is_running());
         let lost = has_lost_data(inventory, node, &view).then(|| Refusal::lost_data(inventory, place));
-        unsupported_config_refusal(inventory, place).filter(|_| must_read).or(lost)
+        let in_memory = memory_refusal(inventory, place, place.facts).filter(|_| !view.exists);
+        unsupported_config_refusal(inventory, place).filter(|_| must_read).or(lost).or(in_memory)
     })
+}
+
+/// Refuses to put a server into a root that is in memory. This machine is exempt, because a playground runs
+/// here.
+pub(super) fn memory_refusal(
+    inventory: &Inventory,
+    place: &ObservedNode<'_>,
+    root: &HostFacts,
+) -> Option<Refusal> {
+    let is_remote = inventory.hosts.get(&place.host).is_some_and(|known| !known.local);
+    (place.node.is_server() && is_remote && root.obstacles.contains(&Obstacle::RootInMemory))
+        .then(|| Refusal::root_in_memory(&place.host, &root.root))
 }
 
 /// Adds the steps that prepare the hosts for node directories: the root, the program and the system users.
