@@ -15,7 +15,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
 use dkc_cluster::feed::{ConsumerKind, ConsumerStatus, FeedRequest};
 use dkc_platform::retry::Retry;
 
-use super::create::{SharedBackupArgs, recipients_of_cluster};
+use super::create::{SharedBackupArgs, recipients, recipients_of_cluster};
 use super::schedule::trial::Trial;
 use super::schedule::units;
 use super::systemd::{Units, UnitsArg};
@@ -66,12 +66,14 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     }
     let cluster_id = cluster_id(session, "follow", &cluster)?;
     let place = location(session, args.how.to.as_ref())?;
-    let recipients = recipients_of_cluster(session, &cluster, &args.how)?;
     let how = SharedBackupArgs { incremental: false, ..args.how.clone() };
     let command = |verb: &str| -> Result<Vec<String>, CommandError> {
         Ok([backup_command_line(verb, &cluster)?, vec!["--yes".into()], how.as_options(session)?].concat())
     };
     if args.install {
+        // Only the options are checked, because the service may have keys for the place that this shell
+        // lacks.
+        recipients(session, &args.how)?;
         let units = Units::from_arg(session, &args.units)?;
         let text = units::follow_service(&cluster, &inventory, &command("follow")?, units.is_of_system);
         let create = [command("create")?, vec!["--incremental".into()]].concat();
@@ -82,6 +84,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
         let message = "backup follow runs until Ctrl-C, so it needs a terminal or --install";
         return Err(CommandError::unchanged(&codes::USAGE, message));
     }
+    let recipients = recipients_of_cluster(session, &cluster, &args.how)?;
     let sealed = if recipients.is_empty() { "not encrypted" } else { "encrypted" };
     session.ui.say(&format!("stores every change of {cluster} in {place}, {sealed}, until Ctrl-C"));
     if session.settings.dry_run {
