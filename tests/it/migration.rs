@@ -202,7 +202,8 @@ fn a_cluster_a_sentinel_and_a_redis_without_psync_are_migrated() {
     assert!(loopback.exits(&elsewhere, 4).contains("fetches from database 0"));
     let output = loopback.ok(&migrate(&old, "--namespace rest --keep-existing"));
     let resets = output.lines().find_map(|line| line.split_once("need their upstream: ")).expect("advice").1;
-    loopback.ok(&format!("--yes -c '{resets}'"));
+    let refused = loopback.exits(&format!("--yes -c '{resets}'"), 5);
+    loopback.ok(&format!("deploy -n c0 --confirm {}", crate::recover::word(&refused)));
     assert!(!loopback.ok("show slave").contains("upstream"));
     ["set changed new", "del deleted"].iter().for_each(|line| drop(run_command(&old, line)));
     assert_equal(1, &fetching, &[&old]);
@@ -444,6 +445,8 @@ fn a_dry_run_finds_missing_certificates_permissions_and_space() {
         assert!(loopback.exits(line, 1).contains("'multi'"));
     }
     run_command(&redis, "acl setuser mover +multi +exec -psync");
+    assert!(loopback.exits(&dry, 1).contains("left out: any function libraries"));
+    run_command(&redis, "acl setuser mover +function|list");
     assert!(loopback.ok(&dry).contains("would scan"));
     run_command(&redis, "set other x");
     assert!(loopback.exits(&dry, 1).contains("NOPERM"), "one key is outside the user's pattern");

@@ -124,8 +124,9 @@ fn keys_come_from_every_master_of_a_cluster_and_from_the_one_that_a_sentinel_nam
     loopback.ok("restart slave --id 0 --yes");
     wait_for_reply(&spread, "get {a}later", "there");
     loopback.ok(&format!("modify pair --id 0 --listen 127.0.0.1:{spread} --reset upstream"));
-    loopback.dkc("deploy --yes").exits(5).says("no longer serves the keys that only its upstream has");
-    loopback.ok("deploy --yes --confirm c0");
+    let refused =
+        loopback.dkc("deploy --yes").exits(5).says("no longer serves the keys that only its upstream has");
+    loopback.ok(&format!("deploy --confirm {}", crate::recover::word(&refused.stderr)));
     assert!(!saved().contains(&other_address) && !saved().is_empty(), "{}", saved());
 }
 

@@ -536,7 +536,7 @@ fn upstream_resets(inventory: &Inventory, server: &Server) -> String {
             commands += &format!("modify pair --id {id} --listen {} --reset upstream; ", word(&pair.listen));
         }
     }
-    format!("{commands}deploy -n {0} --confirm {0}", server.cluster)
+    format!("{commands}deploy -n {}", server.cluster)
 }
 
 fn show_dry_run(session: &Session, cluster: &ClusterName, preview: &Preview) -> Result<(), CommandError> {

@@ -40,6 +40,8 @@ struct Reader {
     playground: Option<Playground>,
     /// The commands that the current page started with `&`.
     background: Vec<Child>,
+    /// The confirmation word with which the next question is answered.
+    word: Option<String>,
 }
 
 struct Playground {
@@ -50,7 +52,7 @@ struct Playground {
 impl Reader {
     fn new() -> Reader {
         let home = tempfile::tempdir().expect("a working directory");
-        Reader { home, addresses: Addresses::choose(), playground: None, background: Vec::new() }
+        Reader { home, addresses: Addresses::choose(), playground: None, background: Vec::new(), word: None }
     }
 
     fn follow(&mut self, path: &str) {
@@ -120,7 +122,8 @@ impl Reader {
     }
 
     fn run_at_prompt(&mut self, line: &str) -> String {
-        let seen = self.playground().terminal.run(line, || "y".into());
+        let mut word = self.word.take();
+        let seen = self.playground().terminal.run(line, || word.take().unwrap_or("y".into()));
         assert!(!seen.contains("error[DKC-"), "`{line}` failed:\n{seen}");
         seen
     }
@@ -170,6 +173,9 @@ impl Place for Reader {
             }
             // The time within which every slave applies a change to users or functions.
             ["a", "second", "passes"] => std::thread::sleep(Duration::from_secs(1)),
+            ["the", "reader", "knows", "the", "word"] => {
+                self.word = Some(crate::recover::word(&self.run_in_shell("dkc deploy --dry-run")));
+            }
             _ => panic!("unknown remark: {directive}"),
         }
     }
