@@ -162,9 +162,6 @@ async fn finish(session: &mut Session, cluster: ClusterName, allow_silent: bool)
     let mut plan =
         apply::plan_config(session, (&edited.inventory, &observed), clusters, allow_silent, false)?;
     plan.base = inventory.generation;
-    if let Some(hold) = hold {
-        plan.impact.push(format!("the next write can make a rollback to {} impossible", hold.release()));
-    }
     let changes = InventoryChanges { first: hold.map(|_| edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, changes).await
 }

@@ -260,7 +260,8 @@ fn hand_written_json_is_read_or_the_line_and_field_are_reported(target: &Target)
     let (loopback, export) = (&target.loopback, target.loopback.stage.state().join("app.jsonl"));
     loopback.ok("data set -n c0 --namespace {app} k v");
     loopback.ok(&format!("data export -n c0 --namespace {{app}} --to {}", export.display()));
-    assert!(target.import(&export, 0).contains("namespace default (exported from {app})"));
+    let output = loopback.ok(&format!("data import -n c0 --namespace default {}", export.display()));
+    assert!(output.contains("namespace default (exported from {app})"), "{output}");
 }
 
 fn an_export_for_redis_keeps_pending_entries_that_were_trimmed(target: &Target) {

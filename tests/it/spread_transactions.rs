@@ -106,9 +106,9 @@ fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
     loopback.ok("status --drift --exit-code");
 
     let pid = loopback.pid(0);
-    assert!(loopback.ok("upgrade -n c0 --finish --dry-run").contains("rollback to 0.2.0 impossible"));
-    loopback.ok("upgrade -n c0 --finish --yes");
-    loopback.dkc("apply config -c c0 --yes").ok().says("the next write can prevent a rollback to 0.2.0");
+    loopback.dkc("upgrade -n c0 --finish --dry-run").ok().says("prevent a rollback to 0.2.0");
+    assert!(loopback.ok("show config -c c0 hold_formats -o json").contains(r#""value": "0.2.0""#));
+    loopback.dkc("upgrade -n c0 --finish --yes").ok().says("the next write can prevent a rollback to 0.2.0");
     assert_eq!(loopback.pid(0), pid, "a reload ends the hold");
     assert_reads_start_no_format(&loopback, &port);
     let committed = run();

@@ -198,7 +198,7 @@ impl Playground {
         )
         .click("Apply");
         self.ends("done");
-        assert!(self.dkc("data keys -n copy").contains("bench:"));
+        assert!(self.dkc("data keys -n copy --namespace dkc-bench").contains("bench:"));
         for (word, state) in [("yes", "not confirmed"), ("b1", "done")] {
             self.submit_with_choices("Delete a backup", &[place], &[("Backup", "b1")])
                 .fill("Type b1", word)
