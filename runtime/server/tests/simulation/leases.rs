@@ -275,10 +275,14 @@ async fn deposed_behind_a_slave() -> bool {
     let old = leader(&cluster.all()).await;
     let rest = others(&cluster, &old);
     rest.iter().for_each(|other| partition(&old, other));
-    old.process().expect("it runs").suspend();
+    // The slave stands still too, or it would notice the silence and look for another leader.
+    let (server, slave) = (old.process().expect("it runs"), client.process());
+    server.suspend();
+    slave.suspend();
     tokio::time::sleep(SILENCE).await;
     write_surely(&rest, "new").await;
-    old.process().expect("it runs").resume_unaware();
+    server.resume_unaware();
+    slave.resume_unaware();
     is_old().await
 }
 

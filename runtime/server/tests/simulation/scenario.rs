@@ -228,7 +228,11 @@ async fn observe(cluster: &Cluster, record: &Record, is_observed: &Cell<bool>) {
                     continue;
                 }
                 let new_voters: Vec<NodeId> = voters.difference(before).copied().collect();
-                (*newest, *before) = (term, voters);
+                // A crash can undo a removal that is not committed, so its voters have not left yet.
+                let applied = group.machine.membership();
+                before.retain(|node| applied.voter_ids().any(|id| id == node.0));
+                before.extend(voters);
+                *newest = term;
                 for node in new_voters {
                     record_new_voter(cluster, record, tablet, node);
                 }
