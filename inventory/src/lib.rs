@@ -81,7 +81,7 @@ mod words;
 
 pub use deployment::{config_drift, render, scrape_config};
 pub use facts::{enrolled, liveness, observed, replicas, ring_facts, system_user};
-pub use files::{spec, yaml};
+pub use files::{spec, yaml, yaml_limits};
 pub use reports::{
     autoscale, certificates, check, cross_check, live, rollback, show, sizing, status, troubles,
 };

@@ -3,4 +3,4 @@
 pub(crate) mod comments;
 pub mod spec;
 pub mod yaml;
-pub(crate) mod yaml_limits;
+pub mod yaml_limits;

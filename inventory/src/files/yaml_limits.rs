@@ -16,7 +16,7 @@ const VALUE_BYTES: usize = 16;
 
 /// Returns the line and column of a violation, and the limit that it exceeds. Syntax errors are left to the
 /// parser.
-pub(crate) fn violation(text: &str) -> Option<((usize, usize), String)> {
+pub fn violation(text: &str) -> Option<((usize, usize), String)> {
     if let Some(place) = too_deep(text) {
         return Some((place, format!("brackets are nested more than {DEPTH_MAX} deep")));
     }

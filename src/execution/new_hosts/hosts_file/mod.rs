@@ -12,8 +12,9 @@ mod table;
 mod tests;
 mod yaml;
 
+use std::collections::BTreeSet;
 use std::io::Read as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use dkc_base::saved_text;
 
@@ -22,6 +23,10 @@ use super::destination::Destination;
 use crate::errors::{CommandError, codes, remedy};
 
 const FILE_MAX_BYTES: usize = 1 << 20;
+/// The endings of the files of variables that Ansible reads.
+const ENDINGS: [&str; 4] = ["", ".yml", ".yaml", ".json"];
+/// The most levels of directories with such files. The limit stops a link that leads back.
+const DEPTH_MAX: usize = 4;
 
 /// Returns the hosts in the file. If `group` is given, returns only the hosts of that group.
 pub fn read_hosts_file(path: &Path, group: Option<&str>) -> Result<Vec<Destination>, CommandError> {
@@ -75,14 +80,28 @@ fn parse(bytes: Vec<u8>) -> Result<Catalogue, String> {
 fn add_variable_files(catalogue: &mut Catalogue, directory: &Path) {
     catalogue.add_outside_variables(|kind, name| {
         let place = directory.join(kind);
-        let parts = std::fs::read_dir(place.join(name)).into_iter().flatten().flatten();
-        let mut files = std::collections::BTreeSet::from_iter(parts.map(|entry| entry.path()));
-        files.extend(["", ".yml", ".yaml", ".json"].map(|ending| place.join(format!("{name}{ending}"))));
+        let mut files = BTreeSet::from(ENDINGS.map(|ending| place.join(format!("{name}{ending}"))));
+        add_files_below(&place.join(name), DEPTH_MAX, &mut files);
         let read = |file: &Path| {
             let bytes = read_limited(file).ok().filter(|bytes| bytes.len() <= FILE_MAX_BYTES)?;
-            let value = serde_yaml::from_slice(&saved_text::plain(bytes)).ok()?;
+            let value = yaml::parse(std::str::from_utf8(&saved_text::plain(bytes)).ok()?).ok()?;
             Some(yaml::variables(&value, &file.display().to_string()))
         };
         files.iter().filter(|file| file.is_file()).filter_map(|file| read(file)).flatten().collect()
     });
+}
+
+/// Adds the files that Ansible reads in a directory of variables. It skips hidden files and editors' copies.
+fn add_files_below(directory: &Path, depth: usize, files: &mut BTreeSet<PathBuf>) {
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let ending = name.rfind('.').map_or("", |at| &name[at..]);
+        if name.starts_with('.') || name.ends_with('~') || !ENDINGS.contains(&ending) {
+            continue;
+        }
+        if ending.is_empty() && depth > 1 {
+            add_files_below(&entry.path(), depth - 1, files);
+        }
+        files.insert(entry.path());
+    }
 }

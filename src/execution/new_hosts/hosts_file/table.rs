@@ -34,13 +34,18 @@ pub fn read(text: &str) -> Option<Result<Catalogue, String>> {
         let line = line.trim_matches(|c: char| c.is_whitespace() || ",;".contains(c));
         line.is_empty() || line.starts_with('#') || line.eq_ignore_ascii_case("sep=")
     };
-    let skipped = text.split_inclusive('\n').take_while(|line| is_skipped(line));
+    // A spreadsheet fills the row of a title with empty cells.
+    let is_title = |line: &str| {
+        let cell = line.trim_end().trim_end_matches([',', ';']);
+        let is_heading = NAMING_COLUMNS.iter().any(|(_, known)| has(known, &plain(cell)));
+        cell.len() < line.trim_end().len() && !cell.contains([',', ';', '=']) && !is_heading
+    };
+    let skipped = text.split_inclusive('\n').take_while(|line| is_skipped(line) || is_title(line));
     let (before, start) = skipped.fold((0, 0), |(lines, bytes), line| (lines + 1, bytes + line.len()));
     let first = text[start..].lines().next().filter(|line| !line.contains('=') && !line.starts_with(';'))?;
     let separator =
         ['\t', ';', ',', ' '].into_iter().max_by_key(|c| (*c != ' ' && first.contains(*c), *c == ' '))?;
     let header = rows(first, separator, 0).ok()?.pop()?.1;
-    let plain = |heading: &str| heading.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
     let column = |heading: &String| {
         NAMING_COLUMNS
             .iter()
@@ -58,7 +63,29 @@ pub fn read(text: &str) -> Option<Result<Catalogue, String>> {
     if let Some(twice) = columns.iter().flatten().find(|name| !seen.insert(**name)) {
         return Some(Err(format!("line {}: two columns could be the {twice}", before + 1)));
     }
+    if separator == ' '
+        && let Some(at) = text[start..].lines().position(|line| !is_skipped(line) && has_gap(first, line))
+    {
+        return Some(Err(format!(
+            "line {}: a cell is empty, so the columns are unclear; write - in it",
+            before + at + 1
+        )));
+    }
     Some(rows(&text[start..], separator, before).and_then(|rows| catalogue(&rows[1..], &columns, of_names)))
+}
+
+fn plain(heading: &str) -> String {
+    heading.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "")
+}
+
+/// Returns whether a row of a table with spaces lacks a cell that may not be its last one.
+fn has_gap(header: &str, row: &str) -> bool {
+    let starts = |line: &str| {
+        let pairs = std::iter::once(' ').chain(line.chars()).zip(line.chars()).enumerate();
+        Vec::from_iter(pairs.filter(|(_, (before, own))| *before == ' ' && *own != ' ').map(|(at, _)| at))
+    };
+    let (headings, cells) = (starts(header), starts(row));
+    cells.len() < headings.len() && !headings.starts_with(&cells)
 }
 
 fn catalogue(rows: &[Row], columns: &[Option<&str>], of_names: usize) -> Result<Catalogue, String> {

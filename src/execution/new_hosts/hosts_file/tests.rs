@@ -21,6 +21,8 @@ fn every_format_gives_the_same_hosts() {
         "ann@db1 ssh_port=2222 zone=a\n;db3\nann@db2 zone=b\n",
         "db1:2222 ansible_user=ann zone=a ansible_python_interpreter=/usr/bin/python3\nann@db2 zone=b",
         "host,user,port,zone,note\r\ndb1,ann,2222,a,\"big, \"\"new\"\"\r\ndisk\"\r\n,,,,\r\ndb2,ann,,b\r\n",
+        "Our servers,,,\n,,,\nName,User,Port,Zone\ndb1,ann,2222,a\ndb2,ann,,b\n",
+        "NAME  LOGIN  ZONE  PORT\ndb1   ann    a     2222\ndb2   ann    b\n",
         "sep=;\n\"Availability Zone\";Name;SSH port;User name\na;db1;2222;ann\nb; db2 ;-;ann\n",
         "NAME  LOGIN  PORT  ZONE\ndb1   ann    2222  a\ndb2   ann    -     b\n",
         "[a]\ndb1:2222 http_port=80\n[b]\ndb2 ; new\n[a:vars]\nzone = a\n[db:children]\na\nb\n[db:vars]\nzone=b\n\
@@ -59,7 +61,9 @@ fn separate_groups_need_a_choice_and_get_the_variables_beside_the_file() {
         ("hosts", "[db]\ndb[1:2]\n[web]\nweb1\n[db:vars]\nansible_user=bob\n"),
         ("group_vars/all.yml", "ansible_user: ann\nport: 80\n"),
         ("group_vars/db/vault.yml", "$ANSIBLE_VAULT;1.1;AES256\n6161\n"),
-        ("host_vars/db2/login.yml", "ansible_port: 2222\n"),
+        ("host_vars/db2/ssh/login.yml", "ansible_port: 2222\n"),
+        ("host_vars/db2/ssh/login.yml.bak", "ansible_port: 1\n"),
+        ("host_vars/db2/ssh/old~", "ansible_port: 2\n"),
     ] {
         let path = directory.path().join(name);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -95,6 +99,8 @@ fn an_invalid_file_is_refused_with_its_line() {
         ("db1 data_dir=\"/mnt/big disk", "line 1: a quote is not closed"),
         ("db1 zone=a\ndb1 zone=b", "line 2: db1 has another zone in line 1"),
         ("host,user\ndb1,ann,a", "line 2: the row has more cells than the header"),
+        ("HOST  ZONE  USER\ndb1   a     ann\ndb2         ann", "line 3: a cell is empty"),
+        (&format!("a: {}", "[".repeat(100)), "line 1: brackets are nested"),
         ("host,user\n,ann", "line 2: the row names no host"),
         ("host,ip,Public IP\n", "line 1: two columns could be the ssh_address"),
         (

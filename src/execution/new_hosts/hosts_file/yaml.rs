@@ -34,8 +34,16 @@ impl<'t> Places<'t> {
     }
 }
 
+/// Parses a document, unless that would take far more time or memory than its size suggests.
+pub fn parse(text: &str) -> Result<Value, String> {
+    match dkc_inventory::yaml_limits::violation(text) {
+        Some(((line, _), limit)) => Err(format!("line {line}: {limit}")),
+        None => serde_yaml::from_str(text).map_err(|error| error.to_string()),
+    }
+}
+
 pub fn read(text: &str) -> Result<Catalogue, String> {
-    let mut document: Value = serde_yaml::from_str(text).map_err(|error| error.to_string())?;
+    let mut document = parse(text)?;
     document.apply_merge().map_err(|error| error.to_string())?;
     let places = Places::new(text);
     let mut catalogue = Catalogue::new(if document.is_sequence() { Dialect::Own } else { Dialect::Ansible });
