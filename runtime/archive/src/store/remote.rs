@@ -122,12 +122,10 @@ impl S3Client {
         attempt: impl Fn(&Credentials, Option<Header>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let send = |condition| self.with_retries(self.retry, |keys| attempt(keys, condition));
-        let denial = match self.needs_condition.load(Ordering::Relaxed) {
-            true => None,
-            false => match send(None) {
-                Err(failure) if failure.code == "AccessDenied" => Some(failure),
-                outcome => return outcome,
-            },
+        let denial = match (!self.needs_condition.load(Ordering::Relaxed)).then(|| send(None)) {
+            None => None,
+            Some(Err(failure)) if failure.code == "AccessDenied" => Some(failure),
+            Some(outcome) => return outcome,
         };
         match send(Some(IF_ABSENT)) {
             Err(failure) if failure.code != "PreconditionFailed" => {
