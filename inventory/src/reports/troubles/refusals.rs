@@ -98,6 +98,6 @@ mod tests {
 
         let limits = Limits { has_largest_values: true, holds_formats: true };
         let advice = |reason| notice("slave 0", figures, reason, limits, 0).unwrap().advice.unwrap();
-        assert!(!advice("value").contains("raise") && advice("name").contains("hold_formats"));
+        assert!(!advice("value").contains("raise") && advice("name").contains("upgrade --finish"));
     }
 }
