@@ -184,8 +184,8 @@ pub enum DataCommand {
         /// Also print its sub-keys, and theirs
         #[arg(long, conflicts_with_all = ["long", "raw"])]
         all: bool,
-        /// Maximum number of elements of a list, hash, set, sorted set or stream (default: 100 on a terminal,
-        /// otherwise all)
+        /// Maximum number of elements of a list, hash, set, sorted set or stream (default: 100 on a terminal;
+        /// otherwise all, and more than 100,000 are an error)
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..=collections::ELEMENTS_MAX))]
         limit: Option<u32>,
         #[command(flatten)]

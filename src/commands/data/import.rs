@@ -52,7 +52,7 @@ pub struct Args {
     /// Leave keys alone that exist; replacing them needs the confirmation word
     #[arg(long)]
     keep_existing: bool,
-    /// Let the function libraries of an RDB or append-only file replace those of the same name
+    /// Replace a function library in dkc if the file has one with the same name
     #[arg(long)]
     with_functions: bool,
     /// The database of an RDB or append-only file (default: 0)
@@ -148,7 +148,7 @@ pub async fn run(
         .causes(left_out))
 }
 
-/// Loads the function libraries, and describes those that are left out.
+/// Loads the file's function libraries. Returns a message for each library that was not loaded.
 async fn load_libraries(
     session: &mut Session,
     server: &Server,

@@ -87,7 +87,7 @@ pub struct Args {
     /// Delete the keys that the namespace has now, even if the source has lost them, and copy it again
     #[arg(long, conflicts_with = "keep_existing")]
     start_over: bool,
-    /// Let the source's function libraries replace those of the same name
+    /// Replace a function library in dkc if the source has one with the same name
     #[arg(long)]
     with_functions: bool,
 }
@@ -224,7 +224,7 @@ pub async fn run(session: &mut Session, server: &mut Server, args: Args) -> Resu
     finish(session, server, report, keeps_existing)
 }
 
-/// Loads the source's function libraries, and describes those that are left out.
+/// Loads the source's function libraries. Returns a message for each library that was not loaded.
 async fn load_libraries(session: &mut Session, server: &Server, job: &Job, replaces: bool) -> Vec<String> {
     let found = std::mem::take(&mut *job.libraries.lock().unwrap_or_else(PoisonError::into_inner));
     libraries::load(session, server, &found, libraries::Existing::of(job.options.keeps_existing, replaces))
@@ -370,7 +370,7 @@ struct Requests<'r> {
     failure: Option<CommandError>,
 }
 
-/// What the operator has said about the clients that are still connected to the source.
+/// The operator's answer to the question whether all applications have stopped writing to the source.
 enum Switch {
     Unasked,
     DeclinedAt(Instant),

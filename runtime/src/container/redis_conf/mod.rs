@@ -51,7 +51,8 @@ pub struct BindAddress {
 /// The settings that a `redis.conf` and the options after it ask for.
 #[derive(Debug, Default, PartialEq)]
 pub struct RedisConf {
-    /// Whether there is a file, or an option other than those that say where dkc listens, and `--timeout`.
+    /// Whether the user has configured `serve` as a Redis, with a file or any setting of Redis. The settings
+    /// `bind`, `protected-mode` and `timeout` do not count.
     pub is_given: bool,
     pub port: Option<u16>,
     pub bind: Vec<BindAddress>,

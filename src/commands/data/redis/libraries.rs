@@ -12,12 +12,12 @@ use crate::errors::changes::{self, Change};
 use crate::execution::session::Session;
 use crate::ui::numbers;
 
-/// What happens if the namespace already has another library of the same name.
+/// How an import or a migration treats a key or a function library that the namespace already has.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::commands::data) enum Existing {
     Kept,
     Replaced,
-    /// It is kept, and the new one is reported as left out.
+    /// The existing one is kept, and the command reports that it has not stored the new one.
     Reported,
 }
 

@@ -42,7 +42,8 @@ impl<'s, 'a> Replacer<'s, 'a> {
         Replacer { servers, wanted, versions, importer, changed: NamedKeys::default() }
     }
 
-    /// Writes the keys that are not done yet, and returns those that have changed since they were saved.
+    /// Restores each key that an earlier attempt has not finished. It skips a key that has changed since the
+    /// undo backup saved it, and returns the skipped keys.
     pub async fn run(mut self, mut batches: Batches<'_>) -> Result<NamedKeys, StepError> {
         let (mut numbers, mut next) = (KeyNumbers::default(), batches.next_batch()?);
         while let Some((namespace, records)) = next {

@@ -1,7 +1,8 @@
 //! Remembers, for each key of a live restore, the version that its undo backup has saved.
 //!
-//! The file lies beside the operation's journal, so `resume` finds it. It has a big-endian u64 for each key,
-//! in the order of the backup. The restore overwrites a key's version with its progress.
+//! The versions are in a file in the journal's directory, so that `resume` can read them. The file has one
+//! big-endian u64 for each key, in the order of the backup. When the restore begins or finishes a key, it
+//! replaces that key's version with a marker.
 
 use std::fs::{File, OpenOptions};
 use std::io;
