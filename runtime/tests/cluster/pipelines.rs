@@ -390,3 +390,20 @@ fn only_the_append_of_memcached_stops_at_the_memcached_limit() {
     let (_slave, listen) = lab.slave_in("{app}".parse().unwrap(), Protocol::Redis, change, None);
     Application::connect(&listen).check("APPEND k z\r\n", &format!(":{}\r\n", LIMIT + 1));
 }
+
+#[test]
+fn reads_and_writes_of_small_values_in_one_slot_share_an_entry_and_keep_their_own_errors() {
+    let lab = without_time_limits(1, 1);
+    lab.wait_for_leaders();
+    let (_slave, listen) = lab.slave_in("{app}".parse().unwrap(), Protocol::Redis, |_| (), None);
+    let mut application = Application::connect(&listen);
+    application.check("SET k 0\r\n", "+OK\r\n");
+    // The connection first has to learn that its values are small.
+    for n in 1..=30 {
+        let sent =
+            format!("GET k\r\nGET none\r\nINCR k\r\nLPOP k\r\nSET l {n}\r\nGET l\r\nDEL l\r\nGET l\r\n");
+        let wrong = "-WRONGTYPE Operation against a key holding the wrong kind of value\r\n";
+        application
+            .check(&sent, &format!("{}$-1\r\n:{n}\r\n{wrong}+OK\r\n{}:1\r\n$-1\r\n", bulk(n - 1), bulk(n)));
+    }
+}

@@ -70,6 +70,8 @@ pub(super) struct PipelineBatch<P: Protocol> {
     pub is_sequence: bool,
     /// Whether the connection has recently read a value that is not worth saving a round trip for.
     pub has_seen_large_values: bool,
+    /// Whether the connection's reads return values that are cheap to log.
+    pub expects_small_values: bool,
     /// The commands that depend on each other must be executed as separate batches.
     must_divide: bool,
 }
@@ -137,6 +139,7 @@ impl<P: Protocol> PipelineBatch<P> {
             orders_by_slot: false,
             is_sequence: false,
             has_seen_large_values: false,
+            expects_small_values: false,
             must_divide: false,
         }
     }

@@ -10,6 +10,7 @@ use dkc_router::Router;
 
 use super::PipelineBatch;
 use super::order::{Role, may_publish_at_once};
+use crate::connection::combined;
 use crate::protocol::Protocol;
 
 impl<P: Protocol> PipelineBatch<P> {
@@ -20,7 +21,7 @@ impl<P: Protocol> PipelineBatch<P> {
             return false;
         }
         // Leading reads form a batch of their own, which keeps them out of the log.
-        if !self.has_writes && matches!(command, Command::Write(_)) {
+        if !self.has_writes && matches!(command, Command::Write(_)) && !self.may_log_reads_with(command) {
             return false;
         }
         // A read before a write cannot be repeated, so it could not wait for the memory of a large reply.
@@ -35,6 +36,12 @@ impl<P: Protocol> PipelineBatch<P> {
             && (may_depend
                 || !earlier
                     .any(|(other, target)| role.depends_on(command.key(), *other, target.key.as_ref())))
+    }
+
+    /// Returns whether the batch's reads are cheaper in one transaction with this write than on their own.
+    fn may_log_reads_with(&self, write: &Command) -> bool {
+        let commands = self.calls.iter().map(|call| &call.command).chain([write]);
+        self.expects_small_values && combined::count_mixed(commands) > self.calls.len()
     }
 
     /// Returns the positions of all commands as one sequence, or as one for each tablet if only the commands

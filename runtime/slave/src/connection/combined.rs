@@ -8,6 +8,8 @@ use dkc_kv::{Command, Fault, Operation, Operations, Read, Reply, StoreMode, Valu
 /// The limits of a combined transaction. They keep it short, because it locks its keys.
 const OPERATIONS_MAX: usize = 4096;
 const PAYLOAD_MAX_BYTES: usize = 1024 * 1024;
+/// More reads than this, before the first write or after the last one, cost less in a frame of their own.
+const OUTER_READS_MAX: usize = 4;
 
 /// Returns how many of the first commands fit into one transaction.
 pub(super) fn count_fitting<'c>(commands: impl Iterator<Item = &'c Command>) -> usize {
@@ -21,6 +23,20 @@ pub(super) fn count_fitting<'c>(commands: impl Iterator<Item = &'c Command>) -> 
             && is_combinable(command)
     };
     commands.take_while(fits).count()
+}
+
+/// Returns how many of the first commands make one transaction of reads and writes in a one-slot namespace,
+/// or 0. A replica keeps one reply for it, whereas a run has one for each command.
+pub(crate) fn count_mixed<'c>(commands: impl Iterator<Item = &'c Command> + Clone) -> usize {
+    if commands.clone().next().is_none_or(|first| first.namespace().tag_hash().is_none()) {
+        return 0;
+    }
+    let count = count_fitting(commands.clone());
+    let is_write = |(_, command): &(usize, &Command)| matches!(command, Command::Write(_));
+    let writes = || commands.clone().take(count).enumerate().filter(is_write).map(|(place, _)| place);
+    let (Some(first), Some(last)) = (writes().next(), writes().last()) else { return 0 };
+    let count = if count - last - 1 <= OUTER_READS_MAX { count } else { last + 1 };
+    if first <= OUTER_READS_MAX && writes().count() < count { count } else { 0 }
 }
 
 /// Returns whether the command means the same in a transaction across slots, and needs no evaluation there.

@@ -7,6 +7,8 @@
 //! | up to the last write | a run | a transaction (`combined.rs`) |
 //! | the reads after it | one frame of reads | a read-only transaction |
 //!
+//! In a one-slot namespace, writes and the reads of small values among them are one transaction instead.
+//!
 //! *Invariant (O2):* successful commands take effect in the order in which the client sent them. A command
 //! that ends in `UNKNOWN` may still take effect after later commands.
 //!
@@ -54,6 +56,12 @@ impl<P: Protocol> Execution<'_, '_, P> {
         while !rest.is_empty() {
             let step = match rest.iter().rposition(|place| matches!(self.command(*place), Command::Write(_)))
             {
+                Some(_)
+                    if uncombined == 0
+                        && let mixed @ 1.. = self.count_mixed(&rest) =>
+                {
+                    Box::pin(self.as_transaction(&rest[..mixed])).await
+                }
                 Some(last) => self.next_writes(&rest[..=last], uncombined == 0).await,
                 None => self.next_reads(&rest, uncombined == 0).await,
             };
@@ -208,6 +216,11 @@ impl<P: Protocol> Execution<'_, '_, P> {
 
     fn count_fitting(&self, positions: &[usize]) -> usize {
         combined::count_fitting(positions.iter().map(|place| self.command(*place)))
+    }
+
+    fn count_mixed(&self, positions: &[usize]) -> usize {
+        let commands = positions.iter().map(|place| self.command(*place));
+        if self.batch.expects_small_values { combined::count_mixed(commands) } else { 0 }
     }
 
     /// Cuts the commands at each change of tablet. A command across slots stands alone.

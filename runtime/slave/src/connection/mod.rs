@@ -6,7 +6,7 @@
 //! long (see `sending.rs`).
 
 mod backlog;
-mod combined;
+pub(super) mod combined;
 mod fallback;
 mod in_order;
 mod interrupt;
@@ -203,6 +203,7 @@ impl<P: Protocol> Connection<'_, P> {
         batch.orders_by_slot = self.service.orders_by_slot;
         batch.is_sequence = P::KEEPS_ORDER && !self.service.read_cache.may_be_stale();
         batch.has_seen_large_values = self.window.has_seen_large_values();
+        batch.expects_small_values = self.window.expects_small_values();
         let (mut next, mut read_ahead) = (self.fill(&mut batch), ReadAhead::default());
         while let Next::Read(bytes_min) = next
             && batch.has_writes()

@@ -18,6 +18,9 @@ use crate::protocol::Outcome;
 /// requested on its own.
 pub(super) const IN_FLIGHT_MAX_BYTES: usize = 1024 * 1024;
 
+/// Up to this size, a value costs less in the log than a round trip for its read.
+const LOGGED_VALUE_MAX_BYTES: usize = 1024;
+
 /// One connection's estimate of its reply sizes, from which the batch size follows.
 pub(super) struct Window {
     /// The size of the largest recent value. It halves with every batch of smaller values.
@@ -59,6 +62,11 @@ impl Window {
     /// Returns whether recent values took about as long to transfer as a round of replication.
     pub fn has_seen_large_values(&self) -> bool {
         self.seen_bytes >= 64 * 1024
+    }
+
+    /// Returns whether the connection has read enough small values, and no others lately, to expect more.
+    pub fn expects_small_values(&self) -> bool {
+        self.value_bytes <= LOGGED_VALUE_MAX_BYTES
     }
 
     /// Returns whether recent values were so small that the output would have copied them anyway.
