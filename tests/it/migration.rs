@@ -194,6 +194,10 @@ fn a_cluster_a_sentinel_and_a_redis_without_psync_are_migrated() {
     run_command(&old, "mset changed old deleted old cache:{}:page 7");
     assert_eq!(ask(&fetching, "incr cache:{}:page"), run_command(&old, "incr cache:{}:page"));
     ["set changed new", "del deleted"].iter().for_each(|line| drop(ask(&fetching, line)));
+    let mut client = crate::backup::client::Client::to(&fetching);
+    let mut last = |line: &str| crate::true_answers::last(&mut client, line);
+    assert!(last("get {deleted}:moved").contains("for its own use"));
+    assert!(!last("multi ; keys * ; exec").contains(":moved"));
     assert!(loopback.exits(&migrate(&old, "--namespace rest"), 4).contains("--keep-existing"));
     let elsewhere = format!(
         "data migrate -n c0 --from redis://127.0.0.1:{}/2 --namespace rest --keep-existing",

@@ -228,7 +228,7 @@ impl Act {
     pub(crate) fn needs_evaluation(&self) -> bool {
         matches!(self, Act::Script(_) | Act::Publish(_) | Act::Key(KeyAct::Dump))
             || self.is_composed()
-            || matches!(self, Act::Namespace(NamespaceAct::Scan { .. }))
+            || matches!(self, Act::Namespace(act) if !matches!(act, NamespaceAct::Flush | NamespaceAct::Events))
             || matches!(self, Act::Stream(StreamAct::Info { full: Some(_) } | StreamAct::Groups))
             || matches!(self, Act::Stream(StreamAct::Group { act: stream::GroupAct::Consumers, .. }))
     }

@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use dkc_kv::{Command, Key, Read, Reply};
+use dkc_kv::{Command, Key, Operations, Read, Reply};
 use dkc_router::{Call, RouteError};
 
 use super::{Connection, lanes};
@@ -119,10 +119,11 @@ async fn prepare_calls(
     calls: &[Call],
     requests: &[Range<usize>],
 ) -> Vec<Option<RouteError>> {
-    let others: Vec<usize> =
-        (0..calls.len()).filter(|at| plain_read(&calls[*at].command).is_none()).collect();
+    let mut refused = Vec::from_iter(calls.iter().map(|call| refusal_of_own_key(&call.command)));
+    let others: Vec<usize> = (0..calls.len())
+        .filter(|at| refused[*at].is_none() && plain_read(&calls[*at].command).is_none())
+        .collect();
     let commands: Vec<&Command> = others.iter().map(|at| &calls[*at].command).collect();
-    let mut refused = vec![None; calls.len()];
     for (at, prepared) in others.into_iter().zip(upstream.prepare(&commands).await) {
         refused[at] = prepared.err();
     }
@@ -133,6 +134,14 @@ async fn prepare_calls(
         }
     }
     refused
+}
+
+/// Refuses a command that names a key of the migration, because it would read or destroy a mark.
+fn refusal_of_own_key(command: &Command) -> Option<RouteError> {
+    let named = command.operations().into_iter().flat_map(Operations::named_keys);
+    let mut keys = named.chain(command.key().map(|key| &key.bytes));
+    keys.any(|key| Upstream::is_own(key))
+        .then(|| RouteError::Refused("a pair with an upstream keeps this key name for its own use".into()))
 }
 
 fn plain_read(command: &Command) -> Option<&Key> {

@@ -288,8 +288,12 @@ impl<R: Rows> View<'_, R> {
     /// Whether `DUMP` and `XINFO` must reply as release 0.2.0 does. That release may apply the same entry,
     /// and sessions store the reply (R1). Only its leaders log these commands without an evaluation.
     fn needs_old_replies(&self) -> bool {
-        let is_applied = self.cursors.is_none() && !self.meter.is_evaluation;
-        is_applied && self.tablet.capability < Capability::Transactions
+        !self.is_leaders_answer() && self.tablet.capability < Capability::Transactions
+    }
+
+    /// Whether only this replica computes the answer. Otherwise all replicas do, and must agree (R1).
+    fn is_leaders_answer(&self) -> bool {
+        self.cursors.is_some() || self.meter.is_evaluation
     }
 
     #[deny(clippy::wildcard_enum_match_arm)]

@@ -5,6 +5,7 @@ use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
+use dkc_cluster::ring::upstream_marks::is_mark_record;
 use dkc_kv::glob::matches;
 use dkc_kv::operation::NamespaceAct;
 use dkc_kv::{KEY_MAX_BYTES, Value};
@@ -15,7 +16,7 @@ use super::{ActResult, ELEMENTS_MAX, key_of, misrouted_error};
 use crate::Rows;
 use crate::head::Head;
 use crate::rows::data_row;
-use crate::view::View;
+use crate::view::{KeyRow, View};
 
 /// `RANDOMKEY` counts the keys with a common prefix up to this number, as the weight of that prefix.
 const WEIGHT_MAX: u64 = 32;
@@ -44,7 +45,9 @@ impl<R: Rows> View<'_, R> {
                 Value::count(self.keys(namespace, b"*", None)?.len())
             }
             NamespaceAct::Count => {
-                Value::Integer(self.tablet.namespaces.get(namespace).map_or(0, |state| state.records as i64))
+                let records = self.tablet.namespaces.get(namespace).map_or(0, |state| state.records);
+                let marks = if self.is_leaders_answer() { self.tablet.census.marks(namespace) } else { 0 };
+                Value::Integer(records.saturating_sub(marks) as i64)
             }
             NamespaceAct::Keys { pattern, kind, is_scan } => {
                 let keys = Value::texts(self.keys(namespace, pattern, kind.as_deref())?);
@@ -72,7 +75,7 @@ impl<R: Rows> View<'_, R> {
             let Some(name) = self.random_name(&all, &mut random, known)?.map(Bytes::from) else {
                 return Ok(None);
             };
-            if self.find_row(&key_of(namespace, &name))?.live().is_some() {
+            if self.lists(&self.find_row(&key_of(namespace, &name))?, None) {
                 return Ok(Some(name));
             }
         }
@@ -166,7 +169,7 @@ impl<R: Rows> View<'_, R> {
         let mut keys = Vec::new();
         for name in matching {
             let found = self.find_row(&key_of(namespace, &name))?;
-            if found.live().is_some() && is_of_kind(found.head(), kind) {
+            if self.lists(&found, kind) {
                 keys.push(found.key.bytes);
             }
         }
@@ -202,7 +205,7 @@ impl<R: Rows> View<'_, R> {
             for name in names.into_iter().take(wanted) {
                 let found = self.find_row(&key_of(namespace, &name))?;
                 (examined, live) = (examined + 1, live + usize::from(found.live().is_some()));
-                if is_listed(&found, kind) && matches(pattern, &name) {
+                if self.lists(&found, kind) && matches(pattern, &name) {
                     keys.push(name.clone());
                 }
                 last = Some(name);
@@ -217,6 +220,14 @@ impl<R: Rows> View<'_, R> {
             cursor
         });
         Ok(Value::Array(vec![Value::Text(cursor.to_string().into()), Value::texts(keys)]))
+    }
+
+    /// Returns whether a listing shows this key. The leader omits the marks of a migration from an upstream.
+    fn lists(&self, found: &KeyRow, kind: Option<&[u8]>) -> bool {
+        let is_hidden = |record| {
+            self.is_leaders_answer() && found.head().is_none() && is_mark_record(&found.key.bytes, record)
+        };
+        found.live().is_some_and(|record| !is_hidden(record)) && is_of_kind(found.head(), kind)
     }
 
     /// Returns the name after which a scan continues, or `None` if it starts over. The cache comes first,
@@ -239,15 +250,6 @@ impl<R: Rows> View<'_, R> {
 fn fixed_prefix(pattern: &[u8]) -> &[u8] {
     let fixed = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
     &fixed[..fixed.len().min(KEY_MAX_BYTES)]
-}
-
-/// Returns whether `SCAN` shows this key. It omits the marks of a migration from an upstream. `KEYS` and
-/// `DBSIZE` cannot, because the replicas of all releases must compute the same reply to them (R1).
-fn is_listed(found: &crate::view::KeyRow, kind: Option<&[u8]>) -> bool {
-    let is_mark = |record| {
-        found.head().is_none() && dkc_cluster::ring::upstream_marks::is_mark_record(&found.key.bytes, record)
-    };
-    found.live().is_some_and(|record| !is_mark(record)) && is_of_kind(found.head(), kind)
 }
 
 fn is_of_kind(head: Option<&Head>, kind: Option<&[u8]>) -> bool {

@@ -113,7 +113,7 @@ impl<R: Rows> View<'_, R> {
         let mut cells = centre.surroundings(east_m.abs(), north_m.abs());
         // Release 0.3.0 may apply the same log entry, and reads the cells in ascending order (R1). A search
         // that stores its result reaches the log even from a script.
-        let is_unlogged = into.is_none() && (self.cursors.is_some() || self.meter.is_evaluation);
+        let is_unlogged = into.is_none() && self.is_leaders_answer();
         let is_unsorted_reply = into.is_none() && options.is_descending.is_none() && options.count.is_none();
         if (is_unsorted_reply || options.takes_any) && (is_unlogged || self.tablet.has_large_elements()) {
             cells = in_redis_order(&cells, centre, *shape);
