@@ -129,6 +129,7 @@ fn a_slave_answers_for_the_whole_application_or_with_an_error() {
 
     let clients = last(&mut here, "client list");
     assert!(clients.contains("name=worker") && !clients.contains("name=stranger"), "{clients}");
+    assert!(last(&mut here, "client kill user nobody").contains("No such user 'nobody'"));
     let id = last(&mut worker, "client id");
     assert_eq!(last(&mut stranger, &format!("client kill id {id}")), "0");
     assert_eq!(last(&mut here, &format!("client kill id {id}")), "1");

@@ -144,6 +144,7 @@ impl Resp {
     pub(super) async fn on_all_pairs(&mut self, task: Task) -> CommandResult {
         if let Task::Kill(args) = &task {
             self.check_address(args).await?;
+            self.check_users(args).await?;
         }
         let findings = self.service.on_all_pairs(task.clone(), self.client.id).await?;
         self.is_closing |= findings.has_killed_asker;
@@ -182,6 +183,16 @@ impl Resp {
             0 | 1 => Ok(()),
             _ => Err("ERR several clients of the application have this address; use CLIENT KILL ID".into()),
         }
+    }
+
+    async fn check_users(&self, kill: &[Bytes]) -> Result<(), String> {
+        for filter in kill.chunks_exact(2).filter(|filter| filter[0].eq_ignore_ascii_case(b"user")) {
+            let name = String::from_utf8_lossy(&filter[1]);
+            if !self.all_users().await?.contains_key(&*name) {
+                return Err(format!("ERR No such user '{name}'"));
+            }
+        }
+        Ok(())
     }
 
     /// Starts to pass the commands of all pairs to this client. It is disconnected if some are lost.

@@ -170,7 +170,7 @@ impl Resp {
         log.truncate(DENIALS_MAX);
     }
 
-    async fn all_users(&self) -> Result<SettingsByName<User>, String> {
+    pub(crate) async fn all_users(&self) -> Result<SettingsByName<User>, String> {
         let mut all = SettingsByName::clone(&*self.service.common.users.latest(&self.service).await?);
         let default = User::of_pair(self.admission.has_password()).switched(is_on(&all));
         all.insert(DEFAULT.into(), Arc::new(default));

@@ -8,8 +8,9 @@
 //!
 //! *Invariant (P1):* a subscriber receives every message that is published between the confirmations of its
 //! subscribe and its unsubscribe, exactly once and in order. If the hub cannot guarantee that, it closes the
-//! subscriber's connection. A hub owes that to a guest only once it has delivered a message to it, so that
-//! the tablet of an unused database cannot disturb subscribers. Until then, it retries in the background.
+//! subscriber's connection. A guest that has had no message from a hub stays connected while the hub's tablet
+//! is unreachable, so that an unused database cannot disturb it. The hub then resumes at its position, and
+//! closes the guest if the leader no longer has all messages since.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -192,6 +193,7 @@ async fn run(router: Router, mut namespace: Namespace, mut changes: mpsc::Unboun
             Ok(Delivery::Messages { now, reached, messages }) => hub.deliver(now, reached, messages),
             Ok(Delivery::UnknownBase) => hub.known = 0,
             Ok(Delivery::Gap) => {
+                hub.close_guests_at_failure();
                 hub.fail(&namespace, RouteError::Refused("messages are no longer kept".into()))
             }
             Err(error) => match error.moved().and_then(|moved| moved.rename(&namespace)) {
@@ -395,13 +397,20 @@ impl Hub {
         self.ended.push(change);
     }
 
+    /// Makes the next failure disconnect all subscribers.
+    fn close_guests_at_failure(&self) {
+        let members = self.topics.values().flat_map(HashMap::values);
+        members.for_each(|member| member.relies_on_hub.store(true, Ordering::Relaxed));
+    }
+
     /// Disconnects the subscribers that rely on the hub, so that the clients learn that messages may have
     /// been lost. Their pending requests fail with `error`. The other guests stay for the next poll.
     fn fail(&mut self, namespace: &Namespace, error: RouteError) {
         let (listener, generation, failures) =
             (self.listener, self.generation, self.failures.saturating_add(1));
         let lost = std::mem::replace(self, Hub { listener, generation, failures, ..Hub::default() });
-        let mut has_closed = false;
+        // After a refusal, such as that of a replaced cluster, the position means nothing.
+        let (mut has_closed, resumes) = (false, !matches!(error, RouteError::Refused(_)));
         for (topic, members) in lost.topics {
             for (id, member) in members {
                 if member.relies_on_hub.load(Ordering::Relaxed) {
@@ -410,15 +419,17 @@ impl Hub {
                 } else if !member.is_leaving {
                     self.topics_bytes += size_bytes(&topic);
                     self.guest_bytes += size_bytes(&topic);
-                    // The next poll starts at the leader's current position, so all later messages count.
-                    self.topics.entry(topic.clone()).or_default().insert(id, Member { since: 0, ..member });
+                    // A subscription that the leader has not confirmed gets all messages of the next poll.
+                    let since = if resumes && member.since != u64::MAX { member.since } else { 0 };
+                    self.topics.entry(topic.clone()).or_default().insert(id, Member { since, ..member });
+                    self.reached = lost.reached.filter(|_| resumes);
                 }
             }
         }
         if has_closed {
             worker::failed!(warn, %error, "subscribers closed", %namespace);
         } else if failures == 1 {
-            tracing::info!(%error, %namespace, "subscribers of other databases may miss messages");
+            tracing::info!(%error, %namespace, "messages from another database are delayed");
         }
         let waiting =
             lost.draining.into_iter().map(|(_, change)| change).chain(lost.pending).chain(lost.ended);
@@ -473,6 +484,17 @@ mod tests {
         assert_eq!(waiting(&inbox), Some(1));
         fail(&mut hub);
         assert_eq!((waiting(&inbox), hub.topics_bytes), (None, 0));
+    }
+
+    #[test]
+    fn a_guest_resumes_after_an_outage_and_is_closed_by_a_gap() {
+        let (mut hub, inbox) = hub_with_guest();
+        hub.deliver(7, 7, Vec::new());
+        hub.fail(&Namespace::default(), RouteError::Unreachable { after_ms: 5_000, why: "down".into() });
+        assert_eq!((waiting(&inbox), hub.next_request().after), (Some(0), Some(7)));
+        hub.close_guests_at_failure();
+        hub.fail(&Namespace::default(), RouteError::Refused("messages are no longer kept".into()));
+        assert_eq!((waiting(&inbox), hub.reached), (None, None));
     }
 
     #[test]
