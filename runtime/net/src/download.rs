@@ -4,7 +4,7 @@
 //! file, under a path that cannot be guessed.
 //!
 //! *Invariant:* until its path has been read, the peer occupies a handshake slot like any unauthenticated
-//! peer. After that it counts towards `DOWNLOADS_MAX` and is disconnected after at most `DOWNLOAD_TIMEOUT`.
+//! peer. After that it counts towards `DOWNLOADS_MAX` and is disconnected if it stalls for `STALL_MAX`.
 //!
 //! *Invariant:* only the path of the request reaches a caller, and a response reveals nothing but the file.
 
@@ -20,8 +20,9 @@ use crate::tls::TlsError;
 
 /// The maximum number of concurrent downloads. Further peers get status 503 and should retry.
 const DOWNLOADS_MAX: usize = 4;
-/// The timeout of one download.
-const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a peer may take to read the next `PIECE_BYTES`.
+const STALL_MAX: Duration = Duration::from_secs(120);
+const PIECE_BYTES: u64 = 64 * 1024;
 /// The maximum size of a request head. `curl` sends fewer than 200 bytes.
 const HEAD_MAX_BYTES: usize = 2048;
 /// The `Retry-After` value of a 503 response, in seconds.
@@ -55,20 +56,22 @@ impl Downloads {
             let head = format!("HTTP/1.1 503 Service Unavailable\r\nRetry-After: {TRY_AGAIN_S}\r\n");
             return refuse(&mut stream, &head).await;
         };
-        let sending = async {
-            match download.await {
-                Some(download) => send(&mut stream, download).await,
-                None => refuse(&mut stream, "HTTP/1.1 404 Not Found\r\n").await,
-            }
-        };
-        let late = |_| Err(std::io::Error::new(std::io::ErrorKind::TimedOut, "the peer reads too slowly"));
-        tokio::time::timeout(DOWNLOAD_TIMEOUT, sending).await.unwrap_or_else(late)
+        match download.await {
+            Some(download) => send(&mut stream, download).await,
+            None => refuse(&mut stream, "HTTP/1.1 404 Not Found\r\n").await,
+        }
     }
 }
 
+async fn unless_stalled<T>(step: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
+    let stalled = |_| Err(std::io::Error::new(std::io::ErrorKind::TimedOut, "the peer has stopped reading"));
+    tokio::time::timeout(STALL_MAX, step).await.unwrap_or_else(stalled)
+}
+
 async fn refuse(stream: &mut (impl AsyncWrite + Unpin), head: &str) -> std::io::Result<()> {
-    stream.write_all(format!("{head}Content-Length: 0\r\nConnection: close\r\n\r\n").as_bytes()).await?;
-    stream.shutdown().await
+    let head = format!("{head}Content-Length: 0\r\nConnection: close\r\n\r\n");
+    unless_stalled(stream.write_all(head.as_bytes())).await?;
+    unless_stalled(stream.shutdown()).await
 }
 
 async fn send(stream: &mut (impl AsyncWrite + Unpin), download: Download) -> std::io::Result<()> {
@@ -76,10 +79,10 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), download: Download) -> std
         "HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
         download.bytes
     );
-    stream.write_all(head.as_bytes()).await?;
+    unless_stalled(stream.write_all(head.as_bytes())).await?;
     let mut file = tokio::fs::File::from_std(download.file).take(download.bytes);
-    tokio::io::copy(&mut file, stream).await?;
-    stream.shutdown().await
+    while unless_stalled(tokio::io::copy(&mut (&mut file).take(PIECE_BYTES), stream)).await? > 0 {}
+    unless_stalled(stream.shutdown()).await
 }
 
 /// Reads the head of a GET request and returns the requested path.
@@ -142,6 +145,23 @@ mod tests {
         });
         downloads.serve(&mut answer, async { download }).await.expect("sent");
         String::from_utf8(answer).expect("text")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_download_ends_only_when_its_peer_stalls() {
+        for (pause, is_complete) in [(STALL_MAX / 3, true), (STALL_MAX * 2, false)] {
+            let (file, bytes) = (tempfile::tempfile().expect("a file"), 20 * PIECE_BYTES);
+            file.set_len(bytes).expect("extended");
+            let (stream, mut peer) = tokio::io::duplex(PIECE_BYTES as usize);
+            let read_slowly = async {
+                while peer.read(&mut vec![0; PIECE_BYTES as usize]).await.expect("read") > 0 {
+                    tokio::time::sleep(pause).await;
+                }
+            };
+            let downloads = Downloads::default();
+            let sending = downloads.serve(stream, async { Some(Download { file, bytes }) });
+            assert_eq!(tokio::join!(sending, read_slowly).0.is_ok(), is_complete);
+        }
     }
 
     #[test]

@@ -12,8 +12,10 @@ use super::digest::digest_of;
 use super::program::Program;
 use super::{Host, Input, OnBytes, STEP_LIMIT, Script, WorldError};
 
-/// Timeout of a program upload. It is enough for 15 MB at 25 kB/s.
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a program upload may make no progress. SSH buffers some megabytes, whose transfer is not visible.
+const UPLOAD_STALL_MAX: Duration = Duration::from_secs(600);
+/// Ends the upload's script on a host that never notices the loss of its connection.
+const UPLOAD_LIMIT: Duration = Duration::from_hours(7 * 24);
 /// Exit status of our scripts if a file changed since the plan was made.
 const STATUS_CHANGED: i32 = 66;
 
@@ -81,15 +83,26 @@ impl Host {
             "cat" => &upload.program.bytes,
             _ => upload.program.packed(),
         };
-        self.must(Script {
-            what: "program upload",
+        let (what, advanced) = ("program upload", tokio::sync::Notify::new());
+        let on_bytes = &|sent, total| {
+            advanced.notify_one();
+            on_bytes(sent, total);
+        };
+        let stalled =
+            async { while tokio::time::timeout(UPLOAD_STALL_MAX, advanced.notified()).await.is_ok() {} };
+        let script = Script {
+            what,
             text: UPLOAD,
             arguments: &[upload.dir, upload.name, upload.operation, &upload.program.digest, &bytes, unpack],
             input: Input::Pieces { bytes: input, on_bytes },
-            limit: UPLOAD_TIMEOUT,
-        })
-        .await?;
-        Ok(true)
+            limit: UPLOAD_LIMIT,
+        };
+        tokio::select! {
+            uploaded = self.must(script) => uploaded.map(|_| true),
+            () = stalled => {
+                Err(WorldError::TooSlow { host: self.address().clone(), what, limit_s: UPLOAD_STALL_MAX.as_secs() })
+            }
+        }
     }
 
     pub(crate) fn script_error(&self, what: &'static str, status: i32, stderr: &[u8]) -> WorldError {
