@@ -4,18 +4,6 @@ use dkc_base::ids::HostAddress;
 
 use crate::execution::new_hosts::destination::{HostSettings, key_path};
 
-/// Whose conventions a file follows.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Dialect {
-    /// In `db1:9000`, the port is the server's.
-    #[default]
-    Own,
-    /// Lines that were copied from an Ansible inventory. The port after a name is sshd's.
-    AnsibleLines,
-    /// A whole Ansible inventory. In addition, a variable such as `user` may be meant for a playbook.
-    Ansible,
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Setting {
     User,
@@ -29,18 +17,28 @@ enum Setting {
     SshArguments,
 }
 
-/// Each setting with the names that can have no other meaning, and the name that playbooks use too.
+/// The options of ssh that change neither the machine nor the login, so that dkc can do without them.
+const HARMLESS_SSH_OPTIONS: &str = "-c -o stricthostkeychecking userknownhostsfile controlmaster controlpersist \
+    controlpath serveraliveinterval serveralivecountmax forwardagent identitiesonly connecttimeout loglevel";
+
+/// Each setting with its explicit names, of which later ones take precedence as in Ansible. The last name does
+/// not count in an inventory, where it is meant for a playbook.
 const NAMES: &[(Setting, &[&str], Option<&str>)] = &[
     (Setting::User, &["ansible_user", "ansible_ssh_user", "ssh_user", "dkc_user"], Some("user")),
     (Setting::SshPort, &["ansible_port", "ansible_ssh_port", "ssh_port"], Some("port")),
-    (Setting::SshKey, &["ansible_ssh_private_key_file", "ansible_private_key_file", "ssh_key"], None),
+    (Setting::SshKey, &["ansible_private_key_file", "ansible_ssh_private_key_file", "ssh_key"], None),
     (Setting::SshAddress, &["ansible_host", "ansible_ssh_host", "ssh_address"], None),
     (Setting::Address, &["dkc_address"], Some("address")),
     (Setting::Zone, &["zone", "dkc_zone"], None),
     (Setting::DataDir, &["dkc_data_dir"], Some("data_dir")),
     (Setting::Connection, &["ansible_connection"], None),
-    (Setting::SshArguments, &["ansible_ssh_common_args", "ansible_ssh_extra_args"], None),
+    (Setting::SshArguments, &["ansible_ssh_args", "ansible_ssh_common_args", "ansible_ssh_extra_args"], None),
 ];
+
+/// Returns the variables that can only mean one of dkc's settings.
+pub fn explicit_names() -> impl Iterator<Item = &'static str> {
+    NAMES.iter().flat_map(|(_, names, _)| *names).copied()
+}
 
 #[derive(Debug, Clone)]
 pub struct Variable {
@@ -56,43 +54,39 @@ impl Variable {
         Variable { name, value: value.trim().into(), place: place.into() }
     }
 
-    /// Returns whether dkc uses the variable.
-    pub fn is_relevant(&self) -> bool {
-        self.is_explicit() || NAMES.iter().any(|(.., shared)| *shared == Some(&self.name))
+    fn setting(&self) -> Option<Setting> {
+        let name = self.name.as_str();
+        NAMES.iter().find(|(_, names, short)| names.contains(&name) || *short == Some(name)).map(|it| it.0)
     }
 
-    /// Returns whether the variable can only mean one of dkc's settings.
-    pub fn is_explicit(&self) -> bool {
-        NAMES.iter().any(|(_, names, _)| names.contains(&self.name.as_str()))
+    pub fn is_known(&self) -> bool {
+        self.setting().is_some()
     }
 }
 
 /// Applies the variables, of which later ones override earlier ones.
-pub fn apply(settings: &mut HostSettings, variables: &[&Variable], dialect: Dialect) -> Result<(), String> {
-    for (setting, names, shared) in NAMES {
-        let last = |names: &[&str]| variables.iter().rfind(|it| names.contains(&it.name.as_str()));
-        match (last(names), last(shared.as_slice())) {
-            (None, Some(Variable { name, place, .. })) if dialect == Dialect::Ansible => {
-                return Err(format!("{place}: {name} may be meant for a playbook; also set {}", names[0]));
-            }
-            (Some(variable), _) | (None, Some(variable)) => {
-                set(settings, *setting, variable).map_err(|cause| format!("{}: {cause}", variable.place))?;
-            }
-            (None, None) => {}
-        }
+pub fn apply(settings: &mut HostSettings, variables: &[Variable]) -> Result<(), String> {
+    for (setting, variable) in variables.iter().filter_map(|variable| Some((variable.setting()?, variable))) {
+        set(settings, setting, variable).map_err(|cause| format!("{}: {cause}", variable.place))?;
     }
     Ok(())
+}
+
+fn is_harmless(argument: &str) -> bool {
+    let option = argument.split('=').next().unwrap_or(argument).trim_matches(['"', '\'']);
+    let option = option.strip_prefix("-o").filter(|name| !name.is_empty()).unwrap_or(option);
+    argument != "-c" && crate::words::spellings::has(HARMLESS_SSH_OPTIONS, &option.to_lowercase())
 }
 
 fn set(settings: &mut HostSettings, setting: Setting, variable: &Variable) -> Result<(), String> {
     let Variable { name, value, .. } = variable;
     let address = || value.parse::<HostAddress>().map_err(|error| error.to_string());
     match setting {
-        Setting::SshArguments if value.to_lowercase().contains("proxy") || value.contains("-J") => {
-            return Err(format!("dkc does not use {name}; set ProxyJump in ~/.ssh/config instead"));
+        Setting::SshArguments if !value.split_whitespace().all(is_harmless) => {
+            return Err(format!("dkc does not use {name}; move those options to ~/.ssh/config"));
         }
         Setting::SshArguments => {}
-        _ if value.contains("{{") => {
+        _ if value.contains("{{") || value.contains("{%") => {
             return Err(format!("{name} is a template, which only Ansible can fill"));
         }
         Setting::Connection if ["ssh", "smart", "paramiko"].iter().any(|kind| value.contains(kind)) => {}

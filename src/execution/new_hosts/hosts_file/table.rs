@@ -2,7 +2,7 @@
 //! about a login are ignored.
 
 use super::catalogue::Catalogue;
-use super::settings::{Dialect, Variable};
+use super::settings::Variable;
 use crate::words::spellings::has;
 
 /// The headings of each column that dkc uses, in lower case and without punctuation. The first of these
@@ -89,7 +89,7 @@ fn has_gap(header: &str, row: &str) -> bool {
 }
 
 fn catalogue(rows: &[Row], columns: &[Option<&str>], of_names: usize) -> Result<Catalogue, String> {
-    let mut catalogue = Catalogue::new(Dialect::Own);
+    let mut catalogue = Catalogue::default();
     // Consoles show a dash for a missing value.
     let is_empty = |cell: &String| ["", "-", "–"].contains(&cell.as_str());
     for (number, cells) in rows.iter().filter(|(_, it)| !it.iter().all(is_empty) && !it[0].starts_with('#')) {
@@ -103,9 +103,7 @@ fn catalogue(rows: &[Row], columns: &[Option<&str>], of_names: usize) -> Result<
             columns.iter().zip(cells).enumerate().filter(|(at, it)| *at != of_names && !is_empty(it.1));
         let variables =
             filled.filter_map(|(_, (column, cell))| Some(Variable::new((*column)?, cell, &place)));
-        catalogue
-            .add(name, None, &Vec::from_iter(variables), &place)
-            .map_err(|it| format!("{place}: {it}"))?;
+        catalogue.add(name, &Vec::from_iter(variables), &place).map_err(|it| format!("{place}: {it}"))?;
     }
     Ok(catalogue)
 }
@@ -115,25 +113,25 @@ type Row = (usize, Vec<String>);
 
 /// Splits the text as RFC 4180 says. Spaces as separators may be repeated. `before` lines precede the text.
 fn rows(text: &str, separator: char, before: usize) -> Result<Vec<Row>, String> {
-    let (mut rows, mut number) = (vec![(before + 1, vec![String::new()])], before + 1);
-    let (mut chars, mut is_quoted) = (text.chars().peekable(), false);
-    while let Some(c) = chars.next() {
-        let cells = &mut rows.last_mut().expect("the list is never empty").1;
-        let cell = cells.last_mut().expect("a row has a cell");
-        number += usize::from(c == '\n');
-        match c {
-            '"' if is_quoted && chars.next_if_eq(&'"').is_some() => cell.push('"'),
-            '"' if is_quoted || cell.is_empty() => is_quoted = !is_quoted,
-            _ if is_quoted => cell.push(c),
-            '\n' => rows.push((number, vec![String::new()])),
-            ' ' if cell.is_empty() => {}
-            _ if c == separator => cells.push(String::new()),
-            _ => cell.push(c),
+    // An open quote takes in the rest of the text, and with it this row.
+    const LAST_ROW: &str = "\0";
+    let text = format!("{text}\n{LAST_ROW}");
+    let mut format = csv::ReaderBuilder::new();
+    format.delimiter(separator as u8).has_headers(false).flexible(true).trim(csv::Trim::All);
+    let mut rows = Vec::new();
+    for record in format.from_reader(text.as_bytes()).into_records() {
+        let record = record.map_err(|error| error.to_string())?;
+        let (line, start) = record.position().map_or((1, 0), |it| (it.line() as usize, it.byte() as usize));
+        let number = before + line + text[start..].bytes().take_while(|byte| *byte == b'\n').count();
+        let cells = record.iter().filter(|cell| separator != ' ' || !cell.is_empty());
+        // A quote after a space has no effect for the reader.
+        if let Some(cell) = cells.clone().find(|cell| cell.starts_with('"') && !cell.ends_with('"')) {
+            return Err(format!("line {number}: remove the space before {cell}"));
         }
+        rows.push((number, Vec::from_iter(cells.map(|cell| cell.trim_matches('"').to_owned()))));
     }
-    rows.iter_mut().flat_map(|(_, cells)| cells).for_each(|cell| cell.truncate(cell.trim_end().len()));
-    match rows.last() {
-        Some((number, _)) if is_quoted => Err(format!("line {number}: a quote is not closed")),
+    match rows.pop() {
+        Some((number, cells)) if cells != [LAST_ROW] => Err(format!("line {number}: a quote is not closed")),
         _ => Ok(rows),
     }
 }

@@ -3,7 +3,19 @@ use proptest::prelude::*;
 use super::*;
 
 fn parse_file(bytes: Vec<u8>) -> Result<Vec<Destination>, String> {
-    parse(bytes)?.destinations(None)
+    own_format(&text_of(bytes)?)?.destinations()
+}
+
+/// Reads the first of these files.
+fn read_files(files: &[(&str, &str)], group: Option<&str>) -> Result<Vec<String>, String> {
+    let directory = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        let path = directory.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    }
+    let hosts = read_hosts_file(&directory.path().join(files[0].0), group);
+    hosts.map(summary).map_err(|error| error.cause.join("; "))
 }
 
 /// Describes each host as `NAME USER SSH_PORT ZONE`.
@@ -19,27 +31,59 @@ fn summary(hosts: Vec<Destination>) -> Vec<String> {
 fn every_format_gives_the_same_hosts() {
     for text in [
         "ann@db1 ssh_port=2222 zone=a\n;db3\nann@db2 zone=b\n",
-        "db1:2222 ansible_user=ann zone=a ansible_python_interpreter=/usr/bin/python3\nann@db2 zone=b",
+        "---\n- ann@db1 ssh_port=2222 zone=a\n- 'ann@db2' zone=b\n",
+        r#"{"_meta": {"hostvars": {"db1": {"ansible_user": "ann", "ansible_port": 2222, "zone": "a", "port": 80},
+            "db2": {"ansible_user": "bob", "ansible_ssh_user": "ann", "zone": "b"}}},
+            "all": {"children": ["ungrouped", "db"]}, "db": {"hosts": ["db1", "db2"]}}"#,
         "host,user,port,zone,note\r\ndb1,ann,2222,a,\"big, \"\"new\"\"\r\ndisk\"\r\n,,,,\r\ndb2,ann,,b\r\n",
         "Our servers,,,\n,,,\nName,User,Port,Zone\ndb1,ann,2222,a\ndb2,ann,,b\n",
         "NAME  LOGIN  ZONE  PORT\ndb1   ann    a     2222\ndb2   ann    b\n",
         "sep=;\n\"Availability Zone\";Name;SSH port;User name\na;db1;2222;ann\nb; db2 ;-;ann\n",
         "NAME  LOGIN  PORT  ZONE\ndb1   ann    2222  a\ndb2   ann    -     b\n",
-        "[a]\ndb1:2222 http_port=80\n[b]\ndb2 ; new\n[a:vars]\nzone = a\n[db:children]\na\nb\n[db:vars]\nzone=b\n\
-         [all:vars]\nansible_user='ann'\nuser=www\nzone=c\n",
-        "---\ndb:\n  vars: {ansible_user: ann, zone: b}\n  hosts:\n    db1:\n      ansible_port: 2222\n  children:\n    \
-         a: {hosts: db1, vars: {zone: a}}\n    b: {hosts: [db2]}\n",
     ] {
-        let catalogue = parse(text.into()).unwrap();
-        assert!(catalogue.is_one_group(), "{text}");
-        assert_eq!(summary(catalogue.destinations(None).unwrap()), ["db1 ann 2222 a", "db2 ann b"], "{text}");
+        assert_eq!(read_files(&[("hosts", text)], None).unwrap(), ["db1 ann 2222 a", "db2 ann b"], "{text}");
     }
 }
 
 #[test]
-fn a_common_parent_does_not_make_servers_of_all_its_hosts() {
-    assert!(!parse("[db]\ndb1\n[web]\nweb1\n[prod:children]\ndb\nweb\n".into()).unwrap().is_one_group());
-    assert!(parse("[db]\ndb1\ndb2\n[first]\ndb1\n".into()).unwrap().is_one_group());
+#[ignore = "needs Ansible"]
+fn ansible_reads_its_inventories() {
+    for text in [
+        "db1:2222 ansible_user=ann zone=a ansible_python_interpreter=/usr/bin/python3\nann@db2 zone=b",
+        "\u{feff}[a]\r\ndb1:2222 http_port=80\r\n[b]\ndb2\n[a:vars]\nzone = a\n[db:children]\na\nb\n[db:vars]\nzone=b\n\
+         [all:vars]\nansible_user='ann'\nuser=www\nzone=c\nansible_ssh_common_args=-o StrictHostKeyChecking=no\n",
+        "---\ndb:\n  vars: {ansible_user: ann, zone: b}\n  hosts:\n    db1:\n      ansible_port: 2222\n  children:\n    \
+         a: {hosts: db1, vars: {zone: a}}\n    b: {hosts: {db2: }}\n",
+    ] {
+        assert_eq!(
+            read_files(&[("hosts.txt", text)], None).unwrap(),
+            ["db1 ann 2222 a", "db2 ann b"],
+            "{text}"
+        );
+    }
+    let read = |text| read_files(&[("hosts", text)], None);
+    assert_eq!(
+        read("[db]\nh[1:3:2]\n10.0.[0:1].7\n[first]\nh1").unwrap(),
+        ["h1", "h3", "10.0.0.7", "10.0.1.7"]
+    );
+    for (text, wanted) in [
+        ("[db]\ndb1\n[web]\nweb1\n[prod:children]\ndb\nweb\n", "its groups are db, prod, web, all"),
+        ("[db]\ndb1 ansible_user='{{ admin }}'", "db1: ansible_user is a template"),
+        ("[db]\ndb1 db2", "hosts:2"),
+        ("db1 ansible_connection=docker", "db1: ansible_connection is docker"),
+        ("db1 ansible_ssh_common_args='-J gate'", "db1: dkc does not use ansible_ssh_common_args"),
+        ("db1 ansible_ssh_extra_args='-o Port=2'", "db1: dkc does not use ansible_ssh_extra_args"),
+        ("db:\n  host:\n    db1:", "unexpected key (host)"),
+        ("db:\n  hosts:\n    db1: {ansible_port: ssh}", "db1: 'ssh' is not a port"),
+        (
+            "db:\n  hosts:\n    db1: {ansible_user: !vault '$ANSIBLE_VAULT;1.1;AES256'}",
+            "ansible_user is encrypted",
+        ),
+    ] {
+        let error = read(text).unwrap_err();
+        assert!(error.contains(wanted), "{error}");
+    }
+    assert!(read(&format!("a: {}", "[".repeat(100))).unwrap_err().starts_with("line 1: brackets are nested"));
 }
 
 #[test]
@@ -55,30 +99,28 @@ fn a_plain_list_keeps_its_meaning() {
 }
 
 #[test]
+#[ignore = "needs Ansible"]
 fn separate_groups_need_a_choice_and_get_the_variables_beside_the_file() {
-    let directory = tempfile::tempdir().unwrap();
-    for (name, text) in [
+    let files = [
         ("hosts", "[db]\ndb[1:2]\n[web]\nweb1\n[db:vars]\nansible_user=bob\n"),
         ("group_vars/all.yml", "ansible_user: ann\nport: 80\n"),
-        ("group_vars/db/vault.yml", "$ANSIBLE_VAULT;1.1;AES256\n6161\n"),
         ("host_vars/db2/ssh/login.yml", "ansible_port: 2222\n"),
         ("host_vars/db2/ssh/login.yml.bak", "ansible_port: 1\n"),
         ("host_vars/db2/ssh/old~", "ansible_port: 2\n"),
-    ] {
-        let path = directory.path().join(name);
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(path, text).unwrap();
+        ("vars_plugins/own.py", "raise SystemExit(9)\n"),
+    ];
+    for group in [None, Some("cache")] {
+        assert_eq!(read_files(&files, group).unwrap_err(), "its groups are db, web, all");
     }
-    let read = |group| read_hosts_file(&directory.path().join("hosts"), group);
-    assert_eq!(read(None).unwrap_err().cause, ["its groups are db, web, all"]);
-    assert!(read(Some("cache")).unwrap_err().what.ends_with("has no group cache with hosts"));
-    assert_eq!(summary(read(Some("db")).unwrap()), ["db1 ann", "db2 ann 2222"]);
-    assert_eq!(read(Some("all")).unwrap().len(), 3);
+    assert_eq!(read_files(&files, Some("db")).unwrap(), ["db1 ann", "db2 ann 2222"]);
+    assert_eq!(read_files(&files, Some("all")).unwrap().len(), 3);
+    let vault = [files[0], ("group_vars/db/vault.yml", "$ANSIBLE_VAULT;1.1;AES256\n6161\n")];
+    assert!(read_files(&vault, Some("db")).unwrap_err().contains("vault"));
 }
 
 #[test]
 fn a_file_is_read_as_editors_and_spreadsheets_save_it() {
-    let text = "\u{feff}# servers\r\n\r\nann@h[1-2]\tZone=a\r\n,,\r\n\"h3\";ansible_host='192.0.2.3' # new\r";
+    let text = "\u{feff}# servers\r\n\r\nann@h[1-2]\tZone=a\r\n,,\r\n\"h3\";ssh_address='192.0.2.3' # new\r";
     let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [text.as_bytes().to_vec(), utf16] {
         let hosts = parse_file(bytes).unwrap();
@@ -100,18 +142,9 @@ fn an_invalid_file_is_refused_with_its_line() {
         ("db1 zone=a\ndb1 zone=b", "line 2: db1 has another zone in line 1"),
         ("host,user\ndb1,ann,a", "line 2: the row has more cells than the header"),
         ("HOST  ZONE  USER\ndb1   a     ann\ndb2         ann", "line 3: a cell is empty"),
-        (&format!("a: {}", "[".repeat(100)), "line 1: brackets are nested"),
+        ("host,note\n\ndb1,\"new\ndb2,old", "line 3: a quote is not closed"),
         ("host,user\n,ann", "line 2: the row names no host"),
         ("host,ip,Public IP\n", "line 1: two columns could be the ssh_address"),
-        (
-            "[db]\ndb1\n[db:vars]\nport=5432",
-            "line 4: port may be meant for a playbook; also set ansible_port",
-        ),
-        ("[db]\ndb1 ansible_user='{{ admin }}'", "line 2: ansible_user is a template"),
-        ("db1 ansible_connection=docker", "line 1: ansible_connection is docker"),
-        ("db1 ansible_ssh_common_args='-J gate'", "line 1: dkc does not use ansible_ssh_common_args"),
-        ("db:\n  host:\n    db1:", "line 2: the group db can have hosts, vars and children"),
-        ("db:\n  hosts:\n    db1: {ansible_port: ssh}", "line 3: 'ssh' is not a port"),
         ("h1 rack=a", "line 1: 'rack' is not a setting"),
         ("zone=a", "line 1: the setting zone belongs to no host"),
         ("# none", "the file names no host"),
