@@ -160,15 +160,12 @@ fn a_new_store_loads_all_databases_of_a_redis_once() {
     };
     ask(&old, "set order paid ex 9999");
     ask(&old, "-n 3 eval \"for i = 1, 9000 do redis.call('rpush', 'jobs', ('x'):rep(300)) end\" 0");
-    ask(&old, "function load \"#!lua name=shop\nredis.register_function('one', function() end)\"");
-    save();
-    let refusal = loopback.exits(&format!("serve --redis {} --dir {}", free_port(), directory.display()), 78);
-    assert!(refusal.contains("would leave out 1 function library"), "{refusal}");
-    ask(&old, "function flush");
+    ask(&old, "function load \"#!lua name=shop\nredis.register_function('one', function() return 1 end)\"");
     save();
 
     let mut store = Foreground::start(&loopback, "serve", "store");
     assert_eq!([ask(&store.redis, "-n 3 llen jobs"), ask(&store.redis, "persist order")], ["9000", "1"]);
+    assert_eq!(ask(&store.redis, "fcall one 0"), "1");
     assert_eq!(ask(&store.redis, "getset order sent"), "paid");
     store.terminate();
     assert!(store.child.wait().unwrap().success());
@@ -467,7 +464,8 @@ fn the_image_runs_in_both_roles_without_privileges_on_a_read_only_root() {
                 check("redis-cli -p 1 ping || exit 7"),
                 check("redis-cli no-such-command"),
                 check("redis-cli -e no-such-command"),
-                check("redis-cli ping && rm x"),
+                check("[ $(redis-cli ping) = PONG ] || false"),
+                check("test \"$(redis-cli -p 1 ping)\" = PONG"),
             ];
             let own_client =
                 lab.sh("admin", &format!("{container} ENTRY=/usr/bin/redis-cli -- --raw echo hi"));
@@ -477,7 +475,7 @@ fn the_image_runs_in_both_roles_without_privileges_on_a_read_only_root() {
             assert!(logged.stdout.is_empty() && !logged.stderr.is_empty(), "it logs to standard error");
             redis.prints("1");
             own_client.prints("hi");
-            assert_eq!(checks, [0, 7, 0, 1, 2]);
+            assert_eq!(checks, [0, 7, 0, 1, 0, 1]);
             assert!(memcached.starts_with("VERSION"), "{memcached}");
             stopped.ok();
         });
