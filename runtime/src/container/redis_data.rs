@@ -8,8 +8,11 @@ use std::time::Duration;
 use dkc_archive::import::{Files, ImportError, ImportLimits};
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::DATABASES;
-use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::control::{
+    Blob, ControlReply, ControlRequest, ExportedContent, ExportedRecord, ImportGuard,
+};
 use dkc_platform::{clock, durable_file};
+use dkc_resp::settings::LIBRARIES;
 
 use super::node::{self, invalid, unwritable};
 use crate::cli::Failure;
@@ -25,6 +28,8 @@ pub struct RedisData {
     unfinished: PathBuf,
     limits: ImportLimits,
     databases: Vec<u32>,
+    /// The name and the stored form of each function library.
+    libraries: Vec<(Blob, Blob)>,
 }
 
 impl RedisData {
@@ -51,7 +56,7 @@ impl RedisData {
             (None, false) => return Ok(None),
         };
         let limits = ImportLimits { database: None, value_max_bytes, now_ms: clock::now_ms() };
-        let mut data = RedisData { path, unfinished, limits, databases: vec![0] };
+        let mut data = RedisData { path, unfinished, limits, databases: vec![0], libraries: Vec::new() };
         let left_out = data.check().map_err(|error| data.unreadable(&error))?;
         if !left_out.is_empty() {
             return Err(data.refusal(&format!("it would leave out {}", left_out.join("; "))));
@@ -69,6 +74,15 @@ impl RedisData {
         source.count()?;
         self.databases.extend(source.other_databases());
         let mut left_out = Vec::new();
+        for (name, code) in source.take_libraries().iter() {
+            match dkc_script::library(code) {
+                Ok((name, library)) => {
+                    let stored = serde_json::to_vec(&library).expect("texts and lists of them");
+                    self.libraries.push((Blob::from_bytes(name.as_bytes()), Blob::from_bytes(&stored)));
+                }
+                Err(reason) => left_out.push(format!("the function library {name:?} ({reason})")),
+            }
+        }
         if source.has_excess_databases() {
             left_out.push(format!("the databases after the first {DATABASES}"));
         }
@@ -77,8 +91,7 @@ impl RedisData {
             let mut reader = files.reader()?;
             let mut source = files.source(&mut *reader);
             source.count()?;
-            let libraries = source.take_libraries();
-            left_out.extend((*database == 0 && !libraries.is_empty()).then(|| libraries.count()));
+            source.take_libraries();
             left_out.extend(source.left_out());
         }
         Ok(left_out)
@@ -102,13 +115,17 @@ impl RedisData {
             let (mut source, mut guard) = (files.source(&mut *reader), None);
             while let Some(records) = source.next_batch().map_err(unreadable)? {
                 let request = ControlRequest::guarded_import(namespace.clone(), records, false, guard.take());
-                match node::send_request(server_dir, &request, BATCH_TIMEOUT) {
-                    Some(ControlReply::Imported { .. }) => {}
-                    Some(ControlReply::ImportedGuarded { guard: next, .. }) => guard = Some(next),
-                    Some(ControlReply::Error { message, .. }) => return Err(self.refusal(&message)),
-                    _ => return Err(self.refusal("the server does not answer")),
-                }
+                guard = self.store(server_dir, &request)?;
             }
+        }
+        if !self.libraries.is_empty() {
+            let (key, all) =
+                (Blob::from_bytes(LIBRARIES.as_bytes()), ExportedContent::Hash(self.libraries.clone()));
+            let records = vec![ExportedRecord::new(key, all, Default::default(), false)];
+            self.store(
+                server_dir,
+                &ControlRequest::guarded_import(namespace.settings(), records, false, None),
+            )?;
         }
         // If the file came back after a power cut, the old values would replace newer ones.
         std::fs::remove_file(&self.unfinished)
@@ -116,6 +133,16 @@ impl RedisData {
             .map_err(unwritable(&self.unfinished))?;
         eprintln!("note: loaded {}; dkc does not update it, and does not read it again", self.path.display());
         Ok(())
+    }
+
+    /// Sends an import, and returns the guard for the next one.
+    fn store(&self, server_dir: &Path, request: &ControlRequest) -> Result<Option<ImportGuard>, Failure> {
+        match node::send_request(server_dir, request, BATCH_TIMEOUT) {
+            Some(ControlReply::Imported { .. }) => Ok(None),
+            Some(ControlReply::ImportedGuarded { guard, .. }) => Ok(Some(guard)),
+            Some(ControlReply::Error { message, .. }) => Err(self.refusal(&message)),
+            _ => Err(self.refusal("the server does not answer")),
+        }
     }
 
     fn unreadable(&self, error: &ImportError) -> Failure {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::packed::listpack;
 use super::read::{body_of, content, decode_bounded, is_empty, read_bounded};
 use super::source::Source;
+use super::templates::{self, Templates};
 use super::{BadDump, FOOTER_BYTES, Read, kind};
 pub use crate::model::FieldExpiries;
 use crate::model::ValuePart;
@@ -79,6 +80,7 @@ pub struct SaveFile<'r> {
     /// The number of function libraries that were read so far.
     pub libraries: u64,
     library_sources: Vec<Bytes>,
+    templates: Templates,
 }
 
 impl<'r> SaveFile<'r> {
@@ -94,6 +96,7 @@ impl<'r> SaveFile<'r> {
             unknown: None,
             libraries: 0,
             library_sources: Vec::new(),
+            templates: Templates::default(),
         }
     }
 
@@ -184,6 +187,7 @@ impl<'r> SaveFile<'r> {
                 IDLE => from.skip_numbers(1)?,
                 SLOT_INFO => from.skip_numbers(3)?,
                 MODULE_AUX => skip_module(from)?,
+                templates::OPCODE if !self.is_of_valkey => self.templates.read_definition(from)?,
                 kind::LIBRARY => {
                     self.library_sources.push(from.text()?);
                     self.libraries += 1;
@@ -204,7 +208,7 @@ impl<'r> SaveFile<'r> {
             return Err(BadDump::Content);
         }
         let key = self.from.text()?;
-        let (content, field_expiries) = value(kind, &mut self.from)?;
+        let (content, field_expiries) = value(kind, &mut self.from, &self.templates)?;
         Ok(SavedKey { database: self.database, key, content, expires_at_ms, field_expiries })
     }
 }
@@ -215,18 +219,27 @@ pub fn decode_dump(payload: &[u8]) -> Result<(Option<Content>, FieldExpiries), B
     let mut body = body_of(payload, u16::MAX)?;
     let mut from = Source::new(&mut body);
     let kind = from.byte()?;
-    if is_known(kind, is_dump_of_valkey(payload)) { value(kind, &mut from) } else { Ok((None, Vec::new())) }
+    if is_known(kind, is_dump_of_valkey(payload)) {
+        value(kind, &mut from, &Templates::default())
+    } else {
+        Ok((None, Vec::new()))
+    }
 }
 
-/// Like [`decode_bounded`], but also accepts a hash with expiring fields.
+/// Like [`decode_bounded`], but also accepts a hash with expiring fields or a template.
 pub fn decode_dump_bounded(payload: &Bytes) -> Result<Option<ValuePart>, BadDump> {
-    if !matches!(payload.first().copied(), Some(VALKEY_EXPIRING_HASH..=REDIS_EXPIRING_LISTPACK)) {
+    if !matches!(
+        payload.first().copied(),
+        Some(
+            VALKEY_EXPIRING_HASH..=REDIS_EXPIRING_LISTPACK | templates::LISTPACK..=templates::ARRAY_REFERENCE,
+        )
+    ) {
         return Ok(decode_bounded(payload)?.map(ValuePart::from));
     }
     read_bounded(payload, |from| {
         let kind = from.byte()?;
         if is_known(kind, is_dump_of_valkey(payload))
-            && let (Some(content), field_expiries) = value(kind, from)?
+            && let (Some(content), field_expiries) = value(kind, from, &Templates::default())?
             && !is_empty(&content)
             && from.byte().is_err()
         {
@@ -245,16 +258,17 @@ fn is_known(kind: u8, is_of_valkey: bool) -> bool {
     match kind {
         0..=5 | MODULE | 9..=21 => true,
         VALKEY_EXPIRING_HASH => is_of_valkey,
-        REDIS_EXPIRING_HASH..=REDIS_ARRAY => !is_of_valkey,
+        REDIS_EXPIRING_HASH..=templates::ARRAY_REFERENCE => !is_of_valkey,
         _ => false,
     }
 }
 
-fn value(kind: u8, from: &mut Source<'_>) -> Read<(Option<Content>, FieldExpiries)> {
+fn value(kind: u8, from: &mut Source<'_>, templates: &Templates) -> Read<(Option<Content>, FieldExpiries)> {
     let mut field_expiries = Vec::new();
     let content = match kind {
         MODULE => skip_module(from).map(|()| None)?,
         REDIS_ARRAY => skip_array(from).map(|()| None)?,
+        templates::LISTPACK..=templates::ARRAY_REFERENCE => Some(templates.read_hash(kind, from)?),
         VALKEY_EXPIRING_HASH..=REDIS_EXPIRING_LISTPACK => {
             let fields = expiring_hash(kind, from)?;
             field_expiries.extend(

@@ -18,6 +18,7 @@ mod packed;
 mod read;
 mod source;
 mod stream;
+mod templates;
 mod write;
 
 pub use read::{decode, decode_any, decode_bounded, decode_libraries};
