@@ -35,6 +35,8 @@ enum Fault {
     LostResponse,
     /// The server carries out the request, and the connection breaks shortly before the response ends.
     TruncatedResponse,
+    /// The server does not get the request. The client gets a listing as Google Cloud Storage writes it.
+    GoogleNamespace,
 }
 
 type Faults = Arc<Mutex<VecDeque<(Request, Fault)>>>;
@@ -89,6 +91,17 @@ fn relay(mut client: TcpStream, port: u16, faults: &Faults) {
             own(status, &format!("\n<Error><Code>{code}</Code><Message>injected</Message></Error>"))
                 .into_bytes()
         }
+        Some(Fault::GoogleNamespace) => {
+            let prefix = line.split_once("prefix=").and_then(|(_, rest)| rest.split(['&', ' ']).next());
+            let listing = format!(
+                "<?xml version='1.0' encoding='UTF-8'?><ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'>\
+                 <KeyCount>1</KeyCount><IsTruncated>false</IsTruncated><Contents><Key>{}new</Key>\
+                 <Generation>1</Generation><LastModified>2027-01-05T12:00:00.000Z</LastModified><ETag>\"0\"</ETag>\
+                 <Size>9</Size></Contents></ListBucketResult>",
+                prefix.unwrap_or_default().replace("%2F", "/")
+            );
+            own(200, &listing).into_bytes()
+        }
         Some(Fault::EmptySuccess) => own(200, "  ").into_bytes(),
         Some(Fault::LostResponse | Fault::TruncatedResponse) | None => {
             let (mut server, mut response) = (TcpStream::connect(("127.0.0.1", port)).unwrap(), Vec::new());
@@ -117,6 +130,24 @@ fn a_denied_object_is_sent_again_on_the_condition_that_it_is_new() {
         bucket.with_faults(&faults, |store| store.replace("new", &content)).unwrap();
         assert!(read(&bucket.store, "new") == Some(content));
     }
+}
+
+#[test]
+#[ignore = "needs Node.js"]
+fn the_answers_of_locks_conflicts_and_google_are_understood() {
+    let (bucket, denied) = (FaultyBucket::started(), Fault::Error(403, "AccessDenied"));
+    for faults in [
+        [Fault::LostResponse, Fault::Error(403, "RetentionPolicyNotMet")],
+        [denied, Fault::Error(409, "ConditionalRequestConflict")],
+    ] {
+        bucket
+            .with_faults(&faults.map(|fault| (PUT, fault)), |store| store.replace("new", &bytes(9)))
+            .unwrap();
+    }
+    let listed = bucket.with_faults(&[(GET, Fault::GoogleNamespace)], |store| store.names()).unwrap();
+    assert_eq!(listed, ["new"]);
+    let lost = [(DELETE, Fault::LostResponse), (DELETE, Fault::Error(404, "NoSuchKey"))];
+    bucket.with_faults(&lost, |store| store.remove("new")).unwrap();
 }
 
 #[test]

@@ -15,7 +15,7 @@ use ureq::typestate::WithBody;
 use ureq::{Agent, Body, RequestBuilder};
 
 use super::access::{Access, Keys};
-use super::retry::{Backoff, Failure, FailureKind, RetryPolicy};
+use super::retry::{Backoff, Failure, FailureKind, REFUSAL_CODES, RetryPolicy};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of a single read or write. A whole part may take any time, as long as bytes keep flowing.
@@ -30,9 +30,10 @@ const FIRST_CONTACT_ATTEMPTS: u32 = 5;
 const ABORT_ATTEMPTS: u32 = 2;
 /// Maximum size of a response that is read into memory, such as an error or a page of a listing.
 const ANSWER_MAX_BYTES: u64 = 8 * 1024 * 1024;
-/// The XML namespace of S3's responses. Some servers use `ALTERNATE_XML_NAMESPACE` instead.
+/// The XML namespace of S3's responses. Google Cloud Storage uses the other one, with or without a final
+/// slash.
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
-const ALTERNATE_XML_NAMESPACE: &str = "http://doc.s3.amazonaws.com/2006-03-01/";
+const ALTERNATE_XML_NAMESPACE: &str = "http://doc.s3.amazonaws.com/2006-03-01";
 /// The metadata header that holds `Upload::marker`.
 const MARKER_HEADER: &str = "x-amz-meta-dkc-upload";
 /// The header with which a request creates an object, but replaces none.
@@ -125,11 +126,19 @@ impl S3Client {
         let denial = match (!self.needs_condition.load(Ordering::Relaxed)).then(|| send(None)) {
             None => None,
             Some(Err(failure)) if failure.code == "AccessDenied" => Some(failure),
+            // A lock refuses the repetition of an attempt whose response was lost.
+            Some(Err(failure)) if REFUSAL_CODES.contains(&failure.code.as_str()) && is_stored() => {
+                return Ok(());
+            }
             Some(outcome) => return outcome,
         };
         match send(Some(IF_ABSENT)) {
             Err(failure) if failure.code != "PreconditionFailed" => {
-                return Err(denial.filter(|_| failure.code != "NoSuchUpload").unwrap_or(failure));
+                let is_unrelated = failure.code == "NoSuchUpload" || failure.kind != FailureKind::Permanent;
+                return match denial.filter(|_| !is_unrelated) {
+                    Some(_) if is_stored() => Ok(()),
+                    denial => Err(denial.unwrap_or(failure)),
+                };
             }
             Err(_) if !is_stored() => return denial.map_or_else(|| send(None), Err),
             _ => self.needs_condition.store(true, Ordering::Relaxed),
@@ -140,7 +149,11 @@ impl S3Client {
     pub fn delete(&self, key: &str) -> Result<(), Failure> {
         self.with_retries(self.retry, |keys| {
             let delete = self.bucket.delete_object(Some(keys), key);
-            self.check_response(self.agent.delete(signed_url(&delete)).call()).map(drop)
+            match self.check_response(self.agent.delete(signed_url(&delete)).call()) {
+                // Unlike S3, Google Cloud Storage reports an object that is already gone.
+                Err(failure) if failure.code == "NoSuchKey" => Ok(()),
+                outcome => outcome.map(drop),
+            }
         })
     }
 
@@ -321,7 +334,9 @@ fn xml_body(mut response: Response<Body>, expected: &str) -> Result<String, Fail
     if text.contains("</Error>") {
         Err(error_response(&response, &text))
     } else if text.contains(&format!("</{expected}>")) {
-        Ok(text.replace(ALTERNATE_XML_NAMESPACE, NAMESPACE))
+        Ok(text
+            .replace(&format!("{ALTERNATE_XML_NAMESPACE}/"), NAMESPACE)
+            .replace(ALTERNATE_XML_NAMESPACE, NAMESPACE))
     } else {
         Err(Failure::new(FailureKind::Transient, unexpected_response(format!("it has no {expected}"))))
     }

@@ -24,7 +24,8 @@ const THROTTLING_CODES: [&str; 8] = [
     "TooManyRequestsException",
 ];
 /// Codes that are worth a retry although they come with a status of 4xx.
-const TRANSIENT_CODES: [&str; 6] = [
+const TRANSIENT_CODES: [&str; 7] = [
+    "ConditionalRequestConflict",
     "RequestTimeout",
     "RequestTimeoutException",
     "PriorRequestNotComplete",
@@ -37,7 +38,7 @@ const PERMANENT_CODES: [&str; 5] =
     ["NoSuchUpload", "InvalidPart", "InvalidPartOrder", "EntityTooSmall", "AccessDenied"];
 
 /// Codes with which a policy, or a lock of Cloudflare R2 or Google Cloud Storage, forbids a request.
-const REFUSAL_CODES: [&str; 4] =
+pub const REFUSAL_CODES: [&str; 4] =
     ["AccessDenied", "ObjectLockedByBucketPolicy", "RetentionPolicyNotMet", "ObjectUnderActiveHold"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

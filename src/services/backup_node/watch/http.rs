@@ -29,7 +29,7 @@ const ANSWER_MAX_BYTES: u64 = 64;
 pub enum RequestError {
     #[display("it answered with HTTP status {_0}")]
     Status(u16),
-    /// The answer has a `Retry-After` in seconds.
+    /// The answer has a `Retry-After`.
     #[display("it answered with HTTP status {_0}")]
     Throttled(u16, Duration),
     Other(String),
@@ -100,14 +100,20 @@ fn send(
         None => agent.run(request.body(())?)?,
     };
     let (status, mut answer) = (response.status().as_u16(), String::new());
-    let seconds = response.headers().get("retry-after").and_then(|it| it.to_str().ok()?.trim().parse().ok());
-    let pause = seconds
-        .filter(|_| matches!(status, 429 | 503))
-        .and_then(|it| Duration::try_from_secs_f64(it).ok())
-        .map(|it| it.min(PAUSE_MAX));
+    let retry_after = response.headers().get("retry-after").filter(|_| matches!(status, 429 | 503));
+    let pause = retry_after.and_then(|value| pause_in(value.to_str().ok()?, chrono::Utc::now()));
     // The status decides even if the rest of the answer is broken.
     let _ = response.into_body().into_reader().take(ANSWER_MAX_BYTES).read_to_string(&mut answer);
     Ok((status, pause, answer))
+}
+
+/// Reads a `Retry-After`, which has seconds or a date.
+fn pause_in(value: &str, now: chrono::DateTime<chrono::Utc>) -> Option<Duration> {
+    let pause = match value.trim().parse() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok()?,
+        Err(_) => (chrono::DateTime::parse_from_rfc2822(value).ok()?.to_utc() - now).to_std().ok()?,
+    };
+    Some(pause.min(PAUSE_MAX))
 }
 
 fn authorities_in(file: &str) -> Option<RootCerts> {
@@ -163,6 +169,13 @@ mod tests {
             assert_eq!(result, Err(RequestError::Throttled(429, Duration::from_secs(90))));
         }
         (result.map_err(|error| error.to_string()), text)
+    }
+
+    #[test]
+    fn retry_after_has_seconds_or_a_date() {
+        let now = "2027-01-05T12:00:00Z".parse().unwrap();
+        let pauses = ["90", "Tue, 05 Jan 2027 12:01:30 GMT", "soon"].map(|value| pause_in(value, now));
+        assert_eq!(pauses, [Some(90), Some(90), None].map(|seconds| seconds.map(Duration::from_secs)));
     }
 
     #[tokio::test]
