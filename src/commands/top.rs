@@ -95,7 +95,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 impl WatchedCluster {
     async fn sample(&self, session: &mut Session) -> Result<(ClusterSample, Activity), CommandError> {
         let inventory = session.inventory()?;
-        let hosts = inventory.nodes_of(&self.name).into_iter().filter_map(|node| inventory.host_of(&node));
+        let hosts = inventory.watched_hosts(&self.name);
         let down_limit = Some(DOWN_TIMEOUT.min(session.timeout()));
         let scope = Scope { down_limit, may_call_roll: true, ..Scope::of(hosts, session.timeout()) };
         let (inventory, observed) = operation::observe_scope(session, scope).await?;

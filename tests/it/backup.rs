@@ -17,7 +17,7 @@ mod strict_bucket;
 mod tables;
 mod transfers;
 mod twins;
-mod unattended;
+pub mod unattended;
 #[cfg(debug_assertions)]
 mod unfinished_move;
 

@@ -1,8 +1,8 @@
-//! Stops waiting early for a host whose servers the rest of the cluster reports as DOWN.
+//! Stops waiting early for a host that is down.
 //!
-//! *Invariant:* a host is given up only if its sshd did not send a banner in time and every server that
-//! reported on it says DOWN. A server that is partitioned from the cluster, but reachable from this machine,
-//! is therefore still shown.
+//! *Invariant:* a host is given up only if its sshd did not send a banner in time. In addition, every server
+//! that reports on it must say DOWN, or the port must have answered this machine before. A server that is
+//! partitioned from the cluster, but reachable from this machine, is therefore still shown.
 //!
 //! *Invariant:* no host is given up while a login waits for the operator's answer.
 
@@ -10,73 +10,86 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
-use dkc_inventory::model;
+use dkc_inventory::model::{self, Inventory};
 use dkc_inventory::observed::{HostFacts, HostView, Silence};
 use dkc_platform::retry::Retry;
 use tokio::sync::watch;
 
 use crate::hosts::world::{SshPortState, World, knock, master};
 
-/// The number of reports that a host's servers are UP, and the number of reports that they are DOWN.
-#[derive(Debug, Clone, Copy, Default)]
-struct LivenessReports {
-    up: u32,
-    down: u32,
-}
+/// A host whose SSH port has closed is given up after this many times the limit, whatever the servers say.
+const LIMITS_WITHOUT_REPORTS: u32 = 3;
+
+/// For each host that has answered, whether its servers consider some server of each host UP.
+type Reports = BTreeMap<HostAddress, BTreeMap<HostAddress, bool>>;
 
 /// Collects the servers' reports about each other during one observation, to decide which hosts are down.
-pub struct DownHostDetector {
-    limit: Duration,
-    reports: watch::Sender<BTreeMap<HostAddress, LivenessReports>>,
+#[derive(Default)]
+pub struct DownHostDetector(watch::Sender<Reports>);
+
+fn is_reported_up(reports: &Reports, address: &HostAddress) -> Option<bool> {
+    reports.values().filter_map(|report| report.get(address)).copied().max()
 }
 
 impl DownHostDetector {
-    pub fn new(limit: Duration) -> DownHostDetector {
-        DownHostDetector { limit, reports: watch::Sender::new(BTreeMap::new()) }
+    /// Replaces the reports of the servers on one host.
+    pub fn learn(&self, reporter: &HostAddress, facts: &HostFacts) {
+        let (mut report, views) = (BTreeMap::new(), facts.nodes.values());
+        for member in views.filter_map(|view| view.status.as_ref()?.server()).flat_map(|it| &it.members) {
+            *report.entry(member.node.address.host.clone()).or_default() |= member.is_up;
+        }
+        self.0.send_modify(|reports| drop(reports.insert(reporter.clone(), report)));
     }
 
-    /// Counts the UP and DOWN reports of the servers on one host.
-    pub fn learn(&self, facts: &HostFacts) {
-        let statuses = facts.nodes.values().filter_map(|view| view.status.as_ref());
-        self.reports.send_modify(|reports| {
-            for status in statuses {
-                let Some(server) = status.server() else { continue };
-                for member in &server.members {
-                    let of_host = reports.entry(member.node.address.host.clone()).or_default();
-                    if member.is_up { of_host.up += 1 } else { of_host.down += 1 }
-                }
-            }
-        });
+    pub fn forget(&self, reporter: &HostAddress) {
+        self.0.send_modify(|reports| drop(reports.remove(reporter)));
     }
 
-    /// Completes once the host has failed to answer within the limit and all reports about it say DOWN. Never
-    /// completes for a responsive host.
-    pub async fn given_up(&self, world: &World, address: &HostAddress, host: &model::Host) -> HostView {
-        let details = world.details_of(address).valid_for(host);
-        let ssh_address = details.ssh_address.as_ref().unwrap_or(address);
-        let door =
-            if host.local { SshPortState::Speaks } else { knock(ssh_address, host.port, self.limit).await };
+    /// Returns `None` if no server reports on the host.
+    pub fn is_reported_up(&self, address: &HostAddress) -> Option<bool> {
+        is_reported_up(&self.0.borrow(), address)
+    }
+
+    /// Completes once the host counts as down. Never completes for a responsive host.
+    pub async fn given_up(
+        &self,
+        world: &World,
+        inventory: &Inventory,
+        (address, host): (&HostAddress, &model::Host),
+        limit: Duration,
+    ) -> HostView {
+        let door = if inventory.is_ring_view() {
+            // A backup node uses no SSH.
+            tokio::time::sleep(limit).await;
+            SshPortState::Shut
+        } else if host.local {
+            SshPortState::Speaks
+        } else {
+            let details = world.details_of(address).valid_for(host);
+            knock(details.ssh_address.as_ref().unwrap_or(address), host.port, limit).await
+        };
         if door == SshPortState::Speaks {
+            world.direct_hosts.lock().insert(address.clone());
             std::future::pending::<()>().await;
         }
-        let mut retry = Retry::unlimited(self.limit);
-        let mut reports = self.reports.subscribe();
-        let is_down = |reports: &BTreeMap<HostAddress, LivenessReports>| {
-            reports.get(address).is_some_and(|reports| reports.down > 0 && reports.up == 0)
+        let mut reports = self.0.subscribe();
+        let has_closed = door == SshPortState::Shut && world.direct_hosts.lock().contains(address);
+        let has_only_old_servers =
+            inventory.nodes_on(address).is_empty() && inventory.has_old_server(address);
+        let message = tokio::select! {
+            biased;
+            Ok(_) = reports.wait_for(|reports| is_reported_up(reports, address) == Some(false)) => {
+                format!("the ring has it DOWN, no reply in {} ms", limit.as_millis())
+            }
+            () = std::future::ready(()), if has_only_old_servers => "its ssh port does not answer".into(),
+            () = tokio::time::sleep(limit * (LIMITS_WITHOUT_REPORTS - 1)), if has_closed => {
+                "its ssh port has stopped answering".into()
+            }
         };
-        while retry.next_attempt().await.is_some() {
-            if reports.wait_for(is_down).await.is_err() {
-                // The channel is closed, so no further report can arrive.
-                std::future::pending::<()>().await;
-            }
-            if !world.is_somebody_asked() {
-                break;
-            }
-        }
+        Retry::unlimited(limit).until(|| !world.is_somebody_asked()).await;
         if door == SshPortState::Silent {
             return HostView::Silent { kind: Silence::Hangs, message: master::HANGS.into() };
         }
-        let message = format!("the ring has it DOWN, no reply in {} ms", self.limit.as_millis());
         HostView::Silent { kind: Silence::Timeout, message }
     }
 }
@@ -88,26 +101,37 @@ mod tests {
     use super::*;
     use crate::hosts::world::NoAsker;
 
+    const LIMIT: Duration = Duration::from_millis(1);
+
+    fn host(name: &str) -> HostAddress {
+        name.parse().unwrap()
+    }
+
+    fn report(detector: &DownHostDetector, reporter: &str, is_up: bool) {
+        let report = [(host("127.0.0.1"), is_up)].into();
+        detector.0.send_modify(|reports| drop(reports.insert(host(reporter), report)));
+    }
+
+    async fn given_up(detector: &DownHostDetector, world: &World, port: u16) -> HostView {
+        let entry = model::Host { port, ..model::Host::with_defaults() };
+        detector.given_up(world, &Inventory::empty(), (&host("127.0.0.1"), &entry), LIMIT).await
+    }
+
     #[tokio::test]
-    async fn a_host_is_given_up_only_if_all_servers_report_it_down() {
-        let lost = DownHostDetector::new(Duration::from_millis(1));
-        let world = World::new(Arc::new(NoAsker));
+    async fn a_host_is_given_up_only_if_all_servers_report_it_down_or_its_port_has_closed() {
+        let (lost, world) = (DownHostDetector::default(), World::new(Arc::new(NoAsker)));
         // No process listens at this machine's port 1.
-        let host: HostAddress = "127.0.0.1".parse().unwrap();
-        let entry = model::Host { port: 1, ..model::Host::with_defaults() };
-        let report = |up, down| {
-            lost.reports
-                .send_modify(|reports| *reports = [(host.clone(), LivenessReports { up, down })].into());
-        };
-        let is_given_up_within = |limit| {
-            let giving_up = lost.given_up(&world, &host, &entry);
-            async move { tokio::time::timeout(limit, giving_up).await.is_ok() }
-        };
+        let is_given_up_within =
+            async |limit| tokio::time::timeout(limit, given_up(&lost, &world, 1)).await.is_ok();
         let (moment, timeout) = (Duration::from_millis(50), Duration::from_secs(60));
         assert!(!is_given_up_within(moment).await, "nobody has spoken");
-        report(1, 1);
+        report(&lost, "a", true);
+        report(&lost, "b", false);
         assert!(!is_given_up_within(moment).await, "one server hears it");
-        report(0, 1);
+        report(&lost, "a", false);
+        assert!(is_given_up_within(timeout).await);
+        report(&lost, "a", true);
+        world.direct_hosts.lock().insert(host("127.0.0.1"));
         assert!(is_given_up_within(timeout).await);
     }
 
@@ -115,12 +139,9 @@ mod tests {
     async fn a_host_with_a_silent_sshd_is_reported_as_hung() {
         // The kernel completes the handshake, but the listener never accepts the connection.
         let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let host: HostAddress = "127.0.0.1".parse().unwrap();
-        let entry = model::Host { port: frozen.local_addr().unwrap().port(), ..model::Host::with_defaults() };
-        let lost = DownHostDetector::new(Duration::from_millis(1));
-        lost.reports
-            .send_modify(|reports| *reports = [(host.clone(), LivenessReports { up: 0, down: 1 })].into());
-        let view = lost.given_up(&World::new(Arc::new(NoAsker)), &host, &entry).await;
+        let (lost, world) = (DownHostDetector::default(), World::new(Arc::new(NoAsker)));
+        report(&lost, "a", false);
+        let view = given_up(&lost, &world, frozen.local_addr().unwrap().port()).await;
         assert!(matches!(view, HostView::Silent { kind: Silence::Hangs, .. }), "{view:?}");
     }
 }

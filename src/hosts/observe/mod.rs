@@ -4,6 +4,7 @@
 //! It does not make the observation fail.
 
 pub(crate) mod addresses;
+mod answers;
 pub(crate) mod certificates;
 mod clock;
 mod daemons;
@@ -19,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use answers::Answers;
 use daemons::Daemons;
 use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
@@ -26,7 +28,7 @@ use dkc_cluster::config::{Vocabulary, layout};
 use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::check::wanted_reaches;
 use dkc_inventory::model::{Host as HostEntry, Inventory, NodeName};
-use dkc_inventory::observed::{HostFacts, HostView, NodeView, ObservedState, Silence};
+use dkc_inventory::observed::{HostFacts, HostView, NodeView, ObservedState, Obstacle, Silence};
 use dkc_platform::concurrent::join_limited;
 use down_hosts::DownHostDetector;
 pub use node_location::{home_of, open, root_of};
@@ -112,8 +114,9 @@ pub(crate) async fn observe_awaiting(
     let known: Vec<_> = scope.hosts.iter().filter_map(|a| Some((a, inventory.hosts.get(a)?))).collect();
     world.expect(known.iter().copied());
     world.meet(known.into_iter()).await;
-    let lost = &scope.down_limit.map(DownHostDetector::new);
-    let daemons = &Daemons::new(scope.limit, !scope.wants_all_members);
+    let (lost, daemons) =
+        (&DownHostDetector::default(), &Daemons::new(scope.limit, !scope.wants_all_members));
+    let answers = Answers::new(world, inventory, daemons, lost);
     let roll = RollCaller { world, inventory, limit: scope.limit };
     let may_call_roll = scope.may_call_roll && !inventory.is_ring_view();
     let mut roll_views =
@@ -122,31 +125,33 @@ pub(crate) async fn observe_awaiting(
         let on_host = inventory.nodes_on(address);
         let roll_views: RollCallViews =
             on_host.iter().filter_map(|node| roll_views.remove_entry(node)).gather();
+        let answers = &answers;
         async move {
             let query = ask_host(world, inventory, scope, address, daemons, roll_views);
-            let view = match lost.as_ref().filter(|_| !awaited.contains(address)) {
+            let view = match scope.down_limit.filter(|_| !awaited.contains(address)) {
                 None => query.await,
-                Some(lost) => {
+                Some(limit) => {
                     let entry =
                         inventory.host(address).map_or_else(HostEntry::with_defaults, Cow::into_owned);
                     tokio::select! {
                         biased;
                         view = query => view,
-                        view = lost.given_up(world, address, &entry) => view,
+                        view = lost.given_up(world, inventory, (address, &entry), limit) => view,
                     }
                 }
             };
-            if let (Some(lost), HostView::Facts(facts)) = (lost, &view) {
-                lost.learn(facts);
-            }
             if let Some(on_view) = &scope.on_view {
                 on_view(address, &view);
             }
-            (address.clone(), view)
+            answers.add(address, view);
         }
     });
-    let hosts = join_limited(WIDTH, questions).await;
-    ObservedState { hosts: hosts.into_iter().gather() }
+    tokio::select! {
+        biased;
+        _ = join_limited(WIDTH, questions) => {}
+        () = Box::pin(answers.keep_current()), if scope.down_limit.is_some() => {}
+    }
+    Box::pin(answers.finish(scope.down_limit.is_some())).await
 }
 
 async fn ask_host(
@@ -230,6 +235,8 @@ async fn facts_of(
     {
         (facts.clock_offset_ms, facts.clock_doubt_ms) = clock::offset_and_uncertainty_ms(&host).await?;
     }
+    // A playground's data is meant to be thrown away.
+    facts.obstacles.retain(|obstacle| !scope.is_supervised || *obstacle != Obstacle::RootInMemory);
     daemons.query(&host, &mut facts).await;
     let own = world.inventory_id();
     for view in facts.nodes.values_mut() {

@@ -281,6 +281,8 @@ pub struct World {
     next_serial: AtomicU64,
     inventory_id: Mutex<String>,
     node_ports: Mutex<Option<Arc<NodePorts>>>,
+    /// The hosts whose SSH port has answered this machine directly, without a jump host.
+    pub(crate) direct_hosts: Mutex<std::collections::BTreeSet<HostAddress>>,
 }
 
 impl World {
@@ -292,6 +294,7 @@ impl World {
             next_serial: AtomicU64::new(0),
             inventory_id: Mutex::default(),
             node_ports: Mutex::default(),
+            direct_hosts: Mutex::default(),
         }
     }
 

@@ -92,7 +92,7 @@ impl Watch {
         name: &ClusterName,
     ) -> Option<Value> {
         self.refused.expire(inventory);
-        let hosts = inventory.nodes_of(name).into_iter().filter_map(|node| inventory.host_of(&node));
+        let hosts = inventory.watched_hosts(name).into_iter();
         let hosts = hosts.filter(|host| !self.refused.0.contains_key(host));
         let scope = Scope {
             down_limit: Some(DOWN_TIMEOUT),
@@ -104,8 +104,10 @@ impl Watch {
         let mut observed = observe(&session.world, inventory, &scope).await;
         self.refused.complete(inventory, &mut observed);
         let at_ms = self.started.get_or_insert_with(Instant::now).elapsed().as_millis() as u64;
-        let details =
-            operation::details(&session.world, inventory, &observed, std::slice::from_ref(name)).await;
+        let (details, activity) = tokio::join!(
+            operation::details(&session.world, inventory, &observed, std::slice::from_ref(name)),
+            operation::activity(&session.world, inventory, &observed, name),
+        );
         let diagnosis = Diagnosis::of(inventory, &observed, &details, name)?;
         let problems = diagnosis.problems.clone();
         let sample = ClusterSample::of_diagnosis(inventory, &observed, name, diagnosis, at_ms);
@@ -124,7 +126,6 @@ impl Watch {
             .chain(joined_slaves(inventory, &observed, name).iter().map(joined_slave))
             .collect();
         let tablets: Value = dashboard.tablets.iter().map(tablet_json).collect();
-        let activity = operation::activity(&session.world, inventory, &observed, name).await;
         let mut applications = applications::rows(inventory);
         applications.retain(|row| row.cluster == *name);
         let backups = inventory.backup_node_of(name).map(|record| {

@@ -24,7 +24,16 @@ const RECEIVER: &str = "require('http').createServer((request, reply) => {
     });
 }).listen(9093)";
 
-struct Webhook(Child);
+pub struct Webhook(Child);
+
+impl Webhook {
+    /// Listens on port 9093 in the network of a host, and appends each body to a file.
+    pub fn start(lab: &Lab, host: &str, file: &Path) -> Webhook {
+        Webhook(
+            lab.in_network_of(host, "node").args(["-e", RECEIVER]).arg(file).spawn().expect("Node.js runs"),
+        )
+    }
+}
 
 impl Drop for Webhook {
     fn drop(&mut self) {
@@ -83,8 +92,7 @@ fn backups_and_alerts_continue_without_the_admin_host() {
     let lab = Lab::up_with(6, &["--in-memory", "--disk", "3G", "--systemd", "1,2,3,4,5"]);
     let _bucket = S3Server::spawn(lab.in_network_of("h6", "node"), OTHER_SITE, 9000);
     let posts = tempfile::NamedTempFile::new().unwrap();
-    let _webhook =
-        Webhook(lab.in_network_of("h6", "node").args(["-e", RECEIVER]).arg(posts.path()).spawn().unwrap());
+    let _webhook = Webhook::start(&lab, "h6", posts.path());
     let connect = format!(": </dev/tcp/{OTHER_SITE}/9000 && : </dev/tcp/{OTHER_SITE}/9093");
     wait_for("the other site", LIMIT, || {
         (lab.on("admin", &["bash", "-c", &connect]).status == 0).then_some(())
@@ -95,7 +103,9 @@ fn backups_and_alerts_continue_without_the_admin_host() {
 
     dkc(&lab, "launch c0 h1 h2 h3 --apps h4 --accept-new --yes").ok();
     let webhook = format!("--webhook http://{OTHER_SITE}:9093/hook");
-    dkc(&lab, &format!("backup enable c0 --to s3://backups/c0 --on h4 {webhook} --yes")).ok().says("enabled");
+    dkc(&lab, &format!("backup enable c0 --to s3://backups/c0 --on h4 {webhook} --unencrypted --yes"))
+        .ok()
+        .says("enabled");
     dkc(&lab, "register app shop --on h4 h5 --tls --accept-new --yes").ok().says("rediss://");
     let checked = dkc(&lab, "check --production -o jsonl").exits(1).stdout;
     let findings = checked.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());

@@ -4,6 +4,7 @@ mod access;
 mod browser;
 mod history;
 mod hosts;
+mod silent_host;
 
 use serde_json::Value;
 

@@ -22,6 +22,8 @@ use super::state::State;
 use crate::services::backup_node::watch::{Receiver, RequestError, failure_signal, request};
 
 const CHECK_PAUSE: Duration = Duration::from_secs(5);
+/// The pause while a new problem waits to be posted.
+const RECHECK_PAUSE: Duration = Duration::from_secs(2);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 /// Slack accepts one message a second.
 const POST_PAUSE: Duration = Duration::from_secs(1);
@@ -102,7 +104,7 @@ async fn check(node: &Node, seen_at: &Cell<Option<Instant>>) {
         for event in events {
             node.ui.say(&event.line(node.cluster.as_str()));
         }
-        sleep(CHECK_PAUSE).await;
+        sleep(if node.state().alerts.has_new_problem() { RECHECK_PAUSE } else { CHECK_PAUSE }).await;
     }
 }
 
@@ -151,7 +153,11 @@ async fn post(node: &Node) {
                 let body = receiver.message(cluster, &brief, is_repeat_due).map_or(body, |(body, _)| body);
                 result = send(&body).await;
             }
-            if sender.record(result).await {
+            // PagerDuty takes notices at another address, whose refusal must not hold up a page.
+            let is_dropped = result.as_ref().is_err_and(RequestError::is_refusal)
+                && matches!(receiver, Receiver::PagerDuty { .. })
+                && state.alerts.unsent[..count].iter().all(|it| it.problem.severity == Severity::Notice);
+            if sender.record(result).await || is_dropped {
                 let sent = &state.alerts.unsent[..count];
                 node.update(|state| state.alerts.unsent.retain(|alert| !sent.contains(alert)));
                 repeat_at = Instant::now() + REPEAT_INTERVAL;

@@ -7,7 +7,7 @@ use dkc_inventory::troubles::{Kind, Problem, Severity};
 use serde::{Deserialize, Serialize};
 
 /// A problem must last this long to be new, and must be gone this long to be resolved.
-const SETTLE_MS: u64 = 15_000;
+const SETTLE_MS: u64 = 12_000;
 /// While the webhook fails, the oldest resolved problems beyond this many messages are dropped.
 const UNSENT_MAX: usize = 200;
 
@@ -55,6 +55,11 @@ impl Alerts {
         self.tracked.values().filter(|tracked| tracked.is_firing).map(|tracked| &tracked.alert)
     }
 
+    /// Returns whether a problem is present that has not lasted long enough to be posted.
+    pub fn has_new_problem(&self) -> bool {
+        self.tracked.values().any(|tracked| !tracked.is_firing && tracked.absent_since_ms.is_none())
+    }
+
     /// Restarts the delays, because nothing was observed while the node was down.
     pub fn note_restart(&mut self) {
         self.tracked.retain(|_, tracked| {
@@ -84,17 +89,15 @@ impl Alerts {
     pub fn observe(&mut self, problems: Vec<Problem>, is_complete: bool, now_ms: u64) -> Vec<Alert> {
         let with_id = |mut problem: Problem| {
             // The alert has its own times, and a duration would change the saved state at every check.
-            problem.since_s = None;
-            (format!("{}:{}", problem.id, problem.severity), problem)
+            let since_s = problem.since_s.take().filter(|_| problem.severity <= Severity::Weak);
+            let began_ms = now_ms.saturating_sub(since_s.unwrap_or(0) * 1000);
+            let id = format!("{}:{}", problem.id, problem.severity);
+            (id.clone(), Alert { id, problem, began_ms, ended_ms: None })
         };
-        let seen: BTreeMap<String, Problem> = problems.into_iter().rev().map(with_id).gather();
-        for (id, problem) in &seen {
-            let alert = Alert { id: id.clone(), problem: problem.clone(), began_ms: now_ms, ended_ms: None };
-            self.tracked.entry(id.clone()).or_insert(Tracked {
-                alert,
-                is_firing: false,
-                absent_since_ms: None,
-            });
+        let mut seen = BTreeMap::new();
+        for (id, alert) in problems.into_iter().rev().map(with_id).gather::<BTreeMap<_, _>>() {
+            seen.insert(id.clone(), alert.problem.clone());
+            self.tracked.entry(id).or_insert(Tracked { alert, is_firing: false, absent_since_ms: None });
         }
         // A server that is down no longer reports that its disk is filling up.
         let is_hidden = |problem: &Problem| {
@@ -163,6 +166,14 @@ pub(super) mod tests {
             change.map_or(' ', |alert| if alert.ended_ms.is_some() { '-' } else { '+' })
         };
         checks.chars().zip(0..).map(step).collect::<String>().trim_end().to_owned()
+    }
+
+    #[test]
+    fn the_time_before_the_first_check_counts_for_a_lost_server() {
+        let (mut alerts, mut down) = (Alerts::default(), problem("is down"));
+        down.since_s = Some(8);
+        assert!(alerts.observe(vec![down.clone()], true, 8_000).is_empty() && alerts.has_new_problem());
+        assert_eq!(alerts.observe(vec![down], true, SETTLE_MS)[0].began_ms, 0);
     }
 
     #[test]
