@@ -248,8 +248,8 @@ async fn compare_data(
     Ok(is_equal)
 }
 
-/// Plans and carries out the safe repairs on these hosts, then offers to delete the directories of removed
-/// servers.
+/// Stops the removed servers on these hosts, makes the safe repairs, and offers to delete the directories of
+/// removed servers.
 async fn fix(session: &mut Session, hosts: &BTreeSet<HostAddress>) -> Result<(), CommandError> {
     let (inventory, observed) = operation::observe(session, hosts.clone()).await?;
     let nodes: Vec<NodeName> = hosts.iter().flat_map(|host| inventory.nodes_on(host)).collect();
@@ -260,6 +260,10 @@ async fn fix(session: &mut Session, hosts: &BTreeSet<HostAddress>) -> Result<(),
         nodes,
         hosts: hosts.clone(),
     };
+    let fence = planning::fence_removed(&inventory, &observed, &operation::begin(session), hosts);
+    if !fence.is_empty() {
+        operation::carry_out(session, fence, InventoryChanges::default()).await?;
+    }
     let plan = planning::mend(&inventory, &observed, &request).map_err(operation::refused("check"))?;
     let changes = InventoryChanges::of_plan(&plan);
     operation::carry_out(session, plan, changes).await?;

@@ -14,13 +14,13 @@ use dkc_platform::concurrent::join_all;
 use uuid::Uuid;
 
 use super::backup::create::{EncryptTo, SharedBackupArgs};
+use super::backup::newest_data::{self, NewestData};
 use super::{backup, deploy, status};
-use crate::errors::{CommandError, Exit};
+use crate::errors::{CommandError, Exit, remedy};
 use crate::execution::operation::{self, InventoryChanges, loss};
 use crate::execution::partner;
 use crate::execution::session::Session;
 use crate::hosts::observe::{self, Scope};
-use crate::services::backup_node::place::for_admin;
 use crate::ui::Answer;
 use crate::words::arguments::NamedCluster;
 use crate::words::syntax::{Mark, Syntax};
@@ -30,8 +30,8 @@ use dkc_archive::{self as archive, BackupLocation};
 /// Recover the remaining data of a cluster that has permanently lost its quorum
 ///
 /// Use this when a majority of the servers is permanently lost. recover reads the remaining, stopped servers
-/// and picks the most recent replica of every tablet. The plan lists which data is read, lost or possibly
-/// lost. recover then writes a backup and marks the old servers so that they never start again (their
+/// and picks the most recent replica of every tablet, or the cluster's newest backup where that has later
+/// data. The plan lists which data is read, lost or possibly lost. recover then writes a backup and marks the old servers so that they never start again (their
 /// directories stay). On the remaining hosts it creates a cluster with the same name, a new id and a new
 /// certificate authority, restores the backup into it, and starts its slaves. Nodes of the old cluster can
 /// never join the new one.
@@ -76,6 +76,11 @@ pub struct Args {
     /// place
     #[arg(long, conflicts_with = "encrypt_to")]
     pub unencrypted: bool,
+    #[command(flatten)]
+    pub key: backup::IdentityArgs,
+    /// Use only the servers, even if a backup has later writes
+    #[arg(long, conflicts_with = "identity")]
+    pub ignore_backups: bool,
 }
 
 pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
@@ -87,8 +92,9 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
     let (to, encrypt_to) = (args.to.clone(), args.encrypt_to.clone());
     let options = SharedBackupArgs { to, encrypt_to, unencrypted: args.unencrypted, incremental: false };
     let recipients = backup::create::recipients_of_cluster(session, &name, &options)?;
-    if recipients.is_empty() {
-        backup::create::warn_if_exposed(session, &options);
+    if args.only_backup {
+        // The confirmation word of a whole recovery covers the plan's line about that.
+        backup::create::require_encryption_choice(session, &name, &options, &recipients)?;
     }
     if !args.only_backup {
         partner::warn_before_recovery(session, &name).await?;
@@ -187,21 +193,37 @@ async fn begin(
         inventory.clusters.get(name).cloned().ok_or_else(|| CommandError::bug("the cluster has gone"))?;
     let found = inspect_survivors(session, inventory, &old, survivors.stopped).await;
     planning::check_found(name, &found).map_err(&refused)?;
-    let request = build_request(session, args, inventory, old, found)?;
-    if args.only_backup {
+    let ignore = || {
+        remedy::add(&["--ignore-backups"], "to give up the later writes in the backup, add --ignore-backups")
+    };
+    let NewestData { newer, computed, notes } = if args.ignore_backups {
+        NewestData::default()
+    } else {
+        newest_data::find(session, (inventory, &observed), (name, old.id), &found, &args.key)
+            .map_err(|error| error.also(ignore()))?
+    };
+    let outcome = async {
+        let request = RecoverRequest { newer, ..build_request(session, args, inventory, old, found)? };
+        if !args.only_backup {
+            return recover(session, args, (recipients, notes), inventory, observed, request).await;
+        }
         let mut plan = planning::salvage(inventory, &request).map_err(&refused)?;
         plan.encrypt_salvage(recipients);
+        plan.impact.extend(notes);
         plan.undo += &backup::format_from_option(session, args.to.as_ref())?;
         operation::carry_out(session, plan, InventoryChanges::default()).await
-    } else {
-        recover(session, args, recipients, inventory, observed, request).await
     }
+    .await;
+    if let Some(computed) = computed {
+        computed.discard(session, outcome.is_ok());
+    }
+    outcome
 }
 
 async fn recover(
     session: &mut Session,
     args: &Args,
-    recipients: &[String],
+    (recipients, notes): (&[String], Vec<String>),
     before: &Inventory,
     first: ObservedState,
     mut request: RecoverRequest,
@@ -222,14 +244,7 @@ async fn recover(
     let mut plan =
         planning::recover(&edited.inventory, &observed, &request).map_err(operation::refused("recover"))?;
     plan.encrypt_salvage(recipients);
-    if let Some(node) = before.recorded_backup_node(&name).filter(|node| node.settings.is_continuous) {
-        let place =
-            for_admin(before, &node.node(), &node.settings.to).map_or(node.settings.to, |it| it.to_string());
-        plan.impact.push(format!(
-            "the continuous backup may have later writes than these servers, and is not used: backup list --from {}",
-            crate::ui::word(&place)
-        ));
-    }
+    plan.impact.extend(notes);
     if !recipients.is_empty() && !session.settings.dry_run {
         // The temporary key goes there, and the directory may have been lost with the old authority.
         session.store.keep_out_of_git("authority")?;
@@ -283,6 +298,7 @@ fn build_request(
         program: deploy::own_program()?,
         old,
         found,
+        newer: None,
         backup: name,
         directory,
         time_of: backup::time_of,

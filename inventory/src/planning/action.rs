@@ -513,6 +513,9 @@ pub enum ClusterAction {
         sources: Vec<SalvageSource>,
         /// Descriptions of the data that may be missing, for the backup's manifest.
         missing: Vec<String>,
+        /// The backup that replaces some of the sources, or has slots that they lack.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        newer: Option<super::NewerSlots>,
     },
     /// Like `Salvage`, but encrypts the backup. It is an action of its own, so that a shell of an earlier
     /// release cannot resume it without encryption.
@@ -776,6 +779,9 @@ impl ClusterAction {
             }
             ClusterAction::EndOperation { .. } => "release the ring's lock".into(),
             ClusterAction::ChangeMembers { about, .. } => about.clone(),
+            ClusterAction::TakeBack { slave, namespaces, .. } if namespaces.is_empty() => {
+                format!("revoke the earlier certificates of slave {slave}")
+            }
             ClusterAction::TakeBack { slave, namespaces, .. } => {
                 let names = dkc_cluster::certificate::abbreviated(namespaces.iter().map(Namespace::as_str));
                 format!("revoke access to {} for earlier certificates of slave {slave}", names.join(", "))

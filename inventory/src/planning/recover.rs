@@ -26,8 +26,8 @@ use super::restart::stop_action;
 use super::start::{port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, facts, nodes_with_facts};
 use super::{
-    Action, ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, Plan, PlanRefusals,
-    Program, Refusal, SalvageSource,
+    Action, ClusterAction, Danger, DeployRequest, Endpoint, HostAction, NewerSlots, Operation, Plan,
+    PlanRefusals, Program, Refusal, SalvageSource,
 };
 use crate::edit::counted;
 use crate::facts::hidden::BlankDirectory;
@@ -58,12 +58,27 @@ pub struct RecoverRequest {
     pub old: Cluster,
     /// The data found on the stopped servers.
     pub found: SalvageFindings,
+    /// The backup that has newer data than some of those servers.
+    pub newer: Option<NewerSlots>,
     /// The backup's name.
     pub backup: String,
     /// The directory in which the backup is written.
     pub directory: String,
     /// Formats a time, given in milliseconds since the Unix epoch, for the operator.
     pub time_of: fn(u64) -> String,
+}
+
+impl RecoverRequest {
+    fn is_superseded(&self, part: &SalvagePart) -> bool {
+        self.newer.as_ref().is_some_and(|newer| newer.replaces(part))
+    }
+}
+
+impl NewerSlots {
+    /// Returns whether the backup is read instead of this replica.
+    pub fn replaces(&self, part: &SalvagePart) -> bool {
+        part.slots.iter().all(|range| self.slots.contains(range))
+    }
 }
 
 /// The result of inspecting the data directories of a cluster's stopped servers.
@@ -79,6 +94,19 @@ impl SalvageFindings {
     /// Chooses the replicas to read, and determines which slots are lost.
     pub fn salvage(&self) -> SalvagePlan {
         choose(&self.read.values().map(|(_, server)| server.clone()).collect::<Vec<_>>())
+    }
+
+    /// Returns the slots for which a backup of this moment has the newest data.
+    pub fn slots_older_than(&self, at_ms: u64) -> Vec<SlotRange> {
+        let SalvagePlan { parts, lost, .. } = self.salvage();
+        let is_older = |part: &SalvagePart| !part.is_complete && (part.is_damaged() || part.clock_ms < at_ms);
+        parts.into_iter().filter(is_older).flat_map(|part| part.slots).chain(lost).collect()
+    }
+
+    /// Returns the time of the newest write on the part's server. An idle tablet's own clock stands still.
+    fn last_write_ms(&self, part: &SalvagePart) -> u64 {
+        let servers = self.read.values().filter(|(_, server)| server.node_id == part.node);
+        servers.flat_map(|(_, server)| &server.tablets).map(|it| it.clock_ms).max().unwrap_or(part.clock_ms)
     }
 
     fn source(&self, part: &SalvagePart) -> Option<(MemberNo, &Endpoint)> {
@@ -218,6 +246,7 @@ fn salvage_step(steps: &mut Steps, request: &RecoverRequest, salvage: &SalvagePl
         operation: request.operation.id.clone(),
         sources,
         missing: describe_losses(request, salvage),
+        newer: request.newer.clone(),
     };
     steps.cluster_action(Phase::Salvage, endpoints.into_iter().collect(), action);
 }
@@ -289,7 +318,7 @@ fn start_steps(steps: &mut Steps, request: &RecoverRequest, nodes: &[ObservedNod
 /// Returns impact lines that say which tablets are read from which server, and which data may be missing.
 fn describe_sources(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<String> {
     let mut by_server: BTreeMap<MemberNo, Vec<&SalvagePart>> = BTreeMap::new();
-    for part in &salvage.parts {
+    for part in salvage.parts.iter().filter(|part| !request.is_superseded(part)) {
         if let Some((number, _)) = request.found.source(part) {
             by_server.entry(number).or_default().push(part);
         }
@@ -326,7 +355,14 @@ fn describe_tablets(parts: &[&SalvagePart]) -> String {
 /// Returns one line for each kind of data loss, or a line saying that nothing is lost.
 fn describe_losses(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<String> {
     let mut lines = Vec::new();
-    if !salvage.lost.is_empty() {
+    if let Some(NewerSlots { at_ms, slots, .. }) = &request.newer {
+        lines.push(format!(
+            "MAY BE LOST: writes to {} acknowledged after {}: those slots come from the cluster's newest backup, \
+             because no server has later data",
+            counted(slots.iter().map(slot_count).sum::<u32>(), "slot"),
+            (request.time_of)(*at_ms)
+        ));
+    } else if !salvage.lost.is_empty() {
         let count: u32 = salvage.lost.iter().map(slot_count).sum();
         let share = f64::from(count) * 100.0 / f64::from(SLOTS);
         lines.push(format!(
@@ -334,23 +370,25 @@ fn describe_losses(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<Strin
             join(&salvage.lost, ", ")
         ));
     }
+    let incomplete = salvage.parts.iter().filter(|part| !part.is_complete && !request.is_superseded(part));
     let (damaged, doubtful): (Vec<&SalvagePart>, Vec<&SalvagePart>) =
-        salvage.parts.iter().filter(|part| !part.is_complete).partition(|part| part.is_damaged());
+        incomplete.partition(|part| part.is_damaged());
     if !damaged.is_empty() {
         lines.push(format!(
             "LOST: some values of {}: their keys will be missing, incomplete or out of date",
             describe_tablets(&damaged)
         ));
     }
-    if let Some(oldest_ms) = doubtful.iter().map(|part| part.clock_ms).min() {
-        // The clock of a replica without any write is 0.
+    if let Some(oldest_ms) = doubtful.iter().map(|part| request.found.last_write_ms(part)).min() {
+        // The clock of a server without any write is 0.
         let timing = if oldest_ms == 0 {
             "at any time".into()
         } else {
             format!("after about {}", (request.time_of)(oldest_ms))
         };
         lines.push(format!(
-            "MAY BE LOST: writes to {} acknowledged {timing}: they may have reached only the lost servers",
+            "MAY BE LOST: writes to {} acknowledged {timing}: they may have reached only the lost servers, like \
+             earlier ones if a replica was catching up",
             describe_tablets(&doubtful),
         ));
     }

@@ -93,7 +93,7 @@ fn node_refusal(
         return Some(refuse(format!("the system user could not reach {}: {reason}", new.dir())));
     }
     Refusal::socket_path(inventory, host, &new.dir())
-        .or_else(|| super::deploy::memory_refusal(inventory, old, target))
+        .or_else(|| super::deploy::memory_refusal(old, target))
         .or_else(|| ownership_refusal(host, &old.dir(), &view, inventory.uuid_of(&old.node)?))
         .or_else(|| has_lost_data(inventory, &old.node, &view).then(|| Refusal::lost_data(inventory, old)))
 }

@@ -23,6 +23,17 @@ pub struct Restoration {
     pub identity: Option<String>,
 }
 
+/// The slots that a recovery reads from a backup, because no remaining server has newer data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewerSlots {
+    /// The whole backup.
+    pub from: Restoration,
+    /// The time of the backup's data, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// The slots to read.
+    pub slots: Vec<dkc_cluster::salvage::SlotRange>,
+}
+
 /// A restore into a cluster that is in use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LiveRestoration {

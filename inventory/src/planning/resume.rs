@@ -128,6 +128,7 @@ mod tests {
             steps: actions.into_iter().enumerate().map(step).collect(),
             leaves: Vec::new(),
             allows_no_quorum: None,
+            open_revocations: Vec::new(),
         }
     }
 

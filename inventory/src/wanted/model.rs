@@ -340,6 +340,26 @@ impl Inventory {
         removed.iter().map(|server| NodeName::Server(cluster.clone(), server.number)).collect()
     }
 
+    /// Returns the servers on registered hosts that the cluster had before `recover` created it again. They
+    /// have lower numbers than its initial members.
+    pub fn old_servers_of(&self, cluster: &ClusterName) -> Vec<NodeName> {
+        let Some(entry) = self.clusters.get(cluster) else { return Vec::new() };
+        let founders = entry.servers.iter().chain(&entry.removed).filter(|server| server.is_founder);
+        let first = founders.map(|server| server.number).min();
+        let is_old = |it: &&Server| Some(it.number) < first && self.hosts.contains_key(&it.address.host);
+        entry.removed.iter().filter(is_old).map(|it| NodeName::Server(cluster.clone(), it.number)).collect()
+    }
+
+    /// Returns whether one of [`Self::old_servers_of`] is on this host.
+    pub fn has_old_server(&self, host: &HostAddress) -> bool {
+        self.clusters.keys().any(|name| self.hosts_of(self.old_servers_of(name)).contains(host))
+    }
+
+    /// Returns the hosts of a cluster's nodes and of its old servers, which may return.
+    pub fn watched_hosts(&self, cluster: &ClusterName) -> std::collections::BTreeSet<HostAddress> {
+        self.hosts_of([self.nodes_of(cluster), self.old_servers_of(cluster)].concat())
+    }
+
     /// Returns the names of all nodes, cluster by cluster, with servers before slaves.
     pub fn node_names(&self) -> Vec<NodeName> {
         self.clusters.keys().flat_map(|cluster| self.nodes_of(cluster)).collect()

@@ -75,6 +75,7 @@ fn found(inventory: &Inventory, servers: &[(u32, &[u16], u64)]) -> SalvageFindin
 
 fn request(inventory: &Inventory, found: SalvageFindings) -> RecoverRequest {
     RecoverRequest {
+        newer: None,
         operation: operation("recover -n c0"),
         cluster: name(),
         base: inventory.generation,

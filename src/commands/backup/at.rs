@@ -10,11 +10,11 @@ use dkc_base::ids::{ClusterId, ClusterName, Namespace};
 use dkc_base::ordering::Gather;
 use dkc_base::text::{join, quoted};
 use dkc_cluster::feed::LAG_WARNING_MS;
-use dkc_inventory::planning::ClusterAction;
+use dkc_inventory::planning::{ClusterAction, Restoration};
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    DEFAULT_DIRECTORY, IdentityArgs, location, places, warn_of_other_databases, windows, with_moves_of,
+    DEFAULT_DIRECTORY, IdentityArgs, location, places, refuse_other_databases, windows, with_moves_of,
 };
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
@@ -43,6 +43,8 @@ pub struct Wanted<'a> {
     pub key: &'a IdentityArgs,
     pub namespace: Option<&'a Namespace>,
     pub prefixes: &'a [String],
+    /// Whether the operator has chosen `namespace` as one Redis database.
+    pub is_one_database: bool,
 }
 
 /// The temporary backup.
@@ -63,12 +65,10 @@ impl TemporaryBackup {
         let past = crate::execution::operation::past(&session.store.journal_dir());
         let unfinished = past.iter().filter(|past| past.done.len() < past.plan.steps.len());
         let is_started = unfinished.flat_map(|past| &past.plan.steps).any(|step| {
-            let read = match step.action.on_cluster() {
-                Some(ClusterAction::Restore(from)) => from,
-                Some(ClusterAction::RestoreLive(live)) => &live.from,
-                _ => return false,
-            };
-            read.directory == self.place.to_string()
+            step.action
+                .on_cluster()
+                .and_then(backup_read_by)
+                .is_some_and(|it| it.directory == self.place.to_string())
         });
         if is_started && (!is_restored || session.settings.dry_run) {
             session.ui.say(&format!(
@@ -78,6 +78,16 @@ impl TemporaryBackup {
         } else if let Err(error) = archive::remove(&self.place) {
             session.ui.warn(&error.to_string());
         }
+    }
+}
+
+fn backup_read_by(action: &ClusterAction) -> Option<&Restoration> {
+    match action {
+        ClusterAction::Restore(from) => Some(from),
+        ClusterAction::RestoreLive(live) => Some(&live.from),
+        ClusterAction::Salvage { newer, .. } => Some(&newer.as_ref()?.from),
+        ClusterAction::SalvageEncrypted { salvage, .. } => backup_read_by(salvage),
+        _ => None,
     }
 }
 
@@ -94,15 +104,15 @@ pub fn compute(
     session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
     let local = location(session, None)?;
     let replay = Replay { session, args, place: &place, local, cluster: &cluster, run, at_ms, identities };
+    let moves = &with_moves_of(session, &cluster, moves)?;
+    if let Some(wanted) = args.namespace.filter(|_| args.prefixes.is_empty() && !args.is_one_database) {
+        refuse_other_databases(wanted, |database| {
+            let mut chunks = run.bases.iter().flat_map(|(_, base)| &base.chunks);
+            chunks.any(|chunk| moves.serving(&chunk.namespace) == moves.serving(database))
+        })?;
+    }
     let mut computed = replay.on_newest_usable_base(args.namespace)?;
     if let Some(wanted) = args.namespace {
-        let moves = &with_moves_of(session, &cluster, moves)?;
-        if args.prefixes.is_empty() {
-            warn_of_other_databases(session, wanted, |database| {
-                let mut chunks = run.bases.iter().flat_map(|(_, base)| &base.chunks);
-                chunks.any(|chunk| moves.serving(&chunk.namespace) == moves.serving(database))
-            });
-        }
         // Only the result tells whether the namespace's twin had the data at that moment.
         let stored = computed.twins(args)?.stored_name(wanted, moves);
         if stored != *wanted {

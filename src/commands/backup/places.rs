@@ -53,7 +53,7 @@ impl RememberedPlace {
 }
 
 /// Returns the place to which a cluster's backup node writes.
-pub(super) fn of_backup_node(
+pub(crate) fn of_backup_node(
     inventory: &dkc_inventory::model::Inventory,
     cluster: &ClusterName,
 ) -> Option<BackupLocation> {

@@ -305,6 +305,9 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
     });
     let may_call_roll = !args.long && wanted.hosts.is_empty();
     let wants_exact_clock = !wanted.hosts.is_empty();
+    let of_old_servers =
+        wanted.clusters.iter().flat_map(|name| inventory.hosts_of(inventory.old_servers_of(name)));
+    let requested = requested.into_iter().chain(of_old_servers).gather();
     let scope = Scope {
         on_view,
         wants_all_members: args.long,

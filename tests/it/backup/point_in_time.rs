@@ -28,7 +28,7 @@ pub fn two_clusters(loopback: &Loopback) -> [(String, String); 2] {
     let ports = [0, 1].map(|id| {
         let (redis, memcached) = (free_port().to_string(), free_port().to_string());
         loopback.ok(&format!("register slave -n c{id} --host 127.0.0.1 --id {id}"));
-        loopback.ok(&format!("register pair --id {id} --protocol redis --listen 127.0.0.1:{redis}"));
+        loopback.ok(&format!("register pair --id {id} --protocol redis --spread --listen 127.0.0.1:{redis}"));
         loopback.ok(&format!("register pair --id {id} --listen 127.0.0.1:{memcached}"));
         (redis, memcached)
     });
@@ -601,4 +601,58 @@ fn an_interrupted_live_restore_resumes_and_its_undo_has_the_values_from_before()
     let undo = names.iter().filter_map(|row| row["backup"].as_str()).find(|name| name.starts_with("undo-"));
     loopback.ok(&format!("restore -n c0 --into-live --backup {} --yes", undo.unwrap()));
     assert!(redis.ok(get_all()) == before);
+
+    // The undo would bring back a key that an application deletes after it was saved.
+    let (observer, all, unchanged) = (std::sync::Mutex::new(Client::to(&port)), get_all(), before);
+    let has_written = move |_: &str| observer.lock().unwrap().ok(all.clone()) != unchanged;
+    kill_command_when(std::sync::Arc::new(has_written), &loopback, "c0", &mut restore);
+    let mut last = |line: String| crate::true_answers::last(&mut redis, &line);
+    let deleted = keys().rev().find(|key| last(format!("get {key}")) == "new").expect("a key is left");
+    last(format!("del {deleted}"));
+    loopback.dkc("resume --yes").exits(8).says(&format!("\"{deleted}\"")).never_says("try: resume");
+    assert_eq!(last("dbsize".into()), "5999");
+}
+
+#[test]
+fn recover_takes_later_writes_from_the_continuous_backup_and_status_finds_returned_servers() {
+    let ring = Ring::started(3);
+    let loopback = &ring.loopback;
+    let key = loopback.stage.state().join("key.txt").display().to_string();
+    let recipient = rows(loopback, &format!("backup key {key}"))[0]["recipient"].as_str().unwrap().to_owned();
+    let set_all =
+        |value: &str| (0..8).for_each(|it| drop(loopback.ok(&format!("data set -n c0 k{it} {value}"))));
+    set_all("early");
+    let follower = Follower::start(loopback, &format!("--encrypt-to {recipient}"));
+    ring.wait_until_caught_up(&[0, 1, 2]);
+    loopback.ok("stop cluster -n c0 --no 2 --yes");
+    set_all("late");
+    loopback.ok("data delete -n c0 k7");
+    stored_moment(loopback);
+    follower.stop();
+    ring.kill(&[0, 1]);
+    let away = |number| ring.dir(number).with_file_name(format!("../away{number}"));
+    [0, 1].into_iter().for_each(|number| std::fs::rename(ring.dir(number), away(number)).unwrap());
+
+    loopback
+        .dkc("recover -n c0 --dry-run")
+        .says("--identity")
+        .says("--ignore-backups")
+        .never_says("to confirm");
+    loopback.dkc("recover -n c0 --dry-run --ignore-backups").ok().never_says("continuous backup");
+    let plan = loopback.ok(&format!("recover -n c0 --identity {key} --dry-run"));
+    assert!(plan.contains("from the continuous backup"), "{plan}");
+    loopback.ok(&format!("recover -n c0 --identity {key} --confirm {}", word_after(&plan, "to confirm: ")));
+    let exported = ring.exported();
+    assert_eq!((exported.matches("late").count(), exported.matches("early").count()), (7, 0), "{exported}");
+    loopback.dkc("backup list").ok().never_says("at-2");
+
+    std::fs::rename(away(0), ring.dir(0)).unwrap();
+    let started = Command::new(ring.dir(0).join("dkcd")).args(["start", "--dir"]).arg(ring.dir(0)).status();
+    assert!(started.unwrap().success());
+    let advice = "check host 127.0.0.1 --fix";
+    wait_for("the old server", LIMIT, || loopback.ok("status").contains(advice).then_some(()));
+    assert!(!loopback.run("status -n c0 --quiet").status.success());
+    loopback.dkc(&format!("{advice} --yes"));
+    loopback.dkc("status").ok().never_says("old cluster");
+    assert!(ring.started_again(0).1.contains("removed"));
 }

@@ -103,11 +103,10 @@ pub(super) fn leftover_findings(
         let (name, dir) = (node.cluster(), node_dir(&facts.root, &node));
         if facts.node(&node).is_running() {
             let message = format!("{node} runs, but was removed from {name}");
-            return finding(address, Grade::Warn, "directory", message)
-                .advise(format!("on {address}: {dir}/dkcd stop --dir {dir}, then delete {dir}"));
+            return finding(address, Grade::Fail, "directory", message).advise(&fix);
         }
-        let message = format!("{node} was removed from {name}: delete {dir} when its data is not needed");
-        finding(address, Grade::Ok, "directory", message).advise(&fix)
+        let message = format!("{node} was removed from {name}, but its data is still readable in {dir}");
+        finding(address, Grade::Warn, "directory", message).advise(&fix)
     });
     let parts = facts.leftovers.iter().map(|path| {
         finding(address, Grade::Ok, "directory", format!("{path} is left over from an interrupted step"))

@@ -96,7 +96,7 @@ kinds! {
     UnappliedEdits "unapplied_edits": "The inventory has changes that the cluster lacks.",
     UnknownSlave "unknown_slave": "A connected slave is not in this inventory.",
     SlaveRevoked "slave_revoked": "A slave's identity is revoked.",
-    OldCluster "old_cluster": "A slave serves an earlier cluster of the same name, such as the one that `recover` has replaced.",
+    OldCluster "old_cluster": "A server or slave serves an earlier cluster of the same name, such as the one that `recover` has replaced.",
     SlaveDisconnected "slave_disconnected": "A slave lacks connections to servers.",
     SlaveSwitched "slave_switched": "A slave uses the partner cluster since a promotion.",
     NoListener "no_listener": "A slave has no pair, or does not listen on one.",

@@ -16,6 +16,7 @@ mod leader_zone;
 mod locked_keys;
 mod maintenance;
 mod node;
+mod old_cluster;
 mod one_slot;
 mod out_of_date;
 mod problem;
@@ -171,6 +172,7 @@ pub fn problems_of(
         found.extend(refusals::refusals(&context, id));
         found.extend(backup_node::backup_node(&context, id));
     }
+    found.extend(old_cluster::returned_servers(&context));
     found.extend(slave::unknown_slave_problems(&context));
     found.extend(tokens::expiring_tokens(&context));
     found.extend(quotas::misnamed_quotas(&context));

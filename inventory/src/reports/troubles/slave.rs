@@ -30,7 +30,7 @@ pub(super) fn slave(context: &DiagnosisContext<'_>, id: SlaveId) -> Vec<Problem>
     };
     let view = facts.node(&node);
     if let Some(problem) =
-        old_cluster_problem(context, id, &view).or_else(|| revoked_problem(context, id, &view))
+        super::old_cluster::returned_slave(context, id, &view).or_else(|| revoked_problem(context, id, &view))
     {
         return vec![problem];
     }
@@ -61,16 +61,6 @@ pub(super) fn slave(context: &DiagnosisContext<'_>, id: SlaveId) -> Vec<Problem>
         found.retain(|found_problem| found_problem.kind != Kind::SlaveDisconnected);
     }
     super::worst_problem_per_advice(found)
-}
-
-/// Reports a slave whose host has returned after `recover`. The old servers may have returned with it.
-fn old_cluster_problem(context: &DiagnosisContext<'_>, id: SlaveId, view: &NodeView) -> Option<Problem> {
-    let name = context.cluster;
-    (view.status.as_ref()?.cluster_id != context.inventory.clusters.get(name)?.id).then(|| {
-        let message = format!("serves the old cluster of that name, so {name} never gets its writes");
-        Problem::new(Kind::OldCluster, Severity::Outage, format!("slave {id}"), message)
-            .advise(format!("deploy -n {name}, then restart slave --id {id}"))
-    })
 }
 
 /// Reports a slave whose identity is revoked. It can never serve again, so its other problems do not matter.

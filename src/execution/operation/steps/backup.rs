@@ -330,7 +330,7 @@ impl Servers<'_> {
     }
 
     /// Returns the namespaces whose quota may evict any key, even during a restore.
-    async fn evicting_namespaces(&self) -> Result<Vec<Namespace>, StepError> {
+    pub(super) async fn evicting_namespaces(&self) -> Result<Vec<Namespace>, StepError> {
         let RoleStatus::Server(server) = self.any_status().await?.role else { return Ok(Vec::new()) };
         let evicting = server.quotas.into_iter().filter(|status| status.quota.policy == Policy::Lru);
         Ok(evicting.map(|status| status.namespace).collect())

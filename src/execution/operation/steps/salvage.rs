@@ -14,16 +14,18 @@ use std::path::{Path, PathBuf};
 use dkc_archive::seal::{self, Identities};
 use dkc_archive::twins::page_of_links;
 use dkc_archive::{
-    Backup, BackupProgress, ChunkOptions, Manifest, Selection, TabletWriter, UnfinishedBackup,
+    Backup, BackupProgress, ChunkBatches, ChunkOptions, Manifest, Selection, TabletWriter, UnfinishedBackup,
 };
-use dkc_base::ids::RingVersion;
+use dkc_base::ids::{RingVersion, TabletId};
+use dkc_base::ordering::Order;
 use dkc_cluster::call::{Call, CallReply};
-use dkc_cluster::control::{ControlReply, ControlRequest, SnapshotPart};
+use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, SnapshotPage, SnapshotPart};
+use dkc_cluster::ring::slot_of;
 use dkc_cluster::salvage::SalvagePart;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::planning::{Action, ClusterAction, Endpoint, SalvageSource};
+use dkc_inventory::planning::{Action, ClusterAction, Endpoint, NewerSlots, SalvageSource};
 
-use super::backup::{PAGE_TIMEOUT, parse_location, unexpected_reply};
+use super::backup::{PAGE_TIMEOUT, parse_location, planned_backup, unexpected_reply};
 use super::servers::Servers;
 use super::{Execution, StepError};
 use crate::hosts::world::salvage::Salvager;
@@ -68,7 +70,7 @@ impl Servers<'_> {
         encrypt_to: &[String],
         needs_temporary_key: bool,
     ) -> Result<(), StepError> {
-        let ClusterAction::Salvage { directory, operation, sources, .. } = action else {
+        let ClusterAction::Salvage { directory, operation, sources, newer, .. } = action else {
             unreachable!("the caller has matched a salvage action");
         };
         let Some(unfinished) = UnfinishedBackup::open(&parse_location(directory)?, operation)? else {
@@ -96,17 +98,63 @@ impl Servers<'_> {
             Some(commits) => (commits, None),
             None => self.collect_commits(&remaining, &unfinished).await?,
         };
-        for (endpoint, parts) in &remaining {
+        for (endpoint, mut parts) in remaining {
+            parts.retain(|part| !newer.as_ref().is_some_and(|newer| newer.replaces(part)));
             let mut salvager = match running.take() {
                 Some(first) => first,
                 None => self.salvager_at(endpoint).await?,
             };
-            let copied = self.salvage_from(&mut salvager, parts, &commits, &unfinished, &mut progress).await;
+            let copied = self.salvage_from(&mut salvager, &parts, &commits, &unfinished, &mut progress).await;
             salvager.end().await;
             copied?;
         }
+        if let Some(newer) = newer {
+            // No tablet that is read has this id, which names the files.
+            let tablet = TabletId(sources.iter().map(|source| source.part.tablet.0 + 1).max().unwrap_or(0));
+            self.copy_newer_slots(newer, tablet, &unfinished, &mut progress)?;
+        }
         unfinished.remove_commits()?;
         Ok(unfinished.finish(&progress.manifest)?)
+    }
+
+    fn copy_newer_slots(
+        &self,
+        newer: &NewerSlots,
+        tablet: TabletId,
+        unfinished: &UnfinishedBackup,
+        progress: &mut BackupProgress,
+    ) -> Result<(), StepError> {
+        if progress.done.contains(&tablet) {
+            return Ok(());
+        }
+        let (backup, manifest) = (planned_backup(&newer.from)?, &progress.manifest);
+        let form = ChunkOptions {
+            cluster: &manifest.cluster,
+            recipients: &manifest.encrypted_to,
+            key: None,
+            parent: None,
+        };
+        let mut copy = TabletWriter::begin(unfinished.store(), tablet, form)?;
+        let mut chunks = Vec::from_iter(&backup.manifest.chunks);
+        // Each change of the namespace starts a file.
+        chunks.order_by_key(|chunk| chunk.namespace.clone());
+        for chunk in chunks {
+            (self.on_progress)(&format!("reading {} of {}", chunk.file, backup.manifest.name));
+            let is_wanted = |record: &ExportedRecord| {
+                let slot = slot_of(&chunk.namespace, &record.key.to_bytes().unwrap_or_default());
+                newer.slots.iter().any(|range| range.contains(slot))
+            };
+            let mut batches = ChunkBatches::new(backup.chunk(chunk, Some(backup.check_digest(chunk)?))?);
+            while let Some(records) = batches.next_batch(is_wanted)? {
+                self.stop_if_requested()?;
+                copy.take(&SnapshotPage { namespace: chunk.namespace.clone(), records, next: None })?;
+            }
+        }
+        let chunks = copy.finish()?;
+        progress.manifest.chunks.extend(chunks);
+        progress.manifest.taken_at_ms = progress.manifest.taken_at_ms.max(newer.at_ms);
+        progress.done.push(tablet);
+        Ok(unfinished.save(progress)?)
     }
 
     async fn salvager_at(&self, endpoint: &Endpoint) -> Result<Salvager, StepError> {
