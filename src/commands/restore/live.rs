@@ -48,6 +48,9 @@ pub async fn run(session: &mut Session, args: &Args, moves: Moves) -> Result<(),
         Selection { namespace: args.namespace.as_ref(), prefixes: &[&keys[..], &args.prefix].concat() };
     let source = Source { backup: &args.backup, from: args.from.as_ref(), key: &args.key, selection }
         .open_following(session, moves.clone())?;
+    if args.database.is_none() {
+        source.require_all_databases()?;
+    }
     if args.namespace.is_none() {
         source.warn_of_unlinked_names(session, cluster);
     }

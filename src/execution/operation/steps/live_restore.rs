@@ -20,6 +20,9 @@ use super::replace_keys::Replacer;
 use super::saved_versions::{KeyNumbers, KeyState, SavedVersions};
 use super::servers::Servers;
 
+/// A key that expires within this time and is gone has probably expired. Any other key was deleted.
+const EXPIRES_SOON_MS: u64 = 3_600_000;
+
 impl Servers<'_> {
     pub async fn save_replaced(
         &self,
@@ -45,15 +48,21 @@ impl Servers<'_> {
         let (mut writer, mut batches, mut saved) =
             (unfinished.rewrite(&manifest)?, Batches::of(&backup, wanted).following(moves.clone()), 0);
         let (versions, mut numbers) = (SavedVersions::create(self)?, KeyNumbers::default());
+        let evicting = self.evicting_namespaces().await?;
         while let Some((namespace, records)) = batches.next_batch()? {
             let (first, groups) = numbers.group(&namespace, &records);
             let keys: Vec<Blob> =
                 groups[saved - first as usize..].iter().map(|group| group[0].key.clone()).collect();
             // The versions come first, so that a key which changes between the two reads is not replaced.
             let present = self.versions_of(&namespace, keys.iter()).await?;
-            versions.write(saved as u64, &Vec::from_iter(present.into_iter().map(KeyState::Saved)))?;
+            let may_be_evicted = evicting.contains(&namespace);
+            let expiring = self.save_keys(namespace, &keys, &mut writer).await?;
+            let state = |(key, version): (&Blob, u64)| {
+                let may_vanish = may_be_evicted || expiring.contains(&key.to_bytes().ok().map(Vec::from));
+                if may_vanish { KeyState::SavedOrAbsent(version) } else { KeyState::Saved(version) }
+            };
+            versions.write(saved as u64, &Vec::from_iter(keys.iter().zip(present).map(state)))?;
             saved += keys.len();
-            self.save_keys(namespace, keys, &mut writer).await?;
             (self.on_progress)(&format!("{saved} keys saved"));
         }
         // Snapshots do not forward an old name, so its large keys would be saved as missing.
@@ -67,21 +76,29 @@ impl Servers<'_> {
         Ok(unfinished.finish(&Manifest { chunks, ..manifest })?)
     }
 
-    /// Writes the present value of each key, or a tombstone if it does not exist.
+    /// Writes the present value of each key, or a tombstone if it does not exist. Returns the keys that
+    /// may expire during the restore.
     async fn save_keys(
         &self,
         namespace: Namespace,
-        keys: Vec<Blob>,
+        keys: &[Blob],
         to: &mut TabletWriter<'_>,
-    ) -> Result<(), StepError> {
-        let mut present = BTreeSet::new();
-        self.export_keys(&namespace, &keys, |page| {
+    ) -> Result<BTreeSet<Option<Vec<u8>>>, StepError> {
+        let (mut present, mut expiring) = (BTreeSet::new(), BTreeSet::new());
+        let soon_ms = dkc_platform::clock::now_ms() + EXPIRES_SOON_MS;
+        let expires_soon =
+            |it: &&ExportedRecord| it.expires_at_ms.map_or(it.expires(), |at_ms| at_ms < soon_ms);
+        self.export_keys(&namespace, keys, |page| {
+            expiring.extend(
+                page.records.iter().filter(expires_soon).map(|it| it.key.to_bytes().ok().map(Vec::from)),
+            );
             present.extend(page.records.iter().map(|record| record.key.to_bytes().ok()));
             Ok(to.take(page)?)
         })
         .await?;
-        let absent = keys.into_iter().filter(|key| !present.contains(&key.to_bytes().ok()));
-        Ok(to.take(&SnapshotPage { namespace, records: absent.map(tombstone).collect(), next: None })?)
+        let absent = keys.iter().filter(|key| !present.contains(&key.to_bytes().ok())).cloned();
+        to.take(&SnapshotPage { namespace, records: absent.map(tombstone).collect(), next: None })?;
+        Ok(expiring)
     }
 
     /// Passes the present values of the keys to `on_page`.
@@ -131,9 +148,9 @@ impl Servers<'_> {
             outcome => outcome,
         }?;
         if changed.keys > 0 {
-            return Err(StepError::Refused(format!(
+            return Err(StepError::Illegal(format!(
                 "some keys have changed since they were saved, and are left as they are ({}). An application has \
-                 written to them, or an interruption has left them incomplete. All other keys are restored, and \
+                 written or deleted them, or an interruption has left them incomplete. All other keys are restored, and \
                  the backup undo-{} undoes that. Pause the writes, and run the restore again for these keys",
                 changed.list(),
                 self.operation
@@ -181,8 +198,8 @@ impl Servers<'_> {
                     states[place] = KeyState::Done;
                 }
             }
-            versions.write(first, &states)?;
-            self.delete_larger(&namespace, &heads, (&sizes, &states), deleted).await?;
+            let save = |states: &[KeyState]| versions.write(first, states);
+            self.delete_larger(&namespace, &heads, (&sizes, &mut states), &save, deleted).await?;
         }
         Ok(())
     }
@@ -192,18 +209,22 @@ impl Servers<'_> {
         &self,
         namespace: &Namespace,
         records: &[&ExportedRecord],
-        (sizes, states): (&[u64], &[KeyState]),
+        (sizes, states): (&[u64], &mut [KeyState]),
+        save: &dyn Fn(&[KeyState]) -> Result<(), StepError>,
         deleted: &mut NamedKeys,
     ) -> Result<(), StepError> {
         let keys = || records.iter().map(|record| &record.key);
         let versions = self.versions_of(namespace, keys()).await?;
         let mut larger = Vec::new();
         for (place, reply) in self.execute(size_request(namespace, keys())).await?.into_iter().enumerate() {
-            let is_saved = [KeyState::Begun, KeyState::Saved(versions[place])].contains(&states[place]);
-            if is_saved && size_in(reply).map_err(StepError::Refused)? > sizes[place] {
+            if states[place].allows(versions[place])
+                && size_in(reply).map_err(StepError::Refused)? > sizes[place]
+            {
+                states[place] = KeyState::SavedOrAbsent(versions[place]);
                 larger.push((&records[place].key, versions[place]));
             }
         }
+        save(states)?;
         let request = execution(larger.iter().map(|(key, version)| delete_at(namespace, key, *version)));
         for ((key, _), reply) in larger.iter().zip(self.execute(request).await?) {
             if is_applied(reply).map_err(StepError::Refused)? {

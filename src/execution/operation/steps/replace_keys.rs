@@ -1,7 +1,7 @@
 //! Writes the keys of a live restore.
 //!
-//! *Invariant:* a key is replaced only at the version that the undo has saved, or while it is absent. A value
-//! that an application has written since stays, and the restore fails with the names of those keys.
+//! *Invariant:* a key is replaced only at the version that the undo has saved. A key that an application has
+//! written or deleted since stays as it is, and the restore fails with the names of those keys.
 
 use dkc_archive::live::{Batches, delete_at, execution, is_applied, size_in, store_at, version_request};
 use dkc_base::ids::Namespace;
@@ -74,7 +74,7 @@ impl<'s, 'a> Replacer<'s, 'a> {
         let versions = self.versions;
         let save =
             |keys: &[KeyWork<'_>]| versions.write(first, &Vec::from_iter(keys.iter().map(|key| key.state)));
-        let outcome = self.take_over(namespace, keys, is_open).await;
+        let outcome = self.take_over(namespace, keys, is_open, &save).await;
         save(keys).and(outcome)?;
         let begun = keys.iter().filter(|key| key.state == KeyState::Begun);
         let rest = begun.flat_map(|key| &key.records[key.written..]).cloned().collect();
@@ -87,7 +87,7 @@ impl<'s, 'a> Replacer<'s, 'a> {
             }
             match key.state {
                 KeyState::Begun if !is_open || place + 1 < count => key.state = KeyState::Done,
-                KeyState::Saved(_) if !head.continues => self.changed.add(namespace, &head.key),
+                state if state.is_saved() && !head.continues => self.changed.add(namespace, &head.key),
                 _ => {}
             }
         }
@@ -101,6 +101,7 @@ impl<'s, 'a> Replacer<'s, 'a> {
         namespace: &Namespace,
         keys: &mut [KeyWork<'_>],
         is_open: bool,
+        save: &dyn Fn(&[KeyWork<'_>]) -> Result<(), StepError>,
     ) -> Result<(), StepError> {
         let (count, begins) =
             (keys.len(), |key: &KeyWork<'_>| key.state != KeyState::Done && !key.records[0].continues);
@@ -115,13 +116,21 @@ impl<'s, 'a> Replacer<'s, 'a> {
             let (mut sent, mut commands) = (Vec::new(), Vec::new());
             for (place, version) in left.iter().zip(present) {
                 let key = &mut keys[*place];
-                if version == 0 || [KeyState::Begun, KeyState::Saved(version)].contains(&key.state) {
+                if key.state.allows(version) {
                     let (command, written) = self.first_write(namespace, &key.records[0], version)?;
-                    key.state = KeyState::Saved(version);
+                    let may_be_absent = written == 0
+                        || self.wanted.has_expired(key.records[0].expires_at_ms)
+                        || !matches!(key.state, KeyState::Saved(_));
+                    key.state = if may_be_absent {
+                        KeyState::SavedOrAbsent(version)
+                    } else {
+                        KeyState::Saved(version)
+                    };
                     sent.push((*place, written));
                     commands.push(command);
                 }
             }
+            save(keys)?;
             let (replies, mut refusal) = (self.servers.execute(execution(commands.into_iter())).await?, None);
             for ((place, written), reply) in sent.into_iter().zip(replies) {
                 match is_applied(reply) {
@@ -134,7 +143,7 @@ impl<'s, 'a> Replacer<'s, 'a> {
                 }
             }
             refusal.map_or(Ok(()), |reason| Err(StepError::Refused(reason)))?;
-            left.retain(|place| matches!(keys[*place].state, KeyState::Saved(_)));
+            left.retain(|place| keys[*place].state.is_saved());
         }
         // A key may already have the backup's value, as after a write whose reply was lost.
         left.retain(|place| is_whole(*place, &keys[*place]));

@@ -19,15 +19,36 @@ use crate::local::store::journal_dir_for;
 
 const BEGUN: u64 = u64::MAX - 1;
 const DONE: u64 = u64::MAX;
+/// Added to the version of [`KeyState::SavedOrAbsent`].
+const OR_ABSENT: u64 = 1 << 63;
 const PAGE_KEYS: usize = 65_536;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyState {
     /// The undo has the value of this version. It is 0 for an absent key.
     Saved(u64),
+    /// Like `Saved`, but the key may be gone without an application's delete: it expires soon, a quota may
+    /// evict it, or the restore has sent a delete.
+    SavedOrAbsent(u64),
     /// The restore has replaced the saved value with a part of its own.
     Begun,
     Done,
+}
+
+impl KeyState {
+    /// Returns whether the restore may replace the key at this version, which is 0 for an absent key.
+    pub fn allows(self, present: u64) -> bool {
+        match self {
+            KeyState::Saved(version) => present == version,
+            KeyState::SavedOrAbsent(version) => present == version || present == 0,
+            KeyState::Begun => true,
+            KeyState::Done => false,
+        }
+    }
+
+    pub fn is_saved(self) -> bool {
+        matches!(self, KeyState::Saved(_) | KeyState::SavedOrAbsent(_))
+    }
 }
 
 pub(super) struct SavedVersions {
@@ -69,6 +90,7 @@ impl SavedVersions {
         let state = |bytes: &[u8; 8]| match u64::from_be_bytes(*bytes) {
             BEGUN => KeyState::Begun,
             DONE => KeyState::Done,
+            version @ OR_ABSENT.. => KeyState::SavedOrAbsent(version - OR_ABSENT),
             version => KeyState::Saved(version),
         };
         Ok(bytes.as_chunks().0.iter().map(state).collect())
@@ -77,6 +99,7 @@ impl SavedVersions {
     pub fn write(&self, first: u64, states: &[KeyState]) -> Result<(), StepError> {
         let number = |state: &KeyState| match state {
             KeyState::Saved(version) => *version,
+            KeyState::SavedOrAbsent(version) => version | OR_ABSENT,
             KeyState::Begun => BEGUN,
             KeyState::Done => DONE,
         };
