@@ -96,10 +96,8 @@ pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Res
         .await?;
     if let Some(record) = nodes.iter().find_map(|node| inventory.as_backup_node(node))
         && !session.settings.dry_run
-        && let Err(error) =
-            place::withdraw(inventory.clusters[&record.cluster].id, &record.settings.to, None).await
     {
-        session.ui.warn(&error.what);
+        place::withdraw(inventory.clusters[&record.cluster].id, &record.settings.to, None).await?;
     }
     if let DestroyTarget::Slave { id } = request.target
         && session.is_on_screen()

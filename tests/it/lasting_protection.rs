@@ -2,6 +2,7 @@
 
 use crate::applications::{LIMIT, slaves};
 use crate::backup::client::Client;
+use crate::backup::point_in_time::Follower;
 use crate::loopback::Loopback;
 use crate::support::wait_for;
 use crate::true_answers::last;
@@ -21,6 +22,16 @@ fn a_place_with_an_encrypted_backup_stays_encrypted() {
     assert!(
         is_encrypted("third", "") && !is_encrypted("chosen", "--unencrypted") && is_encrypted("fifth", "")
     );
+
+    let changes = place.join("c0.changes");
+    let follower = Follower::start(&loopback, &format!("--to {}", place.display()));
+    let is_segment = |file: &std::fs::DirEntry| !file.file_name().to_string_lossy().contains("part");
+    let segment =
+        wait_for("a segment", LIMIT, || std::fs::read_dir(&changes).ok()?.flatten().find(is_segment));
+    follower.stop();
+    assert!(std::fs::read(segment.path()).unwrap().windows(18).any(|it| it == b"age-encryption.org"));
+    let plan = loopback.dkc(&format!("backup enable c0 --to {} --dry-run", place.display()));
+    plan.ok().says("encrypting to the keys of");
 }
 
 #[test]
@@ -45,4 +56,15 @@ fn a_new_password_ends_the_old_ones_and_removing_one_needs_the_word() {
     loopback.dkc("tls rotate -n c0 --ca --dry-run").ok().says("applications that use TLS cannot connect");
     loopback.ok(&format!("{modify} --reset password"));
     loopback.dkc("deploy --yes").exits(5).says("serves default without a password");
+}
+
+#[test]
+fn a_script_names_its_namespace_if_the_prompt_would_use_another() {
+    let loopback = Loopback::running(1);
+    loopback.ok("--yes -c 'data set k v; register slave -n c0 --host 127.0.0.1 --id 0'");
+    let register = "register pair --id 0 --protocol redis --namespace shop --listen 127.0.0.1:6399";
+    loopback.dkc(register).exits(1).says("needs --one-slot or --spread");
+    loopback.ok(&format!("{register} --one-slot"));
+    loopback.dkc("data set k w").exits(1).says("could mean {shop} or default");
+    loopback.dkc("-c 'use namespace default; data print k'").ok().says("\"v\"");
 }

@@ -14,7 +14,7 @@ use super::{
     DEFAULT_DIRECTORY, absolute_text, describe, format_from_option, location, location_text, parent,
     path_text,
 };
-use crate::errors::CommandError;
+use crate::errors::{CommandError, codes, remedy};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
 use crate::local::store::RECIPIENTS_FILE;
@@ -26,6 +26,9 @@ use dkc_archive::{self as archive, ArchiveError, Backup, BackupLocation, seal};
 /// File in the inventory's directory with the key that incremental backups use to recognise unchanged blocks.
 /// If it is lost, no data is lost, but the next backup is a full one.
 const BLOCKS_KEY_FILE: &str = "backup-blocks.key";
+
+/// The word that confirms the first unencrypted backup in a remote place.
+const UNENCRYPTED: &str = "unencrypted";
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -44,7 +47,7 @@ const BLOCKS_KEY_FILE: &str = "backup-blocks.key";
                   needs no dkc.\n\n\
                   INCREMENTS\n  With --incremental or --parent, records that have not changed since an earlier backup are not stored again. All records are \
                   read from the servers nevertheless. The earlier backup is needed from then on: backup delete and prune leave it.\n\n\
-                  EXAMPLES\n  backup create -n c0\n  backup create -n c0 --incremental\n  backup create -n c0 --to s3://backups/production\n  backup create -n c0 --to ssh://nas/srv/backups\n  backup create -n c0 --name before-upgrade --to file:///mnt/backups\n  \
+                  EXAMPLES\n  backup create -n c0\n  backup create -n c0 --incremental\n  backup create -n c0 --to s3://backups/production --encrypt-to team.txt\n  backup create -n c0 --to ssh://nas/srv/backups --unencrypted\n  backup create -n c0 --name before-upgrade --to file:///mnt/backups\n  \
                   backup create -n c0 --encrypt-to age1lggyhqrw2nlhcxprm67z43rta597azn8gknawjehu9d9dl0jq3yqqvfafg\n  \
                   backup create -n c0 --encrypt-to team.txt"
 )]
@@ -76,7 +79,7 @@ pub struct SharedBackupArgs {
     /// Encrypt to this age recipient (age1…) or to those in a file; repeatable
     #[arg(long, value_name = "RECIPIENT", value_parser = EncryptTo::parse, value_hint = clap::ValueHint::FilePath)]
     pub encrypt_to: Vec<EncryptTo>,
-    /// Do not encrypt, even if there is a backup-recipients.txt or an encrypted backup in the place
+    /// Do not encrypt, even in a new remote place, or despite a backup-recipients.txt or an encrypted backup
     #[arg(long, conflicts_with = "encrypt_to")]
     pub unencrypted: bool,
     /// Store only the changes since the cluster's newest backup in that place; the first backup is a full one
@@ -157,6 +160,11 @@ pub async fn run(session: &mut Session, args: CreateArgs) -> Result<(), CommandE
 async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let encrypt_to = recipients_of_cluster(session, &cluster, &args.how)?;
+    if let Err(refusal) = require_encryption_choice(session, &cluster, &args.how, &encrypt_to) {
+        let confirmed =
+            session.confirm_word(&format!("The backup of {cluster} is not encrypted."), UNENCRYPTED);
+        confirmed.map_err(|_| refusal.cause(format!("to confirm: {UNENCRYPTED}")))?;
+    }
     let name = match &args.backup {
         Some(name) => name.clone(),
         None => default_name_in(session, args.how.to.as_ref(), &cluster)?,
@@ -226,7 +234,7 @@ pub(crate) fn recipients_of_cluster(
 
 /// Returns the recipients of the cluster's newest encrypted backup in the place, so that the place stays
 /// encrypted.
-fn earlier_recipients(
+pub(crate) fn earlier_recipients(
     session: &Session,
     cluster: &ClusterName,
     place: &BackupLocation,
@@ -238,18 +246,26 @@ fn earlier_recipients(
     Ok(newest.encrypted_to)
 }
 
-/// Warns if a backup would leave this machine unencrypted, unless the operator has asked for that.
-pub fn warn_if_exposed(session: &Session, options: &SharedBackupArgs) {
-    let has_chosen = options.unencrypted || !options.encrypt_to.is_empty();
-    if let Some(place) = options.to.as_ref().filter(|place| !matches!(place, BackupLocation::Directory(_)))
-        && !has_chosen
-        && session.store.dir().join(RECIPIENTS_FILE).symlink_metadata().is_err()
-    {
-        session.ui.warn(&format!(
-            "the records go to {} unencrypted; add --encrypt-to RECIPIENT, or --unencrypted to accept that",
-            place.shown().display()
-        ));
+/// Refuses the cluster's first backup in a bucket or on another host if it has no recipients, unless the
+/// operator has asked for that. A place that has the cluster's backups shows an earlier choice.
+pub(crate) fn require_encryption_choice(
+    session: &Session,
+    cluster: &ClusterName,
+    options: &SharedBackupArgs,
+    recipients: &[String],
+) -> Result<(), CommandError> {
+    let place = location(session, options.to.as_ref())?;
+    if options.unencrypted || !recipients.is_empty() || matches!(place, BackupLocation::Directory(_)) {
+        return Ok(());
     }
+    let is_own = |(_, read): &archive::BackupEntry| read.as_ref().is_ok_and(|it| it.cluster == *cluster);
+    if archive::list(&place).is_ok_and(|all| all.iter().any(is_own)) {
+        return Ok(());
+    }
+    Err(CommandError::unchanged(&codes::REFUSED, format!("the records would go to {place} unencrypted"))
+        .cause("anyone who can read that place could read them")
+        .next("make a key with backup key FILE, and add --encrypt-to RECIPIENT")
+        .also(remedy::add(&["--unencrypted"], "or add --unencrypted")))
 }
 
 /// Returns the recipients of a backup that another command makes.

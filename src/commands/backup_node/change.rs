@@ -39,6 +39,8 @@ pub(super) struct SecretOptions {
     pub heartbeat: Change<String>,
     pub proxy: Change<String>,
     pub access: place::Access,
+    /// The secrets of the node that a former primary had. They fill in what this node lacks.
+    pub inherited: Option<Secrets>,
 }
 
 /// The backup node before the plan.
@@ -139,7 +141,17 @@ impl NodeChange {
                  them again with backup enable",
             );
         }
-        let mut secrets = known.unwrap_or_default();
+        // An SSH key is not passed on, because it ends with the node that it was granted to.
+        let is_bucket =
+            matches!(BackupLocation::parse(&record.settings.to), Ok(BackupLocation::Bucket { .. }));
+        let mut inherited = options.inherited.take().unwrap_or_default();
+        if !is_bucket {
+            inherited.environment.retain(|name, _| name == place::PROXY_VARIABLE);
+            inherited = Secrets { files: Default::default(), prepared_for: None, ..inherited };
+        }
+        let mut secrets = known.unwrap_or_else(|| inherited.clone());
+        secrets.webhook = secrets.webhook.or(inherited.webhook);
+        secrets.heartbeat = secrets.heartbeat.or(inherited.heartbeat);
         let mut proxy = secrets.environment.remove(place::PROXY_VARIABLE);
         for (url, option, name) in [
             (&mut proxy, options.proxy, "proxy"),
@@ -233,11 +245,11 @@ impl NodeChange {
             self.remember(session, &inventory, place, report).await;
         }
         Box::pin(operation::carry_out_approved(session, approved)).await?;
-        self.release_former(session, &inventory, observed).await;
+        let released = self.release_former(session, &inventory, observed).await;
         session.store.prune_backup_secrets(cluster, self.wanted.as_ref().map(|(record, _)| record))?;
         let Some((record, _)) = &self.wanted else {
             session.ui.say(&format!("the backup node of {cluster} is removed, and its backups stay"));
-            return Ok(());
+            return released;
         };
         let (inventory, node) = (session.inventory()?, record.node());
         if self.former.as_ref().is_some_and(|former| former.must_start_over(record)) {
@@ -255,7 +267,7 @@ impl NodeChange {
             "backups of {cluster} are enabled: {} has written {name} to {place}",
             node.spoken()
         ));
-        Ok(())
+        released
     }
 
     /// Records a place that has a backup, so that commands still find it when the node is gone.
@@ -275,9 +287,14 @@ impl NodeChange {
     }
 
     /// Withdraws the access that is no longer needed, and ends the reports about a follower that has stopped.
-    async fn release_former(&self, session: &Session, inventory: &Inventory, observed: &ObservedState) {
+    async fn release_former(
+        &self,
+        session: &Session,
+        inventory: &Inventory,
+        observed: &ObservedState,
+    ) -> Result<(), CommandError> {
         let (Some(former), Some(cluster)) = (&self.former, inventory.clusters.get(&self.cluster)) else {
-            return;
+            return Ok(());
         };
         let (old, wanted) = (&former.record.settings.to, self.wanted.as_ref());
         if !wanted.is_some_and(|(record, _)| record.settings.is_continuous && record.settings.to == *old) {
@@ -287,18 +304,15 @@ impl NodeChange {
             let forget = FeedRequest::Forget(consumer_name(old)).to_control();
             operation::ask_running(&session.world, inventory, observed, servers, &forget).await;
         }
-        if (self.needs_grant || wanted.is_none())
-            && let Err(error) = place::withdraw(cluster.id, old, wanted.map(|(_, secrets)| secrets)).await
-        {
-            session
-                .ui
-                .warn(&format!("the earlier key of the backup node may still open {old}: {}", error.what));
+        if self.needs_grant || wanted.is_none() {
+            place::withdraw(cluster.id, old, wanted.map(|(_, secrets)| secrets)).await?;
         }
+        Ok(())
     }
 }
 
 /// Returns `None` if the node has no valid file of secrets.
-async fn read_secrets(
+pub(super) async fn read_secrets(
     session: &Session,
     inventory: &Inventory,
     node: &NodeName,

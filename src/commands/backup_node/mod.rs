@@ -1,6 +1,8 @@
 //! `backup enable` gives a cluster a backup node, or changes or moves it. `backup disable` removes it.
 
 mod change;
+mod encryption;
+mod promotion;
 mod proof;
 
 use std::path::{Path, PathBuf};
@@ -20,6 +22,7 @@ use uuid::Uuid;
 
 pub(crate) use self::change::NodeChange;
 use self::change::SecretOptions;
+pub(crate) use self::promotion::follow_promotion;
 use super::backup::create::EncryptTo;
 use crate::commands::launch::destinations;
 use crate::commands::launch::hosts::NewHostArgs;
@@ -83,7 +86,7 @@ pub(crate) struct EnableArgs {
     /// Encrypt to this age recipient, or to all in a file; repeatable (default: backup-recipients.txt)
     #[arg(long, value_name = "RECIPIENT", value_parser = EncryptTo::parse, value_hint = clap::ValueHint::FilePath)]
     encrypt_to: Vec<EncryptTo>,
-    /// Do not encrypt, even if there is a backup-recipients.txt
+    /// Do not encrypt, even in a new remote place, or despite a backup-recipients.txt or an encrypted backup
     #[arg(long, conflicts_with = "encrypt_to")]
     unencrypted: bool,
     /// Post each new and each resolved problem to this URL, or off
@@ -219,6 +222,18 @@ pub(crate) fn complete_spec(
     } else {
         usual_recipients(session, inventory, &spec.cluster)?
     };
+    let is_new = inventory.recorded_backup_node(&spec.cluster).is_none_or(|it| it.settings.to != settings.to);
+    let place = BackupLocation::parse(&settings.to).map_err(invalid)?;
+    if is_new
+        && !*has_recipients
+        && settings.encrypt_to.is_empty()
+        && !matches!(place, BackupLocation::Directory(_))
+    {
+        settings.encrypt_to = encryption::recipients_for(session, &spec.cluster, &settings.to, &place)
+            .map_err(|error| {
+                error.next("in the backup section, list the keys in encrypt_to, or write encrypt_to: []")
+            })?;
+    }
     Ok(())
 }
 
@@ -308,10 +323,44 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
             role_url: args.instance_role.as_ref().map(|url| url.to_string()),
             ..Default::default()
         },
+        inherited: None,
     };
-    let settings = args.settings(session, &inventory, &cluster)?;
+    let mut settings = args.settings(session, &inventory, &cluster)?;
     crate::services::backup_node::place::meet_host(session, &settings.to).await?;
     let (host, hosts) = args.host(session, &cluster).await?;
+    if !args.unencrypted {
+        protect_new_place(session, &hosts.inventory, (&cluster, &host), &mut settings)?;
+    }
+    set_up(session, &cluster, settings, (host, hosts), options).await
+}
+
+/// Fills in the recipients if the node gets a new place and has none.
+fn protect_new_place(
+    session: &Session,
+    inventory: &Inventory,
+    (cluster, host): (&ClusterName, &HostAddress),
+    settings: &mut Settings,
+) -> Result<(), CommandError> {
+    let is_new =
+        inventory.recorded_backup_node(cluster).is_none_or(|present| present.settings.to != settings.to);
+    if is_new && settings.encrypt_to.is_empty() {
+        let edited = edit::set_backup_node(inventory, cluster, host, settings.clone(), &mut Uuid::new_v4)?;
+        let place = crate::commands::backup::places::of_backup_node(&edited.inventory, cluster);
+        let place = place.ok_or_else(|| CommandError::bug("no backup node is recorded"))?;
+        settings.encrypt_to = encryption::recipients_for(session, cluster, &settings.to, &place)?;
+    }
+    Ok(())
+}
+
+/// Plans and deploys a backup node on `host`. `hosts` is the edit that registers that host.
+async fn set_up(
+    session: &mut Session,
+    cluster: &ClusterName,
+    settings: Settings,
+    (host, hosts): (HostAddress, EditOutcome),
+    options: SecretOptions,
+) -> Result<(), CommandError> {
+    let (inventory, cluster) = (hosts.before.clone(), cluster.clone());
     let node = edit::set_backup_node(&hosts.inventory, &cluster, &host, settings, &mut Uuid::new_v4)?;
     let recorded = |edited: &EditOutcome| {
         edited
@@ -333,7 +382,7 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
     if pairing.is_some_and(|it| it.role == ClusterRole::Standby) && recorded(&edited)?.settings.is_continuous
     {
         let message = format!("{cluster} is a standby, and only its primary can have a continuous backup");
-        let advice = if args.continuous {
+        let advice = if session.line.split_whitespace().any(|word| word == "--continuous") {
             "for regular backups and alerts, replace --continuous with --no-continuous".into()
         } else {
             remedy::add(&["--no-continuous"], "for regular backups and alerts, add --no-continuous")
@@ -357,7 +406,11 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
 }
 
 pub(crate) async fn disable(session: &mut Session, args: DisableArgs) -> Result<(), CommandError> {
-    let (inventory, cluster) = (session.inventory()?, session.cluster_name(args.of.name.as_ref())?);
+    remove(session, &session.cluster_name(args.of.name.as_ref())?).await
+}
+
+async fn remove(session: &mut Session, cluster: &ClusterName) -> Result<(), CommandError> {
+    let (inventory, cluster) = (session.inventory()?, cluster.clone());
     operation::cluster_servers(DISABLE, &inventory, &cluster)?;
     let Some(record) = inventory.recorded_backup_node(&cluster) else {
         session.ui.note_change(false);

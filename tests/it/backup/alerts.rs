@@ -68,3 +68,23 @@ fn the_heartbeat_waits_for_the_webhook_and_a_refused_post_arrives_without_its_te
     std::fs::rename(&place, place.with_extension("unmounted")).expect("renamed");
     wait_for("the alert", LIMIT, || receiver.has_accepted("has refused the description").then_some(()));
 }
+
+#[test]
+fn backups_and_alerts_follow_a_promotion() {
+    let (loopback, receiver) = (Loopback::bare(2), Arc::<Receiver>::default());
+    let (url, place) = (receiver.clone().serve(), loopback.stage.state().join("place").display().to_string());
+    loopback.ok(&format!("launch c0 127.0.0.1 --port {} --no-slaves --yes", loopback.port(0)));
+    loopback.ok("data set kept yes");
+    loopback.ok(&format!("standby create -n c0 --as c1 127.0.0.1:{} --yes", loopback.port(1)));
+    loopback.ok(&format!("backup enable c0 --to {place} --test-every off --webhook {url}/hook --yes"));
+    for (old, new) in [("c0", "c1"), ("c1", "c0")] {
+        receiver.accepted.lock().clear();
+        let promoted = loopback.dkc(&format!("standby promote -n {new} --yes")).ok();
+        promoted
+            .says(&format!("backups of {new} are enabled"))
+            .says(&format!("backup node of {old} is removed"));
+        assert!(receiver.has_accepted(&format!("watches the cluster {new}")));
+        loopback.ok(&format!("standby create -n {new} --as {old} --yes"));
+    }
+    loopback.dkc(&format!("backup list --from {place}")).ok().says("c1-").says("c1.changes");
+}

@@ -56,8 +56,9 @@ fn a_backup_node_uses_a_directory_and_another_host_without_manual_steps() {
         assert!(added.starts_with("restrict,command=") && added.lines().count() == 1, "{added}");
         added
     };
-    enable("--to ssh://h1/home/dkc/backups").exits(1).says("runs a server");
-    enable("--to ssh://h3/home/dkc/backups").ok().says("its own SSH key");
+    enable("--to ssh://h3/home/dkc/backups").exits(4).says("unencrypted");
+    enable("--to ssh://h1/home/dkc/backups --unencrypted").exits(1).says("runs a server");
+    enable("--to ssh://h3/home/dkc/backups --unencrypted").ok().says("its own SSH key");
     let key = added_key();
     lab.dkc(&format!("backup verify {}", tested_backup(&lab, "h2"))).ok().says("ssh://h3/");
 

@@ -236,8 +236,10 @@ impl Stream<'_> {
         if progress.open_bytes >= SEGMENT_BYTES
             || is_due && progress.uploads.is_empty() && !progress.may_hold()
         {
-            // The file of recipients may change at any time. While it is unreadable, the old keys apply.
-            if let Ok(recipients) = recipients(self.session, self.options) {
+            // The file of recipients may change at any time. While it is unreadable or absent, the old keys
+            // apply.
+            if let Some(recipients) = recipients(self.session, self.options).ok().filter(|it| !it.is_empty())
+            {
                 progress.uploads.recipients = recipients.into();
             }
             progress.end_segment();

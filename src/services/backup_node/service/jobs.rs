@@ -23,7 +23,8 @@ use crate::local::store::Store;
 use crate::services::backup_node::{LEDGER_FILE, NODE_DESCRIPTION, place};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A job that takes longer is killed, because it blocks the other jobs.
+/// An audit or a pruning that takes longer is killed, because it blocks the other jobs. A backup and its test
+/// have no such limit, because each of their reads and writes has one.
 const JOB_TIMEOUT: Duration = Duration::from_secs(3 * 86_400);
 const PLACE_TIMEOUT: Duration = Duration::from_secs(60);
 const FOLLOW_PAUSE: Duration = Duration::from_secs(2);
@@ -112,7 +113,7 @@ async fn back_up(node: &Node, is_full: bool) -> Result<Outcome, Failure> {
     node.update(|state| state.unfinished = Some(name.clone()));
     command.args(["--name", &name, "--description", NODE_DESCRIPTION]);
     command.args((!is_full).then_some("--incremental"));
-    let outcome = match command::run(node, command, Some("backup create"), JOB_TIMEOUT).await {
+    let outcome = match command::run(node, command, Some("backup create"), Duration::MAX).await {
         Ok(_) => Outcome::Done(Some(name)),
         Err(failure) if failure.has_cause(&Cause::SnapshotInUse) => return Ok(Outcome::Postponed),
         // The last attempt has finished just before a crash, or has left files that cannot be replaced.
@@ -163,8 +164,7 @@ async fn prune(node: &Node) -> Result<Outcome, Failure> {
 }
 
 async fn test(node: &Node, name: String) -> Result<Outcome, Failure> {
-    let mut command =
-        with_place(node, &["backup", "test", &name, "--from", &node.settings.to, "--restore"]).await?;
+    let mut command = with_place(node, &["backup", "test", &name, "--from", &node.settings.to]).await?;
     let dir = node.path(TEST_DIR);
     let store = Store::at(dir.join("inventory"));
     // With an empty inventory, a recorded verdict belongs to this test.
@@ -175,7 +175,7 @@ async fn test(node: &Node, name: String) -> Result<Outcome, Failure> {
     if !node.settings.encrypt_to.is_empty() {
         command.arg("--identity").arg(node.path(TEST_KEY_FILE));
     }
-    let Err(failure) = command::run(node, command, Some("backup test"), JOB_TIMEOUT).await else {
+    let Err(failure) = command::run(node, command, Some("backup test"), Duration::MAX).await else {
         return Ok(Outcome::Done(Some(name)));
     };
     let has_verdict = matches!(store.last_backup_test(node.cluster_id), Ok(Some(_)));
