@@ -14,6 +14,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::backup::{DEFAULT_DIRECTORY, create, time_of};
+use super::backup_node::follow_promotion;
 use super::launch::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs};
 use super::register::parse_config;
 use super::{launch, start};
@@ -112,6 +113,9 @@ pub struct CreateArgs {
     /// Create the standby on these servers (default port: 8020); omit them for an existing cluster
     #[arg(value_name = "HOST:PORT", add = crate::words::complete::hosts())]
     servers: Vec<Destination>,
+    /// When renewing the link, leave the replaced tokens valid
+    #[arg(long, conflicts_with = "new_servers")]
+    overlap: bool,
     #[command(flatten)]
     shape: NewClusterSettings,
     #[command(flatten)]
@@ -130,26 +134,35 @@ impl Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let plan = match args {
-        Args::Create(args) => return create(session, args).await,
-        Args::Status { of } => return status(session, of.name.as_ref()).await,
-        Args::Promote { of, cancel: true, .. } => return cancel_promotion(session, &of.name).await,
-        Args::Promote { of, force, cancel: false } => {
-            // A lost primary would only delay the plan.
-            let (inventory, observed) = if force {
-                operation::observe_cluster(session, "standby", &of.name).await?
-            } else {
-                observe_pair(session, "standby", &of.name).await?
-            };
-            planning::promote_standby(&inventory, &observed, &operation::begin(session), &of.name, force)
-        }
+    match args {
+        Args::Create(args) => create(session, args).await,
+        Args::Status { of } => status(session, of.name.as_ref()).await,
+        Args::Promote { of, cancel: true, .. } => cancel_promotion(session, &of.name).await,
+        Args::Promote { of, force, cancel: false } => promote(session, &of.name, force).await,
         Args::Remove { of } => {
             let (inventory, observed) = observe_pair(session, "standby", &of.name).await?;
-            planning::remove_standby(&inventory, &observed, &operation::begin(session), &of.name)
+            let plan = planning::remove_standby(&inventory, &observed, &operation::begin(session), &of.name);
+            let plan = plan.map_err(operation::refused("standby"))?;
+            operation::carry_out(session, plan, InventoryChanges::default()).await
         }
+    }
+}
+
+async fn promote(session: &mut Session, name: &ClusterName, is_forced: bool) -> Result<(), CommandError> {
+    // A lost primary would only delay the plan.
+    let (inventory, observed) = if is_forced {
+        operation::observe_cluster(session, "standby", name).await?
+    } else {
+        observe_pair(session, "standby", name).await?
     };
-    operation::carry_out(session, plan.map_err(operation::refused("standby"))?, InventoryChanges::default())
-        .await
+    let plan = planning::promote_standby(&inventory, &observed, &operation::begin(session), name, is_forced);
+    let plan = plan.map_err(operation::refused("standby"))?;
+    let is_carried_out = !plan.is_empty() && !session.settings.dry_run;
+    operation::carry_out(session, plan, InventoryChanges::default()).await?;
+    match role_of(&inventory, &observed, name).filter(|_| is_carried_out) {
+        Some(role) => Box::pin(follow_promotion(session, (&role.partner, name), is_forced)).await,
+        None => Ok(()),
+    }
 }
 
 fn role_of(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Option<StandbyStatus> {
@@ -194,7 +207,8 @@ async fn cancel_promotion(session: &mut Session, cluster: &ClusterName) -> Resul
 }
 
 async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandError> {
-    let CreateArgs { of: NamedCluster { name: primary }, standby, servers, shape, options, file } = args;
+    let CreateArgs { of: NamedCluster { name: primary }, standby, servers, overlap, shape, options, file } =
+        args;
     let servers = options.applied_to_all([servers, file.hosts()?].concat());
     let before = session.inventory()?;
     let usage = |message: String, next: String| CommandError::unchanged(&codes::USAGE, message).next(next);
@@ -208,6 +222,7 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
     let operation = operation::begin(session);
     let backup = last_backup(session, &standby, &operation.id)?;
     let mut request = StandbyRequest::new(operation, primary.clone(), standby.clone(), holder(), backup);
+    request.has_overlap = overlap;
     let (inventory, observed, edited) = if servers.is_empty() {
         let hosts = operation::hosts_of_clusters("standby", &before, &[&primary, &standby])?;
         let (inventory, observed) = operation::observe(session, hosts).await?;
@@ -305,15 +320,16 @@ async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(),
         }
     };
     let mut listing = Listing::new(&["cluster", "role", "partner", "lag", "moment", "state"]);
-    let mut advice = BTreeSet::new();
+    let (mut advice, mut silent) = (BTreeSet::new(), Vec::new());
     for cluster in inventory.clusters.keys() {
         let is_wanted =
             |status: &StandbyStatus| only.is_none_or(|only| only == cluster || *only == status.partner);
         let Some(status) = role_of(&inventory, &observed, cluster).filter(is_wanted) else {
             if only.is_none_or(|only| only == cluster)
+                && inventory.is_bootstrapped(cluster)
                 && RingFacts::of(&inventory, &observed, cluster).is_none()
             {
-                session.ui.warn(&format!("no server of {cluster} answers, so its role is unknown"));
+                silent.push(cluster);
             }
             continue;
         };
@@ -332,8 +348,15 @@ async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(),
     }
     session.show(Format::Table, &listing);
     advice.iter().for_each(|advice| session.ui.say(&format!("try: {advice}")));
+    if let Some(first) = silent.first() {
+        let message =
+            format!("no server of {} answers, so its role is unknown", dkc_base::text::join(&silent, " or "));
+        return Err(
+            CommandError::new(&codes::UNREACHABLE, message).next(format!("status cluster -n {first}"))
+        );
+    }
     if listing.rows.is_empty() {
-        session.ui.say("no cluster that answers is paired with another; see: help standby create");
+        session.ui.say("no cluster is paired with another; see: help standby create");
     }
     Ok(())
 }

@@ -179,8 +179,7 @@ async fn plan_revocation(
 /// using the cluster unnoticed.
 ///
 /// At a terminal, the operator confirms the revocation of a serving slave. A script is not asked, because
-/// `--forget` already says that the slave is to go. If the revocation fails, this only warns and prints the
-/// command to run later.
+/// `--forget` already says that the slave is to go.
 pub async fn revoke_before_removal(session: &mut Session, slave: SlaveId) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let Some(known) = inventory.slaves.get(&slave) else { return Ok(()) };
@@ -206,14 +205,10 @@ pub async fn revoke_before_removal(session: &mut Session, slave: SlaveId) -> Res
     };
     match revoked {
         Err(error) if error.exit == Exit::Interrupted || error.code == &codes::DECLINED => Err(error),
-        Err(error) => {
-            session.ui.warn(&format!(
-                "slave {slave} is not revoked ({}); whoever has its directory can still use {cluster}. Once it answers: \
-                 tls revoke -n {cluster} --slave {identity}",
-                error.what
-            ));
-            Ok(())
-        }
+        Err(error) => Err(error
+            .now(format!("slave {slave} is not revoked, and stays registered"))
+            .also(format!("unregister slave --id {slave} --keep-serving     (its certificate stays valid)"))
+            .also(format!("tls revoke -n {cluster} --slave {identity}     (once the cluster answers)"))),
         Ok(()) => Ok(()),
     }
 }

@@ -135,7 +135,8 @@ fn removed_access_is_revoked_for_every_copy_of_a_slaves_directory(lab: &Lab) {
     copy_slave(lab, "/var/lib/dkc/second");
     lab.dkc("destroy slave --id 0 --yes").ok();
     lab.dkc("stop cluster -n c0 --yes").ok();
-    lab.dkc("unregister slave --id 0").ok().says("slave 0 is not revoked");
+    assert_ne!(lab.dkc("unregister slave --id 0").says("slave 0 is not revoked").status, 0);
+    lab.dkc("unregister slave --id 0 --keep-serving").ok();
     lab.dkc("start cluster -n c0 --yes").ok();
     start_copy(lab, "/var/lib/dkc/second");
     let revoke = wait_for("the copy is seen", Duration::from_secs(20), || {
@@ -153,7 +154,7 @@ fn removed_access_is_revoked_for_every_copy_of_a_slaves_directory(lab: &Lab) {
 
     // Normally, a slave is revoked as soon as it is unregistered.
     lab.dkc("register slave --cluster c0 --host 10.77.0.14").ok();
-    lab.dkc("register pair --id 0 --listen 127.0.0.1:6379 --protocol redis").ok();
+    lab.dkc("register pair --id 0 --listen 127.0.0.1:6379 --protocol redis --spread").ok();
     lab.dkc("deploy --yes").ok();
     copy_slave(lab, "/var/lib/dkc/third");
     lab.dkc("destroy slave --id 0 --yes").ok();

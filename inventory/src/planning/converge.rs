@@ -249,6 +249,7 @@ impl<'a> Stages<'a> {
                 endpoints.truncate(REVOKE_ENDPOINTS_MAX);
                 stage.impact.push(format!("the partner cluster {partner} revokes slave {id} too"));
             } else {
+                stage.open_revocations.push(format!("tls revoke -n {partner} --slave {uuid}"));
                 stage.impact.push(format!(
                     "the partner cluster {partner} does not serve; when it does, run: tls revoke -n {partner} \
                      --slave {uuid}"
@@ -296,6 +297,7 @@ impl<'a> Stages<'a> {
                 (view.config_text, view.other_author) = (Some(text.clone()), None);
             }
         }
+        self.plan.open_revocations.extend_from_slice(&stage.open_revocations);
         self.plan.append(stage);
     }
 }

@@ -214,20 +214,14 @@ fn node_refusal(inventory: &Inventory, request: &DeployRequest, place: &Observed
         let has_moved = inventory.clusters[node.cluster()].servers.iter().any(|server| server.has_moved);
         let must_read = request.config_only || (has_moved && view.is_running());
         let lost = has_lost_data(inventory, node, &view).then(|| Refusal::lost_data(inventory, place));
-        let in_memory = memory_refusal(inventory, place, place.facts).filter(|_| !view.exists);
+        let in_memory = memory_refusal(place, place.facts).filter(|_| !view.exists);
         unsupported_config_refusal(inventory, place).filter(|_| must_read).or(lost).or(in_memory)
     })
 }
 
-/// Refuses to put a server into a root that is in memory. This machine is exempt, because a playground runs
-/// here.
-pub(super) fn memory_refusal(
-    inventory: &Inventory,
-    place: &ObservedNode<'_>,
-    root: &HostFacts,
-) -> Option<Refusal> {
-    let is_remote = inventory.hosts.get(&place.host).is_some_and(|known| !known.local);
-    (place.node.is_server() && is_remote && root.obstacles.contains(&Obstacle::RootInMemory))
+/// Refuses to put a server into a root that is in memory.
+pub(super) fn memory_refusal(place: &ObservedNode<'_>, root: &HostFacts) -> Option<Refusal> {
+    (place.node.is_server() && root.obstacles.contains(&Obstacle::RootInMemory))
         .then(|| Refusal::root_in_memory(&place.host, &root.root))
 }
 

@@ -138,7 +138,7 @@ pub use replace::check_replacement;
 pub use replica_count::apply_with_replicas;
 pub use rescue::{Rescue, RescueRequest, rescue};
 pub use restart::{RestartRequest, restart};
-pub use restoration::{LiveRestoration, Restoration};
+pub use restoration::{LiveRestoration, NewerSlots, Restoration};
 pub use restore::{
     KeyCounts, LiveRestoreRequest, PastPlan, RestoreRequest, restore, restore_live,
     restore_live_with_size_check, restore_with_size_check,
@@ -164,7 +164,7 @@ pub use summary::Screen;
 pub(crate) use survivors::startable_majority;
 pub use survivors::{Survivors, left_to_do, silent_servers, stop_survivors, survivors};
 pub use text::Detail;
-pub use tidy::remove_leftovers;
+pub use tidy::{fence_removed, remove_leftovers};
 pub use tls::{NamedSlave, RevokeRequest, RotateRequest, revoke, rotate};
 pub use token::{IssueTokenRequest, RevokeTokenRequest, issue_token, revoke_token};
 pub use trial::{Holding, ignores_default_user, upgrade_with_parameters};
@@ -229,6 +229,9 @@ pub struct Plan {
     /// Whether the operator has accepted the loss of a quorum. Plans of releases up to 0.4.0 do not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) allows_no_quorum: Option<bool>,
+    /// The commands that must follow before a revocation is complete. With any, the operation ends in failure.
+    #[serde(skip)]
+    pub open_revocations: Vec<String>,
 }
 
 impl Plan {
@@ -249,6 +252,7 @@ impl Plan {
             steps: Vec::new(),
             leaves: Vec::new(),
             allows_no_quorum: None,
+            open_revocations: Vec::new(),
         }
     }
 }

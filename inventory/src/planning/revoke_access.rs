@@ -1,4 +1,4 @@
-//! Revokes a slave's old certificate when a new one grants access to fewer namespaces.
+//! Revokes a slave's old certificate when the operator replaces it, or a new one grants fewer namespaces.
 
 use std::collections::BTreeSet;
 
@@ -29,6 +29,23 @@ pub(super) fn revocation_steps(
     if !lost.is_empty() {
         let action =
             ClusterAction::TakeBack { access, slave: *id, namespaces: lost, by: operation.id.clone() };
+        steps.cluster_action(phase, endpoints(inventory, observed, cluster), action);
+    }
+}
+
+/// Like [`revocation_steps`], but also if the new certificate has the same namespaces.
+pub(super) fn replacement_steps(
+    steps: &mut Steps,
+    phase: Phase,
+    (inventory, observed): (&Inventory, &ObservedState),
+    operation: &Operation,
+    place: &ObservedNode<'_>,
+) {
+    let NodeName::Slave(cluster, id) = &place.node else { return };
+    let Some(before) = place.view().certificate else { return };
+    if let Some(access) = before.access.filter(|_| RingFacts::of(inventory, observed, cluster).is_some()) {
+        let namespaces = before.namespaces.into_iter().flatten().collect();
+        let action = ClusterAction::TakeBack { access, slave: *id, namespaces, by: operation.id.clone() };
         steps.cluster_action(phase, endpoints(inventory, observed, cluster), action);
     }
 }

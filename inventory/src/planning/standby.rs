@@ -45,6 +45,8 @@ pub struct StandbyRequest {
     pub launch: Option<LaunchRequest>,
     /// The step that backs up a former primary, in case it has writes that the new primary lacks.
     pub backup: ClusterAction,
+    /// Whether a renewal of the link leaves the replaced tokens valid (`--overlap`).
+    pub has_overlap: bool,
 }
 
 impl StandbyRequest {
@@ -56,7 +58,7 @@ impl StandbyRequest {
         holder: String,
         backup: ClusterAction,
     ) -> StandbyRequest {
-        StandbyRequest { operation, primary, standby, holder, launch: None, backup }
+        StandbyRequest { operation, primary, standby, holder, launch: None, backup, has_overlap: false }
     }
 }
 
@@ -175,9 +177,12 @@ fn plan_pairing(
         "neither cluster can be rolled back to a release without standby clusters afterwards".into(),
     ]);
     plan.undo = format!("standby remove -n {standby}");
+    // A former primary's slaves have all switched, and must not be cut off when it becomes the standby.
+    let ends_tokens = !request.has_overlap && target.is_some_and(|it| it.role == ClusterRole::Standby);
+    let links = [(primary, standby), (standby, primary)];
     if let Some(paired) = target {
         plan.impact.push("the link is renewed with new tokens".into());
-        for (issuer, partner) in [(primary, standby), (standby, primary)] {
+        for (issuer, partner) in links.into_iter().filter(|_| !ends_tokens) {
             plan.impact.extend(link::note_on_replaced_token(inventory, observed, issuer, partner));
         }
         if paired.role == ClusterRole::Standby {
@@ -192,6 +197,9 @@ fn plan_pairing(
     };
     append_phase(&mut plan, &servers, follow);
     append_phase(&mut plan, &servers, ClusterAction::WaitStandby);
+    for link in links.into_iter().filter(|_| ends_tokens) {
+        link::revoke_replaced_token(&mut plan, (inventory, observed), link, holder);
+    }
     plan.check(inventory, observed)
 }
 
@@ -277,7 +285,12 @@ pub fn promote_standby(
         plan.impact.extend(planned_impact(inventory, observed, cluster, partner));
     }
     plan.impact.push(format!("the slaves of {partner} switch to {cluster} automatically"));
-    plan.impact.push(format!("backups and data watch do not switch: set them up for {cluster}"));
+    if inventory.recorded_backup_node(partner).is_some() {
+        plan.impact.push(format!(
+            "afterwards, the backups and alerts of {partner} move to a backup node of {cluster}"
+        ));
+    }
+    plan.impact.push(format!("data watch and backup timers do not switch: set them up for {cluster}"));
     for slave in stranded_slaves(inventory, observed, partner) {
         plan.impact.push(format!("{slave} has not reached {cluster}, so it may not switch"));
     }

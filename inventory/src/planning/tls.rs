@@ -18,7 +18,7 @@ use dkc_cluster::meta::TokenView;
 use super::authority::{AuthorityView, issue_certificate, replaced_authorities};
 use super::forecast::Draft;
 use super::header::{endpoints, ring_version};
-use super::revoke_access::revocation_steps;
+use super::revoke_access::{replacement_steps, revocation_steps};
 use super::ring_rules::require_ring;
 use super::start::is_running;
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
@@ -118,7 +118,8 @@ pub fn rotate(
     }
     for place in &installed {
         let phase = Phase::Sequential(builder.next_turn);
-        revocation_steps(&mut builder.steps, phase, (inventory, observed), &request.operation, place);
+        let end = if request.ca { revocation_steps } else { replacement_steps };
+        end(&mut builder.steps, phase, (inventory, observed), &request.operation, place);
     }
     let danger = if request.ca { Danger::Disruptive } else { Danger::Reversible };
     let mut plan = Draft::new(inventory, &request.operation, danger);
@@ -145,7 +146,9 @@ pub fn rotate(
     plan.undo = if request.ca {
         format!("run again: tls rotate -n {name} --ca   (another new authority)")
     } else {
-        format!("not needed: the old certificates expire within {LEAF_DAYS} days")
+        format!(
+            "not needed; the servers' old certificates stay valid for up to {LEAF_DAYS} days, unless you add --ca"
+        )
     };
     plan.check(inventory, observed)
 }
@@ -390,6 +393,7 @@ impl RevocationBuilder<'_> {
             self.plan.impact.push(format!(
                 "the partner cluster {partner} does not answer; when it does, run: tls revoke -n {partner} --slave {uuid}"
             ));
+            self.plan.open_revocations.push(format!("tls revoke -n {partner} --slave {uuid}"));
             return;
         };
         if !facts.view.revoked.contains_key(&uuid) {

@@ -145,7 +145,13 @@ pub(crate) async fn carry_out_approved(
         to_result(&plan, &report, is_resumable(session, &plan))?;
         Box::pin(note_backups(session, &inventory, &plan)).await;
     }
-    record_result(session, &plan, &record, &inventory, &held).await
+    record_result(session, &plan, &record, &inventory, &held).await?;
+    if plan.open_revocations.is_empty() {
+        return Ok(());
+    }
+    Err(CommandError::new(&codes::STEP_FAILED, "the access to the partner cluster is not revoked")
+        .now("all steps of the plan are done")
+        .next(plan.open_revocations.join("\n")))
 }
 
 /// Resumes an operation from its journal, with the steps as originally planned. Completed steps are skipped,

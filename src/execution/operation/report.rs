@@ -18,10 +18,12 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
         return Ok(());
     }
     let (done, all) = (report.done.len(), plan.steps.len());
-    // A move that the servers have refused or aborted needs a new plan.
+    // A move that the servers have refused or aborted needs a new plan, and so do the changed keys of a restore.
     let moving = layout::move_of(plan);
-    let has_ended =
-        moving.is_some() && report.failures.iter().any(|it| matches!(it.error, StepError::Illegal(_)));
+    let has_ended = report.failures.iter().any(|Failure { step, error, .. }| {
+        matches!(error, StepError::Illegal(_))
+            && (moving.is_some() || matches!(step.action.on_cluster(), Some(ClusterAction::RestoreLive(_))))
+    });
     let again =
         if is_resumable && !has_ended { format!("resume {}", plan.operation) } else { plan.command.clone() };
     let after_a_fix = || remedy::run(&again, format!("fix the cause, then: {again}"));

@@ -234,7 +234,7 @@ fn the_link_survives_the_revocation_of_its_replaced_tokens_but_not_of_its_curren
     revoke_replaced_link_tokens(&loopback, &loopback.ok("standby create -n c1 --as c0 --yes"));
     wait_for("a new certificate", LIMIT, || (ask(&first, "set k v") == "OK").then_some(()));
 
-    let preview = loopback.ok("standby create -n c1 --as c0 --dry-run");
+    let preview = loopback.ok("standby create -n c1 --as c0 --overlap --dry-run");
     let current = word_after(&preview, "token revoke -n c1 ");
     let revoked = loopback.dkc(&format!("token revoke -n c1 {current} --yes")).ok();
     let renew = "standby create -n c1 --as c0";
@@ -242,6 +242,11 @@ fn the_link_survives_the_revocation_of_its_replaced_tokens_but_not_of_its_curren
     wait_for("the slave to be cut off", LIMIT, || (ask(&first, "set k w") != "OK").then_some(()));
     loopback.ok(&format!("{renew} --yes"));
     wait_for("the slave to return", LIMIT, || (ask(&first, "set k x") == "OK").then_some(()));
+
+    let replaced =
+        word_after(&loopback.ok(&format!("{renew} --overlap --dry-run")), "token revoke -n c1 ").to_owned();
+    loopback.dkc(&format!("{renew} --yes")).ok().says(&format!("the replaced token {replaced} is revoked"));
+    wait_for("another certificate", LIMIT, || (ask(&first, "set k y") == "OK").then_some(()));
 }
 
 #[test]

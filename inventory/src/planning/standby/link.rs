@@ -1,8 +1,7 @@
 //! Decides what becomes of the earlier link tokens when the link with a partner cluster is renewed.
 //!
-//! The partner knows a cluster's slaves only by the link token through which they got their certificates. So
-//! an ordinary renewal leaves that token valid. To end the access of the slaves of a revoked reusable token,
-//! the old link tokens are revoked too. The other slaves then get new certificates from their own cluster.
+//! The partner knows a cluster's slaves only by the link token through which they got their certificates. Once
+//! that token is revoked, the slaves that their own cluster still admits get new certificates from it.
 
 use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Order;
@@ -28,6 +27,23 @@ fn valid_tokens(
     tokens.retain(|token| token.end.is_none());
     tokens.order_by_key(|token| token.issued_at_ms);
     tokens
+}
+
+/// Appends the revocation of the token that `issuer` has given to `partner`, which a renewal replaces.
+pub(super) fn revoke_replaced_token(
+    plan: &mut Plan,
+    (inventory, observed): (&Inventory, &ObservedState),
+    (issuer, partner): (&ClusterName, &ClusterName),
+    holder: &str,
+) {
+    let Some(token) = valid_tokens(inventory, observed, issuer, partner).pop() else { return };
+    let revoke = ClusterAction::RevokeToken { id: token.id, by: holder.into() };
+    append_phase(plan, &endpoints(inventory, observed, issuer), revoke);
+    plan.impact.push(format!(
+        "the replaced token {} is revoked, so slaves of {partner} that have switched to {issuer} get errors for a \
+         few seconds; --overlap keeps it valid",
+        token.id
+    ));
 }
 
 /// Says that the token which `issuer` has given to `partner` outlives a renewal.
@@ -96,6 +112,7 @@ pub(in crate::planning) fn cut_off_from_partner(
         (ClusterRole::Primary, Some((ClusterRole::Standby, other))) => (cluster, partner, other),
         (ClusterRole::Standby, Some((ClusterRole::Primary, other))) => (partner, cluster, other),
         _ => {
+            plan.open_revocations.push(format!("token list -n {partner}     (then revoke its link token)"));
             return plan.impact.push(format!(
                 "they keep their access to the partner {partner} until you revoke its link token: token list -n {partner}"
             ));

@@ -399,6 +399,7 @@ impl World {
             RecoverCluster { name: name(), servers: read.map(|server| server.address.clone()).collect() };
         let inventory = edit::recover_cluster(before, &wanted, &mut || self.uuid()).unwrap().inventory;
         let request = RecoverRequest {
+            newer: None,
             operation,
             cluster: name(),
             base: before.generation,

@@ -33,23 +33,27 @@ fn pair_losses(case: &RuleInputs<'_>, step: &Step) -> Option<Vec<String>> {
     let node =
         step.node.as_ref().filter(|node| matches!(node, NodeName::Slave(cluster, _) if cluster == name))?;
     let HostAction::WriteFile { path, text, .. } = step.action.on_host()? else { return None };
-    let after = NodeFile::parse(text, layout::CONFIG).ok().filter(|_| path.ends_with(layout::CONFIG))?.config;
+    let after = path.ends_with(layout::CONFIG).then(|| NodeFile::parse(text, layout::CONFIG))?.ok()?.config;
     let before = case.observed.node(node)?.written_config()?;
     let mut lines = Vec::new();
     for old in before.pairs() {
         let (listen, namespace) = (&old.listen, &old.namespace);
         let successors = || after.pairs().iter().filter(|new| new.namespace == *namespace);
-        if old.upstream.is_some()
-            && successors().next().is_some()
-            && successors().all(|new| new.upstream.is_none())
-        {
+        if old.upstream.is_some() && successors().all(|new| new.upstream.is_none()) {
             lines.push(format!(
                 "{listen} of {node} no longer serves the keys that only its upstream has; from a Redis, data migrate \
                  --keep-existing copies them"
             ));
         }
-        let is_opened = |new: &Pair| new.listen == *listen && new.password_sha256.is_none();
-        if old.password_sha256.is_some() && successors().any(is_opened) {
+        // A pair that has moved to another address succeeds the old one too.
+        let is_new = |new: &Pair| before.pairs().iter().all(|it| it.listen != new.listen);
+        let has_moved = successors().all(|new| new.listen != *listen);
+        let is_opened = |new: &&Pair| {
+            new.password_sha256.is_none() && (new.listen == *listen || has_moved && is_new(new))
+        };
+        if let Some(Pair { listen, .. }) =
+            successors().find(is_opened).filter(|_| old.password_sha256.is_some())
+        {
             lines.push(format!("{listen} of {node} serves {namespace} without a password"));
         }
     }
