@@ -94,21 +94,15 @@ fn backup_services_are_enabled_only_after_a_backup_in_their_environment(lab: &La
     let dkc = |line: &str| lab.sh("h1", &format!("HOME=/root DKC_INVENTORY=/root/inventory /tmp/dkc {line}"));
     dkc("register host --local 127.0.0.1").ok();
     dkc("--yes -c 'register cluster -n c1 --tablets 1 127.0.0.1:8030; deploy'").ok();
-    // A script may start the cluster after it has installed the timer.
-    let early = dkc("backup schedule --every yearly -n c1 --yes --to /mnt/backups").ok();
-    early.says("backups fail until the cluster runs").never_says("timer is enabled").never_says("S3 keys");
-    dkc("--yes -c 'backup schedule remove -n c1; start cluster -n c1'").ok();
+    dkc("backup schedule --every yearly -n c1 --yes --to /mnt/backups").exits(1).says("is not installed");
+    dkc("start cluster -n c1 --yes").ok();
     for (command, unit, success) in [
         ("schedule --every yearly", "dkc-backup-c1", "timer is enabled"),
         ("follow --install", "dkc-follow-c1", "service is running"),
     ] {
         let install = |place: &str| dkc(&format!("backup {command} -n c1 --yes --to {place}"));
         install("/etc/hostname/below --units /tmp/units").ok().says("Not a directory").never_says(success);
-        // A script may store the S3 keys after it has installed the service.
-        let without_keys = install("s3://backups/c1 --unencrypted").ok().never_says(success);
-        without_keys.says("has made no backup").says("store the S3 keys in /etc/dkc/backup-c1.env");
-        let remove = format!("systemctl disable --now {unit}.* && rm {unit}.* && systemctl reset-failed");
-        lab.sh("h1", &format!("cd /etc/systemd/system && {remove}")).ok();
+        install("s3://backups/c1 --unencrypted").exits(1).never_says(success).says("/etc/dkc/backup-c1.env");
         // The shell can write to /mnt, but the service cannot.
         let dir = format!("/etc/systemd/system/{unit}.service.d");
         lab.sh("h1", &format!("mkdir {dir} && printf '[Service]\nReadOnlyPaths=/mnt' > {dir}/own.conf")).ok();

@@ -15,7 +15,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
 use dkc_cluster::feed::{ConsumerKind, ConsumerStatus, FeedRequest};
 use dkc_platform::retry::Retry;
 
-use super::create::{SharedBackupArgs, recipients, recipients_of_cluster};
+use super::create::{SharedBackupArgs, recipients, recipients_of_cluster, require_encryption_choice};
 use super::schedule::trial::Trial;
 use super::schedule::units;
 use super::systemd::{Units, UnitsArg};
@@ -73,7 +73,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     if args.install {
         // Only the options are checked, because the service may have keys for the place that this shell
         // lacks.
-        recipients(session, &args.how)?;
+        require_encryption_choice(session, &cluster, &args.how, &recipients(session, &args.how)?)?;
         let units = Units::from_arg(session, &args.units)?;
         let text = units::follow_service(&cluster, &inventory, &command("follow")?, units.is_of_system);
         let create = [command("create")?, vec!["--incremental".into()]].concat();
@@ -85,6 +85,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
         return Err(CommandError::unchanged(&codes::USAGE, message));
     }
     let recipients = recipients_of_cluster(session, &cluster, &args.how)?;
+    require_encryption_choice(session, &cluster, &args.how, &recipients)?;
     let sealed = if recipients.is_empty() { "not encrypted" } else { "encrypted" };
     session.ui.say(&format!("stores every change of {cluster} in {place}, {sealed}, until Ctrl-C"));
     if session.settings.dry_run {
@@ -117,17 +118,13 @@ async fn install(session: &Session, units: &Units, trial: &Trial<'_>) -> Result<
         return Ok(());
     }
     session.confirm("Apply?")?;
-    let has_backup = trial.run(session, units).await?;
+    trial.run(session, units).await?;
     units.write(&[(service, text.to_owned())])?;
     if !units.is_enabled {
         session.ui.say(&format!("{service} is written, but not enabled"));
         return Ok(());
     }
     units.enable(service)?;
-    if !has_backup {
-        session.ui.say(&format!("{service} is installed, but has made no backup"));
-        return Ok(());
-    }
     if !session.interrupt.until_ctrl_c(starts_reading(session, trial.cluster, trial.place)).await?? {
         let message = format!("{service} has not begun to read the changes of {}", trial.cluster);
         let option = if units.is_of_system { "-u" } else { "--user-unit" };

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use self::trial::Trial;
 use self::units::{Schedule, UnitFiles};
-use super::create::{SharedBackupArgs, recipients_of_cluster, warn_if_exposed};
+use super::create::{SharedBackupArgs, recipients_of_cluster, require_encryption_choice};
 use super::prune::{self, KeepArgs};
 use super::systemd::{Units, UnitsArg, file_error};
 use super::{absolute_text, backup_command_line, cluster_id, location, location_text};
@@ -167,9 +167,8 @@ async fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), 
     for (name, text) in [(&timer, schedule.timer()), (&service, schedule.service())] {
         session.ui.say(&format!("{}:\n{text}", units.path(name).display()));
     }
-    if recipients_of_cluster(session, &cluster, &args.how).unwrap_or_default().is_empty() {
-        warn_if_exposed(session, &args.how);
-    }
+    let recipients = recipients_of_cluster(session, &cluster, &args.how).unwrap_or_default();
+    require_encryption_choice(session, &cluster, &args.how, &recipients)?;
     if session.settings.dry_run {
         return Ok(());
     }
@@ -179,7 +178,7 @@ async fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), 
         [backup_command_line("create", &cluster)?, args.how.as_options(session)?, vec!["--yes".into()]]
             .concat();
     let trial = Trial { cluster: &cluster, place: &place, service: &service, text: &text, create };
-    let has_backup = trial.run(session, &units).await?;
+    trial.run(session, &units).await?;
     // Write the timer last, so that it never starts a service that does not exist.
     units.write(&[(&service, text), (&timer, schedule.timer())])?;
     if !units.is_enabled {
@@ -187,8 +186,7 @@ async fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), 
         return Ok(());
     }
     units.enable(&timer)?;
-    let state = if has_backup { "enabled" } else { "installed, but has made no backup" };
-    session.ui.say(&format!("{timer} is {state}: {every}"));
+    session.ui.say(&format!("{timer} is enabled: {every}"));
     Ok(())
 }
 

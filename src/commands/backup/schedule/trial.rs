@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dkc_archive::BackupLocation;
 use dkc_base::ids::ClusterName;
-use dkc_cluster::control::{Cause, ControlRequest};
+use dkc_cluster::control::Cause;
 use dkc_platform::clock::now_ms;
 use dkc_platform::retry::Retry;
 use serde::Deserialize;
@@ -19,7 +19,6 @@ use super::units;
 use crate::commands::backup::absolute_text;
 use crate::commands::backup::systemd::{Units, file_error};
 use crate::errors::{CommandError, codes, remedy};
-use crate::execution::feed_client::FeedClient;
 use crate::execution::session::Session;
 
 const SCRIPT: &str = include_str!("trial.sh");
@@ -49,13 +48,17 @@ struct LoggedError {
 
 impl Trial<'_> {
     /// Makes the backup, however long it takes. If the units are not to be enabled, it only warns of a place
-    /// that this shell cannot read. Returns whether a backup was made.
-    pub async fn run(&self, session: &Session, units: &Units) -> Result<bool, CommandError> {
+    /// that this shell cannot read.
+    pub async fn run(&self, session: &Session, units: &Units) -> Result<(), CommandError> {
         if !units.is_enabled {
             if let Err(error) = self.place.open().and_then(|store| store.names()) {
                 session.ui.warn(&format!("{} may be unable to make backups: {error}", self.service));
             }
-            return Ok(false);
+            return Ok(());
+        }
+        if units.ends_at_logout() {
+            return Err(CommandError::unchanged(&codes::REFUSED, "the backups would stop when you log out")
+                .next("on this machine: loginctl enable-linger"));
         }
         session.ui.say(&format!("making a backup in the environment of {}", self.service));
         let mut retry =
@@ -63,10 +66,7 @@ impl Trial<'_> {
         while let Err(error) = self.attempt(session, units).await {
             // The other backup may be the base of a continuous backup that was just installed.
             if !error.cause.iter().any(|cause| Cause::quoted_in(cause) == Cause::SnapshotInUse) {
-                let Some(step) = self.later_step(session, units, &error).await else { return Err(error) };
-                session.ui.warn(&format!("{}: {}", error.what, error.cause.join("; ")));
-                session.ui.warn(&step);
-                return Ok(false);
+                return Err(error);
             }
             session.ui.say(&format!("waiting for another backup of {} to end", self.cluster));
             if !session.interrupt.until_ctrl_c(retry.pause()).await? {
@@ -74,31 +74,7 @@ impl Trial<'_> {
             }
         }
         session.ui.say(&format!("the backup to {} has succeeded", self.place));
-        if units.ends_at_logout() {
-            session.ui.warn("backups stop when you log out; to prevent that, run: loginctl enable-linger");
-        }
-        Ok(true)
-    }
-
-    /// A script for release 0.3.0 may store the S3 keys or start the cluster after it has installed a
-    /// service, or may repeat its line while the cluster is down. If such a missing step explains the error,
-    /// this returns it, and the service is installed without a backup.
-    async fn later_step(&self, session: &Session, units: &Units, error: &CommandError) -> Option<String> {
-        let is_replaced = fs::read(units.path(self.service)).is_ok_and(|text| text != self.text.as_bytes());
-        if session.is_on_screen() || session.interrupt.is_requested() || is_replaced {
-            return None;
-        }
-        let keys = self.keys_file(units);
-        if !keys.exists() && error.cause.iter().any(|cause| cause.contains("s3://")) {
-            return Some(format!("store the S3 keys in {}", keys.display()));
-        }
-        let mut servers = FeedClient::new(session, self.cluster);
-        for _ in session.inventory().ok()?.servers_of(self.cluster) {
-            if let Ok(Ok(_)) = servers.request_once(&ControlRequest::STATUS).await {
-                return None;
-            }
-        }
-        Some(format!("backups fail until the cluster runs: start cluster -n {}", self.cluster))
+        Ok(())
     }
 
     fn keys_file(&self, units: &Units) -> PathBuf {
