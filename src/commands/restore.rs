@@ -92,6 +92,10 @@ pub struct Args {
     /// Only this namespace, with its users and functions
     #[arg(long, value_name = "NS")]
     pub namespace: Option<Namespace>,
+    /// Only this Redis database of the namespace; needed if the backup has several
+    #[arg(long, value_name = "NUMBER", requires = "namespace")]
+    #[arg(value_parser = clap::value_parser!(u32).range(..i64::from(dkc_cluster::config::DATABASES)))]
+    pub database: Option<u32>,
     /// Only keys with this prefix; repeatable
     #[arg(long, value_name = "TEXT")]
     pub prefix: Vec<String>,
@@ -139,6 +143,9 @@ async fn find_and_restore(session: &mut Session, mut args: Args, added: &Added) 
         let advice = if args.live.into_live { "list cluster" } else { &advice };
         return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, what).next(advice));
     }
+    if let (Some(namespace), Some(number)) = (&mut args.namespace, args.database) {
+        *namespace = namespace.database(number).map_err(|error| CommandError::usage(error.to_string()))?;
+    }
     let moves = moves_of_target(session, &args).await?;
     let Some(moment) = args.at else {
         let whose = if args.live.into_live { Whose::Own } else { Whose::ToFill };
@@ -154,6 +161,7 @@ async fn find_and_restore(session: &mut Session, mut args: Args, added: &Added) 
         key: &args.key,
         namespace: args.namespace.as_ref(),
         prefixes: &[&args.live.keys[..], &args.prefix].concat(),
+        is_one_database: args.database.is_some(),
     };
     let computed = at::compute(session, &wanted, moment, &moves)?;
     (args.backup, args.from) = (computed.name.clone(), None);
@@ -186,10 +194,13 @@ async fn restore(session: &mut Session, args: Args, added: &Added, moves: Moves)
     if args.live.into_live {
         return live::run(session, &args, moves).await;
     }
-    let Args { of, servers, backup, from, namespace, prefix, key, shape, .. } = args;
+    let Args { of, servers, backup, from, namespace, database, prefix, key, shape, .. } = args;
     let selection = Selection { namespace: namespace.as_ref(), prefixes: &prefix };
     let source = Source { backup: &backup, from: from.as_ref(), key: &key, selection }
         .open_following(session, moves)?;
+    if database.is_none() {
+        source.require_all_databases()?;
+    }
     let cluster = of.name;
     if !servers.is_empty() {
         let (config, parameters) = parse_config(&shape.config, &session.context().inventory)?;

@@ -107,6 +107,9 @@ async fn run_and_report(session: &mut Session, (command, added): (AnyCommand, Ad
     };
     session.ui.set_paging(false);
     crate::execution::operation::complete_inventory(session, result.is_ok());
+    let result = result.and(session.ui.take_output_error().map_or(Ok(()), |error| {
+        Err(CommandError::new(&codes::FILE_UNWRITABLE, "cannot write the output").cause(error.to_string()))
+    }));
     if session.interrupt.is_requested() {
         session.ui.dismiss_questions();
     }

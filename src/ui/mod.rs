@@ -211,6 +211,11 @@ impl Ui {
         }
     }
 
+    /// Returns the error of standard output, such as a full disk, unless its reader has merely left.
+    pub(crate) fn take_output_error(&self) -> Option<std::io::Error> {
+        self.inner.stdout_failure.lock().take_if(|error| error.kind() != std::io::ErrorKind::BrokenPipe)
+    }
+
     /// Returns whether the reader of standard output is gone.
     pub fn is_output_closed(&self) -> bool {
         self.inner.stdout_failure.lock().is_some()

@@ -139,7 +139,7 @@ fn an_import_over_a_quota_warns_and_reports_the_evictions(target: &Target) {
     target.loopback.ok(&format!("data export -n c0 --to {}", file.display()));
     let line = format!("data import -n c0 --namespace small {}", file.display());
     assert!(target.loopback.ok(&format!("{line} --dry-run")).contains("has a quota of"));
-    let output = target.loopback.ok(&line);
+    let output = target.loopback.exits(&line, 1);
     assert!(output.contains("has a quota of") && output.contains("has evicted"), "{output}");
 }
 

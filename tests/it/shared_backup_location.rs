@@ -105,11 +105,18 @@ fn the_empty_backups_of_a_cluster_that_was_created_again_do_not_replace_its_earl
     for number in 0..30 {
         loopback.ok(&format!("data set -n c0 --namespace app k {number}"));
     }
-    let output = loopback.ok("data export -n c0 --namespace ap");
+    let output = loopback.exits("data export -n c0 --namespace ap", 1);
     assert!(output.contains("the export is empty") && output.contains("have keys: app"), "{output}");
     let empty = loopback.stage.state().join("empty.jsonl").display().to_string();
-    assert!(loopback.ok(&format!("data export -n c0 --to {empty}")).contains("the export is empty"));
+    assert!(
+        loopback.ok(&format!("data export -n c0 --prefix x --to {empty}")).contains("the export is empty")
+    );
     assert!(loopback.ok(&format!("data import -n c0 {empty}")).contains("nothing is imported"));
+    let full = std::fs::File::create("/dev/full").expect("Linux has it");
+    let mut export = loopback.stage.program();
+    let export =
+        export.args(["data", "export", "--namespace", "app"]).stdout(full).output().expect("it runs");
+    assert!(String::from_utf8_lossy(&export.stderr).contains("No space left") && !export.status.success());
     loopback.ok("backup create -n c0 --name old --yes");
 
     loopback.ok("stop cluster -n c0 --yes");

@@ -85,9 +85,6 @@ impl<'a> Source<'a> {
         twins.check_distinct(self.selection, &moves).map_err(|reason| {
             CommandError::unchanged(&codes::REFUSED, reason).next("choose one of them with --namespace")
         })?;
-        if let Some(name) = namespace.as_ref().filter(|_| self.selection.prefixes.is_empty()) {
-            warn_of_other_databases(session, name, |database| twins.namespaces().any(|it| it == database));
-        }
         Ok(OpenedBackup { source: self, backup, twins, moves, namespace })
     }
 }
@@ -101,25 +98,36 @@ pub(crate) fn with_moves_of(
     Ok(moves.clone().or(session.inventory()?.moved_namespaces(source)))
 }
 
-/// Warns that `--namespace` leaves out the Redis databases 1 to 15, if the backup has any of them.
-pub(crate) fn warn_of_other_databases(
-    session: &Session,
+/// Refuses `--namespace` if it would leave out Redis databases that the backup has.
+pub(crate) fn refuse_other_databases(
     namespace: &Namespace,
     is_stored: impl Fn(&Namespace) -> bool,
-) {
-    let databases = (1..DATABASES).filter_map(|number| namespace.database(number).ok());
-    let stored: Vec<String> = databases.filter(is_stored).map(|database| database.to_string()).collect();
-    if !stored.is_empty() {
-        session.ui.warn(&format!(
-            "this restores only Redis database 0; the others need their own --namespace: {}",
-            stored.join(", ")
-        ));
+) -> Result<(), CommandError> {
+    let is_stored = |number: &u32| namespace.database(*number).is_ok_and(|database| is_stored(&database));
+    let stored = Vec::from_iter((1..DATABASES).filter(is_stored));
+    if stored.is_empty() {
+        return Ok(());
     }
+    let message =
+        format!("{namespace} also has keys in the Redis databases {}", dkc_base::text::join(&stored, ", "));
+    Err(CommandError::unchanged(&codes::REFUSED, message).next(remedy::set(
+        "--database",
+        0,
+        "restore each database with --database NUMBER, beginning with 0",
+    )))
 }
 
 impl OpenedBackup<'_> {
     pub fn backup(&self) -> &Backup {
         &self.backup
+    }
+
+    /// Refuses to restore a whole namespace without its other Redis databases.
+    pub(crate) fn require_all_databases(&self) -> Result<(), CommandError> {
+        let Some(name) = self.namespace.as_ref().filter(|_| self.source.selection.prefixes.is_empty()) else {
+            return Ok(());
+        };
+        refuse_other_databases(name, |database| self.twins.namespaces().any(|it| it == database))
     }
 
     /// Warns about old names that only the backup knows. A restore into a live cluster does not link them,

@@ -9,12 +9,12 @@ use dkc_cluster::control::{BadBase64, ExportedRecord};
 use dkc_kv::rdb::file_writer::Audience;
 use dkc_resp::settings::{LIBRARIES, USERS};
 
-use super::export_sink::{Sink, warn_of_flags};
+use super::export_sink::{Sink, check_flags};
 use super::export_snapshot::{Snapshot, with_snapshot};
-use super::namespaces::warn_of_empty_export;
+use super::namespaces::check_empty_export;
 use super::server::word;
 use super::{Server, export_rdb};
-use crate::errors::{CommandError, codes};
+use crate::errors::{CommandError, codes, remedy};
 use crate::execution::session::Session;
 use crate::ui::numbers;
 use dkc_archive::commands::{self, RedisCommands, STREAM_MAX_BYTES};
@@ -90,12 +90,16 @@ pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(
         server.namespace =
             server.namespace.database(number).map_err(|error| CommandError::usage(error.to_string()))?;
     }
-    let sink = Sink::open(session, args.to.as_deref())?;
     if args.format == ExportFormat::Json
         && args.to.as_ref().is_some_and(|path| path.extension() == Some("rdb".as_ref()))
     {
-        session.ui.warn("this file gets lines of JSON; for an RDB file, add --format rdb");
+        return Err(CommandError::usage("a file named .rdb needs an RDB format").next(remedy::set(
+            "--format",
+            "rdb",
+            "add --format rdb",
+        )));
     }
+    let sink = Sink::open(session, args.to.as_deref())?;
     match args.format.rdb_audience() {
         Some(audience) => {
             let export = RdbExport::new(audience, args.prefix.clone().into());
@@ -156,9 +160,9 @@ async fn export_records(
         progress.end(&task, &numbers::count(records - left_out, "record"), true);
     }
     if records == 0 {
-        warn_of_empty_export(session, server, &args.prefix).await;
+        check_empty_export(session, server, &args.prefix).await?;
     }
-    warn_of_flags(session, redis.with_flags);
+    check_flags(redis.with_flags)?;
     check_complete(redis.lost, left_out)?;
     if other_parts.is_empty() {
         return Ok(());

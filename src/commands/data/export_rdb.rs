@@ -5,9 +5,9 @@ use dkc_cluster::config::DATABASES;
 use dkc_cluster::control::ExportedRecord;
 use dkc_resp::settings::USERS;
 
-use super::export_sink::{Sink, warn_of_flags};
+use super::export_sink::{Sink, check_flags};
 use super::export_snapshot::with_snapshot;
-use super::namespaces::warn_of_empty_export;
+use super::namespaces::check_empty_export;
 use super::server::Server;
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
@@ -54,9 +54,9 @@ pub async fn run(
     sink.finish()?;
     progress.iter().for_each(|progress| progress.end(&task, &numbers::count(report.keys, "key"), true));
     if report.keys == 0 {
-        warn_of_empty_export(session, server, prefix).await;
+        check_empty_export(session, server, prefix).await?;
     }
-    warn_of_flags(session, report.with_flags);
+    check_flags(report.with_flags)?;
     match report.without_field_expiry {
         (0, _) => Ok(()),
         (count, named) => {

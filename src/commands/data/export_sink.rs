@@ -14,12 +14,18 @@ use crate::ui::numbers;
 /// Only the owner may read the file, because it contains the cluster's values.
 const FILE_MODE: u32 = 0o600;
 
-/// Warns that this number of records have lost memcached's client flags.
-pub fn warn_of_flags(session: &Session, records: u64) {
-    if records > 0 {
-        let records = numbers::count(records, "record");
-        session.ui.warn(&format!("Redis has no client flags, so the flags of {records} are not exported"));
+/// Fails if records have lost memcached's client flags, without which clients misread their values.
+pub fn check_flags(records: u64) -> Result<(), CommandError> {
+    if records == 0 {
+        return Ok(());
     }
+    let records = numbers::count(records, "record");
+    Err(CommandError::new(
+        &codes::DATA_REFUSED,
+        format!("Redis has no client flags, so the flags of {records} are not exported"),
+    )
+    .now("all keys and values are exported")
+    .next("data export --format json     (has the flags)"))
 }
 
 /// The destination of an export. A file gets its final name only when it is complete and synced.

@@ -94,6 +94,7 @@ pub async fn run(
             session.ui.warn(&format!("{warning}. In a script, confirm that with --confirm {cluster}"));
         }
         let unloaded = load_libraries(session, server, &args, &mut source).await;
+        let unloaded = [unloaded, Vec::from_iter(files.truncation())].concat();
         show_dry_run(session, &format!("{}, {target}", server.cluster), &args, &source, total, unloaded);
         return session.exit_if_pending(total > 0);
     }
@@ -123,13 +124,20 @@ pub async fn run(
     let stored =
         import_records(session, Import::new(server, &args, existing), &mut source, total, &place, pipe_room)
             .await;
-    if may_evict {
-        report_evictions(session, server, before).await;
-    }
+    let mut evicted = if may_evict { count_evictions(session, server, before).await } else { None };
+    // The confirmation word has accepted them.
+    evicted.take_if(|_| session.settings.confirm.is_some()).inspect(|line| session.ui.warn(line));
     source.warnings().iter().for_each(|warning| session.ui.warn(warning));
     let unreplaced = stored?;
     let unloaded = load_libraries(session, server, &args, &mut source).await;
-    let left_out = [unreplaced, source.left_out(), unloaded].concat();
+    let left_out = [
+        unreplaced,
+        source.left_out(),
+        unloaded,
+        Vec::from_iter(evicted),
+        Vec::from_iter(files.truncation()),
+    ]
+    .concat();
     if left_out.is_empty() {
         return Ok(());
     }
@@ -197,8 +205,8 @@ fn warn_of_quota(session: &Session, server: &Server) -> Result<bool, CommandErro
     Ok(quota.policy != Policy::Refuse)
 }
 
-/// Reports the keys that were evicted since their total was `before`.
-async fn report_evictions(session: &Session, server: &Server, before: Option<u64>) {
+/// Describes the keys that were evicted since their total was `before`, if any.
+async fn count_evictions(session: &Session, server: &Server, before: Option<u64>) -> Option<String> {
     let Server { cluster, namespace, .. } = server;
     let mut after = None;
     // The poll that returned `before` counts as the first attempt.
@@ -210,12 +218,12 @@ async fn report_evictions(session: &Session, server: &Server, before: Option<u64
         }
     }
     match before.zip(after).and_then(|(before, after)| after.checked_sub(before)) {
-        Some(0) => {}
-        Some(keys) => session.ui.warn(&format!(
+        Some(0) => None,
+        Some(keys) => Some(format!(
             "the quota of namespace {namespace} has evicted {} during the import",
             numbers::count(keys, "key")
         )),
-        None => session.ui.warn(&format!(
+        None => Some(format!(
             "the servers did not all report how many keys were evicted; see status cluster -n {cluster}"
         )),
     }
@@ -230,8 +238,11 @@ async fn choose_namespace(
     is_chosen: bool,
 ) -> Result<Option<Namespace>, CommandError> {
     let origin = source.namespace().map_err(unchanged_error)?;
-    if let Some(origin) = origin.as_ref().filter(|_| !is_chosen) {
-        server.namespace = session.inventory()?.serving_namespace(&server.cluster, origin);
+    match &origin {
+        _ if is_chosen => {}
+        Some(origin) => server.namespace = session.inventory()?.serving_namespace(&server.cluster, origin),
+        None if session.data_prompt.is_some() => {}
+        None => super::namespaces::require_same_default(session, &server.cluster)?,
     }
     server.follow_twin(session).await?;
     Ok(origin)

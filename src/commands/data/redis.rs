@@ -97,7 +97,7 @@ pub fn secrets(arguments: &[String]) -> Vec<&str> {
 /// Returns the prompt's namespace for a script's command without keys, if the script's own has no Redis pair.
 /// A command on keys never moves, because the other lines of the script would not see its keys.
 pub fn namespace_with_pair(
-    session: &mut Session,
+    session: &Session,
     cluster: &ClusterName,
     args: &Args,
 ) -> Result<Option<Namespace>, CommandError> {
@@ -109,7 +109,7 @@ pub fn namespace_with_pair(
     }
     let inventory = session.inventory()?;
     let own = session.default_namespace(&inventory, cluster);
-    let other = super::namespaces::prompt_default(session, &inventory, cluster);
+    let other = session.prompt_namespace(&inventory, cluster);
     if console::has_pair(&inventory, cluster, &own) || !console::has_pair(&inventory, cluster, &other) {
         return Ok(None);
     }

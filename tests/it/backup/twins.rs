@@ -36,9 +36,10 @@ fn a_moment_before_a_change_of_layout_is_restored_into_the_twin_that_serves() {
     let after = stored_moment(&loopback);
     follower.stop();
 
-    let plan = loopback.ok(&format!("restore -n c0 --into-live --namespace app --at {before} --yes"));
+    let line = format!("restore -n c0 --into-live --namespace app --at {before} --yes");
+    assert!(loopback.exits(&line, 4).contains("also has keys in the Redis databases 1"));
+    let plan = loopback.ok(&format!("{line} --database 0"));
     assert!(plan.contains("namespace app: adds 0 keys, replaces 1"), "{plan}");
-    assert!(plan.contains("need their own --namespace: app-1"), "{plan}");
     check("c0", "earlier");
 
     // A new cluster learns of the twins only from the backup.

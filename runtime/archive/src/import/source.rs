@@ -100,10 +100,13 @@ impl Files {
             }
             total = counted?;
         }
-        let truncation = self.replay.as_ref().and_then(|replay| replay.truncation.as_ref());
-        self.notes
-            .extend(truncation.map(|text| format!("{text}; they are ignored, as Redis does after a crash")));
         Ok((total, growth))
+    }
+
+    /// Describes the incomplete end of an append-only file, after a check. A crash leaves one, and so does an
+    /// interrupted copy.
+    pub fn truncation(&self) -> Option<String> {
+        self.replay.as_ref()?.truncation.clone()
     }
 
     /// Starts a pass over the first input. Give the reader to [`Files::source`].
