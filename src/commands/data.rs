@@ -383,8 +383,9 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
     if let (None, Some(DataCommand::Run(call))) = (&args.namespace, &args.command) {
         args.namespace = redis::namespace_with_pair(session, &cluster, call)?;
     }
-    if args.namespace.is_none() && args.command.is_some() {
-        namespaces::note_script_default(session, &cluster)?;
+    // An imported file may name its namespace.
+    if args.namespace.is_none() && !matches!(args.command, Some(DataCommand::Import(_))) {
+        namespaces::require_same_default(session, &cluster)?;
     }
     // The data prompt adds its namespace to every line, also if the operator did not choose one.
     let is_namespace_chosen = session.current_namespace.is_some()

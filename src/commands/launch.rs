@@ -148,6 +148,7 @@ pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(),
         key: &args.key,
         namespace: None,
         prefixes: &[],
+        is_one_database: false,
     };
     let computed = at::compute(session, &wanted, moment, &Default::default())?;
     (args.backup, args.backup_from) = (Some(computed.name.clone()), None);

@@ -303,12 +303,21 @@ impl Session {
     }
 
     /// Returns the namespace of a `data` command that names none. `use namespace` takes precedence.
-    /// Otherwise the prompt uses a pair's namespace, and prefers Redis pairs and then `{default}`. A script
-    /// uses `default`, so that a new pair cannot change its meaning.
+    /// Otherwise the prompt uses a pair's namespace. A script uses `default`, so that a new pair cannot
+    /// change its meaning, and `data` refuses the line if the prompt would use another namespace.
     pub(crate) fn default_namespace(&self, inventory: &Inventory, cluster: &ClusterName) -> Namespace {
+        self.namespace_if(self.is_at_prompt, inventory, cluster)
+    }
+
+    /// Returns the default namespace at the prompt, which prefers Redis pairs and then `{default}`.
+    pub(crate) fn prompt_namespace(&self, inventory: &Inventory, cluster: &ClusterName) -> Namespace {
+        self.namespace_if(true, inventory, cluster)
+    }
+
+    fn namespace_if(&self, is_at_prompt: bool, inventory: &Inventory, cluster: &ClusterName) -> Namespace {
         let usual = inventory.serving_namespace(cluster, &"{default}".parse().expect("a valid name"));
         let rank = |pair: &&Pair| (pair.protocol != Protocol::Redis, pair.namespace != usual);
-        let first = inventory.pairs_of(cluster).min_by_key(rank).filter(|_| self.is_at_prompt);
+        let first = inventory.pairs_of(cluster).min_by_key(rank).filter(|_| is_at_prompt);
         let chosen = self.current_namespace.clone().or(first.map(|pair| pair.namespace.clone()));
         inventory.serving_namespace(cluster, &chosen.unwrap_or_default())
     }

@@ -61,9 +61,10 @@ impl Cluster {
         for (id, host) in SLAVES.iter().enumerate() {
             lab.dkc(&format!("register slave --cluster c0 --host {}", address(host))).ok();
             lab.dkc(&format!("register pair --id {id} --listen {SOCKET}")).ok();
-            lab.dkc(&format!("register pair --id {id} --protocol redis --listen {REDIS_SOCKET}")).ok();
+            lab.dkc(&format!("register pair --id {id} --protocol redis --spread --listen {REDIS_SOCKET}"))
+                .ok();
             let moving = format!("--namespace {MOVING_NAMESPACE} --listen {MOVING_SOCKET}");
-            lab.dkc(&format!("register pair --id {id} --protocol redis {moving}")).ok();
+            lab.dkc(&format!("register pair --id {id} --protocol redis --spread {moving}")).ok();
         }
         // Use a long timeout, because nine hosts start at once on one machine, which may be busy.
         lab.dkc("deploy --yes --timeout 30s").ok();

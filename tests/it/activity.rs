@@ -32,7 +32,7 @@ impl Drop for Client {
 fn top_names_a_client_that_keeps_reading_a_large_key_among_ordinary_load() {
     let (loopback, port) = (Loopback::registered(1), free_port());
     loopback.ok("register slave --cluster c0 --host 127.0.0.1");
-    loopback.ok(&format!("register pair --id 0 --protocol redis --listen 127.0.0.1:{port}"));
+    loopback.ok(&format!("register pair --id 0 --protocol redis --spread --listen 127.0.0.1:{port}"));
     loopback.deploy();
     loopback.ok("start cluster -n c0 --yes");
     loopback.ok("start slave --id 0 --yes");

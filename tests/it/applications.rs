@@ -20,7 +20,8 @@ pub fn slaves<const N: usize>(loopback: &Loopback, all: [(&str, &str); N]) -> [S
     for (id, ((cluster, namespace), port)) in all.iter().zip(&ports).enumerate() {
         loopback.ok(&format!("register slave -n {cluster} --host 127.0.0.1 --id {id}"));
         loopback.ok(&format!(
-            "register pair --id {id} --protocol redis --namespace {namespace} --listen 127.0.0.1:{port}"
+            "register pair --id {id} --protocol redis --namespace {namespace} --listen 127.0.0.1:{port} {}",
+            if namespace.starts_with('{') { "" } else { "--spread" }
         ));
     }
     loopback.deploy();
@@ -40,7 +41,10 @@ pub fn ask(port: &str, line: &str) -> String {
 /// Adds a pair to slave 0, and returns its port. The pair is not deployed yet.
 pub fn pair(loopback: &Loopback, options: &str) -> String {
     let port = free_port();
-    loopback.ok(&format!("register pair --id 0 --listen 127.0.0.1:{port} {options}"));
+    let is_undecided = options.contains("redis")
+        && !["{", "--one-slot", "--spread", "cluster"].iter().any(|it| options.contains(it));
+    let spread = if is_undecided { "--spread" } else { "" };
+    loopback.ok(&format!("register pair --id 0 --listen 127.0.0.1:{port} {spread} {options}"));
     port.to_string()
 }
 

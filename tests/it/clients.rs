@@ -39,7 +39,7 @@ fn applications_of_one_host_use_two_clusters_side_by_side() {
     let ports = [free_port(), free_port()];
     for (id, port) in ports.iter().enumerate() {
         loopback.ok(&format!("register slave -n c{id} --host 127.0.0.1 --id {id}"));
-        loopback.ok(&format!("register pair --id {id} --protocol redis --listen 127.0.0.1:{port}"));
+        loopback.ok(&format!("register pair --id {id} --protocol redis --spread --listen 127.0.0.1:{port}"));
     }
     loopback.ok("deploy --yes");
     (0..2).for_each(|id| drop(loopback.ok(&format!("start slave --id {id} --yes"))));
@@ -83,8 +83,9 @@ fn common_clients_of_both_protocols_work_with_a_slave() {
     };
     check("set open 0 0 1\r\nx\r\n", "STORED\r\n");
     // The slave applies all the other pairs without a restart.
-    loopback
-        .ok(&format!("register pair --id 0 --protocol redis --namespace other --listen 127.0.0.1:{redis}"));
+    loopback.ok(&format!(
+        "register pair --id 0 --protocol redis --spread --namespace other --listen 127.0.0.1:{redis}"
+    ));
     // This token keeps the pair from selecting database 2.
     loopback.ok("token issue -n c0 --namespace other-2 --yes");
     // All keys of this namespace are in one slot, so they can change together.

@@ -19,7 +19,7 @@ fn bootstrapped_with_clocks() -> Lab {
         set_clock(&lab, host, 0);
     }
     registered(&lab);
-    lab.dkc("register pair --id 0 --protocol redis --listen 127.0.0.1:6379").ok();
+    lab.dkc("register pair --id 0 --protocol redis --spread --listen 127.0.0.1:6379").ok();
     start_unchecked(&lab);
     lab
 }

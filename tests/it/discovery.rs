@@ -19,7 +19,7 @@ fn clients_of_cluster_and_sentinel_move_to_a_sibling_when_their_slave_is_killed(
             let printed = [1, 2].map(|id| {
                 lab.dkc(&format!("register slave -n c0 --id {id} --host 10.77.0.1{id}")).ok();
                 lab.dkc(&format!(
-                    "register pair --id {id} --protocol redis --password --listen 0.0.0.0:{options}"
+                    "register pair --id {id} --protocol redis --spread --password --listen 0.0.0.0:{options}"
                 ))
                 .ok()
                 .stdout
@@ -78,7 +78,7 @@ fn every_database_can_be_selected_unless_another_pair_protects_it() {
 
     let guarded = free_port();
     loopback.ok(&format!(
-        "register pair --id 1 --protocol redis --namespace default-3 --listen 127.0.0.1:{guarded} --password"
+        "register pair --id 1 --protocol redis --spread --namespace default-3 --listen 127.0.0.1:{guarded} --password"
     ));
     let cluster = pair(&loopback, "--protocol redis --emulate cluster");
     assert!(

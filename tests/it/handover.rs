@@ -173,11 +173,11 @@ fn connections_keep_their_state_when_a_slave_restarts_or_fails_to() {
     let (loopback, redis, memcached) = (Loopback::registered(1), free_port(), free_port());
     loopback.ok("modify config -c c0 memcached_value_max_bytes=2048");
     loopback.ok("register slave --cluster c0 --host 127.0.0.1");
-    loopback.ok(&format!("register pair --id 0 --protocol redis --listen 127.0.0.1:{redis}"));
+    loopback.ok(&format!("register pair --id 0 --protocol redis --spread --listen 127.0.0.1:{redis}"));
     loopback.ok(&format!("register pair --id 0 --protocol memcache --listen 127.0.0.1:{memcached}"));
     let tls = free_port();
-    let password =
-        loopback.ok(&format!("register pair --id 0 --protocol redis --listen 127.0.0.1:{tls} --password"));
+    let password = loopback
+        .ok(&format!("register pair --id 0 --protocol redis --spread --listen 127.0.0.1:{tls} --password"));
     loopback.deploy();
     loopback.ok("start cluster -n c0 --yes");
     loopback.ok("start slave --id 0 --yes");

@@ -58,7 +58,7 @@ fn an_unpaired_cluster_serves_and_backs_up_the_namespace_that_a_standby_reserves
     let (loopback, port) = (Loopback::registered(1), free_port());
     loopback.ok("register slave --cluster c0 --host 127.0.0.1");
     loopback.ok(&format!(
-        "register pair --id 0 --protocol redis --namespace dkc-standby --listen 127.0.0.1:{port}"
+        "register pair --id 0 --protocol redis --spread --namespace dkc-standby --listen 127.0.0.1:{port}"
     ));
     loopback.deploy();
     loopback.ok("start cluster -n c0 --yes");

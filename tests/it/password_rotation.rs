@@ -44,7 +44,9 @@ fn both_passwords_work_until_the_old_one_is_dropped() {
     let (loopback, port) = (Loopback::registered(1), free_port());
     let printed = |line: &str| String::from_utf8(loopback.run(line).stdout).expect("text").trim().to_owned();
     loopback.ok("register slave --cluster c0 --host 127.0.0.1");
-    let old = printed(&format!("register pair --id 0 --protocol redis --listen 127.0.0.1:{port} --password"));
+    let old = printed(&format!(
+        "register pair --id 0 --protocol redis --spread --listen 127.0.0.1:{port} --password"
+    ));
     loopback.deploy();
     loopback.ok("start cluster -n c0 --yes");
     loopback.ok("start slave --id 0 --yes");

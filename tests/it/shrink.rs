@@ -14,7 +14,7 @@ use crate::support::writer::Writer;
 fn three_servers_grow_to_seven_and_shrink_back_and_removed_servers_stay_out() {
     let (loopback, port) = Loopback::bootstrapped();
     let redis = free_port();
-    loopback.ok(&format!("register pair --id 0 --protocol redis --listen 127.0.0.1:{redis}"));
+    loopback.ok(&format!("register pair --id 0 --protocol redis --spread --listen 127.0.0.1:{redis}"));
     loopback.ok("deploy --yes");
     let (writer, load) = (Writer::start(port), Load::start(port, redis));
     writer.wait_for_more(200);

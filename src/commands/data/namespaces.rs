@@ -1,7 +1,6 @@
 //! Lists a cluster's namespaces, and points an operator who found nothing to the namespaces that pairs use.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::IsTerminal as _;
 
 use dkc_base::ids::{ClusterName, Namespace, SlaveId};
 use dkc_base::ordering::Gather;
@@ -10,11 +9,10 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::twins::MovedNamespace;
 use dkc_kv::Reply;
 use dkc_kv::quota::Quota;
-use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::server::{Server, word};
-use crate::errors::CommandError;
+use crate::errors::{CommandError, codes, remedy};
 use crate::execution::session::Session;
 use crate::execution::stored_namespaces::StoredNamespaces;
 use crate::ui::{Listing, numbers};
@@ -121,9 +119,13 @@ async fn stored_namespaces(
     Ok(names.iter().map(|name| inventory.serving_namespace(cluster, name)).gather())
 }
 
-/// Warns that an export has no keys, and names the namespaces that have some. The export still succeeds: a
-/// namespace exists only through its keys, so a mistyped one looks like one that is empty at the moment.
-pub async fn warn_of_empty_export(session: &Session, server: &mut Server, prefix: &str) {
+/// Warns that an export has no keys, and names the namespaces that have some. It fails if there are such
+/// namespaces and nothing else knows the exported one, whose name is then probably mistyped.
+pub async fn check_empty_export(
+    session: &Session,
+    server: &mut Server,
+    prefix: &str,
+) -> Result<(), CommandError> {
     let (cluster, searched) = (&server.cluster.clone(), server.namespace.clone());
     let names = match session.inventory() {
         Ok(inventory) => stored_namespaces(session, &inventory, cluster).await.unwrap_or_default(),
@@ -144,47 +146,37 @@ pub async fn warn_of_empty_export(session: &Session, server: &mut Server, prefix
         _ => format!("; these namespaces have keys: {} (--namespace)", filled.join(", ")),
     };
     let keys = if prefix.is_empty() { "no keys".into() } else { format!("no key that begins with {prefix}") };
-    session.ui.warn(&format!("the export is empty, because the namespace {searched} has {keys}{others}"));
-}
-
-/// Returns the namespace that the session would use at the prompt.
-pub(super) fn prompt_default(
-    session: &mut Session,
-    inventory: &Inventory,
-    cluster: &ClusterName,
-) -> Namespace {
-    let was_at_prompt = std::mem::replace(&mut session.is_at_prompt, true);
-    let namespace = session.default_namespace(inventory, cluster);
-    session.is_at_prompt = was_at_prompt;
-    namespace
-}
-
-/// Tells a script that has chosen no namespace if the prompt would use another one. It does so once for each
-/// cluster, because a batch may have thousands of lines.
-pub fn note_script_default(session: &mut Session, cluster: &ClusterName) -> Result<(), CommandError> {
-    static NOTED: Mutex<BTreeSet<ClusterName>> = Mutex::new(BTreeSet::new());
-    // Cron would mail the note.
-    let is_unseen = !std::io::stderr().is_terminal();
-    if is_unseen
-        || session.is_at_prompt
-        || session.current_namespace.is_some()
-        || NOTED.lock().contains(cluster)
+    let message = format!("the export is empty, because the namespace {searched} has {keys}{others}");
+    let inventory = session.inventory()?;
+    let is_served = inventory.pairs_of(cluster).any(|pair| {
+        pair.namespace == searched || pair.other_databases().into_iter().any(|it| it == searched)
+    });
+    if prefix.is_empty()
+        && !others.is_empty()
+        && !is_served
+        && !quotas(&inventory, cluster).contains_key(&searched)
     {
+        return Err(CommandError::new(&codes::NO_KEY, message).next(format!("list namespace -n {cluster}")));
+    }
+    session.ui.warn(&message);
+    Ok(())
+}
+
+/// Refuses a script's command without a namespace if the prompt would use another one.
+pub fn require_same_default(session: &Session, cluster: &ClusterName) -> Result<(), CommandError> {
+    let inventory = session.inventory()?;
+    let (own, other) =
+        (session.default_namespace(&inventory, cluster), session.prompt_namespace(&inventory, cluster));
+    if own == other {
         return Ok(());
     }
-    let inventory = session.inventory()?;
-    let own = session.default_namespace(&inventory, cluster);
-    let other = prompt_default(session, &inventory, cluster);
-    if let Some(pair) = inventory.pairs_of(cluster).find(|pair| pair.namespace == other && other != own) {
-        NOTED.lock().insert(cluster.clone());
-        session.ui.say(&format!(
-            "note: this uses the namespace {own}, but the prompt and the pair on {} use {other}\n      \
-             add --namespace {} to reach their keys, or --namespace {own} to hide this note",
-            pair.listen,
-            word(other.as_str())
-        ));
-    }
-    Ok(())
+    let choice = |name: &Namespace| {
+        remedy::set("--namespace", name, format!("add --namespace {}", word(name.as_str())))
+    };
+    Err(CommandError::usage(format!("name the namespace: this could mean {other} or {own}"))
+        .cause(format!("a pair and the prompt use {other}, and its keys are separate from those of {own}"))
+        .next(choice(&other))
+        .also(choice(&own)))
 }
 
 /// Says which namespace a command searched in vain, and which other namespaces have pairs.

@@ -221,8 +221,16 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         && namespace.tag().is_none()
         && args.emulate != Some(Emulation::Cluster);
     // The data of a Redis Cluster may be too large for one server.
-    if is_undecided && session.is_at_prompt && !args.access.upstream_cluster {
-        namespace = prompt_namespace(session, args.id, namespace).await?;
+    if is_undecided && !args.access.upstream_cluster {
+        let chosen = prompt_namespace(session, args.id, namespace.clone()).await?;
+        if chosen.tag().is_some() && !session.is_at_prompt {
+            let text = format!("add --one-slot for {chosen}, or --spread for {namespace}");
+            return Err(CommandError::usage(
+                "in a script, a new Redis namespace needs --one-slot or --spread",
+            )
+            .next(remedy::add(&["--one-slot"], text)));
+        }
+        namespace = chosen;
     }
     let note = is_undecided.then(|| match namespace.tag() {
         Some(_) => one_slot_note(&namespace),

@@ -52,7 +52,7 @@ pub fn create(loopback: &Loopback, released: Option<&str>) -> [String; 2] {
     let ports = [0, 1].map(|id| {
         let port = free_port().to_string();
         ok(&format!("register slave -n c{id} --host 127.0.0.1 --id {id}"));
-        ok(&format!("register pair --id {id} --protocol redis --listen 127.0.0.1:{port}"));
+        ok(&format!("register pair --id {id} --protocol redis --spread --listen 127.0.0.1:{port}"));
         port
     });
     if released.is_some() {

@@ -36,7 +36,7 @@ pub fn bootstrapped_on_disks() -> Lab {
 pub fn bootstrapped_for_both_protocols(hosts: usize, systemd: &[usize]) -> Lab {
     let lab = Lab::up(hosts, systemd);
     registered(&lab);
-    lab.dkc("register pair --id 0 --protocol redis --listen 127.0.0.1:6379").ok();
+    lab.dkc("register pair --id 0 --protocol redis --spread --listen 127.0.0.1:6379").ok();
     start(&lab);
     lab
 }
