@@ -42,8 +42,9 @@ use crate::words::target::{Resolver, SelectorMatches};
 ///
 /// With --fix, shows a plan of safe repairs and asks for confirmation. It repairs damaged, missing or changed
 /// files of installed nodes, certificates, a missing program, a root directory that others may write to, and
-/// unfinished uploads. It starts, stops and installs nothing. A separate question, which --yes does not
-/// answer, covers deleting the directories of removed servers. The checks run afterwards.
+/// unfinished uploads. It stops removed servers that still run, and starts and installs nothing. A separate
+/// question, which --yes does not answer, covers deleting the directories of removed servers. The checks run
+/// afterwards.
 ///
 /// With --data, also compares the replicas of every tablet by checksum. This reads all data on every server,
 /// while the cluster keeps serving.

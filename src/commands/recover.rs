@@ -31,10 +31,10 @@ use dkc_archive::{self as archive, BackupLocation};
 ///
 /// Use this when a majority of the servers is permanently lost. recover reads the remaining, stopped servers
 /// and picks the most recent replica of every tablet, or the cluster's newest backup where that has later
-/// data. The plan lists which data is read, lost or possibly lost. recover then writes a backup and marks the old servers so that they never start again (their
-/// directories stay). On the remaining hosts it creates a cluster with the same name, a new id and a new
-/// certificate authority, restores the backup into it, and starts its slaves. Nodes of the old cluster can
-/// never join the new one.
+/// data. The plan lists which data is read, lost or possibly lost. recover then writes a backup and marks the
+/// old servers so that they never start again (their directories stay). On the remaining hosts it creates a
+/// cluster with the same name, a new id and a new certificate authority, restores the backup into it, and
+/// starts its slaves. Nodes of the old cluster can never join the new one.
 ///
 /// A server that still runs but cannot serve is stopped first. recover refuses if the remaining servers are a
 /// majority, because start cluster then loses nothing. An unreachable server may still be serving with
@@ -194,7 +194,7 @@ async fn begin(
     let found = inspect_survivors(session, inventory, &old, survivors.stopped).await;
     planning::check_found(name, &found).map_err(&refused)?;
     let ignore = || {
-        remedy::add(&["--ignore-backups"], "to give up the later writes in the backup, add --ignore-backups")
+        remedy::add(&["--ignore-backups"], "to give up any later writes in the backup, add --ignore-backups")
     };
     let NewestData { newer, computed, notes } = if args.ignore_backups {
         NewestData::default()

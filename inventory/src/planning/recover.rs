@@ -99,7 +99,10 @@ impl SalvageFindings {
     /// Returns the slots for which a backup of this moment has the newest data.
     pub fn slots_older_than(&self, at_ms: u64) -> Vec<SlotRange> {
         let SalvagePlan { parts, lost, .. } = self.salvage();
-        let is_older = |part: &SalvagePart| !part.is_complete && (part.is_damaged() || part.clock_ms < at_ms);
+        // A damaged replica may have lost its own clock.
+        let clock_ms =
+            |part: &SalvagePart| if part.is_damaged() { self.last_write_ms(part) } else { part.clock_ms };
+        let is_older = |part: &SalvagePart| !part.is_complete && clock_ms(part) < at_ms;
         parts.into_iter().filter(is_older).flat_map(|part| part.slots).chain(lost).collect()
     }
 

@@ -306,7 +306,7 @@ fn leftovers_of_a_removed_server_are_reported() {
     assert_eq!(check_text(&observed, "10.77.0.11"), None);
     let facts = lab::facts_mut(&mut observed, "10.77.0.12");
     facts.nodes.values_mut().for_each(|view| view.run = RunState::Stopped);
-    let want = "c0-1 was removed from c0: delete /var/lib/dkc/c0-1 when its data is not needed";
+    let want = "c0-1 was removed from c0, but its data is still readable in /var/lib/dkc/c0-1";
     assert_eq!(check_text(&observed, "10.77.0.12").as_deref(), Some(want));
 }
 

@@ -1,8 +1,12 @@
 //! Finds the newest data of a cluster in its backups, for `recover`.
 
+use std::cmp::Reverse;
+use std::fmt;
+
 use dkc_archive::twins::Moves;
 use dkc_archive::{self as archive, BackupLocation, Selection};
 use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ordering::Order;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{HostView, ObservedState};
 use dkc_inventory::planning::{NewerSlots, SalvageFindings};
@@ -33,6 +37,15 @@ struct Stored {
     name: Option<String>,
 }
 
+impl fmt::Display for Stored {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.name {
+            Some(name) => write!(to, "the backup {name} in {}", self.place),
+            None => write!(to, "the continuous backup in {}", self.place),
+        }
+    }
+}
+
 /// Looks in all known places for data that the remaining servers lack.
 pub(crate) fn find(
     session: &Session,
@@ -59,44 +72,60 @@ pub(crate) fn find(
             }
         }
     }
-    let newest = all.into_iter().max_by_key(|stored| stored.at_ms);
-    let Some(Stored { place, name, .. }) = newest.filter(|it| !found.slots_older_than(it.at_ms).is_empty())
-    else {
-        return Ok(data);
-    };
-    let (name, from) = if let Some(name) = name {
-        (name, Some(&place))
-    } else {
-        let wanted = at::Wanted {
-            into: cluster,
-            is_live: true,
-            source: None,
-            from: Some(&place),
-            from_option: "--from",
-            key,
-            namespace: None,
-            prefixes: &[],
-            is_one_database: false,
-        };
-        match at::compute(session, &wanted, Moment::Latest, &Moves::default()) {
-            Ok(computed) => (data.computed.insert(computed).name.clone(), None),
-            Err(error) if error.code == &codes::NO_BACKUP => {
-                data.notes.push(format!("the continuous backup in {place} is not used: {}", error.what));
-                return Ok(data);
+    all.order_by_key(|stored| Reverse(stored.at_ms));
+    for stored in all.iter().filter(|stored| !found.slots_older_than(stored.at_ms).is_empty()) {
+        match data.read(session, inventory, cluster, stored, found, key) {
+            Err(error) if [&codes::NO_BACKUP, &codes::BACKUP_DAMAGED].contains(&error.code) => {
+                if let Some(computed) = data.computed.take() {
+                    computed.discard(session, true);
+                }
+                data.notes.push(format!("{stored} is not used: {}", error.what));
             }
-            Err(error) => return Err(error),
+            outcome => return outcome.map(|()| data),
         }
-    };
-    let source = Source { backup: &name, from, key, selection: Selection::default() }.open(session)?;
-    let at_ms = source.backup().manifest.taken_at_ms;
-    let (from, slots) =
-        (source.check_files(session, inventory, cluster)?.records, found.slots_older_than(at_ms));
-    if !slots.is_empty() {
-        let kind = if data.computed.is_some() { "continuous backup" } else { &format!("backup {name}") };
-        data.notes.push(format!("reads the newest data of some slots from the {kind} in {place}"));
-        data.newer = Some(NewerSlots { from, at_ms, slots });
     }
     Ok(data)
+}
+
+impl NewestData {
+    /// Checks a backup, and chooses it for the slots in which it is ahead of the servers.
+    fn read(
+        &mut self,
+        session: &Session,
+        inventory: &Inventory,
+        cluster: &ClusterName,
+        stored: &Stored,
+        found: &SalvageFindings,
+        key: &IdentityArgs,
+    ) -> Result<(), CommandError> {
+        let (name, from) = if let Some(name) = &stored.name {
+            (name.clone(), Some(&stored.place))
+        } else {
+            let wanted = at::Wanted {
+                into: cluster,
+                is_live: true,
+                source: None,
+                from: Some(&stored.place),
+                from_option: "--from",
+                key,
+                namespace: None,
+                prefixes: &[],
+                is_one_database: false,
+            };
+            let computed = at::compute(session, &wanted, Moment::Latest, &Moves::default())?;
+            (self.computed.insert(computed).name.clone(), None)
+        };
+        let source = Source { backup: &name, from, key, selection: Selection::default() }.open(session)?;
+        let manifest = &source.backup().manifest;
+        let (at_ms, from) = (manifest.taken_at_ms, source.check_files(session, inventory, cluster)?.records);
+        let slots = found.slots_older_than(at_ms);
+        if !slots.is_empty() {
+            self.notes.push(format!("reads the newest data of some slots from {stored}"));
+            self.notes.extend(manifest.recovered.iter().map(|loss| format!("LOST in those slots: {loss}")));
+            self.newer = Some(NewerSlots { from, at_ms, slots });
+        }
+        Ok(())
+    }
 }
 
 fn stored_in(

@@ -647,12 +647,16 @@ fn recover_takes_later_writes_from_the_continuous_backup_and_status_finds_return
     loopback.dkc("backup list").ok().never_says("at-2");
 
     std::fs::rename(away(0), ring.dir(0)).unwrap();
-    let started = Command::new(ring.dir(0).join("dkcd")).args(["start", "--dir"]).arg(ring.dir(0)).status();
-    assert!(started.unwrap().success());
+    let mut returned = Command::new(ring.dir(0).join("dkcd"));
+    let mut returned =
+        returned.args(["run", "--dir"]).arg(ring.dir(0)).stderr(Stdio::null()).spawn().unwrap();
+    // Until its parent has waited for it, the process still exists.
+    let ended = std::thread::spawn(move || returned.wait());
     let advice = "check host 127.0.0.1 --fix";
     wait_for("the old server", LIMIT, || loopback.ok("status").contains(advice).then_some(()));
     assert!(!loopback.run("status -n c0 --quiet").status.success());
     loopback.dkc(&format!("{advice} --yes"));
     loopback.dkc("status").ok().never_says("old cluster");
+    ended.join().unwrap().unwrap();
     assert!(ring.started_again(0).1.contains("removed"));
 }

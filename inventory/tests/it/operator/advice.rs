@@ -136,6 +136,9 @@ fn command_in(world: &World, args: &[&str], refused: &str) -> Option<String> {
         let flags = args[at + 1..].join(" ");
         return (!refused.contains(&flags)).then(|| format!("{refused} {flags}"));
     }
+    if matches!(args, ["check", "host", _, "--fix"]) {
+        return Some("check --fix".into());
+    }
     if args == ["deploy"] {
         return Some("deploy".into());
     }

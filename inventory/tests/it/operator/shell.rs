@@ -261,12 +261,15 @@ impl World {
                 let request = LaunchRequest::new(operation, cluster, base, program, authorities);
                 planning::launch(inventory, observed, &request)
             }
-            "check" => Ok(planning::remove_leftovers(
-                inventory,
-                observed,
-                &operation,
-                &self.hosts.keys().cloned().collect(),
-            )),
+            "check" => {
+                let hosts = self.hosts.keys().cloned().collect();
+                let fence = planning::fence_removed(inventory, observed, &operation, &hosts);
+                Ok(if fence.is_empty() {
+                    planning::remove_leftovers(inventory, observed, &operation, &hosts)
+                } else {
+                    fence
+                })
+            }
             "tls" => {
                 let request =
                     RotateRequest { operation, cluster, authorities: authorities(), ca: command.has("--ca") };
