@@ -20,9 +20,6 @@ use super::replace_keys::Replacer;
 use super::saved_versions::{KeyNumbers, KeyState, SavedVersions};
 use super::servers::Servers;
 
-/// A key that expires within this time and is gone has probably expired. Any other key was deleted.
-const EXPIRES_SOON_MS: u64 = 3_600_000;
-
 impl Servers<'_> {
     pub async fn save_replaced(
         &self,
@@ -58,8 +55,9 @@ impl Servers<'_> {
             let may_be_evicted = evicting.contains(&namespace);
             let expiring = self.save_keys(namespace, &keys, &mut writer).await?;
             let state = |(key, version): (&Blob, u64)| {
-                let may_vanish = may_be_evicted || expiring.contains(&key.to_bytes().ok().map(Vec::from));
-                if may_vanish { KeyState::SavedOrAbsent(version) } else { KeyState::Saved(version) }
+                let expiry = expiring.get(&key.to_bytes().ok().map(Vec::from)).copied();
+                let vanishes_at_ms = if may_be_evicted { 0 } else { expiry.unwrap_or(u64::MAX) };
+                KeyState::Saved { version, vanishes_at_ms }
             };
             versions.write(saved as u64, &Vec::from_iter(keys.iter().zip(present).map(state)))?;
             saved += keys.len();
@@ -76,22 +74,20 @@ impl Servers<'_> {
         Ok(unfinished.finish(&Manifest { chunks, ..manifest })?)
     }
 
-    /// Writes the present value of each key, or a tombstone if it does not exist. Returns the keys that
-    /// may expire during the restore.
+    /// Writes the present value of each key, or a tombstone if it does not exist. Returns the times at
+    /// which keys expire. That time is 0 for a hash whose fields expire.
     async fn save_keys(
         &self,
         namespace: Namespace,
         keys: &[Blob],
         to: &mut TabletWriter<'_>,
-    ) -> Result<BTreeSet<Option<Vec<u8>>>, StepError> {
-        let (mut present, mut expiring) = (BTreeSet::new(), BTreeSet::new());
-        let soon_ms = dkc_platform::clock::now_ms() + EXPIRES_SOON_MS;
-        let expires_soon =
-            |it: &&ExportedRecord| it.expires_at_ms.map_or(it.expires(), |at_ms| at_ms < soon_ms);
+    ) -> Result<BTreeMap<Option<Vec<u8>>, u64>, StepError> {
+        let (mut present, mut expiring) = (BTreeSet::new(), BTreeMap::new());
         self.export_keys(&namespace, keys, |page| {
-            expiring.extend(
-                page.records.iter().filter(expires_soon).map(|it| it.key.to_bytes().ok().map(Vec::from)),
-            );
+            for record in page.records.iter().filter(|record| record.expires()) {
+                let key = record.key.to_bytes().ok().map(Vec::from);
+                expiring.entry(key).or_insert(record.expires_at_ms.unwrap_or(0));
+            }
             present.extend(page.records.iter().map(|record| record.key.to_bytes().ok()));
             Ok(to.take(page)?)
         })
@@ -220,7 +216,7 @@ impl Servers<'_> {
             if states[place].allows(versions[place])
                 && size_in(reply).map_err(StepError::Refused)? > sizes[place]
             {
-                states[place] = KeyState::SavedOrAbsent(versions[place]);
+                states[place] = KeyState::saved_or_absent(versions[place]);
                 larger.push((&records[place].key, versions[place]));
             }
         }

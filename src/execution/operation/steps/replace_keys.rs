@@ -83,7 +83,7 @@ impl<'s, 'a> Replacer<'s, 'a> {
         for (place, key) in keys.iter_mut().enumerate() {
             let head = &key.records[0];
             if key.state == KeyState::Begun && recreated.contains(&head.key) {
-                key.state = KeyState::Saved(0);
+                key.state = KeyState::ABSENT;
             }
             match key.state {
                 KeyState::Begun if !is_open || place + 1 < count => key.state = KeyState::Done,
@@ -118,13 +118,12 @@ impl<'s, 'a> Replacer<'s, 'a> {
                 let key = &mut keys[*place];
                 if key.state.allows(version) {
                     let (command, written) = self.first_write(namespace, &key.records[0], version)?;
-                    let may_be_absent = written == 0
-                        || self.wanted.has_expired(key.records[0].expires_at_ms)
-                        || !matches!(key.state, KeyState::Saved(_));
-                    key.state = if may_be_absent {
-                        KeyState::SavedOrAbsent(version)
-                    } else {
-                        KeyState::Saved(version)
+                    let is_deleted = written == 0 || self.wanted.has_expired(key.records[0].expires_at_ms);
+                    key.state = match key.state {
+                        KeyState::Saved { vanishes_at_ms, .. } if !is_deleted => {
+                            KeyState::Saved { version, vanishes_at_ms }
+                        }
+                        _ => KeyState::saved_or_absent(version),
                     };
                     sent.push((*place, written));
                     commands.push(command);

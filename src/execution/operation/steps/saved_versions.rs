@@ -1,8 +1,8 @@
 //! Remembers, for each key of a live restore, the version that its undo backup has saved.
 //!
-//! The versions are in a file in the journal's directory, so that `resume` can read them. The file has one
-//! big-endian u64 for each key, in the order of the backup. When the restore begins or finishes a key, it
-//! replaces that key's version with a marker.
+//! The versions are in a file in the journal's directory, so that `resume` can read them. For each key, in
+//! the order of the backup, it has a version and an expiry time as big-endian u64. When the restore begins or
+//! finishes a key, it replaces that key's version with a marker.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -11,6 +11,7 @@ use std::path::PathBuf;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{Blob, ExportedRecord};
+use dkc_platform::clock::now_ms;
 use dkc_platform::durable_file::{self, PRIVATE_MODE};
 
 use super::StepError;
@@ -19,35 +20,45 @@ use crate::local::store::journal_dir_for;
 
 const BEGUN: u64 = u64::MAX - 1;
 const DONE: u64 = u64::MAX;
-/// Added to the version of [`KeyState::SavedOrAbsent`].
-const OR_ABSENT: u64 = 1 << 63;
+const KEY_BYTES: usize = 16;
+/// The servers' clocks may be this far ahead of this machine's.
+const CLOCK_DIFFERENCE_MS: u64 = 1000;
 const PAGE_KEYS: usize = 65_536;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyState {
-    /// The undo has the value of this version. It is 0 for an absent key.
-    Saved(u64),
-    /// Like `Saved`, but the key may be gone without an application's delete: it expires soon, a quota may
-    /// evict it, or the restore has sent a delete.
-    SavedOrAbsent(u64),
+    /// The undo has the value of this version, which is 0 for an absent key. From `vanishes_at_ms` on, the
+    /// key may be gone without an application's delete: it expires, a quota evicts it, or the restore deletes
+    /// it.
+    Saved {
+        version: u64,
+        vanishes_at_ms: u64,
+    },
     /// The restore has replaced the saved value with a part of its own.
     Begun,
     Done,
 }
 
 impl KeyState {
+    pub const ABSENT: KeyState = KeyState::saved_or_absent(0);
+
+    pub const fn saved_or_absent(version: u64) -> KeyState {
+        KeyState::Saved { version, vanishes_at_ms: 0 }
+    }
+
     /// Returns whether the restore may replace the key at this version, which is 0 for an absent key.
     pub fn allows(self, present: u64) -> bool {
         match self {
-            KeyState::Saved(version) => present == version,
-            KeyState::SavedOrAbsent(version) => present == version || present == 0,
+            KeyState::Saved { version, vanishes_at_ms } => {
+                present == version || (present == 0 && vanishes_at_ms <= now_ms() + CLOCK_DIFFERENCE_MS)
+            }
             KeyState::Begun => true,
             KeyState::Done => false,
         }
     }
 
     pub fn is_saved(self) -> bool {
-        matches!(self, KeyState::Saved(_) | KeyState::SavedOrAbsent(_))
+        matches!(self, KeyState::Saved { .. })
     }
 }
 
@@ -73,11 +84,12 @@ impl SavedVersions {
         let path = SavedVersions::path(servers);
         let file = OpenOptions::new().read(true).write(true).open(&path);
         let versions = SavedVersions { file: file.map_err(|error| failure(&path, &error))?, path };
-        let keys = versions.file.metadata().map_err(|error| failure(&versions.path, &error))?.len() / 8;
+        let keys = versions.file.metadata().map_err(|error| failure(&versions.path, &error))?.len()
+            / KEY_BYTES as u64;
         for first in (0..keys).step_by(PAGE_KEYS) {
             let states = versions.read(first, PAGE_KEYS.min((keys - first) as usize))?;
             for (number, _) in (first..).zip(states).filter(|(_, state)| *state == KeyState::Begun) {
-                versions.write(number, &[KeyState::Saved(0)])?;
+                versions.write(number, &[KeyState::ABSENT])?;
             }
         }
         Ok(versions)
@@ -85,26 +97,26 @@ impl SavedVersions {
 
     /// Returns the states of `count` keys, beginning with the key of the number `first`.
     pub fn read(&self, first: u64, count: usize) -> Result<Vec<KeyState>, StepError> {
-        let mut bytes = vec![0; 8 * count];
-        self.file.read_exact_at(&mut bytes, 8 * first).map_err(|error| failure(&self.path, &error))?;
-        let state = |bytes: &[u8; 8]| match u64::from_be_bytes(*bytes) {
+        let mut bytes = vec![0; KEY_BYTES * count];
+        self.file
+            .read_exact_at(&mut bytes, KEY_BYTES as u64 * first)
+            .map_err(|error| failure(&self.path, &error))?;
+        let state = |&[version, time]: &[[u8; 8]; 2]| match u64::from_be_bytes(version) {
             BEGUN => KeyState::Begun,
             DONE => KeyState::Done,
-            version @ OR_ABSENT.. => KeyState::SavedOrAbsent(version - OR_ABSENT),
-            version => KeyState::Saved(version),
+            version => KeyState::Saved { version, vanishes_at_ms: u64::from_be_bytes(time) },
         };
-        Ok(bytes.as_chunks().0.iter().map(state).collect())
+        Ok(bytes.as_chunks().0.as_chunks().0.iter().map(state).collect())
     }
 
     pub fn write(&self, first: u64, states: &[KeyState]) -> Result<(), StepError> {
-        let number = |state: &KeyState| match state {
-            KeyState::Saved(version) => *version,
-            KeyState::SavedOrAbsent(version) => version | OR_ABSENT,
-            KeyState::Begun => BEGUN,
-            KeyState::Done => DONE,
+        let numbers = |state: &KeyState| match *state {
+            KeyState::Saved { version, vanishes_at_ms } => [version, vanishes_at_ms],
+            KeyState::Begun => [BEGUN, 0],
+            KeyState::Done => [DONE, 0],
         };
-        let bytes: Vec<u8> = states.iter().map(number).flat_map(u64::to_be_bytes).collect();
-        self.file.write_all_at(&bytes, 8 * first).map_err(|error| failure(&self.path, &error))
+        let bytes: Vec<u8> = states.iter().flat_map(numbers).flat_map(u64::to_be_bytes).collect();
+        self.file.write_all_at(&bytes, KEY_BYTES as u64 * first).map_err(|error| failure(&self.path, &error))
     }
 
     pub fn sync(&self) -> Result<(), StepError> {
@@ -150,5 +162,17 @@ impl KeyNumbers {
     /// Returns whether the record belongs to the last key so far.
     pub fn is_last(&self, namespace: &Namespace, record: &ExportedRecord) -> bool {
         self.previous.as_ref().is_some_and(|(name, key)| name == namespace && *key == record.key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_absent_key_counts_as_deleted_until_its_expiry() {
+        let saved = |vanishes_at_ms| KeyState::Saved { version: 7, vanishes_at_ms };
+        assert_eq!([7, 8, 0].map(|present| saved(now_ms() + 600_000).allows(present)), [true, false, false]);
+        assert_eq!([7, 8, 0].map(|present| saved(now_ms()).allows(present)), [true, false, true]);
     }
 }
