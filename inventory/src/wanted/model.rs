@@ -350,11 +350,6 @@ impl Inventory {
         entry.removed.iter().filter(is_old).map(|it| NodeName::Server(cluster.clone(), it.number)).collect()
     }
 
-    /// Returns whether one of [`Self::old_servers_of`] is on this host.
-    pub fn has_old_server(&self, host: &HostAddress) -> bool {
-        self.clusters.keys().any(|name| self.hosts_of(self.old_servers_of(name)).contains(host))
-    }
-
     /// Returns the hosts of a cluster's nodes and of its old servers, which may return.
     pub fn watched_hosts(&self, cluster: &ClusterName) -> std::collections::BTreeSet<HostAddress> {
         self.hosts_of([self.nodes_of(cluster), self.old_servers_of(cluster)].concat())

@@ -67,7 +67,7 @@ impl<'a> Answers<'a> {
         self.all.lock().insert(address.clone(), Answer { view, at: Instant::now(), is_doubtful: false });
     }
 
-    /// Asks the servers again and again, so that the detector learns of a host that has just died.
+    /// Asks the servers repeatedly, so that the detector learns of a host that has just died.
     pub async fn keep_current(&self) {
         loop {
             sleep(AGE_MAX / 2).await;
@@ -121,17 +121,14 @@ impl<'a> Answers<'a> {
         join_limited(WIDTH, each).await;
     }
 
-    /// Replaces the servers' answers in `facts`. Returns `None` if the host does not answer.
+    /// Replaces the servers' answers in `facts`. Returns `None` if one of them does not answer.
     async fn ask_again(&self, address: &HostAddress, facts: &mut HostFacts) -> Option<()> {
         let (host, root) = (open(self.world, self.inventory, address).await.ok()?, facts.root.clone());
         let dir = |node: &NodeName| {
             if self.inventory.is_ring_view() { node.to_string() } else { node_dir(&root, node) }
         };
         for (node, view) in facts.nodes.iter_mut().filter(|(_, view)| reports_on_peers(view)) {
-            // A server that has ended meanwhile keeps its answer. Its peers now report it as down.
-            if let Ok(control) = host.control(&dir(node)).await {
-                self.daemons.query_with(control, view).await;
-            }
+            self.daemons.query_with(host.control(&dir(node)).await.ok()?, view).await?;
         }
         Some(())
     }

@@ -1,8 +1,8 @@
 //! Stops waiting early for a host that is down.
 //!
 //! *Invariant:* a host is given up only if its sshd did not send a banner in time. In addition, every server
-//! that reports on it must say DOWN, or the port must have answered this machine before. A server that is
-//! partitioned from the cluster, but reachable from this machine, is therefore still shown.
+//! that reports on it must say DOWN, or ssh must connect directly to a port that stays silent. A server that
+//! is partitioned from the cluster, but reachable from this machine, is therefore still shown.
 //!
 //! *Invariant:* no host is given up while a login waits for the operator's answer.
 
@@ -15,10 +15,10 @@ use dkc_inventory::observed::{HostFacts, HostView, Silence};
 use dkc_platform::retry::Retry;
 use tokio::sync::watch;
 
-use crate::hosts::world::{SshPortState, World, knock, master};
+use crate::hosts::world::{SshPortState, World, connects_directly, knock, master};
 
-/// A host whose SSH port has closed is given up after this many times the limit, whatever the servers say.
-const LIMITS_WITHOUT_REPORTS: u32 = 3;
+/// The second probe of an SSH port takes this many times the limit. It decides whatever the servers say.
+const SECOND_PROBE_LIMITS: u32 = 2;
 
 /// For each host that has answered, whether its servers consider some server of each host UP.
 type Reports = BTreeMap<HostAddress, BTreeMap<HostAddress, bool>>;
@@ -58,6 +58,8 @@ impl DownHostDetector {
         (address, host): (&HostAddress, &model::Host),
         limit: Duration,
     ) -> HostView {
+        let details = world.details_of(address).valid_for(host);
+        let target = details.ssh_address.as_ref().unwrap_or(address);
         let door = if inventory.is_ring_view() {
             // A backup node uses no SSH.
             tokio::time::sleep(limit).await;
@@ -65,26 +67,23 @@ impl DownHostDetector {
         } else if host.local {
             SshPortState::Speaks
         } else {
-            let details = world.details_of(address).valid_for(host);
-            knock(details.ssh_address.as_ref().unwrap_or(address), host.port, limit).await
+            knock(target, host.port, limit).await
         };
         if door == SshPortState::Speaks {
-            world.direct_hosts.lock().insert(address.clone());
             std::future::pending::<()>().await;
         }
+        let stays_silent = async {
+            !inventory.is_ring_view()
+                && connects_directly(target, host).await
+                && knock(target, host.port, limit * SECOND_PROBE_LIMITS).await != SshPortState::Speaks
+        };
         let mut reports = self.0.subscribe();
-        let has_closed = door == SshPortState::Shut && world.direct_hosts.lock().contains(address);
-        let has_only_old_servers =
-            inventory.nodes_on(address).is_empty() && inventory.has_old_server(address);
         let message = tokio::select! {
             biased;
             Ok(_) = reports.wait_for(|reports| is_reported_up(reports, address) == Some(false)) => {
                 format!("the ring has it DOWN, no reply in {} ms", limit.as_millis())
             }
-            () = std::future::ready(()), if has_only_old_servers => "its ssh port does not answer".into(),
-            () = tokio::time::sleep(limit * (LIMITS_WITHOUT_REPORTS - 1)), if has_closed => {
-                "its ssh port has stopped answering".into()
-            }
+            true = stays_silent => "its ssh port does not answer".into(),
         };
         Retry::unlimited(limit).until(|| !world.is_somebody_asked()).await;
         if door == SshPortState::Silent {
@@ -112,8 +111,9 @@ mod tests {
         detector.0.send_modify(|reports| drop(reports.insert(host(reporter), report)));
     }
 
+    /// ssh would connect to the alias, so the port says nothing about the host.
     async fn given_up(detector: &DownHostDetector, world: &World, port: u16) -> HostView {
-        let entry = model::Host { port, ..model::Host::with_defaults() };
+        let entry = model::Host { port, ssh_alias: Some(host("elsewhere")), ..model::Host::with_defaults() };
         detector.given_up(world, &Inventory::empty(), (&host("127.0.0.1"), &entry), LIMIT).await
     }
 
@@ -131,8 +131,10 @@ mod tests {
         report(&lost, "a", false);
         assert!(is_given_up_within(timeout).await);
         report(&lost, "a", true);
-        world.direct_hosts.lock().insert(host("127.0.0.1"));
-        assert!(is_given_up_within(timeout).await);
+        let (inventory, direct) =
+            (Inventory::empty(), model::Host { port: 1, ..model::Host::with_defaults() });
+        let view = lost.given_up(&world, &inventory, (&host("127.0.0.1"), &direct), LIMIT).await;
+        assert!(matches!(view, HostView::Silent { kind: Silence::Timeout, .. }), "{view:?}");
     }
 
     #[tokio::test]

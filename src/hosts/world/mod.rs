@@ -244,6 +244,13 @@ pub enum SshPortState {
     Speaks,
 }
 
+/// Returns whether ssh connects to this address itself, and not through a jump host or to another name.
+pub async fn connects_directly(address: &HostAddress, host: &model::Host) -> bool {
+    let name = host.ssh_alias.as_ref().unwrap_or(address).as_str();
+    let own = jump::SshConfig::of(name, Some(&host.user), Some(host.port)).await;
+    !own.has_jump_host() && !own.has_proxy_command && own.hostname.eq_ignore_ascii_case(address.as_str())
+}
+
 /// Probes a host's SSH port. Connecting and waiting for the banner may each take `limit`. The result `Shut`
 /// is always returned only after the full `limit`.
 pub async fn knock(address: &HostAddress, port: u16, limit: Duration) -> SshPortState {
@@ -281,8 +288,6 @@ pub struct World {
     next_serial: AtomicU64,
     inventory_id: Mutex<String>,
     node_ports: Mutex<Option<Arc<NodePorts>>>,
-    /// The hosts whose SSH port has answered this machine directly, without a jump host.
-    pub(crate) direct_hosts: Mutex<std::collections::BTreeSet<HostAddress>>,
 }
 
 impl World {
@@ -294,7 +299,6 @@ impl World {
             next_serial: AtomicU64::new(0),
             inventory_id: Mutex::default(),
             node_ports: Mutex::default(),
-            direct_hosts: Mutex::default(),
         }
     }
 
