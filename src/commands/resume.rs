@@ -29,7 +29,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let Some((PastPlan { plan, done, .. }, (cluster, moved))) =
         resumed.zip(resumed.and_then(|it| layout::move_of(&it.plan)))
     else {
-        return operation::resume(session, &operation).await;
+        operation::resume(session, &operation).await?;
+        return match resumed.filter(|it| it.done.len() < it.plan.steps.len()) {
+            Some(it) => Box::pin(super::standby::finish_promotion(session, &it.plan)).await,
+            None => Ok(()),
+        };
     };
     let has_steps = done.len() < plan.steps.len();
     // An edit of the inventory, such as a higher quota, makes the plan stale. The servers continue the move

@@ -157,10 +157,33 @@ async fn promote(session: &mut Session, name: &ClusterName, is_forced: bool) -> 
     };
     let plan = planning::promote_standby(&inventory, &observed, &operation::begin(session), name, is_forced);
     let plan = plan.map_err(operation::refused("standby"))?;
-    let is_carried_out = !plan.is_empty() && !session.settings.dry_run;
+    let was_primary = plan.is_empty();
     operation::carry_out(session, plan, InventoryChanges::default()).await?;
-    match role_of(&inventory, &observed, name).filter(|_| is_carried_out) {
-        Some(role) => Box::pin(follow_promotion(session, (&role.partner, name), is_forced)).await,
+    let Some(StandbyStatus { partner, .. }) = role_of(&inventory, &observed, name) else { return Ok(()) };
+    // A standby with a continuous backup shows that an earlier promotion was interrupted.
+    let is_behind = inventory.recorded_backup_node(&partner).is_some_and(|node| node.settings.is_continuous);
+    if session.settings.dry_run || (was_primary && !is_behind) {
+        return Ok(());
+    }
+    Box::pin(follow_promotion(session, (&partner, name), is_forced)).await
+}
+
+/// Moves the backups and alerts after `resume` has completed a plan, if that plan is a promotion.
+pub(super) async fn finish_promotion(
+    session: &mut Session,
+    plan: &planning::Plan,
+) -> Result<(), CommandError> {
+    let promotion = plan.steps.iter().find_map(|step| match &step.action {
+        planning::Action::Cluster { endpoints, action: planning::ClusterAction::Promote { is_forced } } => {
+            Some((operation::cluster_at(endpoints)?, *is_forced))
+        }
+        _ => None,
+    });
+    let Some((name, is_forced)) = promotion.filter(|_| !session.settings.dry_run) else { return Ok(()) };
+    let name = &name;
+    let (inventory, observed) = operation::observe_cluster(session, "standby", name).await?;
+    match role_of(&inventory, &observed, name).filter(|own| own.role == ClusterRole::Primary) {
+        Some(own) => Box::pin(follow_promotion(session, (&own.partner, name), is_forced)).await,
         None => Ok(()),
     }
 }

@@ -70,6 +70,8 @@ pub(crate) struct NodeChange {
     wanted: Option<(BackupNode, Secrets)>,
     /// Whether the node's access to the place must be set up.
     needs_grant: bool,
+    /// Whether the command waits for the node's first backup, which may take hours.
+    pub(super) is_awaited: bool,
 }
 
 impl NodeChange {
@@ -95,7 +97,7 @@ impl NodeChange {
                 }
             }
         }
-        NodeChange { cluster: cluster.clone(), former, wanted: None, needs_grant: false }
+        NodeChange { cluster: cluster.clone(), former, wanted: None, needs_grant: false, is_awaited: true }
     }
 
     /// Prepares the change that a description makes. Returns `None` if it leaves the node as it is.
@@ -142,13 +144,17 @@ impl NodeChange {
             );
         }
         // An SSH key is not passed on, because it ends with the node that it was granted to.
-        let is_bucket =
-            matches!(BackupLocation::parse(&record.settings.to), Ok(BackupLocation::Bucket { .. }));
+        let bucket = match BackupLocation::parse(&record.settings.to) {
+            Ok(BackupLocation::Bucket { bucket, .. }) => Some(format!("s3://{bucket}")),
+            _ => None,
+        };
         let mut inherited = options.inherited.take().unwrap_or_default();
-        if !is_bucket {
+        if bucket.is_none() {
             inherited.environment.retain(|name, _| name == place::PROXY_VARIABLE);
             inherited = Secrets { files: Default::default(), prepared_for: None, ..inherited };
         }
+        // This shell's keys may allow much more than those of the former node.
+        let has_inherited_keys = known.is_none() && bucket.is_some() && inherited.prepared_for == bucket;
         let mut secrets = known.unwrap_or_else(|| inherited.clone());
         secrets.webhook = secrets.webhook.or(inherited.webhook);
         secrets.heartbeat = secrets.heartbeat.or(inherited.heartbeat);
@@ -188,7 +194,9 @@ impl NodeChange {
             || may_need_keys
             || on_host.is_none()
             || !former.is_some_and(is_same);
-        if is_new_access {
+        if has_inherited_keys {
+            edited.lines.push("the backup node gets the former node's keys for the bucket".to_owned());
+        } else if is_new_access {
             let lines =
                 place::prepare(session, &edited.inventory, &node, &to, &options.access, &mut secrets).await?;
             edited.lines.extend(lines);
@@ -233,6 +241,7 @@ impl NodeChange {
         let mut changes = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
         // An interrupted run may have installed the node without recording it.
         changes.deployed.extend(self.wanted.iter().map(|(record, _)| record.node()));
+        let revoked = operation::check_revocations(&plan);
         let Some(approved) = operation::approve(session, plan, changes).await? else { return Ok(()) };
         if let Some((record, secrets)) = &self.wanted {
             if self.needs_grant {
@@ -245,7 +254,7 @@ impl NodeChange {
             self.remember(session, &inventory, place, report).await;
         }
         Box::pin(operation::carry_out_approved(session, approved)).await?;
-        let released = self.release_former(session, &inventory, observed).await;
+        let released = self.release_former(session, &inventory, observed).await.and(revoked);
         session.store.prune_backup_secrets(cluster, self.wanted.as_ref().map(|(record, _)| record))?;
         let Some((record, _)) = &self.wanted else {
             session.ui.say(&format!("the backup node of {cluster} is removed, and its backups stay"));
@@ -256,6 +265,13 @@ impl NodeChange {
             let mut client =
                 proof::connect(session, &inventory, &node).await.map_err(operation::world_error)?;
             backup_node::start_over(&mut client).await.map_err(operation::world_error)?;
+        }
+        if !self.is_awaited {
+            session.ui.say(&format!(
+                "{} has begun the first backup of {cluster}; status shows the result",
+                node.spoken()
+            ));
+            return released;
         }
         let mut report = Report::default();
         let result = proof::wait(session, &inventory, record, &mut report).await;

@@ -209,7 +209,7 @@ pub(crate) fn complete_spec(
     inventory: &Inventory,
     spec: &mut ClusterSpec,
 ) -> Result<(), CommandError> {
-    let BackupSpec::On { settings, has_recipients, .. } = &mut spec.backup else { return Ok(()) };
+    let BackupSpec::On { host, settings, has_recipients } = &mut spec.backup else { return Ok(()) };
     let invalid = |cause: String| {
         CommandError::unchanged(&codes::SPEC_INVALID, "invalid backup section")
             .cause(cause)
@@ -222,19 +222,12 @@ pub(crate) fn complete_spec(
     } else {
         usual_recipients(session, inventory, &spec.cluster)?
     };
-    let is_new = inventory.recorded_backup_node(&spec.cluster).is_none_or(|it| it.settings.to != settings.to);
-    let place = BackupLocation::parse(&settings.to).map_err(invalid)?;
-    if is_new
-        && !*has_recipients
-        && settings.encrypt_to.is_empty()
-        && !matches!(place, BackupLocation::Directory(_))
-    {
-        settings.encrypt_to = encryption::recipients_for(session, &spec.cluster, &settings.to, &place)
-            .map_err(|error| {
-                error.next("in the backup section, list the keys in encrypt_to, or write encrypt_to: []")
-            })?;
+    if *has_recipients {
+        return Ok(());
     }
-    Ok(())
+    protect_new_place(session, inventory, (&spec.cluster, host), settings).map_err(|error| {
+        error.next("in the backup section, list the keys in encrypt_to, or write encrypt_to: []")
+    })
 }
 
 impl EnableArgs {
@@ -331,7 +324,7 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
     if !args.unencrypted {
         protect_new_place(session, &hosts.inventory, (&cluster, &host), &mut settings)?;
     }
-    set_up(session, &cluster, settings, (host, hosts), options).await
+    set_up(session, &cluster, settings, (host, hosts), options, true).await
 }
 
 /// Fills in the recipients if the node gets a new place and has none.
@@ -344,9 +337,7 @@ fn protect_new_place(
     let is_new =
         inventory.recorded_backup_node(cluster).is_none_or(|present| present.settings.to != settings.to);
     if is_new && settings.encrypt_to.is_empty() {
-        let edited = edit::set_backup_node(inventory, cluster, host, settings.clone(), &mut Uuid::new_v4)?;
-        let place = crate::commands::backup::places::of_backup_node(&edited.inventory, cluster);
-        let place = place.ok_or_else(|| CommandError::bug("no backup node is recorded"))?;
+        let place = crate::services::backup_node::place::on_host(inventory, host, &settings.to)?;
         settings.encrypt_to = encryption::recipients_for(session, cluster, &settings.to, &place)?;
     }
     Ok(())
@@ -359,6 +350,7 @@ async fn set_up(
     settings: Settings,
     (host, hosts): (HostAddress, EditOutcome),
     options: SecretOptions,
+    is_awaited: bool,
 ) -> Result<(), CommandError> {
     let (inventory, cluster) = (hosts.before.clone(), cluster.clone());
     let node = edit::set_backup_node(&hosts.inventory, &cluster, &host, settings, &mut Uuid::new_v4)?;
@@ -395,7 +387,9 @@ async fn set_up(
     };
     // The refusals of the cluster and its hosts come before any contact with the place.
     plan_for(&edited)?;
-    let change = NodeChange::prepare(session, &cluster, &inventory, &mut edited, &observed, options).await?;
+    let mut change =
+        NodeChange::prepare(session, &cluster, &inventory, &mut edited, &observed, options).await?;
+    change.is_awaited = is_awaited;
     let mut plan = plan_for(&edited)?;
     plan.impact.extend(edited.lines.iter().cloned());
     plan.undo = match inventory.recorded_backup_node(&cluster) {

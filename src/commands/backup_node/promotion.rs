@@ -21,7 +21,7 @@ pub(crate) async fn follow_promotion(
     let Some(former) = session.inventory()?.recorded_backup_node(old) else { return Ok(()) };
     // The operator has confirmed a plan that announces these steps.
     let given = (std::mem::replace(&mut session.settings.yes, true), session.settings.confirm.take());
-    let mut outcome = set_up_like(session, &former, new).await.map_err(|error| {
+    let mut outcome = set_up_like(session, &former, new, is_old_lost).await.map_err(|error| {
         let options = options_for(&former.settings);
         error
             .now(format!("{new} is the primary, but its backups and alerts are not proved"))
@@ -45,6 +45,7 @@ async fn set_up_like(
     session: &mut Session,
     former: &BackupNode,
     new: &ClusterName,
+    is_old_lost: bool,
 ) -> Result<(), CommandError> {
     let (inventory, node) = (session.inventory()?, former.node());
     let old_host = inventory.host_of(&node);
@@ -72,5 +73,6 @@ async fn set_up_like(
         Settings { is_continuous: settings.is_continuous || former.settings.is_continuous, ..settings };
     let options = SecretOptions { inherited, ..SecretOptions::default() };
     let hosts = EditOutcome::nothing(&session.inventory()?);
-    Box::pin(set_up(session, new, settings, (host, hosts), options)).await
+    // A failover must not wait for a backup. Otherwise the old node stays until the new one works.
+    Box::pin(set_up(session, new, settings, (host, hosts), options, !is_old_lost)).await
 }

@@ -63,7 +63,8 @@ pub(crate) async fn carry_out_with(
         let (inventory, observed) = super::observe_cluster(session, &plan.command, cluster).await?;
         check(&inventory, &observed)?;
     }
-    carry_out_approved(session, approved).await
+    let revoked = check_revocations(plan);
+    carry_out_approved(session, approved).await.and(revoked)
 }
 
 /// A plan that the operator has confirmed, with the state before the question.
@@ -145,11 +146,15 @@ pub(crate) async fn carry_out_approved(
         to_result(&plan, &report, is_resumable(session, &plan))?;
         Box::pin(note_backups(session, &inventory, &plan)).await;
     }
-    record_result(session, &plan, &record, &inventory, &held).await?;
+    record_result(session, &plan, &record, &inventory, &held).await
+}
+
+/// Returns the error with which a completed plan ends if it leaves an old credential valid.
+pub(crate) fn check_revocations(plan: &Plan) -> Result<(), CommandError> {
     if plan.open_revocations.is_empty() {
         return Ok(());
     }
-    Err(CommandError::new(&codes::STEP_FAILED, "the access to the partner cluster is not revoked")
+    Err(CommandError::new(&codes::STEP_FAILED, "an old credential is not revoked everywhere")
         .now("all steps of the plan are done")
         .next(plan.open_revocations.join("\n")))
 }
@@ -212,7 +217,8 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
             &crate::hosts::observe::observe(&session.world, &inventory, &scope).await,
         );
     }
-    record_result(session, &plan, &InventoryChanges::of_plan(&plan), &inventory, &held).await
+    record_result(session, &plan, &InventoryChanges::of_plan(&plan), &inventory, &held).await?;
+    check_revocations(&plan)
 }
 
 /// Refuses to resume a plan that would now lose a quorum, because other servers have failed since it was

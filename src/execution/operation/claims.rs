@@ -131,7 +131,7 @@ fn cluster_action_claims(action: &ClusterAction, endpoints: &[Endpoint]) -> Vec<
 }
 
 /// Returns the cluster of these servers. A server's directory has the server's name.
-pub(super) fn cluster_at(endpoints: &[Endpoint]) -> Option<ClusterName> {
+pub(crate) fn cluster_at(endpoints: &[Endpoint]) -> Option<ClusterName> {
     let node: NodeName = endpoints.first()?.dir.rsplit('/').next()?.parse().ok()?;
     Some(node.cluster().clone())
 }

@@ -35,8 +35,9 @@ use std::collections::BTreeSet;
 
 pub use activity::activity;
 pub(crate) use activity::{ask_running, call_running, figures_of};
-pub(crate) use carry_out::{approve, carry_out_approved, carry_out_with};
+pub(crate) use carry_out::{approve, carry_out_approved, carry_out_with, check_revocations};
 pub use carry_out::{carry_out, resume};
+pub(crate) use claims::cluster_at;
 pub(crate) use details::details;
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::model::{Inventory, NodeName};

@@ -18,7 +18,8 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
         return Ok(());
     }
     let (done, all) = (report.done.len(), plan.steps.len());
-    // A move that the servers have refused or aborted needs a new plan, and so do the changed keys of a restore.
+    // A move that the servers have refused or aborted needs a new plan, and so do the changed keys of a
+    // restore.
     let moving = layout::move_of(plan);
     let has_ended = report.failures.iter().any(|Failure { step, error, .. }| {
         matches!(error, StepError::Illegal(_))

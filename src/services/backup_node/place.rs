@@ -128,10 +128,18 @@ pub(crate) fn for_admin(
     node: &NodeName,
     to: &str,
 ) -> Result<BackupLocation, CommandError> {
-    let address = inventory.host_of(node).unwrap_or_else(this_machine);
-    Ok(match (parse(to)?, inventory.host(&address)) {
+    on_host(inventory, &inventory.host_of(node).unwrap_or_else(this_machine), to)
+}
+
+/// Like [`for_admin`], for a node that is going to run on this host.
+pub(crate) fn on_host(
+    inventory: &Inventory,
+    address: &dkc_base::ids::HostAddress,
+    to: &str,
+) -> Result<BackupLocation, CommandError> {
+    Ok(match (parse(to)?, inventory.host(address)) {
         (BackupLocation::Directory(path), Some(host)) if !host.local => BackupLocation::Host {
-            host: crate::execution::new_hosts::login_in_location(&address, &host),
+            host: crate::execution::new_hosts::login_in_location(address, &host),
             path,
         },
         (place, _) => place,
