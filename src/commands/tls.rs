@@ -9,7 +9,7 @@ use dkc_inventory::planning::{self, NamedSlave, Plan, RevokeRequest, RotateReque
 
 use super::deploy;
 use super::token::{anchors_pem, observe_cluster};
-use crate::errors::{CommandError, Exit, codes};
+use crate::errors::{CommandError, Exit, codes, remedy};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::partner::observe_pair;
 use crate::execution::session::Session;
@@ -26,7 +26,7 @@ use crate::words::syntax::{Mark, Syntax};
 /// are left.
 #[derive(Debug, clap::Subcommand)]
 #[command(
-    after_help = "EXAMPLES\n  tls show -n c0\n  tls show -n c0 -o json\n  tls show -n c0 --ca > c0.pem\n  tls rotate -n c0 --dry-run\n  tls rotate -n c0 --ca\n  tls revoke -n c0 --slave 0\n  tls revoke -n c0 --slave 1000000 --with-token"
+    after_help = "EXAMPLES\n  tls show -n c0\n  tls show -n c0 -o json\n  tls show -n c0 --ca > c0.pem\n  tls rotate -n c0 --overlap --dry-run\n  tls rotate -n c0 --ca\n  tls revoke -n c0 --slave 0\n  tls revoke -n c0 --slave 1000000 --with-token"
 )]
 #[command(add = syntax())]
 pub enum Args {
@@ -48,6 +48,10 @@ pub enum Args {
         /// one. This also works if the old one is lost
         #[arg(long)]
         ca: bool,
+        /// Keep the authority, so that applications need no new CA file. The servers' old keys then stay
+        /// valid
+        #[arg(long, conflicts_with = "ca")]
+        overlap: bool,
     },
     /// Revoke a slave's identity: every server disconnects it permanently
     #[command(add = Syntax::new().mark(Mark::Dangerous))]
@@ -93,7 +97,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     match args {
         Args::Show { of, ca: true } => show_authority(session, &of),
         Args::Show { of, ca: false } => show(session, &of).await,
-        Args::Rotate { of, ca } => rotate(session, &of, ca).await,
+        Args::Rotate { of, ca, overlap } => rotate(session, &of, ca, overlap).await,
         Args::Revoke { of, slave, with_token, keep_token } => {
             let cluster = session.cluster_name(of.name.as_ref())?;
             let (plan, _) = plan_revocation(session, cluster, slave, with_token, keep_token).await?;
@@ -135,7 +139,12 @@ fn add_row(listing: &mut Listing, row: &CertificateRow) {
         .add(row, &[("from", &day(row.from_s)), ("until", &day(row.until_s)), ("fingerprint", &fingerprint)]);
 }
 
-async fn rotate(session: &mut Session, cluster_args: &OptionalCluster, ca: bool) -> Result<(), CommandError> {
+async fn rotate(
+    session: &mut Session,
+    cluster_args: &OptionalCluster,
+    ca: bool,
+    overlap: bool,
+) -> Result<(), CommandError> {
     let (cluster, inventory, observed) = observe_cluster(session, cluster_args, "tls rotate").await?;
     let request = RotateRequest {
         operation: operation::begin(session),
@@ -144,6 +153,12 @@ async fn rotate(session: &mut Session, cluster_args: &OptionalCluster, ca: bool)
         ca,
     };
     let plan = planning::rotate(&inventory, &observed, &request).map_err(operation::refused("tls rotate"))?;
+    if !ca && !overlap {
+        return Err(CommandError::unchanged(&codes::REFUSED, "the servers' old keys would stay valid")
+            .cause("only a new authority ends them")
+            .next(remedy::add(&["--ca"], "add --ca; applications that use TLS then need the new CA file"))
+            .also(remedy::add(&["--overlap"], "if no key has leaked, add --overlap")));
+    }
     operation::carry_out(session, plan, InventoryChanges::default()).await
 }
 
@@ -193,7 +208,7 @@ pub async fn revoke_before_removal(session: &mut Session, slave: SlaveId) -> Res
         return Ok(());
     }
     let revoked = match plan_revocation(session, cluster.clone(), NamedSlave::Id(slave), false, true).await {
-        Ok((plan, _)) if plan.is_empty() => Ok(()),
+        Ok((plan, _)) if plan.is_empty() => operation::check_revocations(&plan),
         Ok((plan, is_serving)) => {
             let given = session.settings.yes;
             session.settings.yes |= !is_serving || !session.is_interactive;
@@ -206,8 +221,8 @@ pub async fn revoke_before_removal(session: &mut Session, slave: SlaveId) -> Res
     match revoked {
         Err(error) if error.exit == Exit::Interrupted || error.code == &codes::DECLINED => Err(error),
         Err(error) => Err(error
-            .now(format!("slave {slave} is not revoked, and stays registered"))
-            .also(format!("unregister slave --id {slave} --keep-serving     (its certificate stays valid)"))
+            .now(format!("slave {slave} is not revoked everywhere, and stays registered"))
+            .also(remedy::add(&["--keep-serving"], "to leave its certificate valid, add --keep-serving"))
             .also(format!("tls revoke -n {cluster} --slave {identity}     (once the cluster answers)"))),
         Ok(()) => Ok(()),
     }

@@ -55,7 +55,7 @@ pub enum Args {
         #[arg(long)]
         forget: bool,
         /// Do not revoke it, so that it keeps serving
-        #[arg(long, requires = "forget")]
+        #[arg(long)]
         keep_serving: bool,
     },
     /// Unregister a pair of a slave
@@ -84,6 +84,9 @@ struct ClusterOptions {
     /// Also unregister its slaves, and revoke their identities if the cluster is installed
     #[arg(long)]
     with_slaves: bool,
+    /// Do not revoke those slaves, for example because the cluster is gone
+    #[arg(long, requires = "with_slaves")]
+    keep_serving: bool,
 }
 
 fn syntax() -> Syntax {
@@ -98,7 +101,7 @@ pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Res
         Args::Host { hosts } => session.edit(|inventory| edit::unregister_hosts(inventory, &hosts)),
         Args::Cluster { of: NamedCluster { name }, forget } => {
             let request = UnregisterCluster { name, forget };
-            let with_slaves = added.get::<ClusterOptions>()?.with_slaves;
+            let ClusterOptions { with_slaves, keep_serving } = added.get()?;
             let remove = |inventory: &Inventory| -> Result<_, edit::EditError> {
                 let ids = if with_slaves { inventory.slaves_of(&request.name) } else { Vec::new() };
                 let mut edited = EditOutcome::nothing(inventory);
@@ -112,7 +115,8 @@ pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Res
             // As for a single slave, nothing is revoked unless the edit will succeed.
             let inventory = session.inventory()?;
             remove(&inventory)?;
-            for id in inventory.slaves_of(&request.name).into_iter().filter(|_| with_slaves) {
+            for id in inventory.slaves_of(&request.name).into_iter().filter(|_| with_slaves && !keep_serving)
+            {
                 tls::revoke_before_removal(session, id).await?;
             }
             session.edit(remove)?;

@@ -83,7 +83,7 @@ fn the_authority_of_a_lost_inventory_is_imported_and_the_cluster_grows() {
     assert_eq!(fs::read_to_string(authority.join("c0/ca.key")).expect("the key"), secret);
     assert!(loopback.ok(&import).contains("there already"));
     loopback.ok(&grow);
-    loopback.ok("tls rotate -n c0 --yes");
+    loopback.ok("tls rotate -n c0 --overlap --yes");
     let audit = fs::read_to_string(loopback.stage.inventory().join("audit.jsonl")).expect("the audit log");
     assert!(audit.contains("authority import") && !audit.contains("correct horse"), "{audit}");
 
@@ -104,7 +104,7 @@ fn the_authority_of_a_lost_inventory_is_imported_and_the_cluster_grows() {
     let output = loopback.ok(&format!("authority import --from {successor} --identity {mine}"));
     assert!(output.contains("so it is set aside"), "{output}");
     assert_eq!(fs::read_to_string(authority.join("c0/retired.key")).expect("the former key"), secret);
-    loopback.ok("tls rotate -n c0 --yes");
+    loopback.ok("tls rotate -n c0 --overlap --yes");
     loopback.ok("status cluster --short");
 }
 

@@ -88,7 +88,7 @@ fn an_old_inventory_is_completed_by_its_next_change(lab: &Lab) {
         lab.dkc(line).ok().never_says("lost its data");
     }
     assert_eq!(read(), old);
-    lab.dkc("tls rotate -n c0 --yes").ok().says("recorded the data directory of 2 hosts");
+    lab.dkc("tls rotate -n c0 --overlap --yes").ok().says("recorded the data directory of 2 hosts");
     assert_eq!(read(), complete);
 }
 

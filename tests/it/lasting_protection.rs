@@ -32,6 +32,11 @@ fn a_place_with_an_encrypted_backup_stays_encrypted() {
     assert!(std::fs::read(segment.path()).unwrap().windows(18).any(|it| it == b"age-encryption.org"));
     let plan = loopback.dkc(&format!("backup enable c0 --to {} --dry-run", place.display()));
     plan.ok().says("encrypting to the keys of");
+    let file = loopback.stage.state().join("c0.yaml");
+    let section = format!("backup:\n  host: 127.0.0.1\n  to: {}\n", place.display());
+    let described = loopback.dkc("export c0").ok().stdout.replace("backup: off\n", "");
+    std::fs::write(&file, described + &section).unwrap();
+    loopback.dkc(&format!("apply {} --dry-run", file.display())).ok().says("encrypting to the keys of");
 }
 
 #[test]
@@ -50,6 +55,11 @@ fn a_new_password_ends_the_old_ones_and_removing_one_needs_the_word() {
     set("");
     assert!(!earlier.iter().any(is_valid));
 
+    loopback.dkc("tls rotate -n c0 --yes").exits(4).says("old keys would stay valid");
+    let mut connected = Client::to(&port);
+    loopback.dkc("tls rotate -n c0 --overlap --yes").ok().says("for earlier certificates of slave 0");
+    assert_eq!(last(&mut connected, "set k v"), "OK");
+
     let modify = format!("modify pair --id 0 --listen 127.0.0.1:{port}");
     loopback.ok(&format!("{modify} --password"));
     loopback.ok("deploy --yes");
@@ -63,8 +73,8 @@ fn a_script_names_its_namespace_if_the_prompt_would_use_another() {
     let loopback = Loopback::running(1);
     loopback.ok("--yes -c 'data set k v; register slave -n c0 --host 127.0.0.1 --id 0'");
     let register = "register pair --id 0 --protocol redis --namespace shop --listen 127.0.0.1:6399";
-    loopback.dkc(register).exits(1).says("needs --one-slot or --spread");
+    loopback.dkc(register).exits(2).says("needs --one-slot or --spread");
     loopback.ok(&format!("{register} --one-slot"));
-    loopback.dkc("data set k w").exits(1).says("could mean {shop} or default");
+    loopback.dkc("data set k w").exits(2).says("could mean {shop} or default");
     loopback.dkc("-c 'use namespace default; data print k'").ok().says("\"v\"");
 }

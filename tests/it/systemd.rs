@@ -289,7 +289,7 @@ fn clusters_of_one_host_run_as_users_who_cannot_read_each_others_keys() {
     assert_eq!(sudo_attempts(&lab), Vec::<String>::new(), "who keeps the nodes is known");
     lab.dkc("logs -n c0").ok().says("journalctl -u dkcd@c0-0.service").says("serving");
     a_slave_restarts_in_place_and_keeps_a_connection(&lab);
-    lab.dkc("tls rotate -n c1 --yes").ok();
+    lab.dkc("tls rotate -n c1 --overlap --yes").ok();
     lab.dkc("modify cluster -n c1 --config log_level=debug").ok();
     lab.dkc("deploy --yes").ok();
     lab.sh("h1", "ls /var/lib/dkc/receipts").ok().says("op-");

@@ -49,9 +49,9 @@ fn certificates_and_their_authority_are_replaced_while_an_application_writes_and
     wait_until_acknowledged(lab, 50);
     let first = fingerprints(lab.dkc(SHOW));
     lab.dkc("tls show -n c0").ok().says("HOLDER").says("c0-slave0").says("authority");
-    lab.dkc("tls rotate -n c0 --dry-run").ok().says("issue a slave certificate into");
+    lab.dkc("tls rotate -n c0 --overlap --dry-run").ok().says("issue a slave certificate into");
     assert_eq!(fingerprints(lab.dkc(SHOW)), first, "a dry run changes nothing");
-    lab.dkc("tls rotate -n c0 --yes").ok();
+    lab.dkc("tls rotate -n c0 --overlap --yes").ok();
     let second = fingerprints(lab.dkc(SHOW));
     all_differ(&first, &second, 1);
     assert_eq!(first[0], second[0], "the authority stays");

@@ -229,8 +229,8 @@ pub struct Plan {
     /// Whether the operator has accepted the loss of a quorum. Plans of releases up to 0.4.0 do not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) allows_no_quorum: Option<bool>,
-    /// The commands that must follow before a revocation is complete. With any, the operation ends in failure.
-    #[serde(skip)]
+    /// The commands that must follow before a revocation is complete. With any, the operation fails.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub open_revocations: Vec<String>,
 }
 

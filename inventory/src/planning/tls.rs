@@ -137,6 +137,9 @@ pub fn rotate(
     if request.ca {
         plan.impact.extend(disconnection_impact(inventory, observed, name));
     }
+    if !request.ca {
+        note_remaining_access(&mut plan, (inventory, observed), name, &installed);
+    }
     let known = tokens(inventory, observed, name).into_iter().flat_map(|view| view.tokens);
     let known = known.filter(|token| !is_link(NodeUuid(token.id.0)));
     for token in known.filter(|token| request.ca && token.is_reusable() && token.end.is_none()) {
@@ -147,10 +150,31 @@ pub fn rotate(
         format!("run again: tls rotate -n {name} --ca   (another new authority)")
     } else {
         format!(
-            "not needed; the servers' old certificates stay valid for up to {LEAF_DAYS} days, unless you add --ca"
+            "not needed; a copy of a server's old keys stays valid for {LEAF_DAYS} days or more, unless you add --ca"
         )
     };
     plan.check(inventory, observed)
+}
+
+/// Names the slaves' old certificates that a rotation under the same authority cannot revoke.
+fn note_remaining_access(
+    plan: &mut Plan,
+    (inventory, observed): (&Inventory, &ObservedState),
+    name: &ClusterName,
+    installed: &[ObservedNode<'_>],
+) {
+    if installed.iter().all(|place| place.node.is_server()) || !inventory.is_bootstrapped(name) {
+        return;
+    }
+    let Some(ring) = RingFacts::of(inventory, observed, name) else {
+        return plan.impact.push("no server answers, so the slaves' old certificates stay valid too".into());
+    };
+    plan.impact.extend(ring.standby().map(|pair| {
+        format!(
+            "the slaves' certificates for {} end when you renew the link: help standby create",
+            pair.partner
+        )
+    }));
 }
 
 /// Refuses a node that runs the first release. That program reads its key from a separate file, where it
@@ -171,7 +195,7 @@ fn rotation_impact(
             "nodes replace their connections, and then close those that use the old authority".into(),
         ]
     } else {
-        vec!["no connection is closed; new ones use the new certificates".into()]
+        vec!["applications stay connected, while slaves replace their connections to the servers".into()]
     };
     let is_left = |node: &&NodeName| !installed.iter().any(|place| place.node == **node);
     let left: Vec<String> = nodes.iter().filter(is_left).map(|node| node.to_string()).collect();

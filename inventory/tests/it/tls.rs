@@ -58,7 +58,13 @@ fn leaf_certificates_are_issued_on_all_nodes_before_they_are_used() {
     let plan = planning::rotate(&inventory, &observed, &rotate_request(false)).unwrap();
     assert_eq!(steps(&plan), [issue(1), reload(2)].concat());
     assert_eq!(plan.danger, planning::Danger::Reversible);
-    assert_eq!(plan.impact, ["no connection is closed; new ones use the new certificates"]);
+    assert_eq!(
+        plan.impact,
+        [
+            "applications stay connected, while slaves replace their connections to the servers",
+            "no server answers, so the slaves' old certificates stay valid too"
+        ]
+    );
 
     // A stopped node reads its files when it starts. A node that is not installed gets its files from a
     // deploy.

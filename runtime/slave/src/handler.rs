@@ -62,9 +62,9 @@ impl Handler for Slave {
                 ControlRequest::Reload => config::reloaded(self.reload().await),
                 ControlRequest::ReloadCertificates => {
                     let reply = reloaded(self.certificates.reload());
-                    if self.has_other_namespaces() {
-                        self.router.reconnect().await;
-                    }
+                    // Servers go by the certificate from the handshake, which may be revoked next.
+                    self.update_granted();
+                    self.router.reconnect().await;
                     // Servers may have refused the previous certificate, so retry the failed connections now
                     // instead of after their backoff.
                     self.router.try_again().await;
@@ -146,7 +146,7 @@ impl Slave {
             // The new pairs may need a new certificate, which `dkc deploy` installs before the reload.
             self.certificates.reload().map_err(|error| ReloadError::Refused(error.to_string()))?;
         }
-        let has_other_namespaces = self.has_other_namespaces();
+        let has_other_namespaces = self.update_granted();
         let router = self.router.clone();
         let ready = async move {
             if has_other_namespaces {
@@ -165,9 +165,9 @@ impl Slave {
         Ok(reload.change)
     }
 
-    /// Returns whether the certificate's namespaces have changed since the last call. The caller must then
+    /// Takes over the certificate's namespaces, and returns whether they have changed. The caller must then
     /// reconnect, because servers check namespaces against the certificate from the handshake.
-    fn has_other_namespaces(&self) -> bool {
+    fn update_granted(&self) -> bool {
         let now = crate::granted_namespaces(&self.certificates);
         std::mem::replace(&mut *self.granted.lock(), now.clone()) != now
     }

@@ -1,7 +1,7 @@
 //! Decides what becomes of the earlier link tokens when the link with a partner cluster is renewed.
 //!
-//! The partner knows a cluster's slaves only by the link token through which they got their certificates. Once
-//! that token is revoked, the slaves that their own cluster still admits get new certificates from it.
+//! The partner knows a cluster's slaves only by the link token through which they got their certificates.
+//! Once that token is revoked, the slaves that their own cluster still admits get new certificates from it.
 
 use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Order;
@@ -29,21 +29,37 @@ fn valid_tokens(
     tokens
 }
 
-/// Appends the revocation of the token that `issuer` has given to `partner`, which a renewal replaces.
+/// Appends the revocation of the tokens that `issuer` has given to `partner`, which a renewal replaces.
 pub(super) fn revoke_replaced_token(
     plan: &mut Plan,
     (inventory, observed): (&Inventory, &ObservedState),
     (issuer, partner): (&ClusterName, &ClusterName),
     holder: &str,
 ) {
-    let Some(token) = valid_tokens(inventory, observed, issuer, partner).pop() else { return };
-    let revoke = ClusterAction::RevokeToken { id: token.id, by: holder.into() };
-    append_phase(plan, &endpoints(inventory, observed, issuer), revoke);
-    plan.impact.push(format!(
-        "the replaced token {} is revoked, so slaves of {partner} that have switched to {issuer} get errors for a \
-         few seconds; --overlap keeps it valid",
-        token.id
-    ));
+    let newest =
+        link_tokens(inventory, observed, issuer, partner).into_iter().max_by_key(|it| it.issued_at_ms);
+    let status = RingFacts::of(inventory, observed, issuer).and_then(|ring| ring.standby());
+    let was_promoted = status.is_some_and(|status| status.generation > 0);
+    for TokenView { id, .. } in valid_tokens(inventory, observed, issuer, partner) {
+        if was_promoted && newest.as_ref().is_some_and(|newest| newest.id != id) {
+            plan.impact.push(note_on_older_token(issuer, partner, id));
+            continue;
+        }
+        let revoke = ClusterAction::RevokeToken { id, by: holder.into() };
+        append_phase(plan, &endpoints(inventory, observed, issuer), revoke);
+        plan.impact.push(format!(
+            "the replaced token {id} is revoked, so slaves of {partner} that have switched to {issuer} get errors \
+             for a few seconds; --overlap keeps it valid"
+        ));
+    }
+}
+
+/// After a promotion, an older token may serve the slaves of an earlier cluster with the name of `holder`.
+fn note_on_older_token(issuer: &ClusterName, holder: &ClusterName, id: TokenId) -> String {
+    format!(
+        "an older link token stays valid, because slaves of an earlier {holder} may use it: \
+         token revoke -n {issuer} {id}"
+    )
 }
 
 /// Says that the token which `issuer` has given to `partner` outlives a renewal.
@@ -132,12 +148,8 @@ pub(in crate::planning) fn cut_off_from_partner(
     }
     let newest = links.iter().max_by_key(|token| token.issued_at_ms).map(|token| token.id);
     for id in links.iter().map(|token| token.id) {
-        // After a promotion, an older token may serve the slaves of an earlier cluster of the same name.
         if other.generation > 0 && Some(id) != newest {
-            plan.impact.push(format!(
-                "an older link token stays valid, because slaves of an earlier {cluster} may use it: \
-                 token revoke -n {partner} {id}"
-            ));
+            plan.impact.push(note_on_older_token(partner, cluster, id));
         } else {
             let revoke = ClusterAction::RevokeToken { id, by: holder.into() };
             append_phase(plan, &endpoints(inventory, observed, partner), revoke);
