@@ -132,7 +132,7 @@ fn an_export_matches_the_import_and_truncated_files_change_nothing() {
             "{output}"
         );
     }
-    assert_eq!(content(&exported(&loopback, "--namespace third")).len(), 0);
+    assert!(loopback.exits("data export -n c0 --namespace third", 1).contains("third has no keys"));
     assert!(loopback.exits("data import -n c0 /nonexistent", 1).contains("DKC-E0727"));
     a_killed_import_gives_the_same_result_when_repeated(&loopback, &from);
     transcripts::play(Path::new("tests/transcripts/running/data.dkc"), &loopback.stage);

@@ -162,10 +162,9 @@ async fn export_records(
     if records == 0 {
         check_empty_export(session, server, &args.prefix).await?;
     }
-    check_flags(redis.with_flags)?;
     check_complete(redis.lost, left_out)?;
     if other_parts.is_empty() {
-        return Ok(());
+        return check_flags(redis.with_flags);
     }
     let export = format!("data export -n {} --namespace {}", server.cluster, word(namespace.as_str()));
     Err(CommandError::new(&codes::DATA_REFUSED, format!("a part of namespace {namespace} is left out"))

@@ -56,9 +56,8 @@ pub async fn run(
     if report.keys == 0 {
         check_empty_export(session, server, prefix).await?;
     }
-    check_flags(report.with_flags)?;
     match report.without_field_expiry {
-        (0, _) => Ok(()),
+        (0, _) => check_flags(report.with_flags),
         (count, named) => {
             Err(CommandError::new(&codes::DATA_REFUSED, "hash fields are exported without their expiry")
                 .cause(format!("{}, such as {}", numbers::count(count, "key"), named.join(" ")))

@@ -125,8 +125,10 @@ pub async fn run(
         import_records(session, Import::new(server, &args, existing), &mut source, total, &place, pipe_room)
             .await;
     let mut evicted = if may_evict { count_evictions(session, server, before).await } else { None };
-    // The confirmation word has accepted them.
-    evicted.take_if(|_| session.settings.confirm.is_some()).inspect(|line| session.ui.warn(line));
+    // The eviction's word has accepted them.
+    evicted
+        .take_if(|_| session.settings.confirm.as_ref().is_some_and(|word| word.contains('@')))
+        .inspect(|line| session.ui.warn(line));
     source.warnings().iter().for_each(|warning| session.ui.warn(warning));
     let unreplaced = stored?;
     let unloaded = load_libraries(session, server, &args, &mut source).await;
