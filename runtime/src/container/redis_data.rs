@@ -72,6 +72,8 @@ impl RedisData {
         let mut reader = files.reader()?;
         let mut source = files.source(&mut *reader);
         source.count()?;
+        // Redis also starts with such a file, which a crash leaves behind.
+        files.truncation().inspect(|part| eprintln!("warning: leaves out {part}"));
         self.databases.extend(source.other_databases());
         let mut left_out = Vec::new();
         for (name, code) in source.take_libraries().iter() {

@@ -41,7 +41,12 @@ fn with_implied_serve(program: &clap::Command, mut arguments: Vec<OsString>) -> 
         Some(long) => !is_for_shell(long) || (OPTIONS_SHARED_WITH_REDIS.contains(&name) && !has_verb),
         None => first.ends_with(".conf"),
     };
-    if first == "redis-server" || first == "valkey-server" {
+    let is_server = |word: &OsString| {
+        ["redis-server", "valkey-server"].iter().any(|name| std::path::Path::new(word).ends_with(name))
+    };
+    if arguments.first().is_some_and(is_server) {
+        arguments.splice(..1, ["dkc".into(), "serve".into()]);
+    } else if arguments.get(1).is_some_and(is_server) {
         arguments[1] = "serve".into();
     } else if is_for_serve {
         arguments.insert(1, "serve".into());
@@ -122,6 +127,8 @@ mod tests {
         ] {
             assert_eq!(with_implied_serve(&program, words(typed)), words(want));
         }
+        let linked = ["/usr/bin/redis-server", "--port", "1"].map(OsString::from);
+        assert_eq!(with_implied_serve(&program, linked.into()), words("serve --port 1"));
     }
 
     #[test]
