@@ -154,6 +154,7 @@ const JAPANESE = new Map(
     "New listen address": "新しい待ち受けアドレス",
     "All keys in one slot (for scripts and job queues)":
       "全キーを 1 スロットに配置（スクリプトとジョブキュー用）",
+    "Keys spread over all servers (for much data)": "キーを全サーバーに分散（大量のデータ用）",
     Pair: "ペア",
     "List pairs": "ペア一覧",
     "Add a pair": "ペアを追加",
