@@ -12,7 +12,7 @@ const PAYLOAD_MAX_BYTES: usize = 1024 * 1024;
 const OUTER_READS_MAX: usize = 4;
 
 /// Returns how many of the first commands fit into one transaction.
-pub(super) fn count_fitting<'c>(commands: impl Iterator<Item = &'c Command>) -> usize {
+pub(crate) fn count_fitting<'c>(commands: impl Iterator<Item = &'c Command>) -> usize {
     let (mut operations, mut bytes, mut namespace) = (0, 0, None);
     let fits = |command: &&'c Command| {
         operations += command.operations().map_or(1, |all| all.all.len());
@@ -57,7 +57,7 @@ fn is_combinable(command: &Command) -> bool {
 }
 
 /// Returns the transaction for commands that [`count_fitting`] has accepted.
-pub(super) fn transaction(commands: &[&Command]) -> Command {
+pub(crate) fn transaction(commands: &[&Command]) -> Command {
     let mut all = Vec::with_capacity(commands.len());
     for command in commands {
         let (key, act) = match command {
@@ -86,14 +86,14 @@ pub(super) fn transaction(commands: &[&Command]) -> Command {
 }
 
 /// Returns a `GET` as an operation, which a run can log without an evaluation by the leader.
-pub(super) fn for_run(command: &Command) -> Command {
+pub(crate) fn for_run(command: &Command) -> Command {
     let Command::Read(Read::Get { key }) = command else { return command.clone() };
     let get = Operation { key: key.bytes.clone(), act: Act::String(StringAct::Get) };
     Command::Read(Read::Operations(Box::new(Operations::one(key.namespace.clone(), get))))
 }
 
 /// Returns the reply to `command`, given the reply to its form [`for_run`].
-pub(super) fn from_run(command: &Command, reply: Reply) -> Reply {
+pub(crate) fn from_run(command: &Command, reply: Reply) -> Reply {
     match (command, reply) {
         (Command::Read(Read::Get { .. }), Reply::Value(Value::Nil)) => Reply::NotFound,
         (_, reply) => reply,
@@ -102,7 +102,7 @@ pub(super) fn from_run(command: &Command, reply: Reply) -> Reply {
 
 /// Divides the reply to a [`transaction`] among its commands. Returns `None` if the transaction has had no
 /// effect, because it has met a limit that the commands may not meet one by one.
-pub(super) fn replies(commands: &[&Command], reply: Reply) -> Option<Vec<Reply>> {
+pub(crate) fn replies(commands: &[&Command], reply: Reply) -> Option<Vec<Reply>> {
     let Reply::Value(Value::Array(answers)) = reply else { return None };
     if answers.contains(&Value::Fault(Fault::AnswerTooLarge))
         && commands.iter().all(|command| matches!(command, Command::Read(_)))

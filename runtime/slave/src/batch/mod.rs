@@ -14,6 +14,7 @@
 //! *Invariant:* if a command depends on another command of the batch, both are in the same sequence or lane,
 //! and take effect in order. All other commands run concurrently.
 
+pub(crate) mod combined;
 mod division;
 mod order;
 mod sequence;

@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use dkc_kv::Command;
 use dkc_router::Router;
 
-use super::PipelineBatch;
 use super::order::{Role, may_publish_at_once};
-use crate::connection::combined;
+use super::{PipelineBatch, combined};
 use crate::protocol::Protocol;
 
 impl<P: Protocol> PipelineBatch<P> {

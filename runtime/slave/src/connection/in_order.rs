@@ -4,7 +4,7 @@
 //!
 //! | commands | in one tablet | in several tablets |
 //! |---|---|---|
-//! | up to the last write | a run | a transaction (`combined.rs`) |
+//! | up to the last write | a run | a transaction (`batch/combined.rs`) |
 //! | the reads after it | one frame of reads | a read-only transaction |
 //!
 //! In a one-slot namespace, writes and the reads of small values among them are one transaction instead.
@@ -25,10 +25,10 @@ use dkc_kv::{Command, Key, Operation, Operations};
 use dkc_router::{Call, Placement, RouteError};
 use dkc_tablet::transactions::spans_slots;
 
-use super::combined;
 use super::lanes::Execution;
 use super::large_replies::ValueReservation;
 use super::window::IN_FLIGHT_MAX_BYTES;
+use crate::batch::combined;
 use crate::protocol::{Outcome, Protocol};
 
 /// A transaction takes two rounds of replication, so writes are combined only if they would take more.

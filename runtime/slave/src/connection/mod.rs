@@ -6,7 +6,6 @@
 //! long (see `sending.rs`).
 
 mod backlog;
-pub(super) mod combined;
 mod fallback;
 mod in_order;
 mod interrupt;
