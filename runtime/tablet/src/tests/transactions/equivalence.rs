@@ -106,7 +106,13 @@ proptest! {
         commands in vec(select(COMMANDS.to_vec()), 1..12),
         delay_ms in prop_oneof![0..12_u64, 9_999..10_002_u64],
     ) {
-        let (start, part) = (start(value, expiry), transaction_of(commands));
+        let is_scan = |it: &Operation| matches!(it.act, Act::SortedSet(dkc_kv::operation::SortedSetAct::Scan { .. }));
+        let has_scan = commands.iter().any(is_scan);
+        let (mut start, part) = (start(value, expiry), transaction_of(commands));
+        if has_scan {
+            // In earlier formats, only a leader's evaluation orders the reply of `ZSCAN` by score.
+            super::terms::start(&mut start, dkc_kv::Capability::LargeElements);
+        }
         check_commit(&start, &part, delay_ms);
         check_abort(&start, &part);
     }

@@ -14,7 +14,7 @@ pub fn upgraded(lines: &str) -> Group {
     group
 }
 
-fn start(group: &mut Group, capability: Capability) {
+pub(super) fn start(group: &mut Group, capability: Capability) {
     group.tablet.start_with_next_batch(capability);
     let empty = Batch { now_ms: group.now_ms, epoch: 1, items: Vec::new() };
     let (_, changes) = group.tablet.apply(&group.rows, &empty).unwrap();
