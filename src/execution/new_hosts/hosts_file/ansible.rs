@@ -15,7 +15,6 @@ use crate::errors::CommandError;
 /// Limits the memory to 200 MiB, the output to 16 MiB or more, and the time. An inherited limit may be lower.
 const RUN: &str = r#"{ ulimit -d 204800; ulimit -f 32768; ulimit -t 20; } 2>/dev/null
 exec timeout 60 ansible-inventory --inventory "$1" --list"#;
-const LISTING_MAX_BYTES: usize = 16 << 20;
 const MESSAGE_MAX_BYTES: usize = 600;
 const NOT_FOUND: i32 = 127;
 
@@ -103,5 +102,9 @@ fn run(plugin: Plugin, text: &str, path: &Path) -> io::Result<(ExitStatus, Strin
     };
     let messages =
         read("messages", MESSAGE_MAX_BYTES)?.replace(&*file(copy).to_string_lossy(), &path.to_string_lossy());
-    Ok((status, read("listing", LISTING_MAX_BYTES)?, Vec::from_iter(messages.split_whitespace()).join(" ")))
+    Ok((
+        status,
+        read("listing", super::LISTING_MAX_BYTES)?,
+        Vec::from_iter(messages.split_whitespace()).join(" "),
+    ))
 }

@@ -24,11 +24,13 @@ use super::destination::Destination;
 use crate::errors::{CommandError, codes, remedy};
 
 const FILE_MAX_BYTES: usize = 1 << 20;
+/// The limit for the JSON of `ansible-inventory --list`.
+const LISTING_MAX_BYTES: usize = 16 << 20;
 
 /// Returns the hosts in the file. If `group` is given, returns only the hosts of that group.
 pub fn read_hosts_file(path: &Path, group: Option<&str>) -> Result<Vec<Destination>, CommandError> {
     let name = path.display();
-    let bytes = read_limited(path, FILE_MAX_BYTES).map_err(|error| {
+    let bytes = read_limited(path, LISTING_MAX_BYTES).map_err(|error| {
         CommandError::new(&codes::FILE_UNREADABLE, format!("cannot read {name}")).cause(error.to_string())
     })?;
     let invalid = |cause: String| {
@@ -69,8 +71,9 @@ fn read_limited(path: &Path, bytes_max: usize) -> std::io::Result<Vec<u8>> {
 }
 
 fn text_of(bytes: Vec<u8>) -> Result<String, String> {
-    if bytes.len() > FILE_MAX_BYTES {
-        return Err(format!("the file is larger than {} MiB", FILE_MAX_BYTES >> 20));
+    let bytes_max = if bytes.starts_with(b"{") { LISTING_MAX_BYTES } else { FILE_MAX_BYTES };
+    if bytes.len() > bytes_max {
+        return Err(format!("the file is larger than {} MiB", bytes_max >> 20));
     }
     let text = String::from_utf8(saved_text::plain(bytes)).map_err(|_| "it is not UTF-8 text")?;
     Ok(text.replace("\r\n", "\n").replace('\r', "\n").replace(saved_text::is_like_space, " "))

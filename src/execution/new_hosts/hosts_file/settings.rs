@@ -21,8 +21,8 @@ enum Setting {
 const HARMLESS_SSH_OPTIONS: &str = "-c -o stricthostkeychecking userknownhostsfile controlmaster controlpersist \
     controlpath serveraliveinterval serveralivecountmax forwardagent identitiesonly connecttimeout loglevel";
 
-/// Each setting with its explicit names, of which later ones take precedence as in Ansible. The last name does
-/// not count in an inventory, where it is meant for a playbook.
+/// Each setting with its explicit names, of which later ones take precedence as in Ansible. The last name
+/// does not count in an inventory, where it is meant for a playbook.
 const NAMES: &[(Setting, &[&str], Option<&str>)] = &[
     (Setting::User, &["ansible_user", "ansible_ssh_user", "ssh_user", "dkc_user"], Some("user")),
     (Setting::SshPort, &["ansible_port", "ansible_ssh_port", "ssh_port"], Some("port")),
