@@ -35,7 +35,7 @@ fn the_keys_of_a_one_slot_pair_are_found_and_printed_whatever_their_type() {
     assert_eq!(listed[0]["quota"], json!({ "bytes_max": 2u64 << 30, "policy": "lru" }));
     assert!(loopback.ok("list namespace").contains(&format!("127.0.0.1:{port} (slave 0)")));
 
-    assert!(loopback.ok("data count").contains("searched the namespace default; pairs also use {app}"));
+    assert!(loopback.exits("data count", 2).contains("could mean {app} or default"));
     assert!(loopback.exits("data print --namespace app h", 1).contains("--namespace '{app}'"));
     let print = |rest: &str| loopback.ok(&format!("data print --namespace '{{app}}' {rest}"));
     assert_eq!(print("h"), "\"h\" => hash of 2 elements\n  \"a\" => \"1\"\n  \"b\" => \"2\"\n");

@@ -199,7 +199,7 @@ fn a_playground_whose_port_is_taken_while_it_starts_tries_other_ports() {
         let mut shell = command.spawn().unwrap();
         let address = wait_for("the ports", Duration::from_secs(60), || slave_address(shell.id()));
         let taken = TcpListener::bind(&address);
-        shell.stdin.take().unwrap().write_all(b"data set k v\n").unwrap();
+        shell.stdin.take().unwrap().write_all(b"data set k v --namespace default\n").unwrap();
         let ended = shell.wait_with_output().unwrap();
         let output = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
         assert!(ended.status.success() && output.contains("stored"), "{output}");

@@ -79,38 +79,36 @@ fn redis_commands_at_the_prompt_see_the_applications_data() {
         "{history}"
     );
 
-    scripts_keep_their_namespace_and_need_confirmation(&loopback, port);
+    scripts_name_their_namespace_and_need_confirmation(&loopback, port);
     questions_have_answers(&loopback);
 }
 
-fn scripts_keep_their_namespace_and_need_confirmation(loopback: &Loopback, port: u16) {
+fn scripts_name_their_namespace_and_need_confirmation(loopback: &Loopback, port: u16) {
     // The namespace `default` has no Redis pair, so a server runs these.
     loopback
-        .dkc("-c 'set k v EX 600; data get k; rpush l a b; lrange l 0 -1'")
+        .dkc("-c 'use namespace default; set k v EX 600; data get k; rpush l a b; lrange l 0 -1'")
         .ok()
         .says("\"v\"")
         .says("a\nb\n");
     assert!(exchange(port, "EXISTS k\r\nQUIT\r\n").starts_with(":0"));
-    let note = "add --namespace '{default}'";
-    let notes = |lines: &str| {
-        let mut terminal = loopback.terminal(&["-c", &format!("{lines}; list host")]);
-        assert_eq!(terminal.expect("127.0.0.1").ends(), 0);
-        terminal.text().matches(note).count()
-    };
-    assert_eq!([notes("get k; get k"), notes("data set flag raised")], [1, 1]);
-    assert_eq!(notes("get k --namespace default; use namespace default; get k"), 0);
-    assert_eq!(loopback.dkc("-c 'get k; get k'").ok().prints("v\nv").stderr, "", "cron would mail it");
-    loopback.dkc("randomkey").says("data run randomkey --namespace '{default}'");
-    // A script's command without keys uses the pair, and its keys all stay in one namespace.
+    for line in ["get k", "data set flag raised", "randomkey", "dbsize"] {
+        loopback.dkc(line).exits(2).says("add --namespace '{default}'").says("add --namespace default");
+    }
+    assert_eq!(loopback.dkc("-c 'use namespace default; get k; get k'").ok().says("v\nv").stderr, "");
+    // A command without keys uses the pair, as at the prompt.
     loopback.dkc("ping").ok().says("PONG");
     loopback.dkc("ping --namespace default").says("needs a running slave");
-    loopback.dkc("set scripted 1").ok();
-    loopback.dkc("keys s?ripted").ok().says("scripted");
-    loopback.dkc("scan 0 match *ripted").ok().says("0\nscripted");
-    loopback.dkc("dbsize").ok();
-    loopback.dkc("del scripted").ok();
-    loopback.dkc("data user set bob --password hunter2").says("takes no value").never_says("hunter2");
-    loopback.dkc("llen l -o json").ok().says("\"reply\": 2");
+    let in_default = |line: &str| loopback.dkc(&format!("{line} --namespace default")).ok();
+    in_default("set scripted 1");
+    in_default("keys s?ripted").says("scripted");
+    in_default("scan 0 match *ripted").says("0\nscripted");
+    in_default("dbsize");
+    in_default("del scripted");
+    loopback
+        .dkc("data user set bob --namespace default --password hunter2")
+        .says("takes no value")
+        .never_says("hunter2");
+    loopback.dkc("llen l -o json --namespace default").ok().says("\"reply\": 2");
     loopback.dkc("flushdb --namespace {default} --yes").exits(5).says("--confirm c0");
     loopback.dkc("llen jobs --namespace {default}").ok().prints("1");
     loopback
@@ -129,7 +127,7 @@ fn scripts_keep_their_namespace_and_need_confirmation(loopback: &Loopback, port:
     let (mut input, mut output) =
         (dkc.stdin.take().unwrap(), BufReader::new(dkc.stdout.take().unwrap()).lines());
     for number in ["1", "2"] {
-        writeln!(input, "incr counter").unwrap();
+        writeln!(input, "incr counter --namespace default").unwrap();
         assert_eq!(output.next().unwrap().unwrap(), number);
     }
     drop(input);

@@ -48,8 +48,9 @@ fn a_moment_before_a_change_of_layout_is_restored_into_the_twin_that_serves() {
     loopback.ok("start cluster -n c1 --yes");
     let plan = loopback.ok(&format!("restore -n c1 --into-live --of c0 --at {after} --dry-run"));
     assert!(plan.contains("c1 does not forward {app} to app") && !plan.contains("forwards"), "{plan}");
-    let plan =
-        loopback.ok(&format!("restore -n c1 --into-live --of c0 --at {before} --namespace app --dry-run"));
+    let plan = loopback.ok(&format!(
+        "restore -n c1 --into-live --of c0 --at {before} --namespace app --database 0 --dry-run"
+    ));
     assert!(plan.contains("namespace app: adds 1 key"), "{plan}");
     loopback.ok(&format!("restore -n c1 --namespace {{app}} --prefix k --at {after} --yes"));
     check("c1", "later");
