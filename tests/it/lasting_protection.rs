@@ -72,9 +72,9 @@ fn a_new_password_ends_the_old_ones_and_removing_one_needs_the_word() {
 fn a_script_names_its_namespace_if_the_prompt_would_use_another() {
     let loopback = Loopback::running(1);
     loopback.ok("--yes -c 'data set k v; register slave -n c0 --host 127.0.0.1 --id 0'");
-    let register = "register pair --id 0 --protocol redis --namespace shop --listen 127.0.0.1:6399";
-    loopback.dkc(register).exits(2).says("needs --one-slot or --spread");
-    loopback.ok(&format!("{register} --one-slot"));
+    let register = "register pair --id 0 --protocol redis --namespace shop --listen 127.0.0.1";
+    loopback.ok(&format!("{register}:6399 --one-slot"));
+    loopback.dkc(&format!("{register}:6398")).exits(2).says("needs --one-slot or --spread");
     loopback.dkc("data set k w").exits(2).says("could mean {shop} or default");
     loopback.dkc("-c 'use namespace default; data print k'").ok().says("\"v\"");
 }

@@ -214,13 +214,15 @@ fn a_script_registers_its_own_redis_pair_on_the_port_of_the_playground() {
     let replies = run("$ ", r"printf 'multi\nset a\nexec\n' | redis-cli -p 6379");
     assert!(replies.ends_with("EXECABORT Transaction discarded because of previous errors.\n"), "{replies}");
 
-    // At the prompt, only an unused name becomes a one-slot namespace.
+    // At the prompt, as in a script, an unused name is taken as it is written.
     let register = |name: &str, port: u16| {
         format!("register pair --id 0 --protocol redis --namespace {name} --listen 127.0.0.1:{port}")
     };
     run("(dkc) ", "data set --namespace filled k v");
     for (line, expected) in [
         (register("filled", 6401), "spreads its keys"),
+        (register("plain", 6405), "spreads its keys"),
+        (register("fresh", 6406) + " --one-slot", "{fresh}"),
         (register("fresh", 6402), "one-slot namespace {fresh}"),
         (register("fresh", 6403) + " --spread", "the Redis pair for {fresh}"),
         (register("fresh", 6404), "both are in use"),

@@ -216,7 +216,11 @@ impl NamedApp {
         if self.spread {
             return check_spread(&self.app).map(|()| app(&self.app));
         }
-        let candidates = Candidates { spread: self.app.clone(), one_slot: one_slot(self.app.clone())? };
+        let candidates = Candidates {
+            spread: self.app.clone(),
+            one_slot: one_slot(self.app.clone())?,
+            prefers_spread: false,
+        };
         let has_pairs = |namespace: &Namespace| !app(namespace).pairs(&inventory).is_empty();
         let namespace = match (has_pairs(&candidates.one_slot), has_pairs(&candidates.spread)) {
             _ if self.one_slot || self.app.tag().is_some() => candidates.one_slot,

@@ -15,6 +15,8 @@ use crate::execution::stored_namespaces::{StoredNamespaces, layout_record};
 pub struct Candidates {
     pub spread: Namespace,
     pub one_slot: Namespace,
+    /// Whether `spread` is chosen if neither is in use.
+    pub prefers_spread: bool,
 }
 
 impl Candidates {
@@ -53,11 +55,12 @@ impl Candidates {
     }
 
     fn decide(self, used: &[Namespace], silent_servers: usize) -> Result<Namespace, CommandError> {
-        let Candidates { spread, one_slot } = self;
+        let Candidates { spread, one_slot, prefers_spread } = self;
         let cause = match (is_used(&spread, used), is_used(&one_slot, used)) {
             (true, true) => "both are in use, and their keys are separate",
             _ if silent_servers > 0 => "a server that is down or runs an earlier release may store either",
             (true, false) => return Ok(spread),
+            (false, false) if prefers_spread => return Ok(spread),
             (false, _) => return Ok(one_slot),
         };
         let advice =
@@ -111,8 +114,11 @@ mod tests {
             ("{app}", 1, None),
         ] {
             let used: Vec<Namespace> = names.split_whitespace().map(|name| name.parse().unwrap()).collect();
-            let candidates =
-                Candidates { spread: "app".parse().unwrap(), one_slot: "{app}".parse().unwrap() };
+            let candidates = Candidates {
+                spread: "app".parse().unwrap(),
+                one_slot: "{app}".parse().unwrap(),
+                prefers_spread: false,
+            };
             let chosen = candidates.decide(&used, silent_servers).ok();
             assert_eq!(chosen.as_ref().map(Namespace::as_str), expected, "{names}, {silent_servers}");
         }

@@ -43,11 +43,11 @@ pub struct Args {
     pub namespace: Option<Namespace>,
     /// Keep all keys in one slot, so that commands, scripts and job queues never fail with CROSSSLOT. One
     /// server leads the whole namespace, which is named {NS}. At the prompt, this is the default for a Redis
-    /// pair with a new namespace
+    /// pair without --namespace
     #[arg(long)]
     pub one_slot: bool,
-    /// Spread the keys over all servers (the default outside the prompt). Scripts must declare their keys.
-    /// modify namespace changes the layout later
+    /// Spread the keys over all servers (the default for a new --namespace without braces). Scripts must
+    /// declare their keys. modify namespace changes the layout later
     #[arg(long, conflicts_with = "one_slot")]
     pub spread: bool,
     /// Answer the clients of Redis Cluster (cluster), or of a Sentinel with a master of this name
@@ -209,6 +209,7 @@ pub fn protocol() -> impl TypedValueParser<Value = Protocol> {
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let password = NewPassword::generate_if(args.password)?;
+    let is_named = args.namespace.is_some();
     let mut namespace = args.namespace.unwrap_or_default();
     if args.one_slot {
         namespace = one_slot(namespace)?;
@@ -222,13 +223,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         && args.emulate != Some(Emulation::Cluster);
     // The data of a Redis Cluster may be too large for one server.
     if is_undecided && !args.access.upstream_cluster {
-        let chosen = prompt_namespace(session, args.id, namespace.clone()).await?;
+        let chosen = prompt_namespace(session, args.id, namespace.clone(), is_named).await?;
         if chosen.tag().is_some() && !session.is_at_prompt {
             let text = format!("add --one-slot for {chosen}, or --spread for {namespace}");
-            return Err(CommandError::usage(
-                "in a script, a new Redis namespace needs --one-slot or --spread",
-            )
-            .next(remedy::add(&["--one-slot"], text)));
+            return Err(CommandError::usage("in a script, this pair needs --one-slot or --spread")
+                .next(remedy::add(&["--one-slot"], text)));
         }
         namespace = chosen;
     }
@@ -287,6 +286,7 @@ async fn prompt_namespace(
     session: &Session,
     id: SlaveId,
     spread: Namespace,
+    prefers_spread: bool,
 ) -> Result<Namespace, CommandError> {
     // The name may be too long for braces.
     let Ok(one_slot) = one_slot(spread.clone()) else { return Ok(spread) };
@@ -295,7 +295,7 @@ async fn prompt_namespace(
     let without_built_in = RedisPair::load(session.store.dir()).and_then(|pair| pair.remove_from(&inventory));
     let inventory = without_built_in.unwrap_or(inventory);
     let cluster = inventory.slaves.get(&id).map(|slave| &slave.cluster);
-    Candidates { spread, one_slot }.choose(session, &inventory, cluster).await
+    Candidates { spread, one_slot, prefers_spread }.choose(session, &inventory, cluster).await
 }
 
 fn one_slot_note(namespace: &Namespace) -> String {
