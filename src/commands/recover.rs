@@ -130,8 +130,11 @@ fn after_stop(mut error: CommandError, name: &ClusterName, survivors: &Survivors
         Exit::Refused | Exit::NotConfirmed | Exit::Busy => error.exit = Exit::Failed,
         _ => {}
     }
-    let numbers: Vec<String> = survivors.running.iter().map(|number| format!("--no {number}")).collect();
-    error.also(format!("start cluster -n {name} {}     (undoes the stop)", numbers.join(" ")))
+    error.also(format!("start cluster -n {name} {}     (undoes the stop)", number_options(survivors)))
+}
+
+fn number_options(survivors: &Survivors) -> String {
+    Vec::from_iter(survivors.running.iter().map(|number| format!("--no {number}"))).join(" ")
 }
 
 /// Returns the servers that are declared lost, with `--lost` or in answer to a question at the terminal.
@@ -171,7 +174,14 @@ async fn stop_running_survivors(
     let is_confirmed_once = !session.is_interactive && !args.only_backup && !session.settings.dry_run;
     let yes = session.settings.yes;
     if is_confirmed_once {
-        session.confirm_word("This operation loses data.", &format!("{name}@g{}", inventory.generation))?;
+        let word = format!("{name}@g{}", inventory.generation);
+        session.confirm_word("This operation loses data.", &word).map_err(|mut error| {
+            let (numbers, unseen) = (number_options(survivors), std::mem::take(&mut error.next));
+            error
+                .cause("the plan with the losses is known only once the remaining servers are stopped")
+                .next(format!("stop cluster -n {name} {numbers}, then repeat this line with --dry-run"))
+                .also(unseen)
+        })?;
         session.settings.yes = true;
     }
     let stopped = operation::carry_out(session, plan, InventoryChanges::default()).await;

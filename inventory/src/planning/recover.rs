@@ -106,6 +106,13 @@ impl SalvageFindings {
         parts.into_iter().filter(is_older).flat_map(|part| part.slots).chain(lost).collect()
     }
 
+    /// Returns whether every slot is on a server that has written since this moment. A backup of that moment
+    /// is then ahead only of replicas that were catching up.
+    pub fn is_newer_than(&self, at_ms: u64) -> bool {
+        let SalvagePlan { parts, lost, .. } = self.salvage();
+        lost.is_empty() && parts.iter().all(|part| part.is_complete || self.last_write_ms(part) >= at_ms)
+    }
+
     /// Returns the time of the newest write on the part's server. An idle tablet's own clock stands still.
     fn last_write_ms(&self, part: &SalvagePart) -> u64 {
         let servers = self.read.values().filter(|(_, server)| server.node_id == part.node);

@@ -305,4 +305,5 @@ fn a_backup_replaces_a_damaged_replica_only_if_it_is_newer() {
     let damaged = &mut found.read.get_mut(&MemberNo(0)).unwrap().1.tablets[0];
     (damaged.replica.end, damaged.clock_ms) = (LogPosition::default(), 0);
     assert_eq!([999, 1_001].map(|at_ms| found.slots_older_than(at_ms).len()), [0, 2]);
+    assert_eq!([999, 1_001].map(|at_ms| found.is_newer_than(at_ms)), [true, false]);
 }

@@ -81,6 +81,12 @@ pub(crate) fn find(
                 }
                 data.notes.push(format!("{stored} is not used: {}", error.what));
             }
+            Err(error) if error.code == &codes::BACKUP_LOCKED && found.is_newer_than(stored.at_ms) => {
+                data.notes.push(format!(
+                    "{stored} is older than the servers, and not used; if a replica was catching up, add its --identity"
+                ));
+                break;
+            }
             outcome => return outcome.map(|()| data),
         }
     }

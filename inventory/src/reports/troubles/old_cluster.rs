@@ -25,8 +25,9 @@ pub(super) fn returned_servers(context: &DiagnosisContext<'_>) -> Vec<Problem> {
     let is_running = |node: &NodeName| context.observed.node(node).is_some_and(NodeView::is_running);
     let problem = |node: NodeName| {
         let host = context.host_of(&node);
-        let message =
-            format!("{node} of the old cluster runs on {host}, and may accept writes that {name} never gets");
+        let message = format!(
+            "is split: {node} of the old cluster runs on {host}, and may accept writes that {name} never gets"
+        );
         Problem::new(Kind::OldCluster, Severity::Outage, "", message)
             .about(node.to_string())
             .advise(format!("check host {host} --fix"))
