@@ -63,6 +63,16 @@ pub fn read(text: &str) -> Option<Result<Catalogue, String>> {
     if let Some(twice) = columns.iter().flatten().find(|name| !seen.insert(**name)) {
         return Some(Err(format!("line {}: two columns could be the {twice}", before + 1)));
     }
+    for (heading, _) in header.iter().zip(&columns).filter(|(_, column)| column.is_none()) {
+        let words = heading.to_lowercase();
+        let mut meant = words.split(|c: char| !c.is_alphanumeric()).filter_map(|word| column(&word.into()));
+        if let Some(name) = meant.find(|name| ["user", "ssh_port"].contains(name) && !seen.contains(name)) {
+            let line = before + 1;
+            return Some(Err(format!(
+                "line {line}: the column '{heading}' may be the {name}; call it {name}, or remove it"
+            )));
+        }
+    }
     if separator == ' '
         && let Some(at) = text[start..].lines().position(|line| !is_skipped(line) && has_gap(first, line))
     {

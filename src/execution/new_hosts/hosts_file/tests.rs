@@ -145,6 +145,8 @@ fn an_invalid_file_is_refused_with_its_line() {
         ("host,note\n\ndb1,\"new\ndb2,old", "line 3: a quote is not closed"),
         ("host,user\n,ann", "line 2: the row names no host"),
         ("host,ip,Public IP\n", "line 1: two columns could be the ssh_address"),
+        ("host,Login name\ndb1,ann", "line 1: the column 'Login name' may be the user"),
+        ("host,user,SSH port number\ndb1,ann,2", "line 1: the column 'SSH port number' may be the ssh_port"),
         ("h1 rack=a", "line 1: 'rack' is not a setting"),
         ("zone=a", "line 1: the setting zone belongs to no host"),
         ("# none", "the file names no host"),
