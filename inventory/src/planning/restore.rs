@@ -190,6 +190,10 @@ pub fn restore_live_with_size_check(
         let deletes = if *deleted > 0 { format!(", deletes {deleted}") } else { String::new() };
         let added = counted(*added, "key");
         plan.impact.push(format!("namespace {namespace}: adds {added}, replaces {replaced}{deletes}"));
+        if namespace.is_settings() {
+            let owner = namespace.owner();
+            plan.impact.push(format!("{owner} gets the backup's function libraries, and loses all others"));
+        }
     }
     plan.impact.push(NOT_ATOMIC_IMPACT.into());
     plan.impact.extend(interrupted_live_restore(past, cluster));

@@ -55,7 +55,8 @@ pub struct Args {
     /// Replace a function library in dkc if the file has one with the same name
     #[arg(long)]
     with_functions: bool,
-    /// The database of an RDB or append-only file (default: 0)
+    /// The database to read from an RDB or append-only file (default: 0). Its keys go to --namespace, so
+    /// write NS-3 there to reach database 3 of NS
     #[arg(long, value_name = "NUMBER")]
     database: Option<u64>,
 }
@@ -165,8 +166,13 @@ async fn load_libraries(
     args: &Args,
     source: &mut Source<'_>,
 ) -> Vec<String> {
-    let existing = Existing::of(args.keep_existing, args.with_functions);
-    libraries::load(session, server, &source.take_libraries(), existing).await
+    let (all, existing) = (source.take_libraries(), Existing::of(args.keep_existing, args.with_functions));
+    // All databases share the libraries, which come with database 0.
+    let suffix = args.database.filter(|number| *number > 0).map(|number| format!("-{number}"));
+    if suffix.is_some_and(|suffix| server.namespace.as_str().ends_with(&suffix)) {
+        return Vec::new();
+    }
+    libraries::load(session, server, &all, existing).await
 }
 
 /// Reads all records without storing them, and returns their number. With `room`, they must pass its check,

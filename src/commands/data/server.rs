@@ -83,6 +83,7 @@ impl Server {
         let mut lines = std::mem::take(&mut error.next).into_lines();
         if let Some(first) = lines.first_mut()
             && let Some(command) = first.text.strip_prefix("data ")
+            && !command.contains(&format!(" -n {} ", self.cluster))
         {
             *first = format!("{scope}{command}").into();
         }
