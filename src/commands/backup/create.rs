@@ -164,6 +164,8 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
         let confirmed =
             session.confirm_word(&format!("The backup of {cluster} is not encrypted."), UNENCRYPTED);
         confirmed.map_err(|_| refusal.cause(format!("to confirm: {UNENCRYPTED}")))?;
+        // Like every confirmation word, it also answers the plan's question.
+        session.settings.yes |= session.settings.confirm.is_some();
     }
     let name = match &args.backup {
         Some(name) => name.clone(),
