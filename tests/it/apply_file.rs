@@ -229,7 +229,7 @@ fn a_ci_job_and_the_playbook_apply_a_description_and_report_only_real_changes() 
         ("unregister host 10.0.0.9 --dry-run", false),
         ("start cluster --yes", false),
         ("lock break", false),
-        ("data set k v", true),
+        ("data set k v --namespace default", true),
     ] {
         assert_eq!(changes(&loopback, line), want, "{line}");
     }

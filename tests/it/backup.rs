@@ -141,7 +141,7 @@ fn a_restore_gives_the_same_records_and_a_damaged_or_conflicting_one_changes_not
             .contains("DKC-E0313")
     );
     assert!(loopback.exits(&format!("restore -n c0 --backup one {from} --yes"), 4).contains("DKC-E0451"));
-    assert_eq!(content(&two.export("c1", "default")).len(), 0);
+    two.loopback.dkc("data export -n c1 --namespace default").says("default has no keys");
 
     // The backup is encrypted to two keys. Either key opens it, and a third key does not. Without a key, only
     // its checksums can be verified.
@@ -190,13 +190,13 @@ fn a_restore_gives_the_same_records_and_a_damaged_or_conflicting_one_changes_not
         assert!(loopback.exits(&with_identity("mine"), 4).contains("DKC-E0732"));
     }
     fs::write(&chunk, &original).unwrap();
-    assert_eq!(content(&two.export("c1", "default")).len(), 0);
+    two.loopback.dkc("data export -n c1 --namespace default").says("default has no keys");
 
     // Restore one namespace. A further restore is refused, because the cluster is no longer empty.
     assert!(loopback.ok(&format!("restore -n c1 --backup one {from} --dry-run")).contains("store and count"));
     loopback.ok(&format!("restore -n c1 --backup one --namespace other {from} --yes"));
     two.equal("c1", "other", &two.export("c0", "other"));
-    assert_eq!(content(&two.export("c1", "default")).len(), 0);
+    two.loopback.dkc("data export -n c1 --namespace default").says("default has no keys");
     assert!(loopback.exits(&restore, 4).contains("it has 1 record\n"));
     loopback.ok("data rm -n c1 --namespace other k");
     loopback.ok(&with_identity("team"));
@@ -276,7 +276,7 @@ fn a_backup_under_writes_is_consistent_across_three_servers_and_restores_on_two(
     start_fast_writer(&lab);
     wait_until_acknowledged(&lab, 300);
     let before = acknowledged(&lab);
-    lab.dkc(&create).ok();
+    lab.dkc(&format!("{create} --unencrypted")).ok();
     assert_eq!(logins(""), 1);
     wait_for("the connection to end with the shell", Duration::from_secs(60), || {
         (!lab.sh("admin", "ls /tmp").stdout.contains("dkc-ssh-")).then_some(())

@@ -167,7 +167,9 @@ fn a_killed_backup_to_a_bucket_resumes_restores_elsewhere_and_stores_no_credenti
 fn a_continuous_backup_in_a_bucket_restores_a_point_in_time() {
     let loopback = BucketSetup { two: Two::started(10), server: S3Server::started() };
     let from = "--from s3://backups/dkc";
-    let follower = Follower::of(&mut loopback.command("backup follow -n c0 --to s3://backups/dkc", ACCOUNT));
+    let follower = Follower::of(
+        &mut loopback.command("backup follow -n c0 --to s3://backups/dkc --unencrypted", ACCOUNT),
+    );
     let list = || loopback.exits(&format!("backup list {from} -o json"), 0);
     stored_moment_in(list);
     loopback.two.loopback.ok("data set -n c0 followed v");

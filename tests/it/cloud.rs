@@ -135,16 +135,16 @@ pub fn operate_and_destroy(lab: &Lab) {
 fn a_key_comes_back_from_a_backup_on_another_host(lab: &Lab) {
     let place = "ssh://h2/data/backups";
     let commands = [
-        "data set -n c0 saved before",
-        &format!("backup create -n c0 --to {place}"),
-        "data set -n c0 saved after",
+        "data set -n c0 --namespace default saved before",
+        &format!("backup create -n c0 --to {place} --unencrypted"),
+        "data set -n c0 --namespace default saved after",
     ];
     lab.dkc(&format!("--yes -c '{}'", commands.join("; "))).ok();
     assert!(lab.path_on("h2", "/data/backups").exists());
     let backup = format!("--from {place} --backup latest");
     lab.dkc(&format!("restore -n c1 {backup} h2:8030 --dry-run --long")).ok().says("10.77.0.12");
     lab.dkc(&format!("restore -n c0 {backup} --into-live --key saved --yes")).ok();
-    lab.dkc("data print -n c0 saved").ok().says("before");
+    lab.dkc("data print -n c0 --namespace default saved").ok().says("before");
 }
 
 fn descriptions_match_the_cluster(lab: &Lab) {

@@ -19,7 +19,7 @@ fn clients_of_cluster_and_sentinel_move_to_a_sibling_when_their_slave_is_killed(
             let printed = [1, 2].map(|id| {
                 lab.dkc(&format!("register slave -n c0 --id {id} --host 10.77.0.1{id}")).ok();
                 lab.dkc(&format!(
-                    "register pair --id {id} --protocol redis --spread --password --listen 0.0.0.0:{options}"
+                    "register pair --id {id} --protocol redis --password --listen 0.0.0.0:{options}"
                 ))
                 .ok()
                 .stdout

@@ -267,7 +267,8 @@ fn redis_and_memcached_load_the_exports_in_their_formats() {
     let (from, resp) = (file(&loopback, "from.jsonl"), file(&loopback, "c0.resp"));
     fs::write(&from, records()).unwrap();
     loopback.ok(&format!("data import -n c0 {}", from.display()));
-    loopback.ok(&format!("data export -n c0 --format redis --to {}", resp.display()));
+    let export = format!("data export -n c0 --format redis --to {}", resp.display());
+    loopback.dkc(&export).exits(1).says("the flags of 1 record are not exported");
     let redis = Redis::start();
     assert!(redis.cli(&["--pipe"], &fs::read(&resp).unwrap()).contains("errors: 0"));
     for (words, want) in [

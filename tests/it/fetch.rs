@@ -84,7 +84,12 @@ fn an_old_inventory_is_completed_by_its_next_change(lab: &Lab) {
     lab.sh("admin", &format!("sed -i '/ data_dir:/d; / machine:/d' {files}")).ok();
     let old = read();
     lab.sh("h1", "install -d -o cloud-user /var/lib/dkc").ok();
-    for line in ["data set -n c0 k v", "status", "deploy --yes", "restart cluster -n c0 --dry-run"] {
+    for line in [
+        "data set -n c0 --namespace default k v",
+        "status",
+        "deploy --yes",
+        "restart cluster -n c0 --dry-run",
+    ] {
         lab.dkc(line).ok().never_says("lost its data");
     }
     assert_eq!(read(), old);
@@ -118,5 +123,5 @@ fn a_server_below_a_mount_is_not_lost(lab: &Lab) {
     }
     lab.sh("h1", &format!("umount {ROOT}")).ok();
     lab.dkc(start).ok();
-    lab.dkc("data print -n c0 k").ok().prints("\"k\" => \"v\"");
+    lab.dkc("data print -n c0 --namespace default k").ok().prints("\"k\" => \"v\"");
 }

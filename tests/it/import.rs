@@ -155,7 +155,7 @@ fn append_only_files_give_the_data_that_redis_has(target: &Target) {
         let complete = [fs::read(&base).unwrap(), fs::read(&commands).unwrap()].concat();
         let torn =
             [&complete[..], b"*1\r\n$5\r\nMULTI\r\n*2\r\n$3\r\nDEL\r\n$4\r\nlist\r\n*2\r\n$3\r\nDE"].concat();
-        assert!(target.import(&target.file("torn.aof", torn), 0).contains("cut short"));
+        assert!(target.import(&target.file("torn.aof", torn), 1).contains("cut short"));
         target.assert_equals(&redis);
         let damaged = [&complete[..], b"garbage\r\n"].concat();
         assert!(target.import(&target.file("damaged.aof", damaged), 2).contains("redis-check-aof"));

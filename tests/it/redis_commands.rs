@@ -137,7 +137,7 @@ fn scripts_name_their_namespace_and_need_confirmation(loopback: &Loopback, port:
 fn questions_have_answers(loopback: &Loopback) {
     let json =
         |line: &str| serde_json::from_str::<serde_json::Value>(&loopback.dkc(line).ok().stdout).unwrap();
-    let (tablets, place) = (json("ring -o json"), json("where k -o json")[0].take());
+    let (tablets, place) = (json("ring -o json"), json("where k -o json --namespace default")[0].take());
     let tablet = tablets.as_array().unwrap().iter().find(|it| it["tablet"] == place["tablet"]).unwrap();
     assert!((tablet["first_slot"].as_u64()..=tablet["last_slot"].as_u64()).contains(&place["slot"].as_u64()));
     assert_eq!((&place["replicas"], place["leader"].is_u64()), (&serde_json::json!([0, 1, 2]), true));

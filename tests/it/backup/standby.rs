@@ -270,7 +270,7 @@ fn a_standby_survives_an_interrupted_setup_and_ca_rotation_and_the_only_copy_is_
     for cluster in ["c0", "c1"] {
         loopback.ok(&format!("tls rotate -n {cluster} --ca --yes"));
     }
-    let renewal = loopback.ok("standby create -n c0 --as c1 --yes");
+    let renewal = loopback.ok("standby create -n c0 --as c1 --overlap --yes");
     assert!(renewal.contains("both clusters keep their roles"), "{renewal}");
     revoke_replaced_link_tokens(&loopback, &renewal);
     loopback.ok("restart cluster -n c1 --yes");
@@ -354,7 +354,7 @@ fn a_hanging_backup_blocks_no_emergency_command_and_the_advice_restores_the_pair
     loopback.ok("register config -n meanwhile log_level=info");
     loopback.ok("stop slave --id 0 --yes");
     loopback.ok("stop cluster -n c0 --yes");
-    let output = loopback.ok("standby status -n c0");
+    let output = loopback.exits("standby status -n c0", 7);
     assert!(output.contains("if c0 is lost: standby promote -n c1 --force"), "{output}");
     let plan = loopback.ok("standby promote -n c1 --force --dry-run");
     loopback.ok(&format!("standby promote -n c1 --force --confirm {}", word_after(&plan, "to confirm: ")));

@@ -55,9 +55,9 @@ fn every_view_names_a_silent_host_and_claims_no_tolerance_beside_it() {
             });
             report("the webhook");
         });
-        let screen = top.expect_screen("2 of 3 servers").screen();
+        let screen = top.expect_screen("10.77.0.13 does not answer").screen();
         report("top");
-        assert!(screen.contains("tolerates 0"), "{screen}");
+        assert!(!screen.contains("tolerates 1") && screen.contains("c0: degraded"), "{screen}");
     });
     top.type_text("q");
     assert_eq!(web.type_text("\x03").ends(), 0);
