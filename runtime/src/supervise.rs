@@ -257,7 +257,9 @@ fn stop_lock_holder(lock: &Path, until: Instant) -> Result<(), SuperviseError> {
         || DirectoryLock::holder(lock).map_err(step_error("cannot check which process holds the directory"));
     let Some(pid) = holder()? else { return Ok(()) };
     // The process may have ended by itself at this moment.
-    let _ = kill(Pid::from_raw(pid as i32), Signal::SIGTERM);
+    if let Err(error @ nix::errno::Errno::EPERM) = kill(Pid::from_raw(pid as i32), Signal::SIGTERM) {
+        return Err(step_error("the node runs as another user")(error.into()));
+    }
     let mut retry = Retry::within(until.saturating_duration_since(Instant::now()), POLL_INTERVAL);
     while holder()?.is_some() {
         if !retry.pause_blocking() {

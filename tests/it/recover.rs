@@ -403,13 +403,14 @@ fn on_real_hosts_every_acknowledged_write_comes_back_through_the_slave_and_old_s
     // it.
     lab.sh("h1", "/var/lib/dkc/c0-0/dkcd run --dir /var/lib/dkc/c0-0").exits(78);
     lab.run(&["boot", "h3"]).ok();
-    lab.sh("h3", "cd /var/lib/dkc/c0-2 && (./dkcd supervise --dir $PWD || true)").ok();
+    lab.sh("h3", "cd /var/lib/dkc/c0-2 && (runuser -u dkc -- ./dkcd supervise --dir $PWD || true)").ok();
     wait_for("the old server to be turned away", LIMIT, || {
         let log = lab.sh("h3", "cat /var/lib/dkc/c0-2/log/dkcd.log").stdout;
         log.contains("not signed by a CA that this node trusts").then_some(())
     });
     lab.dkc("status").says("c0 is split: c0-2 of the old cluster").says("check host 10.77.0.13 --fix");
     lab.dkc("check host 10.77.0.13 --fix --yes").says("c0-2 was removed, and never starts again");
+    lab.dkc("status").never_says("old cluster");
     lab.dkc("grow -n c0 10.77.0.12:8020 --yes").ok();
     lab.wait_until_running();
     assert_acknowledged_writes_present(&lab);
