@@ -302,7 +302,7 @@ fn a_backup_under_writes_is_consistent_across_three_servers_and_restores_on_two(
     );
     assert!(numbers(&lab, "c0").len() > restored.len(), "the writer went on");
 
-    let follow = format!("{} backup follow -n c0 --to {REMOTE_LOCATION}", lab.dkc_line());
+    let follow = format!("{} backup follow -n c0 --to {REMOTE_LOCATION} --unencrypted", lab.dkc_line());
     lab.sh("admin", &format!("ROLE=follow setsid {follow} </dev/null >/tmp/follow.log 2>&1 &")).ok();
     let list = || lab.dkc(&format!("backup list --from {REMOTE_LOCATION} -o json")).ok().stdout;
     point_in_time::stored_moment_in(list);

@@ -515,7 +515,7 @@ pub enum ClusterAction {
         missing: Vec<String>,
         /// The backup that replaces some of the sources, or has slots that they lack.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        newer: Option<super::NewerSlots>,
+        newer: Option<Box<super::NewerSlots>>,
     },
     /// Like `Salvage`, but encrypts the backup. It is an action of its own, so that a shell of an earlier
     /// release cannot resume it without encryption.

@@ -256,7 +256,7 @@ fn salvage_step(steps: &mut Steps, request: &RecoverRequest, salvage: &SalvagePl
         operation: request.operation.id.clone(),
         sources,
         missing: describe_losses(request, salvage),
-        newer: request.newer.clone(),
+        newer: request.newer.clone().map(Box::new),
     };
     steps.cluster_action(Phase::Salvage, endpoints.into_iter().collect(), action);
 }

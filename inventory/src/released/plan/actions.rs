@@ -108,7 +108,7 @@ released_enum! {
         Salvage {
             cluster: ClusterName, cluster_id: ClusterId, name: String, description: String,
             directory: String, operation: String, sources: Vec<SalvageSource>, missing: Vec<String>,
-            newer: Option<live::NewerSlots>,
+            newer: Option<Box<live::NewerSlots>>,
         },
         RestoreSalvaged { directory: String, operation: String },
         Canary,

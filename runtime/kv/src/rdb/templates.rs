@@ -11,7 +11,7 @@
 //!
 //! The source is redis/librdb#107 and redis/redis#15364. `DUMP` writes only the types 29 and 31.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
@@ -29,7 +29,7 @@ pub const ARRAY_REFERENCE: u8 = 32;
 
 /// The field names of each template that a file has defined so far.
 #[derive(Default)]
-pub struct Templates(HashMap<u64, Vec<Bytes>>);
+pub struct Templates(BTreeMap<u64, Vec<Bytes>>);
 
 impl Templates {
     pub fn read_definition(&mut self, from: &mut Source<'_>) -> Read<()> {

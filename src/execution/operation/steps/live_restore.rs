@@ -55,7 +55,7 @@ impl Servers<'_> {
             let may_be_evicted = evicting.contains(&namespace);
             let expiring = self.save_keys(namespace, &keys, &mut writer).await?;
             let state = |(key, version): (&Blob, u64)| {
-                let expiry = expiring.get(&key.to_bytes().ok().map(Vec::from)).copied();
+                let expiry = expiring.get(&key.to_bytes().ok()).copied();
                 let vanishes_at_ms = if may_be_evicted { 0 } else { expiry.unwrap_or(u64::MAX) };
                 KeyState::Saved { version, vanishes_at_ms }
             };
@@ -85,7 +85,7 @@ impl Servers<'_> {
         let (mut present, mut expiring) = (BTreeSet::new(), BTreeMap::new());
         self.export_keys(&namespace, keys, |page| {
             for record in page.records.iter().filter(|record| record.expires()) {
-                let key = record.key.to_bytes().ok().map(Vec::from);
+                let key = record.key.to_bytes().ok();
                 expiring.entry(key).or_insert(record.expires_at_ms.unwrap_or(0));
             }
             present.extend(page.records.iter().map(|record| record.key.to_bytes().ok()));
