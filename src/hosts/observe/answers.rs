@@ -121,14 +121,17 @@ impl<'a> Answers<'a> {
         join_limited(WIDTH, each).await;
     }
 
-    /// Replaces the servers' answers in `facts`. Returns `None` if one of them does not answer.
+    /// Replaces the servers' answers in `facts`. Returns `None` if the host does not answer.
     async fn ask_again(&self, address: &HostAddress, facts: &mut HostFacts) -> Option<()> {
         let (host, root) = (open(self.world, self.inventory, address).await.ok()?, facts.root.clone());
         let dir = |node: &NodeName| {
             if self.inventory.is_ring_view() { node.to_string() } else { node_dir(&root, node) }
         };
         for (node, view) in facts.nodes.iter_mut().filter(|(_, view)| reports_on_peers(view)) {
-            self.daemons.query_with(host.control(&dir(node)).await.ok()?, view).await?;
+            view.status = None;
+            if let Ok(control) = host.control(&dir(node)).await {
+                self.daemons.query_with(control, view).await;
+            }
         }
         Some(())
     }

@@ -42,15 +42,15 @@ impl Daemons {
         }
     }
 
-    /// Returns `None` if the daemon has not sent its status.
-    pub async fn query_with(&self, mut control: ControlClient, view: &mut NodeView) -> Option<()> {
-        let status = view.status.insert(control.status(self.may_be_brief, self.limit).await?);
+    pub async fn query_with(&self, mut control: ControlClient, view: &mut NodeView) {
+        let Some(status) = control.status(self.may_be_brief, self.limit).await else { return };
+        let status = view.status.insert(status);
         if !matches!(status.role, RoleStatus::Server(_)) {
-            return Some(());
+            return;
         }
         if self.wants_ring_of(status).await {
             let Ok(ControlReply::Meta(meta)) = control.ask(&ControlRequest::Meta, self.limit).await else {
-                return Some(());
+                return;
             };
             if let Some(ring) = meta.as_ref().map(|meta| &meta.ring) {
                 let mut fetched = self.fetched.lock().await;
@@ -69,7 +69,6 @@ impl Daemons {
         if let Ok(ControlReply::Tokens(tokens)) = control.ask(&request, self.limit).await {
             view.tokens = Some(tokens);
         }
-        Some(())
     }
 
     async fn wants_ring_of(&self, status: &NodeStatus) -> bool {

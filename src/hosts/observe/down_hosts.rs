@@ -12,6 +12,7 @@ use std::time::Duration;
 use dkc_base::ids::HostAddress;
 use dkc_inventory::model::{self, Inventory};
 use dkc_inventory::observed::{HostFacts, HostView, Silence};
+use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 use tokio::sync::watch;
 
@@ -73,9 +74,16 @@ impl DownHostDetector {
             std::future::pending::<()>().await;
         }
         let stays_silent = async {
-            !inventory.is_ring_view()
-                && connects_directly(target, host).await
-                && knock(target, host.port, limit * SECOND_PROBE_LIMITS).await != SshPortState::Speaks
+            if inventory.is_ring_view() || !connects_directly(target, host).await {
+                return false;
+            }
+            // A slow name server says nothing about the host.
+            let found = dkc_platform::names::addresses(target.as_str(), host.port).await.unwrap_or_default();
+            let all: Vec<HostAddress> =
+                found.iter().filter_map(|it| it.ip().to_string().parse().ok()).collect();
+            let doors =
+                join_all(all.iter().map(|it| knock(it, host.port, limit * SECOND_PROBE_LIMITS))).await;
+            !doors.is_empty() && !doors.contains(&SshPortState::Speaks)
         };
         let mut reports = self.0.subscribe();
         let message = tokio::select! {
