@@ -40,6 +40,8 @@ use crate::words::plural::plural;
 /// The line that marks a recovery without losses. Manifests store it, so it must not change.
 #[doc(hidden)]
 pub const NOTHING_LOST: &str = "no acknowledged write is lost: every majority included one of these servers";
+/// An intact backup is preferred to a damaged replica that is at most this much newer.
+const DAMAGE_WORTH_MS: u64 = 60_000;
 const NOT_ENCRYPTED: &str = "the backup is not encrypted: anyone who can read its files can read the records";
 
 /// The arguments of `recover`.
@@ -100,8 +102,13 @@ impl SalvageFindings {
     pub fn slots_older_than(&self, at_ms: u64) -> Vec<SlotRange> {
         let SalvagePlan { parts, lost, .. } = self.salvage();
         // A damaged replica may have lost its own clock.
-        let clock_ms =
-            |part: &SalvagePart| if part.is_damaged() { self.last_write_ms(part) } else { part.clock_ms };
+        let clock_ms = |part: &SalvagePart| {
+            if part.is_damaged() {
+                self.last_write_ms(part).saturating_sub(DAMAGE_WORTH_MS)
+            } else {
+                part.clock_ms
+            }
+        };
         let is_older = |part: &SalvagePart| !part.is_complete && clock_ms(part) < at_ms;
         parts.into_iter().filter(is_older).flat_map(|part| part.slots).chain(lost).collect()
     }

@@ -299,11 +299,12 @@ fn lost_slots_are_reported_and_unreachable_hosts_are_left_unchanged() {
 }
 
 #[test]
-fn a_backup_replaces_a_damaged_replica_only_if_it_is_newer() {
+fn a_backup_replaces_a_damaged_replica_only_if_it_is_recent() {
     let (inventory, _) = stopped(&[0]);
     let mut found = found(&inventory, &[(0, &[0, 1], 5)]);
     let damaged = &mut found.read.get_mut(&MemberNo(0)).unwrap().1.tablets[0];
     (damaged.replica.end, damaged.clock_ms) = (LogPosition::default(), 0);
-    assert_eq!([999, 1_001].map(|at_ms| found.slots_older_than(at_ms).len()), [0, 2]);
-    assert_eq!([999, 1_001].map(|at_ms| found.is_newer_than(at_ms)), [true, false]);
+    found.read.get_mut(&MemberNo(0)).unwrap().1.tablets[1].clock_ms = 100_000;
+    assert_eq!([39_000, 41_000, 100_001].map(|at_ms| found.slots_older_than(at_ms).len()), [0, 1, 2]);
+    assert_eq!([99_999, 100_001].map(|at_ms| found.is_newer_than(at_ms)), [true, false]);
 }

@@ -73,6 +73,9 @@ pub(crate) fn find(
         }
     }
     all.order_by_key(|stored| Reverse(stored.at_ms));
+    if found.salvage().parts.iter().any(|part| part.is_damaged()) {
+        data.notes.extend(all.first().map(|it| format!("restore --key can fetch lost values from {it}")));
+    }
     for stored in all.iter().filter(|stored| !found.slots_older_than(stored.at_ms).is_empty()) {
         match data.read(session, inventory, cluster, stored, found, key) {
             Err(error) if [&codes::NO_BACKUP, &codes::BACKUP_DAMAGED].contains(&error.code) => {
