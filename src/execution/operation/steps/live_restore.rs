@@ -75,7 +75,7 @@ impl Servers<'_> {
     }
 
     /// Writes the present value of each key, or a tombstone if it does not exist. Returns the times at
-    /// which keys expire. That time is 0 for a hash whose fields expire.
+    /// which keys expire. That time is 0 for an absent key, and for a hash whose fields expire.
     async fn save_keys(
         &self,
         namespace: Namespace,
@@ -93,6 +93,8 @@ impl Servers<'_> {
         })
         .await?;
         let absent = keys.iter().filter(|key| !present.contains(&key.to_bytes().ok())).cloned();
+        // Such a key may have expired since its version was read.
+        expiring.extend(absent.clone().map(|key| (key.to_bytes().ok(), 0)));
         to.take(&SnapshotPage { namespace, records: absent.map(tombstone).collect(), next: None })?;
         Ok(expiring)
     }
