@@ -160,12 +160,14 @@ async fn promote(session: &mut Session, name: &ClusterName, is_forced: bool) -> 
     let was_primary = plan.is_empty();
     operation::carry_out(session, plan, InventoryChanges::default()).await?;
     let Some(StandbyStatus { partner, .. }) = role_of(&inventory, &observed, name) else { return Ok(()) };
-    // A standby with a continuous backup shows that an earlier promotion was interrupted.
-    let is_behind = inventory.recorded_backup_node(&partner).is_some_and(|node| node.settings.is_continuous);
-    if session.settings.dry_run || (was_primary && !is_behind) {
+    // An earlier promotion may have been interrupted before it moved the backup node.
+    let is_continuous = |name| inventory.recorded_backup_node(name).map(|node| node.settings.is_continuous);
+    let is_needed =
+        if was_primary { is_continuous(name) < is_continuous(&partner) } else { !session.settings.dry_run };
+    if !is_needed {
         return Ok(());
     }
-    Box::pin(follow_promotion(session, (&partner, name), is_forced)).await
+    Box::pin(follow_promotion(session, (&partner, name), is_forced, !was_primary)).await
 }
 
 /// Moves the backups and alerts after `resume` has completed a plan, if that plan is a promotion.
@@ -183,7 +185,7 @@ pub(super) async fn finish_promotion(
     let name = &name;
     let (inventory, observed) = operation::observe_cluster(session, "standby", name).await?;
     match role_of(&inventory, &observed, name).filter(|own| own.role == ClusterRole::Primary) {
-        Some(own) => Box::pin(follow_promotion(session, (&own.partner, name), is_forced)).await,
+        Some(own) => Box::pin(follow_promotion(session, (&own.partner, name), is_forced, true)).await,
         None => Ok(()),
     }
 }

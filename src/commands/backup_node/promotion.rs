@@ -13,14 +13,16 @@ use crate::execution::operation;
 use crate::execution::session::Session;
 
 /// Gives `new` the backup node that `old` had, if any, and removes the old node unless `is_old_lost`.
+/// `is_confirmed` says that the operator has confirmed a plan that announces these steps.
 pub(crate) async fn follow_promotion(
     session: &mut Session,
     (old, new): (&ClusterName, &ClusterName),
     is_old_lost: bool,
+    is_confirmed: bool,
 ) -> Result<(), CommandError> {
     let Some(former) = session.inventory()?.recorded_backup_node(old) else { return Ok(()) };
-    // The operator has confirmed a plan that announces these steps.
-    let given = (std::mem::replace(&mut session.settings.yes, true), session.settings.confirm.take());
+    let given = (session.settings.yes, session.settings.confirm.take());
+    session.settings.yes |= is_confirmed;
     let mut outcome = set_up_like(session, &former, new, is_old_lost).await.map_err(|error| {
         let options = options_for(&former.settings);
         error

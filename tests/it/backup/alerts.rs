@@ -86,5 +86,10 @@ fn backups_and_alerts_follow_a_promotion() {
         assert!(receiver.has_accepted(&format!("watches the cluster {new}")));
         loopback.ok(&format!("standby create -n {new} --as {old} --yes"));
     }
+    // A repeated promotion finishes a move, but only with its own confirmation.
+    loopback.ok("backup disable c0 --yes");
+    loopback.ok(&format!("backup enable c1 --to {place} --no-continuous --test-every off --yes"));
+    loopback.dkc("standby promote -n c0").says("confirmation required").never_says("are enabled");
+    loopback.dkc("standby promote -n c0 --yes").ok().says("backups of c0 are enabled");
     loopback.dkc(&format!("backup list --from {place}")).ok().says("c1-").says("c1.changes");
 }
