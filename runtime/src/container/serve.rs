@@ -20,7 +20,7 @@ use dkc_server::StartError;
 
 use super::node::{self, CommonArguments, Port, REDIS_PORT, RunningNode, invalid, unwritable};
 use super::one_node;
-use super::redis_conf::{RedisConf, Variables, check_mounts};
+use super::redis_conf::{RedisConf, Variables, check_dir, check_mounts};
 use super::redis_data::RedisData;
 use super::signals::Signals;
 use crate::cli::{Failure, run_on_threads};
@@ -209,6 +209,7 @@ fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), 
     if is_in_image() {
         let file = Path::new(arguments.redis_server.first().map_or("", String::as_str));
         check_mounts(Path::new("/"), &[root, file]).map_err(invalid)?;
+        conf.dir.iter().try_for_each(|dir| check_dir(dir, root)).map_err(invalid)?;
     }
     for note in conf.notes() {
         eprintln!("note: {note}");

@@ -83,6 +83,21 @@ pub fn check_mounts(root: &Path, used: &[&Path]) -> Result<(), String> {
     }
 }
 
+/// Refuses a setting `dir` that names a volume outside the store's directory, which may not be kept. In the
+/// image, only a mount makes such a directory exist.
+pub fn check_dir(dir: &Path, store: &Path) -> Result<(), String> {
+    let (Ok(dir), store) = (dir.canonicalize(), store.canonicalize().unwrap_or(store.into())) else {
+        return Ok(());
+    };
+    if dir.starts_with(&store) || store.starts_with(&dir) {
+        return Ok(());
+    }
+    let (dir, store) = (dir.display(), store.display());
+    Err(format!(
+        "the setting dir names {dir}, but the data would be in {store}; set DKC_DIR={dir}, or remove dir"
+    ))
+}
+
 /// Returns a variable's value. As in Bitnami's images, `NAME_FILE` names a file that has it.
 fn value(variables: Variables<'_>, name: &str) -> Result<Option<String>, String> {
     let read = |name: &str| variables(name).filter(|value| !value.is_empty());

@@ -21,7 +21,7 @@ use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::{DATABASES, Parameter, PasswordHash, Setting};
 use dkc_resp::acl::User;
 use dkc_resp::units::size_bytes;
-pub use image::{Variables, check_mounts};
+pub use image::{Variables, check_dir, check_mounts};
 use syntax::Directive;
 pub use unsupported::is_tuning_directive;
 

@@ -71,6 +71,13 @@ fn a_mount_of_another_image_must_be_in_use() {
     std::fs::create_dir(root.path().join("bitnami")).unwrap();
     assert!(check_mounts(root.path(), &["/data".as_ref()]).unwrap_err().contains("/bitnami"));
     assert_eq!(check_mounts(root.path(), &["/bitnami/redis/data".as_ref()]), Ok(()));
+
+    let [volume, store] = ["bitnami", "data"].map(|name| root.path().join(name));
+    assert!(check_dir(&volume, &store).unwrap_err().contains("set DKC_DIR="));
+    assert_eq!(
+        [check_dir(&volume, &volume), check_dir(&root.path().join("absent"), &store)],
+        [Ok(()), Ok(())]
+    );
 }
 
 #[test]
