@@ -89,6 +89,8 @@ mod cursor;
 mod encode;
 #[cfg(any(test, feature = "testing"))]
 mod examples;
+#[cfg(test)]
+mod golden;
 pub mod inline;
 mod parse;
 pub mod refusal;
