@@ -22,6 +22,10 @@ pub struct Loopback {
 }
 
 impl Loopback {
+    pub fn empty() -> Loopback {
+        Loopback { stage: Stage::empty(), ports: Vec::new() }
+    }
+
     /// Registers one host, and reserves a port for each server of a cluster `c0`.
     pub fn bare(servers: usize) -> Loopback {
         let stage = Stage::empty();

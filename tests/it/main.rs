@@ -106,6 +106,7 @@ mod sizing;
 mod spread_interrupted;
 mod spread_namespace;
 mod spread_transactions;
+mod stored;
 mod supervision;
 mod support;
 mod systemd;
