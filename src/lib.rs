@@ -21,7 +21,7 @@
 //!  errors       ids, exit statuses and advice
 //! ```
 //!
-//! Each module uses only those below it. `released` keeps the public items of earlier releases working.
+//! Each module uses only those below it.
 //!
 //! # Invariants
 //!
@@ -55,11 +55,12 @@ mod hosts;
 pub mod interrupt;
 mod line;
 mod local;
-mod released;
 mod services;
 pub mod ui;
 mod words;
 
+pub use hosts::{observe, world};
+pub use line::cli;
 pub use line::program::main;
-#[doc(hidden)]
-pub use released::{archive, cli, error, moment, observe, operation, session, store, world};
+pub use local::store;
+pub use words::moment;

@@ -74,7 +74,6 @@ pub mod edit;
 mod facts;
 mod files;
 pub mod planning;
-mod released;
 mod reports;
 mod wanted;
 mod words;
@@ -91,6 +90,3 @@ pub use words::{calendar, document, error_ids, problem, remedy, secrets};
 /// The longest list of hosts, servers or slaves that a terminal shows in full. For longer lists it shows the
 /// unusual entries and counts the rest.
 pub const LISTED_MAX: usize = 40;
-
-#[doc(hidden)]
-pub use released::{hearing, plan, sides};

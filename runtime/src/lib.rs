@@ -26,7 +26,6 @@
 //!  platform  tasks, clocks and files, real or simulated          cluster
 //!  script    the Lua sandbox                                     tablet
 //!  ----------------------------------- no I/O below this line ----------------------------------
-//!  core      re-exports the paths of releases up to 0.2.0        tablet, memcache
 //!  tablet    state machine of a tablet, Redis data types         resp
 //!  resp      the Redis protocol and its commands                 cluster
 //!  memcache  the memcached protocols                             cluster
@@ -50,7 +49,6 @@
 //! - A server that is marked as removed (M3) or as rolled back (D4) does not start.
 //! - The supervisor restarts a failed daemon, unless its exit status is 78 (invalid configuration).
 //! - A joining slave stores its key before it contacts a server, so a retry does not use the token twice.
-//! - The paths that releases up to 0.2.0 exported keep compiling (`released.rs`).
 //!
 //! # Where to start reading
 //!
@@ -69,13 +67,9 @@ pub mod container;
 pub mod host_size;
 #[cfg(not(feature = "simulation"))]
 pub mod join;
-mod released;
 mod start;
 pub mod supervise;
 pub mod threads;
-
-#[doc(hidden)]
-pub use released::*;
 
 /// Runs `dkcd` with the arguments after the program's name.
 pub fn main_from(arguments: Vec<std::ffi::OsString>) -> std::process::ExitCode {

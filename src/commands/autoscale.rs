@@ -22,7 +22,7 @@ use super::change_members::{self, MemberChanges};
 use crate::errors::{CommandError, Exit, codes, remedy};
 use crate::execution::operation::{self, JournalContent};
 use crate::execution::session::Session;
-use crate::released::stored_texts;
+use crate::local::stored_texts;
 use crate::ui::numbers::count;
 use crate::ui::{Format, Listing};
 use crate::words::arguments::{OptionalCluster, parse_duration};

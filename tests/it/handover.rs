@@ -9,6 +9,9 @@ use std::time::Duration;
 use dkc_net::redis_client::{self, ClientTls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use dkc_cluster::call::{Call, CallReply};
+use dkc_cluster::control::RestartProgress;
+
 use crate::loopback::Loopback;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
@@ -84,13 +87,15 @@ fn stalled_tls_client(loopback: &Loopback, port: u16, password: &str) -> impl Fn
 
 /// Asks the slave itself to restart, and returns the result.
 fn restart_directly(loopback: &Loopback, dir: &Path) -> String {
-    let ask = |word: &str| {
-        let output = loopback.run(&format!("daemon ctl --dir {} {word}", dir.display()));
-        String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    let ask = |call: Call| {
+        let output = loopback.run(&format!("daemon ctl --dir {} '{}'", dir.display(), call.to_line()));
+        CallReply::of_line(&String::from_utf8_lossy(&output.stdout))
     };
-    ask("RESTART");
-    let has_ended = |text: &String| !text.is_empty() && text != "restarting";
-    wait_for("the end of the restart", LIMIT, || Some(ask("RESTARTSTATUS")).filter(has_ended))
+    ask(Call::Restart);
+    wait_for("the end of the restart", LIMIT, || match ask(Call::RestartProgress)? {
+        CallReply::Restart(progress) if progress != RestartProgress::Restarting => Some(progress.to_string()),
+        _ => None,
+    })
 }
 
 fn link_program(dir: &Path, program: &Path) {

@@ -1,6 +1,6 @@
 //! Checks that sibling modules never import each other in a cycle, in any crate and at any depth. Cargo
 //! checks the same between crates. The `mod` lines of the sources give the tree, and the `use` lines and
-//! paths give the imports. Test code may import anything. `released.rs` checks the imports of `released`.
+//! paths give the imports. Test code may import anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -46,9 +46,6 @@ impl Sources {
         for (module, texts) in &self.0 {
             for path in texts.iter().flat_map(|text| paths(text)) {
                 let Some(target) = self.resolve(module, &path) else { continue };
-                if target.first().is_some_and(|name| name == "released") {
-                    continue;
-                }
                 let shared = module.iter().zip(&target).take_while(|(one, other)| one == other).count();
                 if let (Some(from), Some(to)) = (module.get(shared), target.get(shared)) {
                     let siblings = imports.entry(module[..shared].to_vec()).or_default();

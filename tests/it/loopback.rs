@@ -4,6 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use dkc_cluster::call::{Call, CallReply};
+use dkc_cluster::layout::{LayoutRecord, LayoutRequest};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -87,6 +89,13 @@ impl Loopback {
         let dir = format!("{}/c0-{number}", self.data());
         let answer = Command::new(format!("{dir}/dkcd")).args(["ctl", "--dir", &dir, request]).output();
         serde_json::from_slice(&answer.expect("it runs").stdout).unwrap_or_default()
+    }
+
+    /// Asks a server about layouts. Returns `None` if it is not running, or refuses.
+    pub fn layout(&self, number: usize, request: LayoutRequest) -> Option<LayoutRecord> {
+        CallReply::of_line(&self.ask(number, &Call::Layout(request).to_line()).to_string())?
+            .into_layout()
+            .ok()
     }
 
     pub fn pid(&self, number: usize) -> u64 {

@@ -4,8 +4,8 @@
 //! `RELEASED_DKC` names a real build of that release. `CANDIDATE_DKC` may name the program of a package,
 //! which then replaces this build. Both must be in the test root, such as in `/usr/local/bin`.
 
-use dkc::archive::continuous::MARKER_REACH_MS;
 use dkc::moment;
+use dkc_archive::continuous::MARKER_REACH_MS;
 use dkc_platform::clock::now_ms;
 use serde_json::Value;
 

@@ -1,8 +1,6 @@
 //! Spreads a namespace under a checked load while a leader, a slave and the shell are killed, grows the
 //! cluster, and brings the namespace back into one slot. `DKC_SPREAD_KEYS` sets the number of keys.
 
-#![expect(deprecated, reason = "these tests ask about layouts as a shell of release 0.4.0 does")]
-
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::process::Stdio;
@@ -11,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use dkc_base::ids::TabletId;
 use dkc_cluster::control::{NodeStatus, TabletStatus};
-use dkc_cluster::layout::{LayoutRecord, LayoutRequest, reply_of_control};
+use dkc_cluster::layout::{LayoutRecord, LayoutRequest};
 use dkc_cluster::ring::{founding_slots, slot_of};
 
 use crate::applications::{LIMIT, pair, slaves};
@@ -136,10 +134,7 @@ fn tablets(loopback: &Loopback, server: usize) -> Vec<TabletStatus> {
 
 /// Waits until the move has copied this many keys or has ended. Returns the server that drives it.
 fn wait_for_copy(loopback: &Loopback, keys: usize) -> usize {
-    let request = serde_json::to_string(&LayoutRequest::LocalStatus.to_control()).unwrap();
-    let record = |server: usize| -> Option<LayoutRecord> {
-        reply_of_control(serde_json::from_value(loopback.ask(server, &request)).ok()?).ok()
-    };
+    let record = |server: usize| loopback.layout(server, LayoutRequest::LocalStatus);
     wait_for("the copy", LIMIT + Duration::from_millis(5 * keys as u64), || {
         (0..3).find(|server| {
             let change = record(*server).and_then(|record| record.change);

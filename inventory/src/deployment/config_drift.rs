@@ -219,7 +219,3 @@ fn changed_rows(
     let dynamic = change.dynamic.iter().map(|name| row(name, "reload"));
     dynamic.chain(change.restart_needed.iter().map(|name| row(name, "restart"))).collect()
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::config_drift::Way;

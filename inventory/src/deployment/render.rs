@@ -335,7 +335,6 @@ pub fn unit_text(
 ///
 /// The node starts after the disks of a directory, but does not require them, because it must report a
 /// missing disk. A job that the kernel kills for its memory does not stop the node.
-#[doc(hidden)]
 pub fn unit_with_backups(text: &str, to: &str) -> String {
     let mut body = text.split_once('\n').map_or(text, |(_, body)| body).to_owned();
     let mut add_after = |start: &str, more: &str| body = body.replacen(start, &format!("{start}{more}"), 1);

@@ -28,12 +28,10 @@ mod value_limits;
 
 pub use address::change_addresses;
 pub use adopt::{AdoptSlave, adopt_slave};
-#[doc(hidden)]
 pub use app::{
     App, RegisterApp, modify_app, register_app_pairs, register_app_slaves, set_app_quota, set_app_tls,
     unregister_app,
 };
-#[doc(hidden)]
 pub use backup_node::{backup_hosts, forget_backup_node, set_backup_node};
 pub use cluster::{
     ModifyCluster, RegisterCluster, TABLETS_MAX, UnregisterCluster, modify_cluster, new_host_line,
@@ -48,7 +46,6 @@ pub use host::{
     ModifyHost, RegisterHosts, modify_host, register_hosts, set_jump_pins, set_pins, unregister_hosts,
 };
 pub(crate) use host::{apply as apply_to_host, check_host, kept_settings};
-#[doc(hidden)]
 pub use host::{is_default_data_dir, is_valid_host, with_data_dirs};
 pub use launch::{LaunchCluster, launch_cluster, spare_hosts};
 pub use pair::{
@@ -155,7 +152,3 @@ impl<T: Clone> Change<T> {
         }
     }
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::edit::{Edited, Fresh};

@@ -33,7 +33,6 @@ impl NextCommand {
 
 impl super::EditOutcome {
     /// Returns the commands that the edit's notes ask the operator to run.
-    #[doc(hidden)]
     pub fn next_commands(&self) -> Vec<String> {
         let inventory = &self.inventory;
         let clusters = inventory.clusters.keys().filter_map(|name| NextCommand::of_cluster(inventory, name));

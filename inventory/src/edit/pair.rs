@@ -116,8 +116,8 @@ pub fn register_pair_with_options(
     let mut pair = Pair::new(listen, protocol, request.namespace.clone().unwrap_or_default());
     pair.upstream = upstream_setting(request.upstream.clone(), request.upstream_writes)?;
     pair.upstream_access = request.upstream_access.clone().if_any();
-    pair.set_consistency(request.staleness_max_ms, options.is_atomic.unwrap_or(false))
-        .map_err(|(what, rule)| EditError::BadValue { what, rule })?;
+    pair.staleness_max_ms = request.staleness_max_ms;
+    pair.atomic = options.is_atomic.unwrap_or(false);
     pair.cache = request.cache.clone();
     pair.password_sha256 = request.password;
     pair.emulate = options.emulate.clone().given();
@@ -173,7 +173,7 @@ fn partial_upstream_note(inventory: &Inventory, slave: &Slave, id: SlaveId, pair
 }
 
 fn needless_atomic_note(pair: &Pair) -> Option<String> {
-    (pair.is_atomic() && (pair.namespace.tag().is_some() || pair.cache.is_none()))
+    (pair.atomic && (pair.namespace.tag().is_some() || pair.cache.is_none()))
         .then(|| "note: --atomic changes nothing here, because the pair's commands are atomic anyway".into())
 }
 
@@ -230,7 +230,7 @@ fn require_same_pair(
         let current = present.upstream.as_ref().map_or("none".into(), upstream_text);
         differences.push(format!("current upstream: {current}"));
     }
-    if (present.follower_staleness_ms(), &present.cache) != (wanted.follower_staleness_ms(), &wanted.cache) {
+    if (present.staleness_max_ms, &present.cache) != (wanted.staleness_max_ms, &wanted.cache) {
         let current = describe_read_options(present).join("; ");
         differences
             .push(format!("currently: {}", if current.is_empty() { "read by the leader" } else { &current }));
@@ -239,9 +239,8 @@ fn require_same_pair(
         let current = if present.password_sha256.is_some() { "a" } else { "no" };
         differences.push(format!("currently: {current} password"));
     }
-    if present.is_atomic() != wanted.is_atomic() {
-        differences
-            .push(format!("currently: {}", if present.is_atomic() { "--atomic" } else { "no --atomic" }));
+    if present.atomic != wanted.atomic {
+        differences.push(format!("currently: {}", if present.atomic { "--atomic" } else { "no --atomic" }));
     }
     if present.emulate != wanted.emulate {
         let current = present.emulate.as_ref().map_or("none".into(), Emulation::to_string);
@@ -268,7 +267,7 @@ pub(crate) const TLS_LABEL: &str = "TLS and a password";
 
 /// Describes a pair's read options: stale reads and the cache. The list is empty if it uses neither.
 pub(crate) fn describe_read_options(pair: &Pair) -> Vec<String> {
-    let any = pair.follower_staleness_ms().map(|ms| format!("read any, {ms} ms stale at most"));
+    let any = pair.staleness_max_ms.map(|ms| format!("read any, {ms} ms stale at most"));
     let cache =
         pair.cache.as_ref().map(|cache| format!("cache {} bytes for {} ms", cache.bytes, cache.ttl_ms));
     any.into_iter().chain(cache).collect()
@@ -352,11 +351,8 @@ pub fn modify_pair_with_options(
         .if_any();
     let before = pair.upstream.filter(|_| address.is_some()).map(|upstream| upstream.writes);
     pair.upstream = upstream_setting(address, request.upstream_writes.or(before))?;
-    let (mut staleness_ms, is_atomic) =
-        (pair.follower_staleness_ms(), options.is_atomic.unwrap_or(pair.is_atomic()));
-    request.staleness_max_ms.apply_optional(&mut staleness_ms);
-    pair.set_consistency(staleness_ms, is_atomic)
-        .map_err(|(what, rule)| EditError::BadValue { what, rule })?;
+    pair.atomic = options.is_atomic.unwrap_or(pair.atomic);
+    request.staleness_max_ms.apply_optional(&mut pair.staleness_max_ms);
     request.cache.apply_optional(&mut pair.cache);
     options.emulate.apply_optional(&mut pair.emulate);
     let has_new_passwords = !pair.passwords().eq(present.pairs[index].passwords());

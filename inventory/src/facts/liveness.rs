@@ -79,7 +79,3 @@ impl ClusterLiveness {
             && self.0.get(&node).is_some_and(|member_state| !member_state.has_problem)
     }
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::liveness::Hearing;

@@ -2,6 +2,7 @@
 
 pub(crate) mod certificate_expiry;
 pub mod enrolled;
+mod exit_messages;
 pub(crate) mod hidden;
 pub mod liveness;
 pub(crate) mod lock_purpose;

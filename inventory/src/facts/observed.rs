@@ -320,7 +320,6 @@ pub struct NodeView {
     pub config_written_at: Option<String>,
     /// The text of the `node.yaml` that the observer's inventory records as deployed. It is known only if
     /// another inventory has replaced that file, and the host has kept a copy.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub base_config_text: Option<String>,
     /// The current text of the systemd unit, used for diffs.
@@ -547,7 +546,3 @@ impl NodeView {
         matches!(self.run, RunState::Running { .. })
     }
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::observed::{CronLack, Observed};

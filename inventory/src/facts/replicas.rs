@@ -93,7 +93,6 @@ impl TabletReplicas {
     }
 
     /// Like [`TabletReplicas::source_for`], but skips the replicas that are still catching up.
-    #[doc(hidden)]
     pub fn complete_source_for(&self, ring: &RingFacts<'_>, target: MemberNo) -> Option<MemberNo> {
         let mut complete = self.clone();
         complete.running.retain(|number| {

@@ -324,14 +324,12 @@ impl<'a> RingFacts<'a> {
     }
 
     /// Returns the bytes that the incomplete voters have received, or `None` if all voters are complete.
-    #[doc(hidden)]
     pub fn catch_up_bytes(&self) -> Option<u64> {
         self.catch_up_transfers().map(|transfer| transfer.bytes_sent).reduce(u64::saturating_add)
     }
 
     /// Describes each member that has incomplete replicas, as in `is catching up on 2 tablets: 45 %, about
     /// 3 min left`.
-    #[doc(hidden)]
     pub fn catching_up(&self) -> Vec<(MemberNo, String)> {
         let describe = |node: &Node| {
             let each: Vec<&Transfer> = self.catch_up_transfers().filter(|it| it.to == node.node_id).collect();
@@ -457,7 +455,6 @@ fn percent_sent(transfer: &Transfer) -> Option<u64> {
 }
 
 /// Describes a running transfer as `45 %`, or as `3.0 GiB sent` if it has reached its estimated size.
-#[doc(hidden)]
 pub fn transfer_progress(transfer: &Transfer) -> String {
     match percent_sent(transfer) {
         Some(percent) => format!("{percent} %"),
@@ -500,7 +497,3 @@ pub fn leaderless(tablets: usize) -> String {
     let have = if tablets == 1 { "has" } else { "have" };
     format!("{} {have} no leader", count(tablets, "tablet"))
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::ring_facts::Reshape;

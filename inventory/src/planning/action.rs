@@ -3,9 +3,6 @@
 //! To add an action, define it here together with its description, then implement it in the shell: in
 //! `src/execution/operation/steps/host.rs` or `src/execution/operation/steps/cluster.rs`.
 //!
-//! The enums can grow, so a `match` in another crate needs a wildcard arm. Where every action must be
-//! decided, deny `clippy::wildcard_enum_match_arm`, which then names each action without an arm of its own.
-//!
 //! *Invariant:* every action is idempotent, so that an interrupted step can be repeated.
 
 use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeId, NodeUuid, SlaveId, TabletId};
@@ -17,10 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use super::LiveRestoration;
 use super::cluster_state::failure_count_text;
+use super::migrate;
 use super::restoration::Restoration;
 use crate::edit::counted;
 use crate::facts::observed::ServiceManager;
-use crate::released::journals;
 use crate::wanted::twins::MovedNamespace;
 
 /// The placeholder id of a slave that is known only by its UUID.
@@ -28,7 +25,6 @@ pub const UNREGISTERED: SlaveId = SlaveId(u32::MAX);
 
 /// The action of a step. The variant decides which executor in the shell carries it out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::From)]
-#[non_exhaustive]
 pub enum Action {
     /// Runs on the step's host, as a shell script or as a request to a daemon there.
     #[from]
@@ -40,9 +36,20 @@ pub enum Action {
         /// The servers that answered when the plan was made, in order of preference.
         endpoints: Vec<Endpoint>,
         /// The action to perform through these servers.
-        #[serde(serialize_with = "journals::write_action", deserialize_with = "journals::read_action")]
+        #[serde(deserialize_with = "read_action")]
         action: ClusterAction,
     },
+}
+
+fn read_action<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<ClusterAction, D::Error> {
+    Ok(match ClusterAction::deserialize(deserializer)? {
+        ClusterAction::TakeOver { id, holder }
+            if let Some(action) = migrate::action_in_take_over(id, &holder) =>
+        {
+            action
+        }
+        action => action,
+    })
 }
 
 /// The location of a server's control socket, to which the shell sends cluster actions.
@@ -65,7 +72,6 @@ pub struct SalvageSource {
 
 /// An action on one host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum HostAction {
     /// Creates the host's root directory with its marker file and `bin/`.
     MakeRoot {
@@ -367,7 +373,6 @@ pub enum AuthorityStep {
 
 /// An action on the cluster as a whole, such as a membership change or a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ClusterAction {
     /// Acquires the ring's lock for membership operations.
     BeginOperation {

@@ -42,7 +42,6 @@ const CONFIG_MODE: u32 = 0o640;
 
 /// The arguments of `deploy`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DeployRequest {
     /// The operation's id and command line.
     pub operation: Operation,

@@ -42,7 +42,6 @@ impl Refusal {
     }
 
     /// Refuses the root of a host that is not registered yet, for which `modify host` would not work.
-    #[doc(hidden)]
     pub fn root_of_new_host(host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
         let (refusal, repair) = if facts.root_is_foreign {
             (Refusal::foreign_root(host, &facts.root), None)

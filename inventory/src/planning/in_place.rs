@@ -10,7 +10,6 @@ use super::{HostAction, Step};
 impl Step {
     /// If this step stops a slave, returns the step that starts it again. Returns `None` if a step in between
     /// could rely on the slave's absence.
-    #[doc(hidden)]
     pub fn immediate_start<'a>(&self, steps: &'a [Step]) -> Option<&'a Step> {
         let is_of_slave = |step: &Step| step.node.as_ref().is_some_and(|node| !node.is_server());
         let is_start = |step: &Step| matches!(step.action.on_host(), Some(HostAction::StartNode { .. }));

@@ -29,7 +29,6 @@ use crate::wanted::model::Inventory;
 
 /// The arguments of `launch cluster`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LaunchRequest {
     /// The operation's id and command line.
     pub operation: Operation,
@@ -73,7 +72,6 @@ pub fn launch(
 
 /// Like [`launch()`], and also checks that the restored records fit the disks and the quotas. If an
 /// interrupted launch has created the ring, the plan adds the `saved` revocations that the ring lacks.
-#[doc(hidden)]
 pub fn launch_with_size_check(
     inventory: &Inventory,
     observed: &ObservedState,

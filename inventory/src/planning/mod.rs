@@ -42,7 +42,6 @@ mod converge;
 mod deploy;
 mod destroy;
 mod diff;
-#[doc(hidden)]
 pub mod forecast;
 mod gate;
 mod grants;
@@ -52,12 +51,12 @@ mod host_rules;
 mod in_place;
 mod join;
 mod launch;
-#[doc(hidden)]
 pub mod layout;
 mod maintenance;
 mod membership_abort;
 mod membership_lock;
 mod membership_resume;
+mod migrate;
 mod nothing_to_do;
 mod overview;
 mod ownership;
@@ -98,6 +97,7 @@ mod timeouts;
 mod tls;
 mod token;
 mod trial;
+mod unverified;
 mod upgrade;
 mod upgrade_order;
 mod value_limit;
@@ -109,7 +109,6 @@ pub use authority::{AuthorityView, CERTIFICATE_RENEW_DAYS};
 pub use backup::{BackupRequest, backup};
 pub use change_members::{Lock, MembersRequest, change_members};
 pub use check::{RepairRequest, mend};
-#[doc(hidden)]
 pub use converge::application::remove_application;
 pub use converge::backup_node::{disable_backup_node, enable_backup_node};
 pub use converge::{ConvergeRequest, converge};
@@ -121,11 +120,9 @@ use dkc_base::ids::{HostAddress, RingVersion};
 pub use header::Operation;
 pub use join::{JoinRequest, inventory_of, join, join_with};
 pub use launch::{LaunchRequest, launch, launch_with_size_check};
-#[doc(hidden)]
 pub use maintenance::{MaintenanceAction, MaintenanceRequest, maintenance, refuse_own_machine};
 pub use membership_lock::{HolderState, MembershipChange, operation_words};
 pub use membership_resume::as_begun;
-#[doc(hidden)]
 pub use nothing_to_do::Evidence;
 pub(crate) use ownership::ownership_refusal;
 pub use program::Program;
@@ -147,7 +144,6 @@ pub use revive::{has_moving_servers, still_stopped};
 pub use ring::{RingRequest, RingSubcommand, ring};
 pub use scope::{Selection, Target};
 use serde::{Deserialize, Serialize};
-#[doc(hidden)]
 pub use slaves::{InactiveSlaves, SlavesRequest, update_slaves};
 pub use splitting::SplitPlan;
 pub use staleness::{InventoryDigest, check_unchanged};
@@ -155,7 +151,6 @@ pub use standby::{
     StandbyRequest, create_standby, create_standby_with_revocations, link_token_label, promote_standby,
     remove_standby,
 };
-#[doc(hidden)]
 pub use standby_limits::standby_limit_differences;
 pub use start::{StartRequest, start, start_with_revocations};
 pub use status::{DriftCause, DriftRequest, FileDrift, drift, drift_text};
@@ -169,7 +164,6 @@ pub use tls::{NamedSlave, RevokeRequest, RotateRequest, revoke, rotate};
 pub use token::{IssueTokenRequest, RevokeTokenRequest, issue_token, revoke_token};
 pub use trial::{Holding, ignores_default_user, upgrade_with_parameters};
 pub use upgrade::{PROGRAMS_KEPT, UpgradeRequest, UpgradeTarget, upgrade};
-#[doc(hidden)]
 pub use upgrade_order::upgrade_order_warning;
 
 use crate::wanted::generation::Generation;
@@ -288,7 +282,6 @@ impl Step {
 
 /// One action of a plan, with the host on which it runs and its position in the plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Step {
     /// The step's position in the plan, starting at 1.
     pub number: u32,

@@ -12,7 +12,6 @@ use crate::facts::observed::ObservedState;
 use crate::wanted::model::{Inventory, NodeName};
 
 /// The facts that a command needs about each of its nodes before it has nothing to do.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Evidence {
     /// The node's host has answered.
@@ -25,7 +24,6 @@ impl Plan {
     /// Checks an empty plan against the facts about `nodes`. A node that has lost its directory or its data
     /// is always refused. A silent host and a node that was never deployed are refused if `is_strict`, which
     /// is for `--exit-code`, and are otherwise named in the text.
-    #[doc(hidden)]
     pub fn verify_if_empty(
         &mut self,
         (inventory, observed): (&Inventory, &ObservedState),
@@ -55,7 +53,6 @@ impl Plan {
     }
 
     /// Returns the impact lines that the text of an empty plan does not show.
-    #[doc(hidden)]
     pub fn notes_if_empty(&self) -> Vec<String> {
         self.impact_lines(false).filter(|_| self.is_empty()).cloned().collect()
     }

@@ -38,7 +38,6 @@ use crate::words::error_ids;
 use crate::words::plural::plural;
 
 /// The line that marks a recovery without losses. Manifests store it, so it must not change.
-#[doc(hidden)]
 pub const NOTHING_LOST: &str = "no acknowledged write is lost: every majority included one of these servers";
 /// An intact backup is preferred to a damaged replica that is at most this much newer.
 const DAMAGE_WORTH_MS: u64 = 60_000;
@@ -226,7 +225,6 @@ pub fn recover(
 
 impl Plan {
     /// Makes a plan of [`salvage`] or [`recover()`] encrypt its backup to these public keys, if any.
-    #[doc(hidden)]
     pub fn encrypt_salvage(&mut self, recipients: &[String]) {
         if recipients.is_empty() {
             return;

@@ -27,7 +27,6 @@ const NOT_ATOMIC_IMPACT: &str = "applications see the keys change one by one";
 
 /// An earlier operation on this machine, read from its journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PastPlan {
     /// The operation's plan.
     pub plan: Plan,
@@ -44,7 +43,6 @@ impl PastPlan {
 
 /// The arguments of `restore`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RestoreRequest {
     /// The operation's id and command line.
     pub operation: Operation,
@@ -79,7 +77,6 @@ pub fn restore(
 }
 
 /// Like [`restore()`], and also checks that the records fit the disks and the quotas.
-#[doc(hidden)]
 pub fn restore_with_size_check(
     inventory: &Inventory,
     observed: &ObservedState,
@@ -122,7 +119,6 @@ pub struct KeyCounts {
 
 /// The arguments of `restore --into-live`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LiveRestoreRequest {
     /// The operation's id and command line.
     pub operation: Operation,
@@ -176,7 +172,6 @@ pub fn restore_live(
 }
 
 /// Like [`restore_live`], and also checks that the growth fits the disks and the quotas.
-#[doc(hidden)]
 pub fn restore_live_with_size_check(
     inventory: &Inventory,
     observed: &ObservedState,

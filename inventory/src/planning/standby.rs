@@ -31,7 +31,6 @@ use crate::words::error_ids;
 
 /// The arguments of `standby create`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StandbyRequest {
     /// The operation's id and command line.
     pub operation: Operation,
@@ -108,7 +107,6 @@ pub fn create_standby(
 }
 
 /// Like [`create_standby`], and adds the `saved` revocations that the ring of an interrupted launch lacks.
-#[doc(hidden)]
 pub fn create_standby_with_revocations(
     inventory: &Inventory,
     observed: &ObservedState,
@@ -439,7 +437,6 @@ pub fn remove_standby(
 }
 
 /// Returns the label of the token with which `partner` connects. Clusters store it, so it must not change.
-#[doc(hidden)]
 pub fn link_token_label(partner: &ClusterName) -> String {
     format!("link from {partner}")
 }

@@ -12,7 +12,6 @@ use crate::wanted::model::Inventory;
 use crate::wanted::twins::{Quotas, spell_quotas};
 
 /// Returns the lines for the impact of `apply config` on a primary whose standby has other limits.
-#[doc(hidden)]
 pub fn standby_limit_differences(
     inventory: &Inventory,
     observed: &ObservedState,

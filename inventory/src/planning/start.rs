@@ -60,7 +60,6 @@ pub(super) fn revocation_steps(
 
 /// Like [`start()`], but also adds the `saved` revocations that a running ring lacks. A bootstrap restores
 /// them itself, unless it is interrupted after it has created the ring.
-#[doc(hidden)]
 pub fn start_with_revocations(
     inventory: &Inventory,
     observed: &ObservedState,

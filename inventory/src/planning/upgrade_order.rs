@@ -12,7 +12,6 @@ use crate::wanted::model::{Inventory, NodeName};
 
 /// Returns the warning for the plan's impact, if the partner cluster should go first. `of_partner` has the
 /// facts about the hosts of the partner's servers.
-#[doc(hidden)]
 pub fn upgrade_order_warning(
     inventory: &Inventory,
     observed: &ObservedState,

@@ -114,7 +114,3 @@ pub fn brief_text(name: &ClusterName, sides: &[ServerCrossCheck]) -> String {
     }
     format!("{}  OK  {} of {} servers\n", text(name, &bad), sides.len() - bad.len(), sides.len())
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::cross_check::Side;

@@ -8,6 +8,6 @@ pub mod names;
 pub mod parameters;
 pub(crate) mod plain_apps;
 pub(crate) mod record;
+mod record_texts;
 pub(crate) mod siblings;
-#[doc(hidden)]
 pub mod twins;

@@ -484,7 +484,6 @@ impl Server {
 
 impl Slave {
     /// Returns a slave without pairs that has not been deployed yet.
-    #[doc(hidden)]
     pub fn new(cluster: ClusterName, host: Option<HostAddress>, node_uuid: NodeUuid) -> Slave {
         Slave { cluster, host, node_uuid, pairs: Vec::new(), deployed: None }
     }

@@ -28,7 +28,6 @@ pub fn nearest(word: &str, known: impl IntoIterator<Item = String>) -> Vec<Strin
 }
 
 /// Returns whether the words differ by at most one edit.
-#[doc(hidden)]
 pub fn is_one_edit(word: &str, name: &str) -> bool {
     strsim::osa_distance(word, name) <= 1
 }

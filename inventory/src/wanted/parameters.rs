@@ -106,7 +106,3 @@ fn resolve_all(resolve: impl Fn(&'static Parameter) -> (Setting, Origin)) -> Vec
     };
     Parameter::all().map(resolve_one).collect()
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::parameters::Resolved;

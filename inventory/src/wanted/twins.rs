@@ -101,8 +101,8 @@ impl MovedNamespace {
     pub(crate) fn follow_pair(&self, pair: &mut Pair) {
         let Some(renamed) = self.rename(&pair.namespace) else { return };
         pair.namespace = renamed;
-        if pair.protocol == Protocol::Redis && pair.follower_staleness_ms().is_none() {
-            pair.set_consistency(None, self.spreads()).expect("a pair that reads at leaders may be atomic");
+        if pair.protocol == Protocol::Redis && pair.staleness_max_ms.is_none() {
+            pair.atomic = self.spreads();
         }
     }
 }

@@ -164,3 +164,15 @@ fn status_names_a_stuck_move_and_an_inventory_that_has_missed_a_switch() {
     let notice = unlinked_notices(&inventory, &c0(), &LayoutRecord::default()).remove(0);
     assert_eq!(notice.what, "does not forward {app} to app, so the two names have separate keys");
 }
+
+#[test]
+fn a_move_in_the_journal_of_0_5_0_is_read() {
+    let plan = start(CrossingEffect::Slower, |_, _| {}).unwrap();
+    let step = plan.steps.last().unwrap();
+    let mut stored = serde_json::to_value(step).unwrap();
+    let wait = serde_json::json!({ "WaitMove": { "from": "{app}", "to": "app" } });
+    let take_over =
+        serde_json::json!({ "TakeOver": { "id": uuid::Uuid::nil(), "holder": wait.to_string() } });
+    assert_eq!(std::mem::replace(&mut stored["action"]["Ring"]["action"], take_over), wait);
+    assert_eq!(&serde_json::from_value::<dkc_inventory::planning::Step>(stored).unwrap(), step);
+}

@@ -30,7 +30,6 @@ mod properties;
 mod quotas;
 mod recover;
 mod refusals;
-mod released;
 mod render;
 mod replica_count;
 mod restart_after_repair;

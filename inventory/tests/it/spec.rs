@@ -61,7 +61,7 @@ fn neither_an_old_description_nor_an_undo_brings_back_the_old_name_of_a_namespac
     let moved = MovedNamespace { from: "{app}".parse().unwrap(), to: "big".parse().unwrap() };
     let mut after = before.clone();
     after.record_move(&c0, &moved);
-    let pairs = Vec::from_iter(after.pairs_of(&c0).map(|pair| (pair.namespace.as_str(), pair.is_atomic())));
+    let pairs = Vec::from_iter(after.pairs_of(&c0).map(|pair| (pair.namespace.as_str(), pair.atomic)));
     assert_eq!(pairs, [("big", true), ("big-1", false)]);
     assert!(!described(&after).contains("app"), "{}", described(&after));
     assert!(

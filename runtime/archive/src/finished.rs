@@ -126,7 +126,6 @@ impl Backup {
 
     /// Like [`Self::check`] for all records. It also marks a damaged file, or removes the mark of a repaired
     /// one, if the place allows that.
-    #[doc(hidden)]
     pub fn check_and_mark(&self, chunk: &Chunk) -> Result<RecordCounts, ArchiveError> {
         let (store, found) = (self.store_of(chunk), self.check(chunk, Selection::default()));
         let _ = match &found {
@@ -140,7 +139,6 @@ impl Backup {
     }
 
     /// Compares a chunk's files with the manifest without decoding them. Returns the digests of its pieces.
-    #[doc(hidden)]
     pub fn check_digest(&self, chunk: &Chunk) -> Result<Pieces, ArchiveError> {
         self.runs(chunk)?;
         chunk::check_sum(self.store_of(chunk), chunk)
@@ -157,7 +155,6 @@ impl Backup {
     }
 
     /// Like [`Self::read`], and also passes each selected record to `on_record`.
-    #[doc(hidden)]
     pub fn read_each(
         &self,
         chunk: &Chunk,

@@ -2,7 +2,7 @@
 //! Redis.
 //!
 //! An export is a file of JSON lines. A backup is a manifest and a set of compressed, optionally encrypted
-//! exports, called chunks. Only the shell uses this crate, which it re-exports as `dkc::archive`. The crate
+//! exports, called chunks. Only the shell uses this crate. The crate
 //! never contacts a node: the shell fetches and sends the records. Every record passes through this code, so
 //! it is optimised in a release build, unlike the shell.
 //!
@@ -34,45 +34,35 @@
 //! 6. [`continuous`] stores the change feed, and computes the state at a past moment from it.
 //! 7. [`audit`] notices when stored backups can no longer be restored.
 
-#[doc(hidden)]
 pub mod audit;
 mod batches;
 mod blocks;
 mod chunk;
 pub mod commands;
-#[doc(hidden)]
 pub mod contents;
 pub mod continuous;
 mod finished;
-#[doc(hidden)]
 pub mod growth;
 pub mod import;
 mod increment;
-#[doc(hidden)]
 pub mod libraries;
 pub mod lines;
 pub mod live;
 pub mod login_shell;
 mod manifest;
 pub mod migrate;
-#[doc(hidden)]
 pub mod owners;
-#[doc(hidden)]
 pub mod parallel;
 mod pieces;
 pub mod rdb_export;
-mod released;
 pub mod retention;
 mod reused_records;
 pub mod seal;
 mod selection;
 pub mod store;
-#[doc(hidden)]
 pub mod survey;
-#[doc(hidden)]
 pub mod table_load;
 mod tablet;
-#[doc(hidden)]
 pub mod twins;
 mod unfinished;
 mod whole_keys;
@@ -98,7 +88,6 @@ const MANIFEST: &str = "manifest.json";
 const PART: &str = ".part";
 const NAME_MAX_BYTES: usize = 64;
 /// A backup starts at most this long after the time in its name. A retry keeps the name.
-#[doc(hidden)]
 pub const NAME_AGE_MAX_MS: u64 = 86_400_000;
 /// Permissions of a backup's files. The data is as private as it is in the cluster.
 const FILE_MODE: u32 = 0o600;
@@ -140,7 +129,6 @@ struct Refused(String);
 
 impl ArchiveError {
     /// Whether the bucket forbids the request, for example to delete or to overwrite an object.
-    #[doc(hidden)]
     pub fn is_refused(&self) -> bool {
         matches!(self, ArchiveError::File { source, .. } if source.get_ref().is_some_and(|cause| cause.is::<Refused>()))
     }
@@ -195,14 +183,12 @@ fn list_in(store: &dyn store::Store, is_remote: bool) -> Result<Vec<BackupEntry>
 }
 
 /// Returns the time in a name that dkc has chosen, such as `c0-20261229T080000Z`.
-#[doc(hidden)]
 pub fn time_in_name(name: &str) -> Option<u64> {
     let time = |part| chrono::NaiveDateTime::parse_from_str(part, "%Y%m%dT%H%M%SZ").ok();
     name.rsplit('-').find_map(time)?.and_utc().timestamp_millis().try_into().ok()
 }
 
 /// Returns whether the backup `unreadable` may depend on the backup `other`, as far as their names tell.
-#[doc(hidden)]
 pub fn may_build_on(unreadable: &str, other: &str) -> bool {
     let times = time_in_name(unreadable).zip(time_in_name(other));
     unreadable != other && times.is_none_or(|(own_ms, other_ms)| other_ms < own_ms + NAME_AGE_MAX_MS)
@@ -242,10 +228,6 @@ pub fn remove(place: &BackupLocation) -> Result<(), ArchiveError> {
         BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => Ok(()),
     }
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::root::{Counted, Form, Found, Place, Progress, Unfinished};
 
 #[cfg(test)]
 mod tests {

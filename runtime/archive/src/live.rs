@@ -24,7 +24,6 @@ pub fn tombstone(key: Blob) -> ExportedRecord {
 
 /// Returns the bytes that a quota counts for this record if it is stored at `now_ms`. The result is exact,
 /// except that it is slightly too high for streams.
-#[doc(hidden)]
 pub fn quota_bytes(record: &ExportedRecord, now_ms: u64) -> u64 {
     let has_expired = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms <= now_ms);
     if has_expired(record.expires_at_ms) {
@@ -72,13 +71,11 @@ fn blob_length(blob: &Blob) -> u64 {
 }
 
 /// Returns the request that asks what a quota counts for each key. [`size_in`] decodes its replies.
-#[doc(hidden)]
 pub fn size_request<'k>(namespace: &Namespace, keys: impl Iterator<Item = &'k Blob>) -> ControlRequest {
     request(namespace, keys, &KeyAct::Size)
 }
 
 /// Returns the size in one reply to [`size_request`], which is 0 for an absent key.
-#[doc(hidden)]
 pub fn size_in(reply: Result<Blob, String>) -> Result<u64, String> {
     match reply?.to_bytes().ok().and_then(|bytes| decode_reply(&bytes.into()).ok()) {
         Some(Reply::Value(Value::Integer(bytes))) => Ok(bytes as u64),
@@ -223,7 +220,6 @@ impl<'b> Batches<'b> {
     }
 
     /// Directs the records to the twins that serve now.
-    #[doc(hidden)]
     pub fn following(self, moves: Moves) -> Batches<'b> {
         Batches { moves, ..self }
     }

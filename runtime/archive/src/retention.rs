@@ -54,11 +54,9 @@ pub fn decide_with_bases(
 }
 
 /// A backup's name, and a reason to keep it that does not come from the rules.
-#[doc(hidden)]
 pub type Pin<'a> = (&'a str, &'static str);
 
 /// Returns the pins for the arguments of [`decide_with_bases`].
-#[doc(hidden)]
 pub fn pins_of<'a>(held: &'a BTreeSet<String>, first_bases: &'a BTreeSet<String>) -> Vec<Pin<'a>> {
     let held = held.iter().map(|name| (name.as_str(), "needed by an unfinished one"));
     let bases =
@@ -67,7 +65,6 @@ pub fn pins_of<'a>(held: &'a BTreeSet<String>, first_bases: &'a BTreeSet<String>
 }
 
 /// Like [`decide`], and also keeps the pinned backups.
-#[doc(hidden)]
 pub fn decide_with_pins(rules: &Rules, backups: &[Candidate], pins: &[Pin<'_>]) -> Vec<Reasons> {
     let mut reasons = reasons_to_keep(rules, backups);
     for (backup, cause) in backups.iter().zip(&mut reasons) {

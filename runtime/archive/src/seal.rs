@@ -181,10 +181,6 @@ pub fn open(
     }
 }
 
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::seal::{Opened, Sealed};
-
 #[cfg(test)]
 mod tests {
     use std::fs;

@@ -51,7 +51,6 @@ impl<'a> TabletWriter<'a> {
     }
 
     /// Returns an error for each damaged file that the parent has of this tablet. No such file is reused.
-    #[doc(hidden)]
     pub fn parent_damage(&self) -> &[ArchiveError] {
         &self.parent_damage
     }
@@ -64,7 +63,6 @@ impl<'a> TabletWriter<'a> {
     }
 
     /// Like [`Self::take`], for a page that may have runs of packed strings. Returns the number of records.
-    #[doc(hidden)]
     pub fn take_packed(&mut self, page: SnapshotPage) -> Result<u64, ArchiveError> {
         let mut records = 0;
         for record in page.records {

@@ -18,14 +18,12 @@ use dkc_inventory::twins::{MovedNamespace, recorded_moves};
 use dkc_kv::change::Attributes;
 use dkc_kv::layout::{Link as TabletLink, Serving, records};
 
-use crate::released::manifests;
 use crate::{ArchiveError, Backup, Chunk, Manifest, Selection};
 
 /// The start of the keys beside the record that hold the links of a recovery's tablets, in JSON.
 const LINKS_PREFIX: &str = "links-";
 
 /// Returns the page that keeps a tablet's links in the backup of a recovery.
-#[doc(hidden)]
 pub fn page_of_links(tablet: TabletId, links: &[TabletLink]) -> SnapshotPage {
     let key = Blob::from_bytes(format!("{LINKS_PREFIX}{tablet}").as_bytes());
     let json = serde_json::to_vec(links).expect("links have no map");
@@ -70,7 +68,7 @@ impl Moves {
     /// Chooses the twins that served last, for a backup from `recover`. If such a twin has lost all its
     /// keys, the other one takes its place.
     fn of_recovery(record: &LayoutRecord, links: &[TabletLink], manifest: &Manifest) -> Moves {
-        let is_complete = manifests::is_complete_recovery(manifest);
+        let is_complete = manifest.recovered.iter().any(|line| line == dkc_inventory::planning::NOTHING_LOST);
         let in_inventory = manifest.parameters.as_ref().map(recorded_moves).unwrap_or_default();
         // The inventory records a move only after its switch.
         let switched =

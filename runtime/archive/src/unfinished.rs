@@ -142,7 +142,6 @@ impl UnfinishedBackup {
     }
 
     /// Like [`Self::open`], but fails if a cluster with another id has begun a backup of this name.
-    #[doc(hidden)]
     pub fn open_for(
         destination: &BackupLocation,
         operation: &str,
@@ -222,20 +221,17 @@ impl UnfinishedBackup {
     }
 
     /// Saves the names of the transactions that a recovery must complete, after the first [`Self::save`].
-    #[doc(hidden)]
     pub fn save_commits(&self, commits: &str) -> Result<(), ArchiveError> {
         self.store.replace(COMMITS, commits.as_bytes())
     }
 
     /// Reads the text of [`Self::save_commits`], if there is one.
-    #[doc(hidden)]
     pub fn commits(&self) -> Result<Option<String>, ArchiveError> {
         let bytes = store::read_small(self.store(), COMMITS, PROGRESS_MAX_BYTES)?;
         Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
     /// Removes the text of [`Self::save_commits`], if there is one.
-    #[doc(hidden)]
     pub fn remove_commits(&self) -> Result<(), ArchiveError> {
         self.commits()?.map_or(Ok(()), |_| self.store.remove(COMMITS))
     }

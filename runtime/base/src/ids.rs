@@ -148,7 +148,6 @@ impl FromStr for Namespace {
 const SETTINGS: &str = ".settings";
 impl Namespace {
     /// Parses a name in a message or a row. A name that was parsed before is usually not validated again.
-    #[doc(hidden)]
     #[inline]
     pub fn from_bytes(name: &[u8]) -> Option<Namespace> {
         InternedName::find(name).map(Namespace).or_else(|| std::str::from_utf8(name).ok()?.parse().ok())
@@ -185,7 +184,6 @@ impl Namespace {
 
     /// Returns xxh3-64 (seed 0) over the tag and a zero byte, which is computed when the name is parsed. The
     /// slot of stored keys follows from it, so it must never change.
-    #[doc(hidden)]
     #[inline]
     pub fn tag_hash(&self) -> Option<u64> {
         self.0.tag_hash()

@@ -42,7 +42,6 @@ mod interned;
 pub mod mutant;
 pub mod ordering;
 pub mod prefetch;
-#[doc(hidden)]
 pub mod saved_text;
 pub mod text;
 pub mod units;

@@ -23,7 +23,6 @@ pub enum Mutant {
     /// The leader answers a read without checking its lease afterwards.
     ReadWithoutLease,
     /// Has no effect. openraft no longer lets a restarted leader resume leading without an election.
-    #[doc(hidden)]
     LeaderRestore,
     /// Replicas are removed before their replacements have caught up.
     RemoveBeforeCatchUp,
@@ -201,7 +200,6 @@ macro_rules! newer_mutants {
     ($($(#[$description:meta])* $name:ident,)*) => {
         /// A mutant of any release. Each variant after the first describes a faulty behaviour.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum AnyMutant {
             /// A mutant of release 0.2.0.
             Released(Mutant),

@@ -11,8 +11,6 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::feed::ConsumerStatus;
-#[doc(hidden)]
-pub use crate::released::words::{FIRST_START_WORD, REPORT_WORD, START_OVER_WORD};
 
 /// The file with the [`Settings`], in YAML.
 pub const SETTINGS_FILE: &str = "backup.yaml";
@@ -104,7 +102,6 @@ pub struct Report {
 /// [`REPORT_FILE`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Findings {
     /// The check of the stored backups.
     pub audit: Job,
@@ -119,7 +116,6 @@ pub struct Findings {
 /// The labels of a problem in the metrics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct FoundProblem {
     /// The problem's id in `status`.
     pub id: String,

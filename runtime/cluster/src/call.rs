@@ -20,14 +20,13 @@ use crate::control::RestartProgress;
 use crate::control::crossings::{OversizedCall, PairCrossings};
 use crate::layout::{LayoutError, LayoutRecord, LayoutReply, LayoutRequest};
 
-pub(crate) const UNREADABLE: &str = "the server's reply is unreadable";
+const UNREADABLE: &str = "the server's reply is unreadable";
 const CALL_START: &str = r#"{"call":"#;
 const REPLY_START: &str = r#"{"reply":"#;
 
 /// A request to one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Call {
     /// Returns the node's [`Figures`].
     Figures,
@@ -58,7 +57,6 @@ pub enum Call {
 /// The reply to a [`Call`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum CallReply {
     /// The reply to [`Call::Figures`].
     Figures(Figures),
@@ -89,7 +87,6 @@ pub enum CallReply {
 /// The facts about a node that its status lacks. Each role fills its own fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Figures {
     /// The time of the cluster's last backup in seconds since the Unix epoch, or 0 if a server knows of none.
     pub last_backup_s: Option<u64>,
@@ -125,7 +122,6 @@ pub struct Figures {
 /// The refusals for one reason since a slave has started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Refusals {
     /// Their number.
     pub count: u64,
@@ -158,8 +154,7 @@ impl CallReply {
         format!("{REPLY_START}{}}}", serde_json::to_string(self).expect("a reply is plain data"))
     }
 
-    /// Parses a line. Returns `None` for any other line, such as the error with which a release up to 0.4.0
-    /// answers every call.
+    /// Parses a line. Returns `None` for any other line.
     pub fn of_line(line: &str) -> Option<CallReply> {
         let reply = line.trim().strip_prefix(REPLY_START)?.strip_suffix('}')?;
         serde_json::from_str(reply).ok()

@@ -10,9 +10,6 @@ use dkc_base::ids::Namespace;
 use dkc_kv::Key;
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::released::words::{reply_of_control, reply_to_control};
-
 const PAUSE_ROUND_TRIPS: u32 = 24;
 const EXTRA_PAUSE_MAX: Duration = Duration::from_secs(4);
 
@@ -67,7 +64,6 @@ pub struct LayoutChange {
 /// The steps of a [`LayoutChange`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Phase {
     /// The tablets store the link between the twins. Nothing is copied yet.
     Linking,
@@ -134,7 +130,6 @@ impl LayoutRecord {
 /// stored, and is safe to repeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum LayoutRequest {
     /// Returns the current record.
     Status,

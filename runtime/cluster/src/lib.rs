@@ -65,12 +65,9 @@ pub mod lineage;
 pub mod member;
 pub mod meta;
 pub mod metrics;
-#[doc(hidden)]
 pub mod promotion;
-mod released;
 pub mod ring;
 pub mod salvage;
-#[doc(hidden)]
 pub mod scrape_targets;
 pub mod token;
 pub mod versions;

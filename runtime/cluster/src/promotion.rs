@@ -32,7 +32,6 @@ pub struct OpenOrder {
 /// The stages of an [`OpenOrder`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum OrderStage {
     /// A standby applies its primary's changes for a planned promotion, which can still be cancelled.
     CatchingUp,

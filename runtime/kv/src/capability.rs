@@ -13,7 +13,6 @@ macro_rules! capabilities {
         /// A group of write types or a way of storing data, in the order in which releases added them. A
         /// capability implies all earlier ones. It is not used until every server supports it, and its first
         /// use raises the format version of the stored state.
-        #[non_exhaustive]
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Capability {
             $($(#[$attribute])* $name,)*

@@ -61,7 +61,6 @@ impl HyperLogLog {
 
     /// Returns whether `bytes` are a dense form that these elements would not change. It decodes only their
     /// registers.
-    #[doc(hidden)]
     pub fn is_dense_with(bytes: &[u8], elements: &[impl AsRef<[u8]>]) -> bool {
         bytes.len() == HEADER.len() + DENSE_BYTES
             && bytes.starts_with(b"HYLL\0")

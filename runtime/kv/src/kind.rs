@@ -14,7 +14,6 @@ use crate::{Effects, Operations};
 
 /// The meaning of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WriteKind<'a> {
     /// A write to one record or one namespace. Its variant says which.
     Plain,
@@ -37,7 +36,6 @@ pub enum WriteKind<'a> {
 
 /// The meaning of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReadKind<'a> {
     /// The read means what its variant says.
     Plain,
@@ -49,7 +47,6 @@ pub enum ReadKind<'a> {
 
 /// The meaning of a tablet's reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReplyKind {
     /// The reply means what its variant says.
     Plain,

@@ -58,10 +58,8 @@ pub mod geo;
 pub mod glob;
 pub mod hyperloglog;
 pub mod kind;
-#[doc(hidden)]
 pub mod layout;
 pub mod logged_read;
-#[doc(hidden)]
 pub mod model;
 mod no_effect;
 pub mod number;
@@ -86,8 +84,6 @@ use operation::transaction::TransactionStep;
 pub use operation::{Effects, Operation, Operations};
 pub use recache::{Recache, Winner};
 pub use refusal::{Refusal, WATCH_LOST};
-#[doc(hidden)]
-pub use released::Feature;
 use serde::{Deserialize, Serialize};
 pub use value::{Fault, SCRIPT_DEPTH_MAX, Score, Value, in_integer_order};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -359,7 +355,6 @@ impl Read {
 
 impl Operations {
     /// Returns a write if any of the operations writes, and a read otherwise.
-    #[doc(hidden)]
     pub fn into_command(self) -> Command {
         if self.is_write() {
             Command::Write(Write::Operations(Box::new(self)))

@@ -13,7 +13,6 @@ use crate::{StoreMode, Write};
 impl Write {
     /// Returns whether a leader may answer without a log entry if this write changes nothing, although it
     /// has no script. The session then has no record of the attempt, as with [`Write::may_be_unlogged`].
-    #[doc(hidden)]
     pub fn may_lack_effect(&self) -> bool {
         match self {
             Write::Store { mode, .. } => {

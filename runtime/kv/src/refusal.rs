@@ -9,7 +9,6 @@ pub const WATCH_LOST: &str = "EXECABORT Transaction discarded because dkc cannot
 
 /// The reason why a server has refused a command. [`Refusal::of`] finds it in the server's answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Refusal {
     /// The cluster is a standby, and accepts no writes.
     ReadOnly,

@@ -215,7 +215,6 @@ impl Value {
     }
 
     /// Returns the message of an error, or `None` for any other value.
-    #[doc(hidden)]
     pub fn error_text(&self) -> Option<String> {
         match self {
             Value::Fault(fault) => Some(fault.to_string()),

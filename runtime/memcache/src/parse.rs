@@ -84,7 +84,6 @@ impl Parser {
     }
 
     /// Changes the namespace of the keys in later requests.
-    #[doc(hidden)]
     pub fn set_namespace(&mut self, namespace: Namespace) {
         self.namespace = namespace;
     }

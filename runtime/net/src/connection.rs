@@ -79,7 +79,6 @@ pub struct Connection {
 
 impl Connection {
     /// Returns whether the peer is a slave whose certificate makes it a backup node.
-    #[doc(hidden)]
     pub fn is_of_backup_node(&self) -> bool {
         self.alpn == Alpn::Slave && grants_backups(self.sender.peer_chain())
     }

@@ -73,7 +73,6 @@ impl ConnectedSlaves {
     }
 
     /// Returns the address of a slave below this wire version that may use one of these namespaces.
-    #[doc(hidden)]
     pub fn older_than(&self, wire_version: u8, namespaces: &[Namespace]) -> Option<IpAddr> {
         let found = self.0.slaves(|taker| {
             let has_access = namespaces.iter().any(|namespace| taker.certified.may_use(namespace));

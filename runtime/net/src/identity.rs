@@ -33,7 +33,6 @@ pub struct Identity {
 }
 impl Identity {
     /// Returns the `Hello` with which this node opens a connection. Only a server has a `node_id` above 0.
-    #[doc(hidden)]
     pub fn hello(self, node_id: NodeId, ring_version: RingVersion) -> Hello {
         let release = env!("CARGO_PKG_VERSION").into();
         Hello { cluster: self.cluster, node: self.node, node_id, ring_version, release }

@@ -71,11 +71,9 @@ pub mod peers;
 mod private_address;
 mod progress;
 pub mod quality;
-#[doc(hidden)]
 pub mod redis_client;
-mod released;
-#[doc(hidden)]
 pub mod remote_control;
+mod revocation;
 mod script_sources;
 #[cfg(not(feature = "simulation"))]
 mod socket;
@@ -109,8 +107,8 @@ pub use peers::{ALL_CONNECTED_MAX, Link, LinkState, Peers, is_large};
 pub use private_address::is_private;
 pub use progress::ExtensionLimits;
 pub use quality::LinkMeasurements;
-pub(crate) use released::is_revocation;
-pub use released::revocation;
+pub(crate) use revocation::is_revocation;
+pub use revocation::revocation;
 pub use target::Target;
 pub use tls::{Alpn, Tls, TlsError};
 pub use transfer::Limit;

@@ -146,12 +146,6 @@ async fn answer_json(line: &str, handler: &dyn Handler) -> Vec<u8> {
     reply.to_json().unwrap_or_else(|e| format!("{{\"error\":{{\"message\":\"{e}\"}}}}")).into_bytes()
 }
 
-/// Answers a request of an earlier shell if it is the text command of a call that the handler knows.
-pub async fn answer_as_call(handler: &dyn Handler, request: &ControlRequest) -> Option<ControlReply> {
-    let ControlRequest::Word { line } = request else { return None };
-    handler.call(Call::of_word(line)?).await.to_text()
-}
-
 /// Builds the reply to a request to reload the certificates.
 pub fn reloaded(outcome: Result<bool, dkc_net::TlsError>) -> ControlReply {
     match outcome {

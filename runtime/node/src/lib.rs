@@ -51,6 +51,5 @@ pub mod logging;
 pub mod metrics_port;
 pub mod prometheus;
 pub mod slave_error;
-#[doc(hidden)]
 pub mod task_metrics;
 pub mod versions;

@@ -46,7 +46,6 @@
 #[cfg(all(feature = "simulation", not(debug_assertions)))]
 compile_error!("the feature `simulation` is for tests only and not allowed in a release build");
 
-#[doc(hidden)]
 pub mod accept;
 pub mod activity;
 pub mod background;
@@ -70,9 +69,7 @@ pub mod random;
 pub mod recent;
 pub mod remote_file;
 pub mod resident;
-#[doc(hidden)]
 pub mod retry;
-#[doc(hidden)]
 pub mod secrets;
 pub mod send_queue;
 #[cfg(feature = "simulation")]
@@ -83,7 +80,5 @@ pub mod socket_table;
 pub mod task;
 pub mod unix_socket;
 pub mod warm_threads;
-#[doc(hidden)]
 pub mod watchdog;
-#[doc(hidden)]
 pub mod worker;

@@ -11,7 +11,6 @@ const HIDDEN_NAME: &str = "the given file (its name is hidden, because it may be
 
 /// Reads a token, a password or a key as an editor shows it: in UTF-8, without a byte-order mark, and with
 /// `\n` line ends. It reads a bounded amount. The result is longer than `max_bytes` only if the text is.
-#[doc(hidden)]
 pub fn read_text(from: impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
     // UTF-16 doubles a text, and CRLF can double it again. The rest is for the mark and one more character.
     let limit = 4 * max_bytes + 8;
@@ -22,7 +21,6 @@ pub fn read_text(from: impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
 }
 
 /// Opens a file and reads it with [`read_text`].
-#[doc(hidden)]
 pub fn read_file(path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
     read_text(File::open(path)?, max_bytes)
 }

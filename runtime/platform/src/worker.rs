@@ -141,7 +141,6 @@ pub fn record_error(error: impl Display) {
 
 /// Logs an error and makes it the worker's last error, as in `failed!(warn, %error, "not split", %tablet)`.
 /// The error and the optional fields after the message are written as for `tracing`.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! worker_failed {
     (@text % $error:ident) => { $error.to_string() };

@@ -79,7 +79,6 @@ pub mod machine;
 #[cfg(feature = "simulation")]
 pub mod observe;
 pub mod read;
-mod released;
 pub mod repair;
 pub mod replication;
 pub mod respond;

@@ -146,7 +146,6 @@ impl ReplySender {
 
     /// Sets whether a write without effect may be answered without a log entry. That needs a sender that
     /// ignores a late reply to such a write (`Write::may_lack_effect`).
-    #[doc(hidden)]
     pub fn accepting_no_entry(mut self, is_accepted: bool) -> ReplySender {
         self.accepts_no_entry = is_accepted;
         self

@@ -49,7 +49,6 @@ pub struct Tuning {
     /// Delays the decisions of transactions across tablets while a marker or a backup's snapshot is taken.
     pub decisions: FeedGate,
     /// Measures the silence of other servers. The server makes it tick.
-    #[doc(hidden)]
     pub awake: Arc<AwakeClock>,
 }
 

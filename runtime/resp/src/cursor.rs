@@ -53,7 +53,6 @@ impl Cursor {
 
     /// Like [`Cursor::behind`], for a one-slot namespace. The caller knows that slot, so `slot` holds more
     /// bits of the hash instead. They tell the keys of a very large slot apart.
-    #[doc(hidden)]
     pub fn behind_in_one_slot(key: &[u8]) -> Cursor {
         Cursor { slot: (xxh3_64(key) % (1 << ONE_SLOT_EXTRA_BITS)) as u32, hash: hash(key) }
     }

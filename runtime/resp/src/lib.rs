@@ -94,7 +94,6 @@ mod golden;
 pub mod inline;
 mod parse;
 pub mod refusal;
-mod released;
 pub mod reply;
 pub mod settings;
 #[cfg(any(test, feature = "testing"))]

@@ -13,12 +13,10 @@ use crate::reply::ServerReply;
 pub const CLUSTER_SLOTS: u16 = 16_384;
 /// The most Sentinels or cluster nodes that are asked at once. This covers all Sentinels of a usual
 /// deployment.
-#[doc(hidden)]
 pub const QUERIED_MAX: usize = 5;
 
 /// Parses `HOST` or `HOST:PORT` of a server that is not a node of dkc, so that the default port of nodes does
 /// not apply. An IPv6 address has a port only if it is in brackets.
-#[doc(hidden)]
 pub fn host_and_port(text: &str) -> Result<(HostAddress, Option<u16>), BadWord> {
     let has_port = text.parse::<Ipv6Addr>().is_err()
         && text.rsplit_once(':').is_some_and(|(_, port)| !port.contains(']'));
@@ -71,7 +69,6 @@ impl Topology {
     /// Chooses the view with the highest epoch, because a server that has missed a failover still names the
     /// old primary. Among those it prefers a view that reports a failover in progress, of which the other
     /// servers may not have heard yet, and then the first.
-    #[doc(hidden)]
     pub fn newest(views: impl IntoIterator<Item = Topology>) -> Option<Topology> {
         views.into_iter().min_by_key(|view| (Reverse(view.epoch), !view.is_failing_over))
     }

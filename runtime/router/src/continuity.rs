@@ -38,7 +38,6 @@ impl Shared {
 impl Router {
     /// Returns a number that changes when the router finds that its cluster was created again. Unlike
     /// [`Router::connected_since`], it outlasts a restart of all servers, but it needs servers of 0.4.0.
-    #[doc(hidden)]
     pub fn incarnation(&self) -> u32 {
         self.current().peers.incarnation()
     }
@@ -47,7 +46,6 @@ impl Router {
     /// it has no connection. If two calls return the same time, the cluster was not replaced between them.
     ///
     /// The time also changes if all connections are replaced at once, as by [`Router::reconnect`].
-    #[doc(hidden)]
     pub fn connected_since(&self) -> Option<Instant> {
         self.current().update_connected_period()
     }

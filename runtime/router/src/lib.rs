@@ -63,7 +63,6 @@ mod pushes;
 mod reach;
 mod read_batch;
 mod relay;
-mod released;
 mod rename;
 mod retry;
 pub mod ring_answers;
@@ -127,7 +126,6 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const REVOKED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How often a request starts over because its namespace has changed its layout.
-#[doc(hidden)]
 pub const MOVES_MAX: usize = 8;
 
 /// The prefix of the reason in [`RouteError::Unreachable`] when the leader was alive but too slow.
@@ -217,7 +215,6 @@ pub struct RouterOptions {
 
 impl RouterOptions {
     /// Returns the options of a slave that has no saved ring map and no cache.
-    #[doc(hidden)]
     pub fn for_slave(tls: Arc<Tls>, servers: Vec<ServerEntry>, deadline: Duration) -> RouterOptions {
         let (alpn, node_id) = (Alpn::Slave, NodeId(0));
         RouterOptions { tls, alpn, node_id, servers, ring: None, deadline, is_following: true, cache: None }
@@ -292,7 +289,6 @@ impl Router {
     }
 
     /// Like [`Router::new`], but lists the background tasks in `workers`, with `prefix` before their names.
-    #[doc(hidden)]
     pub fn with_workers(options: RouterOptions, workers: &Workers, prefix: &str) -> Router {
         let ring_version = Arc::new(AtomicU64::new(0));
         let identity = options.tls.identity();
@@ -454,7 +450,6 @@ impl Router {
     }
 
     /// Like [`Router::execute_everywhere`], without following a namespace to its twin.
-    #[doc(hidden)]
     pub async fn execute_on_each_tablet(
         &self,
         command: Command,
@@ -492,7 +487,6 @@ impl Router {
     }
 
     /// Executes a read that counts on every tablet, and returns the sums of the records and of the bytes.
-    #[doc(hidden)]
     pub async fn count_on_all_tablets(&self, read: dkc_kv::Read) -> Result<(u64, u64), RouteError> {
         let (mut all_records, mut all_bytes) = (0, 0);
         for reply in self.read_namespace(read).await? {
@@ -714,5 +708,13 @@ impl Shared {
         if version.0 > self.ring_version.load(Ordering::Relaxed) {
             self.ring_wanted.notify_one();
         }
+    }
+}
+
+impl RouteError {
+    /// Returns true if the command was not executed because its leader was slow or busy, not because a server
+    /// failed.
+    pub fn is_too_slow(&self) -> bool {
+        matches!(self, RouteError::Unreachable { why, .. } if why.starts_with(TOO_SLOW))
     }
 }

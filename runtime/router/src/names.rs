@@ -147,7 +147,6 @@ impl Shared {
 
 impl RouteError {
     /// Returns the move if the command was refused because its namespace has changed its layout.
-    #[doc(hidden)]
     pub fn moved(&self) -> Option<Moved> {
         if let Some(Refusal::Moved(moved)) = self.refusal() { Some(moved) } else { None }
     }
@@ -158,7 +157,6 @@ impl RouteError {
     }
 }
 
-#[doc(hidden)]
 impl Router {
     /// Sets the namespaces of the slave's pairs.
     pub fn set_configured_names(&self, configured: Vec<Namespace>) {

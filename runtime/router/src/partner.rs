@@ -107,19 +107,16 @@ impl Router {
     }
 
     /// Asks a server of this router's own cluster for the cluster's role, as [`Router::ask_feed`] does.
-    #[doc(hidden)]
     pub async fn ask_role(&self, timeout: Duration) -> Option<RoleView> {
         self.shared.ask_role(timeout).await
     }
 
     /// Returns whether the cluster that takes the commands was a standby when it last reported its role.
-    #[doc(hidden)]
     pub fn is_standby(&self) -> bool {
         self.current().is_standby.load(Ordering::Relaxed)
     }
 
     /// Updates [`Router::is_standby`], if a server answers in time.
-    #[doc(hidden)]
     pub async fn refresh_role(&self, timeout: Duration) {
         self.current().ask_role(timeout).await;
     }

@@ -63,7 +63,6 @@ use dkc_tablet::evaluation::{Host, ScriptAbort};
 pub use library::library;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, VmState};
-#[doc(hidden)]
 pub use publishing::may_publish;
 pub use watch::too_slow;
 use watch::{Watch, check_time, end};

@@ -10,7 +10,6 @@
 //! searches comments and strings like code, which can only cause a false positive.
 
 /// Returns false if the script or function library certainly does not call `PUBLISH` or `SPUBLISH`.
-#[doc(hidden)]
 pub fn may_publish(source: &[u8]) -> bool {
     let mut rest = source;
     while !rest.is_empty() {

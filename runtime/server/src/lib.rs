@@ -139,7 +139,6 @@ mod lock_holders;
 mod measurements;
 mod node_port;
 mod own_router;
-mod released;
 mod roll_call;
 mod rollback_check;
 pub mod salvage;

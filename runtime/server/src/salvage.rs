@@ -23,7 +23,7 @@ use dkc_kv::operation::transaction::AttemptId;
 use dkc_log::SharedLog;
 use dkc_node::config::ConfigError;
 use dkc_node::control;
-use dkc_node::control::{ControlError, Handler, answer_as_call};
+use dkc_node::control::{ControlError, Handler};
 use dkc_node::directory_lock::{DirectoryLock, LockError};
 use dkc_platform::retry::Retry;
 use dkc_raft::read::consistent_snapshot::{FrozenTablet, FrozenTabletReader};
@@ -284,9 +284,6 @@ impl Handler for Salvager {
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
             self.note_request();
-            if let Some(reply) = answer_as_call(self, &request).await {
-                return reply;
-            }
             match request {
                 ControlRequest::Salvage => ControlReply::Salvaged(Box::new(self.found.clone())),
                 ControlRequest::SalvagePage { tablet, slots, cursor } => {

@@ -25,7 +25,6 @@ use dkc_tablet::{Captured, CapturedChanges};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-#[doc(hidden)]
 pub use self::recording::Recording;
 use crate::feed_gate::FeedGate;
 
@@ -126,7 +125,6 @@ impl FeedBuffer {
     }
 
     /// Returns whether a consumer has wanted copies within this time.
-    #[doc(hidden)]
     pub fn wanted_copies_within(&self, age: Duration) -> bool {
         self.queue.lock().wanted_until.get("").is_some_and(|until| *until + age > Instant::now() + IDLE_MAX)
     }

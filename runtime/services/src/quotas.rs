@@ -56,7 +56,6 @@ impl Quotas {
 
     /// Gives the quota of each old name to the twin that `serving` returns, unless that twin has its own. The
     /// configuration can lag behind a change of layout, for example in a standby.
-    #[doc(hidden)]
     pub fn follow_moves(&self, serving: impl Fn(&Namespace) -> Option<Namespace>) {
         let configured = self.configured.read();
         let inherited = configured.iter().filter_map(|(name, quota)| Some((serving(name)?, *quota)));

@@ -39,7 +39,6 @@ const INTERPRETERS_MAX: usize = 8;
 const SHARED_INTERPRETERS_MAX: usize = 32;
 
 /// The threads that run scripts. A tablet uses one at a time, plus one for each stuck script.
-#[doc(hidden)]
 pub static THREADS: WarmThreads = WarmThreads::new("script", dkc_script::STACK_BYTES);
 
 /// The cached interpreters, with the most recently used one last. Every running evaluation holds a reference,
@@ -47,7 +46,6 @@ pub static THREADS: WarmThreads = WarmThreads::new("script", dkc_script::STACK_B
 type Interpreters = Arc<Mutex<Vec<(Namespace, Interpreter)>>>;
 
 /// The cached interpreters for the scripts across slots of a server.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct SharedInterpreters(Interpreters);
 
@@ -83,13 +81,11 @@ impl ScriptEvaluator {
     }
 
     /// Creates an evaluator for commands across slots.
-    #[doc(hidden)]
     pub fn sharing(host: Arc<dyn ServiceHost>, space: Space, shared: &SharedInterpreters) -> ScriptEvaluator {
         ScriptEvaluator { host, space, interpreters: shared.0.clone() }
     }
 
     /// Returns the services for one evaluation across slots. `abandoned` is the number of stuck scripts.
-    #[doc(hidden)]
     pub fn leader(&self, abandoned: usize) -> impl Leader + use<> {
         let batch = Batch { now_ms: self.host.now_ms(), ..Batch::default() };
         let interpreters_max = SHARED_INTERPRETERS_MAX;
@@ -97,7 +93,6 @@ impl ScriptEvaluator {
     }
 
     /// Returns the time after which the thread of an evaluation is abandoned, and the error for its client.
-    #[doc(hidden)]
     pub fn time_limit(&self) -> (Duration, Value) {
         let timeout = self.host.script_timeout();
         (self.host.entry_time_max() + timeout + ABANDON_DELAY, Value::error(too_slow(timeout).0))
@@ -136,7 +131,6 @@ impl ScriptEvaluator {
     }
 
     /// Like [`Self::rehearse`], with the value for [`Leader::delivers_double_answers`].
-    #[doc(hidden)]
     pub async fn rehearse_with(
         &self,
         batch: Batch,

@@ -82,8 +82,8 @@ pub(super) struct Endpoint {
 /// Returns whether commands such as `MSET` must be atomic across slots. A pair that allows stale reads has
 /// opted out, unless it names a one-slot namespace that was spread.
 pub(super) fn needs_atomic_commands(pair: &Pair) -> bool {
-    let allows_stale_reads = pair.cache.is_some() || pair.follower_staleness_ms().is_some();
-    !allows_stale_reads || pair.is_atomic() || pair.namespace.tag().is_some()
+    let allows_stale_reads = pair.cache.is_some() || pair.staleness_max_ms.is_some();
+    !allows_stale_reads || pair.atomic || pair.namespace.tag().is_some()
 }
 
 /// Opens a pair on a bound socket. The returned future serves connections until the pair is stopped.

@@ -9,7 +9,7 @@ use dkc_cluster::config::{ConfigChange, Parameters};
 use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus, SlaveStatus};
 use dkc_node::config;
 use dkc_node::config::ReloadError;
-use dkc_node::control::{Handler, answer_as_call, reloaded};
+use dkc_node::control::{Handler, reloaded};
 use dkc_platform::resident::resident_bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -50,9 +50,6 @@ impl Handler for Slave {
 
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
-            if let Some(reply) = answer_as_call(self, &request).await {
-                return reply;
-            }
             match request {
                 ControlRequest::Status { .. } => ControlReply::Status(Box::new(self.status())),
                 ControlRequest::Ring => ControlReply::Ring(self.ring().map(|ring| (*ring).clone())),
@@ -220,7 +217,7 @@ impl Slave {
             "VERSION" => ControlReply::Text(format!("dkcd {}\n", env!("CARGO_PKG_VERSION"))),
             "SELFSTATUS" => ControlReply::Text(self.self_status()),
             word => ControlReply::refusal(format!(
-                "ERROR: a slave does not know {word}; it knows VERSION, SELFSTATUS, RESTART and RESTARTSTATUS"
+                "ERROR: a slave does not know {word}; it knows VERSION and SELFSTATUS"
             )),
         }
     }

@@ -106,11 +106,10 @@ impl Pairs {
 
     fn can_stay_open(&self, endpoint: &Endpoint, pair: &Pair, all: &[Pair]) -> bool {
         let mut own = endpoint.pair.clone();
-        if own.namespace != pair.namespace && own.follower_staleness_ms() == pair.follower_staleness_ms() {
+        if own.namespace != pair.namespace && own.staleness_max_ms == pair.staleness_max_ms {
             // The option `atomic` may change together with the layout.
             own.namespace = pair.namespace.clone();
-            own.set_consistency(pair.follower_staleness_ms(), pair.is_atomic())
-                .expect("a pair has these options");
+            own.atomic = pair.atomic;
         }
         own.stays_open_as(pair)
             && self.shared.router.in_family_of(&endpoint.opened_as, &pair.namespace) == endpoint.opened_as

@@ -160,8 +160,7 @@ impl RecentWrites {
                 self.cache.get_or_init(|| Cache::with_weighter(items, bytes, Weight)).set_capacity(bytes);
             }
         }
-        let is_needed =
-            pairs.iter().any(|pair| pair.follower_staleness_ms().is_some() || pair.cache.is_some());
+        let is_needed = pairs.iter().any(|pair| pair.staleness_max_ms.is_some() || pair.cache.is_some());
         if is_needed && !self.is_needed.swap(true, Ordering::SeqCst) && !untracked_max.is_zero() {
             self.written.note_all(self.now_ms() + untracked_max.as_millis() as u64);
         }
@@ -275,7 +274,7 @@ impl ReadCache {
     pub fn for_pair(pair: &Pair, own: &Arc<RecentWrites>) -> ReadCache {
         ReadCache {
             own: own.clone(),
-            staleness_max_ms: pair.follower_staleness_ms(),
+            staleness_max_ms: pair.staleness_max_ms,
             cache_ttl: pair.cache.as_ref().map(|cache| Duration::from_millis(cache.ttl_ms.into())),
         }
     }

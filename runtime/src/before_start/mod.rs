@@ -6,7 +6,6 @@
 //!
 //! *Invariant:* every wait has a time limit. Stopping the node ends the wait at once and kills the command.
 
-#[doc(hidden)]
 pub mod loading;
 
 use std::path::{Path, PathBuf};

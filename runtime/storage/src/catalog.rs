@@ -19,8 +19,6 @@ use dkc_kv::Capability;
 
 use crate::StorageError;
 use crate::incarnation::{PREFIX_BYTES, number_of};
-#[doc(hidden)]
-pub use crate::released::Catalog;
 use crate::row_prefix::SharedRows;
 
 /// The base format, with one keyspace and an incarnation in front of every row. Format 1 had a keyspace for
@@ -263,9 +261,6 @@ mod tests {
         for &capability in Capability::ALL {
             let catalog = CatalogFile { capability, ..catalog() };
             assert_eq!(catalog.format_version(), capability.state_format());
-            let released = Catalog::parse(&catalog.render(), Path::new("catalog")).ok();
-            let is_released = capability <= Capability::Transactions;
-            assert_eq!(released.as_ref().map(Catalog::render), is_released.then(|| catalog.render()));
             assert_eq!(CatalogFile::parse(&catalog.render(), Path::new("catalog")).unwrap(), catalog);
         }
         assert_eq!(

@@ -83,7 +83,6 @@ impl Storage {
     /// Sets the work that precedes every ingestion, even an empty one. It runs when the rows are frozen, so
     /// it is the last chance to save anything that a replay of their log entries would yield. It may block,
     /// and gets the free bytes that the ingestion does not need. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn before_ingestion(&self, work: impl Fn(u64) + Send + Sync + 'static) {
         let _ = self.shared.before_ingestion.set(Box::new(work));
     }

@@ -69,7 +69,6 @@ mod install;
 mod memory;
 mod position;
 mod prefetch;
-mod released;
 mod row;
 mod row_prefix;
 mod scale;

@@ -63,7 +63,6 @@ impl TabletSnapshot {
 
     /// Reads the group's rows from the files, past the engine's cache, and marks the group as unreadable if
     /// they are damaged. `has_read` receives the size of each row, and returns whether to continue.
-    #[doc(hidden)]
     pub fn verify(&self, has_read: &mut dyn FnMut(usize) -> bool) -> Result<(), StorageError> {
         self.inner.location.verify(&*self.inner.view, has_read)
     }

@@ -144,7 +144,6 @@ impl TabletStore {
     }
 
     /// Like [`TabletStore::commit_entry`], for an entry that loads a table. Only the cost differs.
-    #[doc(hidden)]
     pub fn commit_table(
         &self,
         mut changes: Changes,
@@ -285,7 +284,6 @@ impl TabletStore {
     }
 
     /// Returns [`StorageError::Unreadable`] if the group has lost rows. This is cheap in a healthy store.
-    #[doc(hidden)]
     pub fn unreadable(&self) -> Option<StorageError> {
         self.inner
             .shared
@@ -296,7 +294,6 @@ impl TabletStore {
 
     /// Records in the catalog that the group has lost rows, so that a restart does not make it count as a
     /// copy again. Does nothing if it has lost none, or if the disk has only failed to read them.
-    #[doc(hidden)]
     pub fn record_loss(&self) -> Result<(), StorageError> {
         let location = self.location()?;
         if !location.loss().is_some_and(|loss| loss.is_permanent) {
@@ -312,14 +309,12 @@ impl TabletStore {
 
     /// Makes an unreadable group readable in this process, as if its lost rows had never been written. Keys
     /// may then be missing or out of date, so only a recovery may call this.
-    #[doc(hidden)]
     pub fn accept_loss(&self) -> Result<(), StorageError> {
         self.location().map(|location| location.accept_loss())
     }
 
     /// Returns the group's rows of these kinds from the disk, up to the first read error. An unreadable
     /// replica needs them to open. They may be incomplete, so clients must not get them.
-    #[doc(hidden)]
     pub fn remains(&self, kinds: RangeInclusive<u8>) -> BTreeMap<Vec<u8>, Bytes> {
         let mut rows = BTreeMap::new();
         let Ok(location) = self.location() else { return rows };

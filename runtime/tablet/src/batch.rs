@@ -117,7 +117,6 @@ impl Batch {
     }
 
     /// Like [`Batch::encode_with_terms`], but leaves the batch as it was.
-    #[doc(hidden)]
     pub fn to_entry(&mut self, terms: EntryTerms) -> Bytes {
         let EntryTerms { value_max_bytes, has_budget, starts } = terms;
         // The terms travel as an extra item. An empty batch must stay empty, because that is the signal for

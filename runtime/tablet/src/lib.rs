@@ -59,7 +59,6 @@
 
 #![warn(missing_docs)]
 
-#[doc(hidden)]
 pub mod across;
 mod apply;
 pub mod batch;
@@ -83,7 +82,6 @@ mod page;
 mod paged_string;
 mod read;
 mod recount;
-mod released;
 mod removal;
 mod row_queue;
 pub mod rows;
@@ -91,7 +89,6 @@ mod sessions;
 mod sizes;
 mod split;
 mod stop;
-#[doc(hidden)]
 pub mod table;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -120,11 +117,9 @@ use dkc_kv::operation::{Act, Content, KeyAct};
 use dkc_kv::standby::{Mode, StandbyState};
 use dkc_kv::{Capability, Key, Read, Reply, Write};
 use erased_rows::{AnyRows, RowError, with_any_rows};
-#[doc(hidden)]
 pub use links::Links;
 pub use operations::abort_text;
 pub use operations::feed::{Capture, Captured, CapturedChanges, CapturedWriter, has_feed_changes};
-#[doc(hidden)]
 pub use operations::feed::{ListedValue, NamespaceRead, NamespaceReply};
 pub use own_rows::{OwnRows, is_own, slot_in};
 use recount::Recount;
@@ -201,7 +196,6 @@ pub trait Rows {
 
     /// Like `get`, but lends the value to `visit` if the row exists. `visit` must not use the store. A store
     /// overrides this method to save the allocation that sharing or copying a value needs.
-    #[doc(hidden)]
     fn visit_row(&self, row: &[u8], visit: &mut dyn FnMut(&[u8])) -> Result<(), Self::Error> {
         if let Some(value) = self.get(row)? {
             visit(&value);
@@ -642,7 +636,6 @@ impl Tablet {
     /// Returns a number while the standby's driver wants reads to be answered from a snapshot. The snapshot
     /// is the state after the entry at which this number first appeared. A tablet that is opened again has
     /// none.
-    #[doc(hidden)]
     pub fn read_snapshot(&self) -> Option<u64> {
         self.read_snapshot
     }

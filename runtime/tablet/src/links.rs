@@ -104,14 +104,12 @@ impl Links {
 
 impl Tablet {
     /// Returns the tablet's twins, unless it has never had any.
-    #[doc(hidden)]
     #[inline]
     pub fn links(&self) -> Option<&Arc<Links>> {
         self.links.as_ref()
     }
 
     /// Returns the refusal for a namespace, if it is hidden.
-    #[doc(hidden)]
     #[inline]
     pub fn moved(&self, namespace: &Namespace) -> Option<&Moved> {
         self.links.as_ref()?.moved(namespace.as_str())
@@ -119,7 +117,6 @@ impl Tablet {
 
     /// Returns the reply to a client's read of a hidden namespace. [`Tablet::read`] does not check this, so
     /// that backups and drivers can read both twins.
-    #[doc(hidden)]
     #[inline]
     pub fn refusal_of_read(&self, read: &Read) -> Option<Reply> {
         let links = self.links.as_ref().filter(|_| !AnyMutant::MovedTwinServesReads.is_active())?;

@@ -149,7 +149,6 @@ type VisitKey<'v> = &'v mut dyn FnMut(&[u8], Option<RecordRef<'_>>) -> bool;
 impl Tablet {
     /// Visits the keys that [`Read::Scan`] would list, until `visit` returns false, and returns the cursor. A
     /// string that is stored in one row comes with its record, which saves the caller a lookup.
-    #[doc(hidden)]
     pub fn scan_records<R: Rows>(
         &self,
         rows: &R,

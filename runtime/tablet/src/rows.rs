@@ -40,8 +40,6 @@ use dkc_kv::codec::{BadBytes, PutFields, Reader};
 use dkc_kv::events::KeyEvents;
 use dkc_kv::{Capability, Key, Recache, Record, fingerprint};
 
-#[doc(hidden)]
-pub use crate::released::feature_row;
 use crate::{Changes, Rows};
 
 /// The kind of the rows that describe the tablet itself, such as its clock and namespaces.
@@ -145,7 +143,6 @@ pub fn data_row(key: &Key) -> Vec<u8> {
 }
 
 /// Like [`data_row`], but reuses a buffer.
-#[doc(hidden)]
 pub fn set_data_row(key: &Key, row: &mut Vec<u8>) {
     row.clear();
     row.reserve(data_prefix_bytes(&key.namespace) + key.bytes.len());

@@ -12,9 +12,6 @@ use bytes::{Buf, BytesMut};
 use dkc_kv::codec::PutFields;
 use dkc_kv::{Reply, Value};
 
-#[doc(hidden)]
-pub use crate::released::{table_of_write, write_of_table};
-
 /// The reply if all records were stored.
 pub const LOADED: Reply = Reply::Value(Value::Integer(1));
 /// The reply if the tablet cannot take this table and has stored nothing of it.

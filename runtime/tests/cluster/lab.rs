@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::{ClusterId, MemberNo, Namespace, NodeAddress, NodeId, NodeUuid, SlaveId};
+use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::config::{
     NODE_CONFIG_VERSION, NodeConfig, Pair, PairCache, Parameters, Protocol, Role, ServerEntry, ServerRole,
     SlaveRole, layout,
@@ -15,6 +16,7 @@ use dkc_cluster::config::{
 use dkc_cluster::control::{
     ControlReply, ControlRequest, DataRequest, MetaView, NodeStatus, RoleStatus, ServerStatus,
 };
+use dkc_cluster::layout::{LayoutReply, LayoutRequest};
 use dkc_cluster::meta::MemberChange;
 use dkc_cluster::ring::{ActionProgress, MemberAction, Node};
 use dkc_kv::{Expiry, Key, Read, Reply, StoreMode, Write};
@@ -403,6 +405,14 @@ impl Server {
 
     pub fn word(&self, word: &str) -> String {
         dkc_node::control::ask(&self.socket(), word, TIMEOUT).expect("an answer")
+    }
+
+    pub fn try_call(&self, call: &Call) -> Option<CallReply> {
+        CallReply::of_line(&dkc_node::control::ask(&self.socket(), &call.to_line(), TIMEOUT).ok()?)
+    }
+
+    pub fn layout(&self, request: LayoutRequest) -> LayoutReply {
+        self.try_call(&Call::Layout(request)).expect("an answer").into_layout()
     }
 
     pub fn try_ask(&self, request: &ControlRequest) -> Option<ControlReply> {

@@ -1,14 +1,13 @@
 //! Tests that applications keep their connections while their namespace is spread and brought back.
 
-#![expect(deprecated, reason = "these tests ask about layouts as a shell of release 0.4.0 does")]
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dkc_base::ids::Namespace;
+use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::config::{Pair, PairCache, PasswordHash, Protocol, Role, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, RestartProgress};
-use dkc_cluster::layout::{LayoutRequest, Phase, reply_of_control};
+use dkc_cluster::layout::{LayoutRequest, Phase};
 use dkc_kv::{Command, Key, Read, Reply};
 
 use crate::lab::{Lab, Server, wait_for};
@@ -56,7 +55,7 @@ fn edit_pairs(slave: &Server, edit: impl FnOnce(&mut Vec<Pair>)) {
 }
 
 pub fn switch(lab: &Lab, from: &str, to: &str) {
-    let ask = |request: LayoutRequest| reply_of_control(lab.servers[0].ask(&request.to_control()));
+    let ask = |request: LayoutRequest| lab.servers[0].layout(request);
     wait_for("the change starts", || ask(LayoutRequest::Start(name(from), name(to))).is_ok());
     wait_for("the change is done", || {
         let change = ask(LayoutRequest::Status).ok().and_then(|record| record.change);
@@ -113,7 +112,7 @@ fn connections_survive_a_change_of_layout_in_both_directions() {
             for pair in pairs.iter_mut() {
                 pair.namespace = name(&pair.namespace.as_str().replace(ONE_SLOT, SPREAD));
             }
-            pairs[0].set_consistency(None, true).expect("a Redis pair");
+            pairs[0].atomic = true;
         });
         let reply = slave.ask(&ControlRequest::Reload);
         assert!(matches!(reply, ControlReply::Reloaded { .. }), "{reply:?}");
@@ -161,10 +160,7 @@ fn passwords_and_scans_hold_on_a_slave_that_mixes_the_names_of_twins_and_restart
     });
     let program = std::fs::read_link(format!("/proc/{}/exe", slave.pid())).expect("it runs");
     std::os::unix::fs::symlink(program, slave.directory.join(layout::PROGRAM_LINK)).expect("a link");
-    assert_eq!(
-        RestartProgress::parse(&slave.word(RestartProgress::BEGIN)),
-        Some(RestartProgress::Restarting)
-    );
+    assert_eq!(slave.try_call(&Call::Restart), Some(CallReply::Restart(RestartProgress::Restarting)));
     until_closed(locked_out);
     check(&mut queued, "EXEC;MGET b c", "*2 +OK +OK *2 $1 2 $1 1");
     check(&mut unlocked, "PING", "");

@@ -1,14 +1,10 @@
 //! Moves a namespace between its layouts on real servers, while a client writes to it.
 
-#![expect(deprecated, reason = "these tests ask about layouts as a shell of release 0.4.0 does")]
-
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::Role;
 use dkc_cluster::control::{ControlReply, DataRequest};
 use dkc_cluster::feed::{FeedReply, FeedRequest, Order};
-use dkc_cluster::layout::{
-    LayoutChange, LayoutError, LayoutRecord, LayoutReply, LayoutRequest, Link, Phase, reply_of_control,
-};
+use dkc_cluster::layout::{LayoutChange, LayoutError, LayoutRecord, LayoutReply, LayoutRequest, Link, Phase};
 use dkc_kv::{Command, Key, Read, Reply};
 
 use crate::formats::formats_of;
@@ -37,7 +33,7 @@ fn name(text: &str) -> Namespace {
 fn ask(server: &Server, request: LayoutRequest) -> LayoutReply {
     let mut reply = None;
     wait_for("a reply about layouts", || {
-        let reply = reply.insert(reply_of_control(server.ask(&request.to_control())));
+        let reply = reply.insert(server.layout(request.clone()));
         !matches!(reply, Err(LayoutError::Unavailable(_)))
     });
     reply.unwrap()
@@ -135,7 +131,7 @@ fn all_keys_survive_an_abort_a_split_and_a_killed_driver_in_both_directions() {
 
     start(server, ONE_SLOT, SPREAD).unwrap();
     app.write_until(server, |change| change.copied_keys > 0);
-    let drives = |it: &Server| reply_of_control(it.ask(&LayoutRequest::LocalStatus.to_control())).is_ok();
+    let drives = |it: &Server| it.layout(LayoutRequest::LocalStatus).is_ok();
     let driver = lab.servers.iter().position(drives).unwrap_or(0);
     lab.servers[driver].kill();
     let server = &lab.servers[(driver + 1) % 3];
@@ -218,7 +214,7 @@ fn an_adoption_does_not_keep_healthy_tablets_paused_while_another_is_down() {
     wait_for("the end of the attempt", || {
         let change = ask(server, LayoutRequest::Status).unwrap().change;
         if change.is_none() {
-            server.try_ask(&adoption.to_control());
+            server.try_call(&dkc_cluster::call::Call::Layout(adoption.clone()));
         }
         change.is_some_and(|change| change.phase == Phase::Unlinking)
     });

@@ -301,7 +301,7 @@ async fn record_result(
     let outdated = host_facts::confirm(session, plan, &after);
     let data_dirs = session.store.sightings().data_dirs.clone();
     if has_result {
-        record.end_with(&lock_inventory(session, held).await?, planned, &data_dirs)?;
+        record.end(&lock_inventory(session, held).await?, planned, &data_dirs)?;
     }
     let after = edit::with_data_dirs(after, &data_dirs);
     for cluster in &outdated {

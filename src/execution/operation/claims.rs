@@ -34,7 +34,6 @@ fn step_claims(step: &Step, inventory: &Inventory) -> Vec<Claim> {
     match &step.action {
         Action::Host(action) => host_action_claims(action, step, inventory),
         Action::Cluster { endpoints, action } => cluster_action_claims(action, endpoints),
-        _ => inventory.clusters.keys().cloned().map(Claim::Cluster).collect(),
     }
 }
 
@@ -86,7 +85,6 @@ fn host_action_claims(action: &HostAction, step: &Step, inventory: &Inventory) -
         | ReclaimNode { .. }
         | ReplaceAuthority { .. }
         | MarkRemoved { .. } => node.chain(step.node.iter().map(cluster_of)).collect(),
-        _ => inventory.nodes_on(&step.host).iter().map(cluster_of).collect(),
     }
 }
 
@@ -126,7 +124,6 @@ fn cluster_action_claims(action: &ClusterAction, endpoints: &[Endpoint]) -> Vec<
         | RestoreSalvaged { .. }
         | Canary
         | WaitHealthy { .. } => own.map(Claim::Cluster).collect(),
-        _ => own.map(Claim::Cluster).collect(),
     }
 }
 

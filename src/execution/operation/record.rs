@@ -71,12 +71,9 @@ impl InventoryChanges {
     ///
     /// Other operations, an editor or `git pull` may have changed the inventory in the meantime. Their
     /// changes are preserved.
-    pub fn end(&self, locked: &InventoryGuard, planned: &Inventory) -> Result<(), CommandError> {
-        self.end_with(locked, planned, &BTreeMap::new())
-    }
-
-    /// Like [`Self::end`], and fills in the hosts' data directories in the same generation.
-    pub(super) fn end_with(
+    ///
+    /// The hosts' data directories are filled in with the same generation.
+    pub(super) fn end(
         &self,
         locked: &InventoryGuard,
         planned: &Inventory,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
 use dkc_cluster::call::{Call, CallReply};
-use dkc_cluster::control::{Cause, ControlReply, ControlRequest, NodeStatus};
+use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus};
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
 
@@ -25,8 +25,6 @@ pub struct ControlClient {
     host: HostAddress,
     dir: String,
     transport: Transport,
-    /// Whether the server has refused a guarded import. It then gets all imports without a guard.
-    lacks_guards: bool,
 }
 
 enum Transport {
@@ -42,7 +40,7 @@ impl ControlClient {
             Some(stream) => Transport::Stream(BufReader::with_capacity(READ_BUFFER_BYTES, stream)),
             None => Transport::Program(host.clone()),
         };
-        Ok(ControlClient { host: host.address.clone(), dir: dir.into(), transport, lacks_guards: false })
+        Ok(ControlClient { host: host.address.clone(), dir: dir.into(), transport })
     }
 
     /// Connects to the daemon in `dir` on this machine.
@@ -55,7 +53,7 @@ impl ControlClient {
 
     fn on_stream(host: HostAddress, dir: &str, stream: UnixStream) -> Self {
         let transport = Transport::Stream(BufReader::with_capacity(READ_BUFFER_BYTES, stream));
-        ControlClient { host, dir: dir.into(), transport, lacks_guards: false }
+        ControlClient { host, dir: dir.into(), transport }
     }
 
     /// Sends a request and waits for the reply. Do not reuse the client after an error.
@@ -75,27 +73,6 @@ impl ControlClient {
         limit: Duration,
         meanwhile: impl FnOnce(),
     ) -> Result<ControlReply, WorldError> {
-        let mut meanwhile = Some(meanwhile);
-        loop {
-            let unguarded = if self.lacks_guards { request.to_unguarded_import() } else { None };
-            let reply = self.ask_once(unguarded.as_ref().unwrap_or(request), limit, meanwhile.take()).await?;
-            // A server up to release 0.2.0 refuses a guarded import without running it.
-            let is_refused = matches!(request, ControlRequest::ImportGuarded { .. })
-                && reply.cause() == Some(Cause::UnknownRequest);
-            if self.lacks_guards || !is_refused {
-                return Ok(reply);
-            }
-            self.lacks_guards = true;
-        }
-    }
-
-    async fn ask_once(
-        &mut self,
-        request: &ControlRequest,
-        limit: Duration,
-        meanwhile: Option<impl FnOnce()>,
-    ) -> Result<ControlReply, WorldError> {
-        let meanwhile = || meanwhile.into_iter().for_each(|work| work());
         let line = encode(request).map_err(|reason| self.error(&reason))?;
         let is_write = writes::is_write(request);
         if is_write {
@@ -109,7 +86,7 @@ impl ControlClient {
         Ok(reply)
     }
 
-    /// Makes a call. A daemon of a release up to 0.4.0 gets the request that it knows instead.
+    /// Makes a call.
     pub(crate) async fn call(&mut self, call: &Call, limit: Duration) -> Result<CallReply, WorldError> {
         if call.is_write() {
             changes::note(Change::Write);
@@ -117,10 +94,7 @@ impl ControlClient {
         let answer = self.exchange(&(call.to_line() + "\n"), limit, || ()).await?;
         let reply = match CallReply::of_line(&answer) {
             Some(reply) => reply,
-            None => match decode(&answer).map(|_| call.to_request()).map_err(|reason| self.error(&reason))? {
-                Some(request) => call.read_reply(self.ask(&request, limit).await?),
-                None => CallReply::Unknown,
-            },
+            None => decode(&answer).map(|_| CallReply::Unknown).map_err(|reason| self.error(&reason))?,
         };
         if call.is_write() && reply == CallReply::Unknown {
             changes::retract(Change::Write);
@@ -193,57 +167,5 @@ mod tests {
         assert_eq!(changes::track_changes(connect("")).await, [Change::Write]);
         let refusal = "{\"error\":{\"message\":\"no\",\"is_outcome_unknown\":false}}\n";
         assert_eq!(changes::track_changes(connect(refusal)).await, []);
-    }
-
-    #[tokio::test]
-    async fn a_daemon_that_knows_no_calls_gets_the_word_of_its_release() {
-        let (client_end, server_end) = UnixStream::pair().unwrap();
-        tokio::spawn(async move {
-            let (read, mut write) = server_end.into_split();
-            let mut lines = BufReader::new(read).lines();
-            while let Some(line) = lines.next_line().await.unwrap() {
-                let reply = match ControlRequest::from_json(&line) {
-                    Ok(ControlRequest::Word { line }) if line == "FIRSTSTART" => {
-                        ControlReply::Text("7\n".into())
-                    }
-                    other => ControlReply::refusal(format!("invalid request: {other:?}")),
-                };
-                write.write_all((reply.to_json().unwrap() + "\n").as_bytes()).await.unwrap();
-            }
-        });
-        let mut client = ControlClient::on_stream("h1".parse().unwrap(), "dir", client_end);
-        for (call, want) in
-            [(Call::FirstStart, CallReply::FirstStart(7)), (Call::Crossings, CallReply::Unknown)]
-        {
-            assert_eq!(client.call(&call, Duration::from_secs(60)).await.unwrap(), want);
-        }
-    }
-
-    #[tokio::test]
-    async fn a_server_that_refuses_a_guarded_import_gets_plain_imports() {
-        let (client_end, server_end) = UnixStream::pair().unwrap();
-        let daemon = tokio::spawn(async move {
-            let (read, mut write) = server_end.into_split();
-            let (mut lines, mut names) = (BufReader::new(read).lines(), Vec::new());
-            while let Some(line) = lines.next_line().await.unwrap() {
-                let name = line.split('"').nth(3).unwrap().to_owned();
-                let reply = match name.as_str() {
-                    "import" => ControlReply::Imported { kept: Vec::new() },
-                    _ => ControlReply::refusal(format!("invalid request: unknown variant `{name}`")),
-                };
-                write.write_all((reply.to_json().unwrap() + "\n").as_bytes()).await.unwrap();
-                names.push(name);
-            }
-            names
-        });
-        let mut client = ControlClient::on_stream("h1".parse().unwrap(), "dir", client_end);
-        let records = serde_json::from_str(r#"[{"key":{"text":"k"},"type":"set","value":[]}]"#).unwrap();
-        let request = ControlRequest::guarded_import(Default::default(), records, false, None);
-        for _ in 0..2 {
-            let reply = client.ask(&request, Duration::from_secs(60)).await.unwrap();
-            assert_eq!(reply, ControlReply::Imported { kept: Vec::new() });
-        }
-        drop(client);
-        assert_eq!(daemon.await.unwrap(), ["import_guarded", "import", "import"]);
     }
 }

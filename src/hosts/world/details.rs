@@ -1,4 +1,4 @@
-//! Defines the facts about a host for which the released [`model::Host`] has no field.
+//! Defines the facts about a host that the shell records beside the inventory.
 
 use std::path::PathBuf;
 

@@ -118,10 +118,6 @@ pub struct Upload<'a> {
     pub operation: &'a str,
 }
 
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::files::Replaces;
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

@@ -4,26 +4,30 @@
 
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::Arc;
 
 use dkc_base::ids::HostAddress;
 use tokio::net::UnixStream;
 
 use super::follow::{OnLine, read_lines};
+use super::node_ports::NodePorts;
 use super::ssh::{drain, feed};
 use super::{Input, Output, RootAccess, Script, WorldError};
 
 pub struct LocalHost {
     pub address: HostAddress,
     pub root_access: RootAccess,
+    /// With node ports, the shell has no login on the host, and reaches its daemons only through them.
+    pub(crate) node_ports: Option<Arc<NodePorts>>,
 }
 
 impl LocalHost {
     pub fn new(address: HostAddress) -> Self {
-        LocalHost { address, root_access: RootAccess::default() }
+        LocalHost { address, root_access: RootAccess::default(), node_ports: None }
     }
 
     fn check_login(&self, what: &'static str) -> Result<(), WorldError> {
-        if self.node_ports().is_none() {
+        if self.node_ports.is_none() {
             return Ok(());
         }
         let source = std::io::Error::other("a backup node cannot log in to hosts");
@@ -59,7 +63,7 @@ impl LocalHost {
 
     /// Connects to the control socket of the daemon in `dir`.
     pub async fn control_stream(&self, dir: &str) -> std::io::Result<UnixStream> {
-        if let Some(ports) = self.node_ports() {
+        if let Some(ports) = &self.node_ports {
             return Box::pin(ports.control_stream(dir)).await;
         }
         let socket = PathBuf::from(dir).join(dkc_cluster::config::layout::CONTROL_SOCKET);

@@ -338,7 +338,6 @@ impl Login {
     }
 
     /// The name of [`Login::host_key_only`] in releases up to 0.2.0.
-    #[doc(hidden)]
     pub fn look(address: HostAddress, host: &model::Host, prompts: Arc<LoginPrompts>) -> Arc<Self> {
         Self::host_key_only(address, host, prompts)
     }
@@ -814,10 +813,6 @@ fn is_our_password_prompt(prompt: &str) -> bool {
         .split(' ')
         .any(|word| ["one-time", "time", "otp", "totp", "token", "new", "current"].contains(&word))
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::login::Met;
 
 #[cfg(test)]
 mod tests {

@@ -361,7 +361,8 @@ impl World {
         may_ask_password: bool,
     ) -> Result<Host, WorldError> {
         if host.local || self.node_ports().is_some() {
-            let local = local::LocalHost::new(address.clone()).with_node_ports(self.node_ports());
+            let local =
+                local::LocalHost { node_ports: self.node_ports(), ..local::LocalHost::new(address.clone()) };
             return Ok(Host::Local(Arc::new(local)));
         }
         let place = self.new_connection_files()?;
@@ -486,10 +487,6 @@ impl Drop for World {
         }
     }
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::world::Door;
 
 #[cfg(test)]
 mod tests {

@@ -24,8 +24,6 @@ pub struct RootAccess {
     pub(super) takes_password: AtomicBool,
     /// The sudo password, once this host has accepted it.
     pub(super) password: tokio::sync::OnceCell<Secret>,
-    /// The fields that the released type `LocalHost` cannot gain.
-    pub(crate) added: crate::released::local_host::AddedFields,
 }
 
 impl RootAccess {

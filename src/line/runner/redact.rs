@@ -449,7 +449,8 @@ mod tests {
                 return Err(TestCaseError::reject("the line does not parse"));
             };
             let Command::Data(args) = &parsed.command else { panic!("{words:?}") };
-            prop_assert_eq!(args.values(), [value.as_str()]);
+            let Some(crate::commands::data::DataCommand::Set { given, .. }) = &args.command else { panic!("{words:?}") };
+            prop_assert_eq!(given.value.as_deref(), Some(value.as_str()));
             let kept = line(&words);
             prop_assert!(!kept.contains("S3CRET"), "{:?} is kept as {}", words, kept);
             // All other words stay unchanged.

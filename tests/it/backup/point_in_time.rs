@@ -3,8 +3,8 @@
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dkc::archive::continuous::MARKER_REACH_MS;
 use dkc::moment;
+use dkc_archive::continuous::MARKER_REACH_MS;
 use dkc_platform::clock::now_ms;
 use serde_json::{Value, json};
 
@@ -127,7 +127,7 @@ fn a_restore_to_the_second_before_a_flush_under_load_has_every_type() {
     let [(source_port, source_items), (target_port, target_items)] = two_clusters(&loopback);
     let (mut source, mut target) = (Client::to(&source_port), Client::to(&target_port));
     let key = loopback.stage.state().join("key").display().to_string();
-    let recipient = dkc::archive::seal::make_identity(key.as_ref()).unwrap();
+    let recipient = dkc_archive::seal::make_identity(key.as_ref()).unwrap();
     let encrypted = format!("--encrypt-to {recipient}");
     let follower = Follower::start(&loopback, &encrypted);
     stored_moment(&loopback);

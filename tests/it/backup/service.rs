@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use dkc_cluster::backup_node::{NODE_DIR_VARIABLE, REPORT_WORD, Report, SERVICE_ARGUMENT, SETTINGS_FILE};
-use dkc_cluster::control::ControlRequest;
+use dkc_cluster::backup_node::{NODE_DIR_VARIABLE, Report, SERVICE_ARGUMENT, SETTINGS_FILE};
+use dkc_cluster::call::{Call, CallReply};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -27,23 +27,22 @@ fn processes(node: &Path, argument: &str) -> Vec<i32> {
     all.filter(|pid| has(pid, "cmdline", argument) && has(pid, "environ", &variable)).collect()
 }
 
-fn ask(node: &Path, word: &str) -> Option<String> {
-    let request = serde_json::to_string(&ControlRequest::Word { line: word.into() }).ok()?;
+fn ask(node: &Path, call: &Call) -> Option<CallReply> {
     let answer =
-        Command::new(node.join("dkcd")).args(["ctl", "--dir"]).arg(node).arg(request).output().ok()?;
-    let reply: serde_json::Value = serde_json::from_slice(&answer.stdout).ok()?;
-    reply["text"].as_str().map(str::to_owned)
+        Command::new(node.join("dkcd")).args(["ctl", "--dir"]).arg(node).arg(call.to_line()).output().ok()?;
+    CallReply::of_line(&String::from_utf8_lossy(&answer.stdout))
 }
 
 fn report(node: &Path) -> Option<Report> {
-    serde_json::from_str(&ask(node, REPORT_WORD)?).ok()
+    let CallReply::BackupReport(report) = ask(node, &Call::BackupReport)? else { return None };
+    report.map(|report| *report)
 }
 
 #[test]
 fn a_backup_service_runs_once_across_crashes_and_replaces_a_bad_backup() {
     let loopback = Loopback::running(1);
     let (node, place) = (loopback.dir("c0-slave0"), loopback.stage.state().join("place"));
-    let key = dkc::archive::seal::make_identity(&loopback.stage.state().join("key")).expect("a key");
+    let key = dkc_archive::seal::make_identity(&loopback.stage.state().join("key")).expect("a key");
     loopback.ok("data set greeting hello");
     // Even across midnight, the rules keep at most one of the two oldest backups of an earlier node.
     let of_node = ["n1", "n2", "n3", "n4"].map(|name| (name, "made by the backup node"));
@@ -75,7 +74,7 @@ fn a_backup_service_runs_once_across_crashes_and_replaces_a_bad_backup() {
     let running = successors(running);
     loopback.crash("c0-slave0");
     let running = successors(running);
-    ask(&node, "RESTART");
+    ask(&node, &Call::Restart);
     successors(running);
     assert_eq!(report(&node).expect("a report").backup.backup.as_ref(), Some(&first));
 
@@ -94,7 +93,7 @@ fn a_backup_service_runs_once_across_crashes_and_replaces_a_bad_backup() {
     loopback.ok("start slave --id 0 --yes");
     let second =
         wait_for("a new tested backup", LIMIT, || report(&node)?.test.backup.filter(|name| *name != first));
-    let backup = dkc::archive::Backup::open(&dkc::archive::BackupLocation::Directory(place.join(second)));
+    let backup = dkc_archive::Backup::open(&dkc_archive::BackupLocation::Directory(place.join(second)));
     assert_eq!(backup.expect("a backup").manifest.parent, None);
 
     fs::write(node.join(SETTINGS_FILE), "{").expect("written");

@@ -1,12 +1,10 @@
 //! Restores backups from the middle of a change of layout. Only a debug build can hold a change.
 
-#![expect(deprecated, reason = "these tests ask about layouts as a shell of release 0.4.0 does")]
-
 use std::fs;
 
-use dkc::archive::{Backup, BackupLocation};
+use dkc_archive::{Backup, BackupLocation};
 use dkc_cluster::control::NodeStatus;
-use dkc_cluster::layout::{LayoutRequest, Link, Phase, reply_of_control};
+use dkc_cluster::layout::{LayoutRequest, Link, Phase};
 
 use crate::applications::LIMIT;
 use crate::host_variants::word_after;
@@ -17,10 +15,7 @@ use crate::support::wait_for;
 fn backups_during_a_move_restore_whole_into_a_cluster_that_is_created_again() {
     let loopback = Loopback::registered(1);
     let data = |command: &str| loopback.ok(&format!("data -n c0 --namespace {{app}} {command}"));
-    let ask = |request: LayoutRequest| {
-        let reply = loopback.ask(0, &serde_json::to_string(&request.to_control()).unwrap());
-        reply_of_control(serde_json::from_value(reply).ok()?).ok()
-    };
+    let ask = |request: LayoutRequest| loopback.layout(0, request);
     let hold = |phase: Phase| {
         let next = loopback.dir("c0-0").join("next-faults");
         fs::write(&next, format!("hold-layout {phase}")).unwrap();

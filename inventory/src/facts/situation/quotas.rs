@@ -30,7 +30,6 @@ pub struct Growth {
     /// that the restore is known to need.
     pub compressed_bytes: Option<u64>,
     /// The namespaces in which the restore is an undo that replaces keys.
-    #[doc(hidden)]
     pub undone: BTreeSet<Namespace>,
     /// Whether all records that the cluster has are among the restored ones.
     pub(crate) restores_all: bool,
@@ -45,7 +44,6 @@ impl Growth {
 
     /// Declares that the records replace all keys of their namespaces. No server reports the disk space of
     /// a namespace, so all present data then counts as freed.
-    #[doc(hidden)]
     pub fn replace_present_keys(&mut self) {
         self.restores_all = true;
     }

@@ -23,7 +23,6 @@ use crate::wanted::siblings::adopt_password;
 
 /// The result of [`match_spec`].
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct SpecEdit {
     /// The inventory with the description's additions and changes.
     pub outcome: EditOutcome,

@@ -14,7 +14,6 @@ mod pair;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-#[doc(hidden)]
 pub use backup::BackupSpec;
 pub(crate) use backup::backup_fields;
 pub use describe::describe;
@@ -23,7 +22,6 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::config::{Parameter, Parameters, Range, Setting};
 use dkc_cluster::ring::SERVERS_MAX;
 pub use edit::{SpecEdit, match_spec, spec_hosts};
-#[doc(hidden)]
 pub use locate::locate;
 pub use pair::PairSpec;
 use serde::{Deserialize, Deserializer};
@@ -44,7 +42,6 @@ const EXTENSION: &str = "x-";
 /// The description of one cluster.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a description with the fields cluster and servers")]
-#[non_exhaustive]
 pub struct ClusterSpec {
     /// The cluster's name.
     #[serde(alias = "name")]
@@ -92,7 +89,6 @@ pub struct HostSpec {
 
 /// The settings of a description that the first login on a host needs.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct LoginSpec {
     /// The login user.
     pub user: Option<String>,

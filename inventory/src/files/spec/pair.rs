@@ -49,8 +49,7 @@ impl PairSpec {
         let mut pair = Pair::new(listen, protocol, namespace);
         pair.upstream.clone_from(&self.upstream);
         pair.upstream_access.clone_from(&self.upstream_access);
-        pair.set_consistency(self.staleness_max_ms, self.atomic)
-            .map_err(|(what, rule)| EditError::BadValue { what, rule })?;
+        (pair.staleness_max_ms, pair.atomic) = (self.staleness_max_ms, self.atomic);
         pair.cache.clone_from(&self.cache);
         pair.emulate.clone_from(&self.emulate);
         Ok(pair)

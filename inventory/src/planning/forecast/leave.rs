@@ -26,7 +26,6 @@ use crate::words::problem::ProblemKind;
 
 /// A request for leave to stop some servers of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Leave {
     /// The cluster that grants the leave.
     pub cluster: ClusterName,
@@ -91,7 +90,6 @@ impl<'a> RingFacts<'a> {
     }
 
     /// Returns the leave whose holder has stopped sending heartbeats, if there is one.
-    #[doc(hidden)]
     pub fn abandoned_leave(&self) -> Option<&'a MembershipOperation> {
         let leave = self.leave()?;
         let reporting = self.statuses.iter().filter(|status| status.operation.as_ref() == Some(leave));

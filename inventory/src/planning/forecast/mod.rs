@@ -150,7 +150,6 @@ impl Draft {
 
 impl Plan {
     /// Returns the clusters of which the steps that are not in `done` stop a server.
-    #[doc(hidden)]
     pub fn interrupted_clusters(&self, done: &BTreeSet<u32>) -> BTreeSet<&ClusterName> {
         let left = self.steps.iter().filter(|step| !done.contains(&step.number));
         let stops = left.filter(|step| matches!(step.action.on_host(), Some(HostAction::StopNode { .. })));
@@ -163,7 +162,6 @@ impl Plan {
 
     /// Checks the steps that are not in `done` against the servers that run now, and returns the plan with
     /// the failures that the cluster tolerates now.
-    #[doc(hidden)]
     pub fn check_remaining_steps(
         &self,
         inventory: &Inventory,

@@ -9,8 +9,8 @@ use dkc_cluster::meta::MemberChange;
 
 use super::timeline::node_of;
 use super::{AcceptedRisks, rules};
+use crate::planning::migrate;
 use crate::planning::{ClusterAction, HostAction, Plan, Step};
-use crate::released::journals;
 use crate::wanted::model::NodeName;
 
 /// The servers that one phase stops or deletes. They are checked together.
@@ -90,7 +90,7 @@ impl AcceptedRisks {
     /// Returns the risks to availability that the operator has accepted by confirming this plan.
     pub(super) fn of_plan(plan: &Plan, turns: &[Turn]) -> AcceptedRisks {
         let is_canary = |step: &Step| matches!(step.action.on_cluster(), Some(ClusterAction::Canary));
-        let no_quorum = plan.allows_no_quorum.unwrap_or_else(|| journals::allows_no_quorum(&plan.command));
+        let no_quorum = plan.allows_no_quorum.unwrap_or_else(|| migrate::allows_no_quorum(&plan.command));
         AcceptedRisks {
             no_quorum: no_quorum.then_some(true),
             no_tolerance: None,

@@ -270,8 +270,7 @@ impl NamespaceMove<'_> {
         if !spreads {
             return lines;
         }
-        let is_relaxed =
-            |pair: &Pair| pair.protocol == Protocol::Redis && pair.follower_staleness_ms().is_some();
+        let is_relaxed = |pair: &Pair| pair.protocol == Protocol::Redis && pair.staleness_max_ms.is_some();
         let relaxed =
             pairs.iter().filter(|it| is_relaxed(it.1)).map(|it| &it.1.listen).gather::<BTreeSet<_>>();
         if !relaxed.is_empty() {

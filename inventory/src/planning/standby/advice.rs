@@ -34,7 +34,6 @@ enum Partner<'a> {
 impl ObservedState {
     /// Returns the next step for the pair to which a cluster belongs. Alternatives follow after
     /// semicolons. Returns `None` for a pair that needs nothing, and without a pair.
-    #[doc(hidden)]
     pub fn pair_advice(&self, inventory: &Inventory, cluster: &ClusterName) -> Option<String> {
         let id = inventory.clusters.get(cluster)?.id;
         // A silent cluster cannot name its partner, but the partner names it.

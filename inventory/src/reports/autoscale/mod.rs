@@ -184,7 +184,3 @@ fn remaining_ms(since_ms: Option<u64>, now_ms: u64, period_ms: u64) -> Option<u6
     let passed = now_ms.saturating_sub(since_ms.unwrap_or(now_ms));
     period_ms.checked_sub(passed).filter(|rest| *rest > 0)
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::autoscale::{Look, ServerLook};

@@ -69,7 +69,3 @@ fn push_bounded<T>(kept: &mut VecDeque<T>, one: T, most: usize) {
     }
     kept.push_back(one);
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::live::{Live, Look, NodePast, Past, Picture};

@@ -50,7 +50,3 @@ fn field(name: &str, value: impl Into<Document>) -> (String, Document) {
 fn flow_list(items: &[String]) -> Document {
     Document::Flow(items.iter().map(|word| Document::Text(word.clone())).collect())
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::show::Shown;

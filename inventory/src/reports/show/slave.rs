@@ -93,7 +93,7 @@ pub fn show_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<ShowOutp
             fields.push(field("upstream", Document::Quoted(upstream.address.to_string())));
             fields.push(field("upstream writes", upstream.writes.name()));
         }
-        if let Some(ms) = pair.follower_staleness_ms() {
+        if let Some(ms) = pair.staleness_max_ms {
             fields.push(field("staleness max ms", ms));
         }
         if let Some(cache) = &pair.cache {
@@ -106,7 +106,7 @@ pub fn show_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<ShowOutp
         if pair.old_password_sha256.is_some() {
             fields.push(field("old password", true));
         }
-        if pair.is_atomic() {
+        if pair.atomic {
             fields.push(field("atomic", true));
         }
         if let Some(emulation) = &pair.emulate {
@@ -219,7 +219,7 @@ fn describe_pair_options(pair: &Pair, allows_no_tls: bool) -> Vec<String> {
         .into_iter()
         .chain(rotating)
         .chain(emulation)
-        .chain(pair.is_atomic().then(|| "atomic".to_owned()))
+        .chain(pair.atomic.then(|| "atomic".to_owned()))
         .chain(upstream)
         .chain(describe_read_options(pair))
         .collect()

@@ -152,7 +152,6 @@ impl ClusterReport {
 
     /// Removes the continuous backups from the report and its summaries. Returns a short phrase for each,
     /// such as `continuous, 5 s behind`.
-    #[doc(hidden)]
     pub fn take_continuous_backups(&mut self) -> Vec<String> {
         let Some(ring) = &mut self.ring else { return Vec::new() };
         let backups: Vec<_> = ring.consumers.extract_if(.., |it| it.kind == ConsumerKind::Backup).collect();

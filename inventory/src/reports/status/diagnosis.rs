@@ -13,7 +13,6 @@ use crate::wanted::model::{Inventory, NodeName};
 
 /// The health of one cluster.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Diagnosis {
     /// The report on the cluster and its servers.
     pub cluster: ClusterReport,

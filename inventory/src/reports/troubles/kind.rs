@@ -8,7 +8,6 @@ macro_rules! kinds {
     ($($kind:ident $name:literal: $meaning:literal,)*) => {
         /// The category of a problem, such as a full disk.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-        #[non_exhaustive]
         pub enum Kind {
             $(#[doc = $meaning] #[serde(rename = $name)] $kind,)*
             /// A kind of a later release, or a problem that an earlier release has saved.

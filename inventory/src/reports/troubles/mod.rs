@@ -22,7 +22,6 @@ mod out_of_date;
 mod problem;
 mod quotas;
 mod refusals;
-mod released;
 mod replicas;
 mod risks;
 mod screen;
@@ -31,6 +30,7 @@ mod slave;
 mod slow;
 mod tokens;
 mod unreachable;
+mod without_kinds;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,12 +46,11 @@ pub use node::RESTARTED_LATELY_S;
 pub(crate) use node::renew_command;
 pub(crate) use problem::without_kinds;
 pub use problem::{HealthProblem, Problem, Severity};
-#[doc(hidden)]
-pub use released::{layout_notices, unlinked_notices};
-pub use released::{troubles_of, troubles_of_backup_node, troubles_of_slaves};
 pub use screen::screen;
 pub(crate) use slave::link_problem;
 pub(crate) use unreachable::silent_advice;
+pub use without_kinds::{layout_notices, unlinked_notices};
+pub use without_kinds::{troubles_of, troubles_of_backup_node, troubles_of_slaves};
 
 use crate::deployment::divergence;
 use crate::facts::observed::ObservedState;
@@ -60,7 +59,6 @@ use crate::wanted::model::{Inventory, NodeName, Server};
 
 /// The data that running nodes report besides their status. A node that was not asked has no entry.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Details {
     /// The time of the answers, in milliseconds since the Unix epoch.
     pub now_ms: u64,
@@ -194,7 +192,3 @@ pub fn problems_of(
     found.retain(|problem| ids.insert(problem.id.clone()));
     found
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::troubles::Trouble;

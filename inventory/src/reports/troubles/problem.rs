@@ -44,7 +44,6 @@ pub struct HealthProblem {
 
 /// A problem of a cluster, a node or a link between servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Problem {
     /// The problem's effect on applications.
     pub severity: Severity,

@@ -190,7 +190,6 @@ impl World {
         match &step.action {
             Action::Host(action) => self.on_host(step, action),
             Action::Cluster { action, .. } => self.on_cluster(action),
-            other => panic!("the model lacks {other:?}"),
         }
     }
 

@@ -17,7 +17,6 @@
 mod check;
 pub mod events;
 mod fold;
-#[doc(hidden)]
 pub mod large_keys;
 mod records;
 mod restorable;
@@ -27,14 +26,11 @@ mod tests;
 mod verify;
 mod window;
 
-#[doc(hidden)]
 pub use check::{Checker, can_restore, skip_incomplete_bases};
 pub use fold::{Fold, Folded};
-#[doc(hidden)]
 pub use restorable::{MARKER_REACH_MS, has_moment, restore_window};
 pub(crate) use segment::usable_segments;
 pub use segment::{Segment, SegmentName, Step, list_segments, map_concurrently};
 pub use verify::{Verification, verify};
 pub use window::{Run, cluster_of_directory, directory_name, followed_clusters, runs, runs_of_listing};
-#[doc(hidden)]
 pub use window::{readable_runs, runs_after_repair};

@@ -151,7 +151,6 @@ impl Segment {
     }
 
     /// Like [`Segment::write`], and records the history to which the last marker belongs.
-    #[doc(hidden)]
     pub fn write_with_history(
         &self,
         store: &dyn Store,
@@ -250,7 +249,6 @@ impl SegmentName {
     }
 
     /// Returns the history to which the last marker belongs, if the segment records it.
-    #[doc(hidden)]
     pub fn history(self, store: &dyn Store) -> Result<Option<FeedHistoryId>, ArchiveError> {
         Ok(self.open(store)?.header.history.as_deref().and_then(FeedHistoryId::of_word))
     }

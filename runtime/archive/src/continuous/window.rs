@@ -82,7 +82,6 @@ pub fn runs(store: &dyn Store, backups: &[BackupEntry]) -> Result<Vec<Run>, Arch
 /// A restore reads the segments from shortly before its base, so their damage would block it although it
 /// needs none of their changes. These segments are compared with their checksums. Of the others, only the
 /// newest are opened.
-#[doc(hidden)]
 pub fn readable_runs(
     store: &dyn Store,
     backups: &[BackupEntry],
@@ -124,7 +123,6 @@ pub fn readable_runs(
 }
 
 /// Returns the runs that there would be if the files that are marked as damaged were repaired.
-#[doc(hidden)]
 pub fn runs_after_repair(store: &dyn Store, backups: &[BackupEntry]) -> Result<Vec<Run>, ArchiveError> {
     undamaged_runs(store, list_segments(store)?, backups, &mut Damage::new())
 }

@@ -77,7 +77,6 @@ impl Files {
     }
 
     /// Like [`Files::check`]. For a file, it also returns the growth of `namespace` if all keys are new.
-    #[doc(hidden)]
     pub fn check_and_measure(&mut self, namespace: &Namespace) -> Result<(u64, Option<Growth>), ImportError> {
         let (mut total, mut growth) = (0, None);
         if self.is_file() {
@@ -254,13 +253,11 @@ impl Source<'_> {
 
     /// Returns the function libraries, after the last record was read. The caller must load or report them,
     /// because [`Source::left_out`] then no longer does.
-    #[doc(hidden)]
     pub fn take_libraries(&mut self) -> Libraries {
         std::mem::take(&mut self.libraries)
     }
 
     /// Returns the numbers of the databases that were left out, as far as a namespace can have them.
-    #[doc(hidden)]
     pub fn other_databases(&self) -> impl Iterator<Item = u32> {
         self.converter.other_databases.range(..u64::from(DATABASES)).map(|number| *number as u32)
     }

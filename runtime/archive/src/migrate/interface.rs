@@ -50,7 +50,6 @@ impl Options {
 }
 
 /// All settings of one migration. [`Options`] cannot get more fields, because programs construct it.
-#[doc(hidden)]
 #[derive(derive_more::Deref)]
 pub struct Settings<'o> {
     #[deref(forward)]

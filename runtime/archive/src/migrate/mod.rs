@@ -67,13 +67,11 @@ pub fn preview(options: &Options) -> Result<Vec<(u64, Namespace, u64)>, MigrateE
 }
 
 /// Checks everything that the migration needs, and changes nothing.
-#[doc(hidden)]
 pub fn dry_run(options: &Settings<'_>, shell: &dyn Shell) -> Result<Preview, MigrateError> {
     dry_run_with_growth(options, shell).map(|(preview, _)| preview)
 }
 
 /// Like [`dry_run`], and also returns the growth of the cluster.
-#[doc(hidden)]
 pub fn dry_run_with_growth(
     options: &Settings<'_>,
     shell: &dyn Shell,
@@ -82,14 +80,12 @@ pub fn dry_run_with_growth(
 }
 
 /// Describes the migration without reading any key.
-#[doc(hidden)]
 pub fn outline(options: &Settings<'_>, shell: &dyn Shell) -> Result<Outline, MigrateError> {
     inspect(options, shell, size::outline)
 }
 
 /// Reads every key of the source, and returns the databases that move and the growth of the cluster.
 /// It starts again after a temporary failure.
-#[doc(hidden)]
 pub fn measure(
     options: &Settings<'_>,
     shell: &dyn Shell,
@@ -113,7 +109,6 @@ pub fn run(options: &Options, shell: &dyn Shell) -> Result<Report, MigrateError>
 }
 
 /// Like [`run`], with the settings that [`Options`] lacks.
-#[doc(hidden)]
 pub fn run_with(options: &Settings<'_>, shell: &dyn Shell) -> Result<Report, MigrateError> {
     with_retries(options, shell, StateFile::open(options)?, |migration| {
         let outcome = preflight::check_read_permissions(migration).and_then(|()| {

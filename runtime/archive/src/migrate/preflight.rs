@@ -18,7 +18,6 @@ use super::verdict;
 const VERSION_WITH_CHECKED_OFFSET: u32 = 7;
 
 /// The result of a dry run.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Preview {
     pub databases: Vec<DatabaseToMigrate>,

@@ -13,9 +13,7 @@ use super::source::KeyScan;
 use crate::growth::GrowthMeter;
 
 /// The facts about a migration that are known without reading its keys.
-#[doc(hidden)]
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Outline {
     /// The namespaces that get keys.
     pub namespaces: Vec<Namespace>,
@@ -25,7 +23,6 @@ pub struct Outline {
     pub is_copied: bool,
 }
 
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct DatabaseToMigrate {
     pub number: u64,

@@ -10,7 +10,6 @@ use super::credential_process;
 
 /// The settings in a form that needs no file or program of this machine. It has secrets, so it is not
 /// `Debug`.
-#[non_exhaustive]
 pub struct BucketSettings {
     /// The bucket's URL.
     pub url: String,

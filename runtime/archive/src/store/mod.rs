@@ -37,7 +37,6 @@ use self::bucket::BucketStore;
 use self::directory::DirectoryStore;
 use self::host::HostStore;
 pub use self::ssh::set_second_login;
-#[doc(hidden)]
 pub use self::{
     bucket_settings::BucketSettings,
     gate::{SSH_GATE_VARIABLE, gate_script},
@@ -207,7 +206,6 @@ pub trait NewFile: Write + Send {
 }
 
 /// A name in a listing.
-#[doc(hidden)]
 pub struct Entry {
     name: String,
     bytes: Option<u64>,
@@ -229,12 +227,10 @@ pub trait Store: Send + Sync {
     /// is empty if the location does not exist.
     fn names(&self) -> Result<Vec<String>, ArchiveError>;
     /// Like [`Store::names`], with the size of each file if it is known.
-    #[doc(hidden)]
     fn sizes(&self) -> Result<Vec<(String, Option<u64>)>, ArchiveError> {
         Ok(self.names()?.into_iter().map(|name| (name, None)).collect())
     }
     /// Like [`Store::names`], with all that the listing says. Sizes may be slow to get.
-    #[doc(hidden)]
     fn entries(&self, wants_sizes: bool) -> Result<Vec<Entry>, ArchiveError> {
         let all = if wants_sizes {
             self.sizes()?
@@ -274,10 +270,6 @@ pub fn folders(store: &dyn Store) -> Result<Vec<String>, ArchiveError> {
 fn join_path(path: &Path, file: &str) -> PathBuf {
     if file.is_empty() { path.to_owned() } else { path.join(file) }
 }
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use crate::released::aliases::store::Place;
 
 /// Parses `[USER@]HOST:/DIR`. Earlier releases made a local directory of that name, which keeps its meaning.
 fn parse_like_scp(word: &str) -> Option<BackupLocation> {

@@ -45,7 +45,6 @@ pub(crate) fn remove_mark_if_any(store: &dyn Store, file: &str) -> Result<(), Ar
 }
 
 /// Removes the marks of files that no longer exist.
-#[doc(hidden)]
 pub fn remove_stale_marks(store: &dyn Store) -> Result<(), ArchiveError> {
     let names = store.names()?;
     let marked = names.iter().filter_map(|name| marked_file(name));

@@ -42,7 +42,6 @@ pub fn parse_time(text: &str, plain_unit: Duration) -> Result<Duration, UnitErro
 
 /// Like [`parse_time`], but refuses a capital `M`, which means minutes to some people and months to others.
 /// Options, parameters and descriptions all read their times with this function.
-#[doc(hidden)]
 pub fn parse_unambiguous_time(text: &str, plain_unit: Duration) -> Result<Duration, UnitError> {
     let time = parse_time(text, plain_unit)?;
     let is_ambiguous = text.split(|c: char| !c.is_alphabetic()).any(|name| name == "M");

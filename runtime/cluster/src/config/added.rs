@@ -138,13 +138,11 @@ impl AddedParameters {
     }
 
     /// Returns the names in a value of `pipelines_by_slot`.
-    #[doc(hidden)]
     pub fn names_in(list: &str) -> impl Iterator<Item = &str> {
         list.split([',', ' ', ';']).filter(|name| !name.is_empty())
     }
 
     /// Returns whether this name is the pair's namespace, in either layout.
-    #[doc(hidden)]
     pub fn is_namespace_of(name: &str, pair: &Pair) -> bool {
         let bare = |name: &str| name.replace(['{', '}'], "");
         bare(name) == bare(pair.namespace.as_str())

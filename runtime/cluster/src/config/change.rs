@@ -45,20 +45,17 @@ impl ConfigChange {
     }
 
     /// Adjusts the result for a server of an earlier release, which refuses to reload other zones.
-    #[doc(hidden)]
     pub fn with_fixed_zones(self) -> ConfigChange {
         self.require_restart(ZONES)
     }
 
     /// Returns whether the settings that a reload applies include the zones of servers.
-    #[doc(hidden)]
     pub fn reloads_zones(&self) -> bool {
         self.dynamic.contains(&ZONES)
     }
 
     /// Adjusts the result for a node of an earlier release, which refuses to reload a parameter that any role
     /// reads at its start.
-    #[doc(hidden)]
     pub fn with_fixed_parameters(self) -> ConfigChange {
         let fixed = Parameter::all().filter(|parameter| parameter.change == Change::RestartNeeded);
         fixed.fold(self, |change, parameter| change.require_restart(parameter.name))

@@ -12,7 +12,7 @@ pub const DATABASES: u32 = 16;
 
 /// An address on which a slave listens for applications, with its protocol, namespace and options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "PairInFile", into = "PairInFile")]
+#[serde(deny_unknown_fields)]
 pub struct Pair {
     /// The listen address, either `ADDRESS:PORT` or the absolute path of a Unix socket. A TCP address must be
     /// on loopback unless the pair has a password.
@@ -22,93 +22,34 @@ pub struct Pair {
     /// The namespace of all keys on this listener. Applications cannot choose another.
     pub namespace: Namespace,
     /// The existing memcached or Redis from which applications are migrating.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream: Option<Upstream>,
     /// The settings for reaching the upstream, if its address is not enough.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream_access: Option<Box<UpstreamAccess>>,
-    /// The released form of [`Pair::follower_staleness_ms`] and [`Pair::is_atomic`]. Change it only with
-    /// [`Pair::set_consistency`].
+    /// How far out of date a follower's answer may be. Without it, only leaders answer reads.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "optional_time_ms")]
     pub staleness_max_ms: Option<u32>,
     /// If set, the slave caches the values that it reads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<PairCache>,
     /// The digest of the password that applications must send. A pair with a password accepts only TLS,
     /// unless the parameter `apps_without_tls` lists it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_sha256: Option<PasswordHash>,
     /// The digest of the previous password, which the pair also accepts during a rotation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_password_sha256: Option<PasswordHash>,
     /// If set, the pair answers the clients of Redis Cluster or Sentinel.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub emulate: Option<Emulation>,
     /// The addresses that an emulation reports. The pair's own address is first, and its siblings follow. A
     /// deploy derives them from the inventory. If the list is empty, the pair reports `listen`.
-    pub announce: Vec<NodeAddress>,
-}
-
-/// The form of a [`Pair`] in the inventory and in a node's configuration.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "struct Pair")]
-struct PairInFile {
-    listen: String,
-    protocol: Protocol,
-    namespace: Namespace,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    upstream: Option<Upstream>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    upstream_access: Option<Box<UpstreamAccess>>,
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "optional_time_ms")]
-    staleness_max_ms: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    cache: Option<PairCache>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    password_sha256: Option<PasswordHash>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    old_password_sha256: Option<PasswordHash>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    emulate: Option<Emulation>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    announce: Vec<NodeAddress>,
+    pub announce: Vec<NodeAddress>,
+    /// Whether commands such as `MSET` run as a transaction across slots although the pair has a cache.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    atomic: bool,
-}
-
-impl From<Pair> for PairInFile {
-    fn from(pair: Pair) -> PairInFile {
-        PairInFile {
-            atomic: pair.is_atomic(),
-            staleness_max_ms: pair.follower_staleness_ms(),
-            listen: pair.listen,
-            protocol: pair.protocol,
-            namespace: pair.namespace,
-            upstream: pair.upstream,
-            upstream_access: pair.upstream_access,
-            cache: pair.cache,
-            password_sha256: pair.password_sha256,
-            old_password_sha256: pair.old_password_sha256,
-            emulate: pair.emulate,
-            announce: pair.announce,
-        }
-    }
-}
-
-impl TryFrom<PairInFile> for Pair {
-    type Error = String;
-
-    fn try_from(file: PairInFile) -> Result<Pair, String> {
-        let mut pair = Pair {
-            staleness_max_ms: None,
-            listen: file.listen,
-            protocol: file.protocol,
-            namespace: file.namespace,
-            upstream: file.upstream,
-            upstream_access: file.upstream_access,
-            cache: file.cache,
-            password_sha256: file.password_sha256,
-            old_password_sha256: file.old_password_sha256,
-            emulate: file.emulate,
-            announce: file.announce,
-        };
-        pair.set_consistency(file.staleness_max_ms, file.atomic)
-            .map_err(|(value, rule)| format!("{value}: {rule}"))?;
-        Ok(pair)
-    }
+    pub atomic: bool,
 }
 
 /// The settings of a pair's read cache in the slave.
@@ -147,10 +88,6 @@ const STALENESS_LIMIT_MS: u32 = 3_600_000;
 const CACHE_MIN_BYTES: u64 = 64 * 1024;
 const CACHE_LIMIT_BYTES: u64 = 64 * 1024 * 1024 * 1024;
 
-pub(crate) fn staleness_problem(ms: u32) -> (String, String) {
-    (format!("staleness limit {ms} ms"), format!("from {STALENESS_MIN_MS} ms to an hour"))
-}
-
 impl Pair {
     /// Creates a pair without any options.
     pub fn new(listen: impl Into<String>, protocol: Protocol, namespace: Namespace) -> Pair {
@@ -166,6 +103,7 @@ impl Pair {
             old_password_sha256: None,
             emulate: None,
             announce: Vec::new(),
+            atomic: false,
         }
     }
 
@@ -233,13 +171,19 @@ impl Pair {
         if self.old_password_sha256.is_some() && self.password_sha256.is_none() {
             return Some(("old password".into(), "the pair also needs a current password".into()));
         }
-        if self.is_atomic() && self.protocol != Protocol::Redis {
+        if self.atomic && self.staleness_max_ms.is_some() {
+            return Some(("atomic pair".into(), "it needs --read leader".into()));
+        }
+        if self.atomic && self.protocol != Protocol::Redis {
             return Some(("atomic pair".into(), "it needs --protocol redis".into()));
         }
-        if let Some(ms) = self.follower_staleness_ms()
+        if let Some(ms) = self.staleness_max_ms
             && !(STALENESS_MIN_MS..=STALENESS_LIMIT_MS).contains(&ms)
         {
-            return Some(staleness_problem(ms));
+            return Some((
+                format!("staleness limit {ms} ms"),
+                format!("from {STALENESS_MIN_MS} ms to an hour"),
+            ));
         }
         if let Some(PairCache { bytes, ttl_ms }) = &self.cache {
             if !(CACHE_MIN_BYTES..=CACHE_LIMIT_BYTES).contains(bytes) {
@@ -254,7 +198,7 @@ impl Pair {
                 return Some((format!("cache lifetime {ttl_ms} ms"), "from 1 ms to an hour".into()));
             }
         }
-        let is_near = self.follower_staleness_ms().is_some() || self.cache.is_some();
+        let is_near = self.staleness_max_ms.is_some() || self.cache.is_some();
         (self.upstream.is_some() && is_near).then(|| {
             let subject = "pair with an upstream".into();
             (subject, "it reads from the leaders, without a cache, until the move is over".into())
@@ -434,7 +378,7 @@ mod tests {
         const PLAIN: &str = "listen: /s\nprotocol: redis\nnamespace: a\n";
         let read = |fields: &str| serde_yaml::from_str::<Pair>(&format!("{PLAIN}{fields}"));
         let pair = read("atomic: true").unwrap();
-        assert_eq!((pair.is_atomic(), pair.follower_staleness_ms(), pair.fault()), (true, None, None));
+        assert_eq!((pair.atomic, pair.staleness_max_ms, pair.fault()), (true, None, None));
         assert_eq!(serde_yaml::to_string(&pair).unwrap(), format!("{PLAIN}atomic: true\n"));
         assert_eq!(serde_yaml::to_string(&read("atomic: false").unwrap()).unwrap(), PLAIN);
         assert!(Pair { protocol: Protocol::Memcache, ..pair }.fault().is_some());

@@ -244,7 +244,6 @@ macro_rules! parameters {
 
         /// The values of the parameters that were added after 0.3.0.
         #[derive(Debug, Clone, PartialEq, Eq)]
-        #[non_exhaustive]
         pub struct AddedValues {
             $(#[doc = $added_explanation] pub $added: $added_type,)+
         }

@@ -227,14 +227,12 @@ impl Parameters {
 
     /// Returns whether a node's file may leave out this parameter. The `fetch` of an earlier shell skips a
     /// file with an unknown parameter, so those after the third release are written only if they are set.
-    #[doc(hidden)]
     pub fn is_implied(&self, name: &str) -> bool {
         Parameter::named(name).is_some() && !Vocabulary::THIRD.has_parameter(name) && !self.is_set(name)
     }
 
     /// Keeps the defaults that have changed since a node's program was released. `present` has the values in
     /// the node's file, and `is_chosen` says whether the operator has set a parameter.
-    #[doc(hidden)]
     pub fn keep_former_defaults(
         &mut self,
         vocabulary: Vocabulary,
@@ -410,7 +408,7 @@ mod tests {
     #[test]
     fn the_eighth_vocabulary_has_the_fields_of_0_3_0_and_no_later_ones() {
         let mut atomic = redis();
-        atomic.set_consistency(None, true).unwrap();
+        atomic.atomic = true;
         let eighth = slave(atomic).in_words_of(Vocabulary::EIGHTH).unwrap();
         assert_eq!(eighth["parameters"].as_mapping().unwrap().len(), 39, "0.3.0 has 39 parameters");
         let text = serde_yaml::to_string(&eighth).unwrap();
@@ -461,7 +459,7 @@ mod tests {
         config.in_words_of(Vocabulary::SECOND).unwrap();
         assert_eq!(config.in_words_of(Vocabulary::FIRST).unwrap_err(), "cache of a pair");
         let mut atomic = redis();
-        atomic.set_consistency(None, true).unwrap();
+        atomic.atomic = true;
         assert_eq!(slave(atomic).in_words_of(Vocabulary::SEVENTH).unwrap_err(), "atomic of a pair");
     }
 }

@@ -49,7 +49,6 @@ pub struct BadBase64(#[from] base64::DecodeError);
 
 impl Blob {
     /// Returns the length of the bytes, without decoding them.
-    #[doc(hidden)]
     pub fn decoded_len(&self) -> usize {
         match self {
             Blob::Text(text) => text.len(),

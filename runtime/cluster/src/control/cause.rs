@@ -2,7 +2,6 @@
 
 /// The cause of a [`ControlReply::Error`](super::ControlReply::Error). `ControlReply::cause` finds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Cause {
     /// The node runs an earlier release, which lacks the request.
     UnknownRequest,

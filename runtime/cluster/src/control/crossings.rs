@@ -3,9 +3,6 @@
 use dkc_base::ids::Namespace;
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::released::words::CROSSINGS_WORD;
-
 /// The counts of one Redis pair, for all its databases together. They grow only while it uses one slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairCrossings {
@@ -66,7 +63,6 @@ impl CrossingEffect {
 /// The largest call of one kind that a tablet has seen exceed a limit of commands across slots. Only tablets
 /// know the sizes of values and the numbers of calls.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct OversizedCall {
     /// The one-slot namespace in which the call has worked.
     pub namespace: Namespace,
@@ -90,7 +86,6 @@ impl OversizedCall {
 /// A limit that applies only if the keys of a call are in several slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum SpreadLimit {
     /// The bytes of the value that `RENAME` or `COPY` moves.
     MovedBytes,

@@ -42,13 +42,11 @@ impl FeedRequest {
     }
 
     /// Like [`FeedRequest::to_control`], but a cluster that lacks this history replies [`FeedReply::Gap`].
-    #[doc(hidden)]
     pub fn to_control_with_history(&self, history: FeedHistoryId) -> ControlRequest {
         ControlRequest::Feed { request: Blob::compact(&pack(&(self, history))) }
     }
 
     /// Unwraps a request and the history that it requires. Returns `None` for a request of a later release.
-    #[doc(hidden)]
     pub fn of_control_with_history(request: &Blob) -> Option<(FeedRequest, Option<FeedHistoryId>)> {
         unpack_with_history(request)
     }
@@ -62,7 +60,6 @@ impl FeedReply {
     }
 
     /// Like [`FeedReply::to_control`], and names the history to which a marker belongs.
-    #[doc(hidden)]
     pub fn to_control_with_history(&self, history: FeedHistoryId) -> ControlReply {
         ControlReply::Feed(Blob::Base64(STANDARD.encode(pack(&(self, history)))))
     }
@@ -73,7 +70,6 @@ impl FeedReply {
     }
 
     /// Unwraps a reply, and the history if the server has named one.
-    #[doc(hidden)]
     pub fn of_control_with_history(reply: ControlReply) -> (FeedReply, Option<FeedHistoryId>) {
         let unreadable = || FeedReply::Refused("the server's reply is unreadable".into());
         let failure = match reply {

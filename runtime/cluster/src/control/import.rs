@@ -31,13 +31,4 @@ impl ControlRequest {
             ControlRequest::ImportGuarded { namespace, records, keeps_existing, guard }
         }
     }
-
-    /// Converts an `ImportGuarded` to the request that servers up to release 0.2.0 know.
-    pub fn to_unguarded_import(&self) -> Option<ControlRequest> {
-        let ControlRequest::ImportGuarded { namespace, records, keeps_existing, .. } = self else {
-            return None;
-        };
-        let (namespace, records) = (namespace.clone(), records.clone());
-        Some(ControlRequest::Import { namespace, records, keeps_existing: *keeps_existing })
-    }
 }

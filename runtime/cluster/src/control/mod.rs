@@ -27,7 +27,6 @@ mod activity;
 mod answer;
 mod blob;
 mod cause;
-#[doc(hidden)]
 pub mod crossings;
 mod data;
 mod exported;
@@ -37,12 +36,12 @@ mod history;
 mod import;
 mod json;
 mod latency;
-#[doc(hidden)]
 pub mod packed;
 mod replicas;
 mod restart;
 #[cfg(test)]
 mod tests;
+mod texts;
 mod workers;
 
 pub use activity::{ACTIVITY_ROWS_MAX, Activity, BigKey, BusyClient, HotKey, SlowCommand};
@@ -50,7 +49,6 @@ pub use blob::BadBase64;
 pub use cause::Cause;
 pub use data::DataRequest;
 pub use exported::{ExportedContent, ExportedRecord, is_inside_collection};
-#[doc(hidden)]
 pub use feed::FeedHistoryId;
 pub use health::{Health, PeerHealth};
 pub use history::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
@@ -67,7 +65,6 @@ pub use crate::meta::MetaView;
 
 /// The start of the error with which a server refuses a second [`ControlRequest::Cut`]. It identifies
 /// [`Cause::SnapshotInUse`], so it must not change.
-#[doc(hidden)]
 pub const SNAPSHOT_IN_USE: &str = "another backup of this cluster runs";
 /// The maximum length of a request line.
 pub const CONTROL_LINE_MAX_BYTES: usize = 96 * 1024 * 1024;
@@ -600,7 +597,6 @@ pub struct CertificateStatus {
     pub trouble: Option<String>,
 }
 
-#[doc(hidden)]
 impl NodeStatus {
     /// Returns the server's part of the status, or `None` for a slave.
     pub fn server(&self) -> Option<&ServerStatus> {

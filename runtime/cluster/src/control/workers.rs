@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// The status of one background loop of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WorkerStatus {
     /// The worker's name, which is unique within its node.
     pub name: String,
@@ -22,7 +21,6 @@ pub struct WorkerStatus {
 
 impl WorkerStatus {
     /// Creates a status. `last` holds the most recent error and its age in seconds.
-    #[doc(hidden)]
     pub fn new(name: &str, state: &str, errors: u64, last: Option<(String, u64)>) -> WorkerStatus {
         let (last_error, last_error_age_s) = last.unzip();
         WorkerStatus { name: name.into(), state: state.into(), errors, last_error, last_error_age_s }

@@ -17,7 +17,6 @@ mod tests;
 
 use std::time::Duration;
 
-#[doc(hidden)]
 pub use backup_check::{BackupCheck, Hole, HoleCause, RestoreWindow};
 use bytes::Bytes;
 pub use copy::{BUCKETS_MAX, CopyCursor, CopyId, CopyPage, CopyRequest, CopyScope, CopySource, bucket_of};
@@ -83,7 +82,6 @@ pub struct ConsumerStatus {
     /// The time since its last request.
     pub silent_ms: u64,
     /// The moments that a continuous backup can restore. A follower of release 0.2.0 does not report them.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<BackupCheck>,
 }
@@ -157,10 +155,8 @@ pub enum FeedRequest {
     /// both clusters, so that `tls revoke` can revoke it in both.
     Certify(NodeUuid, Bytes, Vec<Namespace>),
     /// Like `Changes`, in this form. Since wire version 16.
-    #[doc(hidden)]
     ChangesIn(ChangeForm, ChangesRequest),
     /// Gives the servers the last check of the continuous backup with this name. Earlier releases refuse it.
-    #[doc(hidden)]
     ReportCheck(String, BackupCheck),
     /// Asks a standby about its link to the primary. The reply is [`FeedReply::Link`].
     Link,
@@ -168,7 +164,6 @@ pub enum FeedRequest {
 
 impl FeedRequest {
     /// Returns the request that a server of release 0.2.0 must get in place of this one, if it differs.
-    #[doc(hidden)]
     pub fn for_earlier_release(&self) -> Option<FeedRequest> {
         let FeedRequest::ChangesIn(_, request) = self else { return None };
         Some(FeedRequest::Changes(request.clone()))

@@ -16,7 +16,6 @@ const NODES_MAX: usize = 4096;
 
 impl MetaState {
     /// Returns whether the log may contain a `SetMaintenance`, which every member must then be able to read.
-    #[doc(hidden)]
     pub fn has_maintenance_command(&self) -> bool {
         self.maintenance.is_some()
     }

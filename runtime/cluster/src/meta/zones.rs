@@ -19,13 +19,11 @@ pub type MemberZones = Vec<(NodeId, Option<String>)>;
 
 impl RingMap {
     /// Returns whether each of these members has the given zone.
-    #[doc(hidden)]
     pub fn has_zones(&self, zones: &[(NodeId, Option<String>)]) -> bool {
         zones.iter().all(|(id, zone)| self.node(*id).is_some_and(|node| node.zone == *zone))
     }
 
     /// Gives these members their zones, and moves no replica. Unknown members are skipped.
-    #[doc(hidden)]
     pub fn set_zones(&mut self, zones: &[(NodeId, Option<String>)]) {
         for node in &mut self.nodes {
             if let Some((_, zone)) = zones.iter().find(|(id, _)| *id == node.node_id) {
@@ -45,7 +43,6 @@ impl MetaState {
     }
 
     /// Returns whether the log may contain a `SetZones`, which every member must then be able to read.
-    #[doc(hidden)]
     pub fn has_zone_command(&self) -> bool {
         self.zones_before.is_some()
     }

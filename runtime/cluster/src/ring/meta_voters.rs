@@ -36,7 +36,6 @@ pub fn next_voters_of_meta<'a>(
 /// Chooses the voters of a running cluster whose tablets have `replicas` replicas. The meta group gets enough
 /// voters to tolerate as many failures as a tablet. The voters are spread over hosts and then over zones. If
 /// several servers spread them equally well, it prefers a `present` voter, and then a server that is `up`.
-#[doc(hidden)]
 pub fn spread_voters_of_meta(
     nodes: &[&Node],
     replicas: u32,

@@ -18,8 +18,6 @@ use dkc_base::ids::{ClusterId, NodeId, NodeUuid, TabletId};
 use dkc_base::ordering::{Gather, Order};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::released::words::{COMMITS_COMMAND, RESOLVE_COMMAND};
 use crate::ring::{SLOTS, SlotId};
 
 /// The last entry of a log. The derived order is Raft's order, in which the greater log is more up to date.
@@ -65,7 +63,6 @@ pub struct SalvagedReplica {
 impl SalvagedReplica {
     /// Describes a replica that has lost rows. It has the earliest position and a voter that does not exist,
     /// so the shell of every release reads it only as a last resort, and never reports it as complete.
-    #[doc(hidden)]
     pub fn damaged() -> SalvagedReplica {
         SalvagedReplica { end: LogPosition::default(), voters: vec![[NodeId(u64::MAX)].into()] }
     }
@@ -127,7 +124,6 @@ pub struct SalvagePart {
 
 impl SalvagePart {
     /// Returns whether the replica has lost rows.
-    #[doc(hidden)]
     pub fn is_damaged(&self) -> bool {
         !self.is_complete && self.end == LogPosition::default()
     }

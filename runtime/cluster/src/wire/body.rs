@@ -85,7 +85,6 @@ fn require_end(body: &Bytes, what: &'static str) -> Result<(), BadBody> {
 
 impl Request {
     /// Returns a request without a route, a session or a timeout.
-    #[doc(hidden)]
     pub fn new(command: Command) -> Request {
         Request {
             ring_version: RingVersion(0),

@@ -30,9 +30,6 @@ pub use body::{
 };
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
-#[doc(hidden)]
-pub use crate::released::first_version_with;
-
 /// The newest version of the protocol. The version covers frames, bodies and the meaning of each kind.
 /// It is the version of the newest [`Capability`] or of the newest message, whichever is higher.
 pub const WIRE_VERSION: u8 = {

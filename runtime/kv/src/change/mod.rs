@@ -14,7 +14,6 @@ use dkc_base::ids::Namespace;
 pub use key_value::{KeyValue, Mismatch};
 use serde::de::value::{Error, StrDeserializer, U32Deserializer};
 use serde::{Deserialize, Serialize};
-#[doc(hidden)]
 pub use swaps::Swaps;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -32,7 +31,6 @@ pub const LIST_END: u64 = u64::MAX;
 const KEY_SHOWN_BYTES: usize = 200;
 
 /// The way in which a consumer wants the changes of large keys.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeForm {
     /// Like `Full`, for a consumer of release 0.2.0. It gets a gap in place of an edit that it cannot decode.
@@ -143,7 +141,6 @@ pub enum Kind {
 // Serde derives both lookups, so they cannot miss a new type.
 impl Kind {
     /// Parses the name of a type in a JSON record or in the reply to `TYPE`.
-    #[doc(hidden)]
     pub fn named(name: &str) -> Option<Kind> {
         Kind::deserialize(StrDeserializer::<Error>::new(name)).ok()
     }
@@ -251,7 +248,6 @@ impl Edit {
 
     /// Returns edits that create a string from parts of at most `part_bytes`. They share its memory. Only
     /// the last has the attributes, so that the string cannot expire before it is complete.
-    #[doc(hidden)]
     pub fn of_string_parts(attributes: Attributes, value: &Bytes, part_bytes: usize) -> Vec<Edit> {
         let length = value.len() as u64;
         let part = |(number, part): (usize, &[u8])| Edit::StringParts {
@@ -288,13 +284,11 @@ impl Change {
     }
 
     /// Returns whether this is an [`Edit::Swap`], which release 0.2.0 cannot decode.
-    #[doc(hidden)]
     pub fn is_swap(&self) -> bool {
         matches!(self, Change::Key(_, Edit::Swap(_)))
     }
 
     /// Returns why this change is a gap for a consumer of this form, if it is one.
-    #[doc(hidden)]
     pub fn gap_cause(&self, form: ChangeForm) -> Option<String> {
         let (key, text) = match self {
             Change::Key(key, Edit::TooLarge(bytes)) => (key, format!("got {bytes} bytes at once")),

@@ -26,7 +26,6 @@ pub use write::{ELEMENT_REST_BYTES, WRITE_BYTES, expire_fields};
 use crate::VALUE_MAX_BYTES_LIMIT;
 use crate::operation::Content;
 use crate::operation::stream::{NAME_MAX_BYTES, StreamId, StreamPart};
-#[doc(hidden)]
 pub use crate::released::format_12::GENERIC_READ;
 
 /// The expiring fields of a hash, each with its expiry in milliseconds since the Unix epoch.
@@ -66,7 +65,6 @@ pub enum InvalidContent {
     LongGroupName,
 }
 
-#[doc(hidden)]
 impl Content {
     /// Returns the name and the value of each element, of which one may be empty. A string counts as one
     /// element. The parts of a stream have limits of their own, so they are left out.

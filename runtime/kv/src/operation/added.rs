@@ -14,7 +14,6 @@ use crate::Capability;
 
 /// An action that release 0.4.0 lacks. `into` makes it an [`Act`](super::Act), whose `kind` returns it again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum AddedAct {
     /// `XACKDEL`, with its consumer group.
     AcknowledgeAndDelete(Bytes, References, Vec<StreamId>),
@@ -44,7 +43,6 @@ impl AddedAct {
 
 /// The treatment of a stream's entry that consumer groups still need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum References {
     /// `KEEPREF` deletes the entry, and leaves it pending in the groups.
     Keep,

@@ -78,7 +78,6 @@ pub enum CompoundAct {
     },
     /// `XPENDING` with a range or `XINFO CONSUMERS` as a read, for a standby. On a primary, these commands go
     /// through the log to get the replicated clock. A standby refuses that, and its clock stands still.
-    #[doc(hidden)]
     InspectGroup {
         /// The name of the consumer group.
         group: Bytes,
@@ -88,31 +87,41 @@ pub enum CompoundAct {
         now_ms: u64,
     },
     /// A step of the commit protocol, which applies to the operations before it.
-    #[doc(hidden)]
     Transaction(TransactionStep),
     /// `HSETEX` with `NX` or `XX`. It is `SetFields` with an additional condition on the key.
-    #[doc(hidden)]
     SetFieldsIfKey {
+        /// The condition that the key must meet.
         key_condition: Condition,
+        /// The fields and their values.
         pairs: Vec<(Bytes, Bytes)>,
+        /// The condition that all fields must meet.
         condition: Option<Condition>,
+        /// The new expiry of all fields. `None` keeps their current ones.
         expiry: Option<Expiry>,
     },
     /// `RESTORE` of a hash with expiring fields.
-    #[doc(hidden)]
     RestoreExpiringHash {
+        /// The fields and their values.
         content: Content,
+        /// The expiring fields, each with its time in milliseconds since the Unix epoch.
         field_expiries: Vec<(Bytes, u64)>,
+        /// The expiry of the key.
         expiry: Expiry,
+        /// Whether an existing key is replaced.
         replaces: bool,
     },
     /// Makes a tablet track stream consumers as Redis 7.4 does. The leader logs it before the first write
     /// that uses a consumer. It does nothing except need the capability.
-    #[doc(hidden)]
     TrackConsumers,
     /// Returns 1 if the tablet tracks consumers, and has not seen this one since `since_ms`.
-    #[doc(hidden)]
-    IsConsumerUnseen { group: Bytes, consumer: Bytes, since_ms: u64 },
+    IsConsumerUnseen {
+        /// The name of the consumer group.
+        group: Bytes,
+        /// The name of the consumer.
+        consumer: Bytes,
+        /// A time in milliseconds since the Unix epoch.
+        since_ms: u64,
+    },
 }
 
 /// The position at which `XREAD` starts to read a stream.

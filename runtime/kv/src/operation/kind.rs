@@ -7,7 +7,6 @@ pub use crate::released::carrier::PackedAct;
 
 /// The meaning of an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ActKind<'a> {
     /// The action is not compound, and means what its variant says.
     Plain,

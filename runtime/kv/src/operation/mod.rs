@@ -12,7 +12,6 @@
 
 mod added;
 mod compound;
-#[doc(hidden)]
 pub mod evaluated;
 pub mod geo;
 mod hash;
@@ -44,7 +43,6 @@ use kind::ActKind;
 pub use list::{End, ListAct};
 pub use namespace::NamespaceAct;
 pub use per_key::{ReplyAggregation, gathered};
-#[doc(hidden)]
 pub use script::DatabaseRequest;
 pub use script::{Caller, Effects, Script};
 use serde::{Deserialize, Serialize};

@@ -76,8 +76,6 @@ const TRACE_BITS: u64 = 0xffff_ffff_0000_0000;
 const ONE_SLOT_MARK: Value = Value::Boolean(true);
 
 /// The work that a script leaves to the slave, because a tablet runs it in only one database.
-#[doc(hidden)]
-#[non_exhaustive]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DatabaseRequest {
     /// The script selected this database before it used a key. It has had no effect, and should run there.
@@ -117,7 +115,6 @@ impl DatabaseRequest {
 
 impl Script {
     /// Marks the result of [`Script::answer`] for [`Script::needs_one_slot`].
-    #[doc(hidden)]
     pub fn mark_needs_one_slot(answer: &mut Value) {
         if let Value::Array(parts) = answer
             && !parts.is_empty()
@@ -127,7 +124,6 @@ impl Script {
     }
 
     /// Returns whether a script in a one-slot namespace has made a call that a spread namespace would refuse.
-    #[doc(hidden)]
     pub fn needs_one_slot(answer: &Value) -> bool {
         matches!(answer, Value::Array(parts) if parts.get(1) == Some(&ONE_SLOT_MARK))
     }

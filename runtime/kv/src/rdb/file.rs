@@ -107,13 +107,11 @@ impl<'r> SaveFile<'r> {
 
     /// Returns the database that the replication stream after this snapshot has selected. A replica passes on
     /// its primary's stream, so it cannot begin with a `SELECT` of its own.
-    #[doc(hidden)]
     pub fn stream_database(&self) -> u64 {
         self.stream_database
     }
 
     /// Returns the source code of the function libraries that were read since the last call.
-    #[doc(hidden)]
     pub fn take_libraries(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.library_sources)
     }

@@ -343,14 +343,12 @@ impl Operations {
 
     /// Returns the request of `MOVE`. Release 0.3.0 answers it with `CROSSSLOT`, because it has a step but is
     /// no transaction.
-    #[doc(hidden)]
     pub fn move_to(source: Key, target: Namespace) -> Operations {
         let act = KeyAct::Rename { to: source.bytes.clone(), only_if_absent: true };
         Operations::transfer(source, act, target)
     }
 
     /// Like [`Operations::move_to`], for `COPY` with a target in another namespace.
-    #[doc(hidden)]
     pub fn copy_to(source: Key, target: Key, replaces: bool) -> Operations {
         Operations::transfer(source, KeyAct::Copy { to: target.bytes, replaces }, target.namespace)
     }
@@ -361,7 +359,6 @@ impl Operations {
     }
 
     /// Returns the target of a request from [`Operations::move_to`] or [`Operations::copy_to`].
-    #[doc(hidden)]
     pub fn transfer_target(&self) -> Option<Key> {
         let TransactionStep::InNamespace { namespace, .. } = self.step()? else { return None };
         let [Operation { act: Act::Key(KeyAct::Rename { to, .. } | KeyAct::Copy { to, .. }), .. }] =
@@ -395,25 +392,21 @@ impl Operations {
     }
 
     /// Appends a `Prepare` or a `Decide` of an evaluated request.
-    #[doc(hidden)]
     pub fn with_check(self, step: TransactionStep, terms: Terms, check: &Check) -> Operations {
         self.with_attachment(step, &(terms, check))
     }
 
     /// Returns the conditions of the step, if it belongs to an evaluated request.
-    #[doc(hidden)]
     pub fn check(&self) -> Option<Check> {
         self.attachment().map(|(_, check): (Terms, Check)| check)
     }
 
     /// Turns the commands into a call of a draft. It must be sent as a read.
-    #[doc(hidden)]
     pub fn in_draft(self, call: DraftCall) -> Operations {
         self.with_attachment(TransactionStep::Read, &call)
     }
 
     /// Reverses `in_draft`.
-    #[doc(hidden)]
     pub fn draft_call(&self) -> Option<DraftCall> {
         if matches!(self.step()?, TransactionStep::Read) { self.attachment() } else { None }
     }
@@ -436,13 +429,11 @@ impl Operations {
 impl AttemptId {
     /// Returns the id of the attempt's part in a second namespace, which may share its tablet with a part in
     /// the first.
-    #[doc(hidden)]
     pub fn in_other_namespace(self) -> AttemptId {
         AttemptId { number: self.number | OTHER_NAMESPACE, ..self }
     }
 
     /// Returns the attempt to which a part with this id belongs.
-    #[doc(hidden)]
     pub fn whole(self) -> AttemptId {
         AttemptId { number: self.number & !OTHER_NAMESPACE, ..self }
     }

@@ -1,11 +1,7 @@
-//! Keeps the formats and the public items of earlier releases working.
+//! Knows the stored forms.
 
-mod adapters;
 pub(crate) mod carrier;
-mod feature;
 pub(crate) mod format_12;
 mod refusals;
 #[cfg(test)]
 mod tests;
-
-pub use feature::Feature;

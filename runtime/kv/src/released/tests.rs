@@ -1,14 +1,12 @@
 //! Pins the forms that release 0.4.0 reads, and checks the adapters against the views.
 
-#![expect(deprecated)]
-
 use bytes::{Bytes, BytesMut};
 
 use crate::codec::{decode_command, encode_command};
 use crate::kind::{ActKind, ReadKind, ReplyKind, WriteKind};
 use crate::layout::{LayoutAction, LayoutWrite, Moved, Report, Serving, Twins, twin_query};
 use crate::operation::{Act, CompoundAct, StreamAct};
-use crate::{Capability, Command, Feature, Key, Operation, Operations, Read, Refusal, Reply, Write};
+use crate::{Command, Key, Read, Refusal, Reply, Write};
 
 fn twins() -> Twins {
     Twins::of(&"{app}x".parse().unwrap()).unwrap()
@@ -39,8 +37,8 @@ fn a_table_and_a_layout_are_writes_of_their_own_kinds() {
         LayoutWrite { action, twins: twins(), epoch: 1, number: 1, slots, versions_above: 0 }.to_write()
     };
     let write = layout(LayoutAction::Unlink);
-    assert_eq!(write.kind(), WriteKind::Layout(write.layout().unwrap()));
-    assert!(write.is_from_driver() && write.only_frees() && !write.needs_rehearsal());
+    assert!(matches!(write.kind(), WriteKind::Layout(_)));
+    assert!(write.is_from_driver() && write.only_frees() && !write.needs_evaluation());
     assert!(!layout(LayoutAction::Apply(Vec::new())).only_frees());
     assert_eq!(bytes_of(&Command::Write(write))[0], 29);
     assert_eq!(Write::Delete { key: key(), version: None }.kind(), WriteKind::Plain);
@@ -48,7 +46,7 @@ fn a_table_and_a_layout_are_writes_of_their_own_kinds() {
 
 #[test]
 fn the_reads_about_layouts_have_kinds() {
-    assert!(Report::read().kind() == ReadKind::LayoutReport && Report::is_asked_by(&Report::read()));
+    assert!(Report::read().kind() == ReadKind::LayoutReport);
     let (namespace, scan) =
         (twins().spread, |namespace| Read::Scan { namespace, after: Bytes::new(), limit: 0 });
     assert_eq!(Read::Channels(Box::new(twin_query(&namespace))).kind(), ReadKind::HasTwin(&namespace));
@@ -59,7 +57,7 @@ fn the_reads_about_layouts_have_kinds() {
 fn each_action_without_a_variant_has_a_kind_and_its_own_usage() {
     let (bytes, grows) = (Bytes::from("v"), crate::quota::may_grow);
     let delete = CompoundAct::delete_if_equal(bytes.clone());
-    assert!(delete.is_delete_if_equal() && !grows(&delete.clone().into()));
+    assert!(!grows(&delete.clone().into()));
     assert_eq!(Act::from(delete).kind(), ActKind::DeleteIfEqual(&bytes));
     assert_eq!(Act::read_part(b"v").kind(), ActKind::ReadPart(b"v"));
     assert_eq!(Act::read_whole(b"v"), StreamAct::Export { from: "\x01v".into() }.into());
@@ -79,10 +77,6 @@ fn a_move_survives_its_reply_and_its_text() {
     for serving in [Serving::OneSlot, Serving::Spread] {
         let moved = Moved { twins: twins(), serving };
         let (reply, text) = (moved.to_reply(), moved.to_string());
-        assert_eq!(
-            (Moved::text_in(&reply), Moved::parse(&text)),
-            (Some(text.as_bytes()), Some(moved.clone()))
-        );
         assert_eq!(
             (reply.kind(), Refusal::of(&text)),
             (ReplyKind::Moved(moved.clone()), Refusal::Moved(moved))
@@ -118,17 +112,4 @@ fn the_refusals_of_release_0_4_0_are_recognised() {
     ] {
         assert_eq!(Refusal::of(text), want, "{text}");
     }
-}
-
-#[test]
-fn each_feature_is_the_capability_of_its_name() {
-    for feature in Feature::ALL {
-        assert_eq!(format!("{feature:?}"), format!("{:?}", feature.capability()));
-        assert_eq!(feature.capability().feature(), *feature);
-    }
-    assert_eq!((Feature::ALL.len(), Capability::NEWEST.feature()), (9, Feature::Transactions));
-    let operation = Operation { key: "k".into(), act: StreamAct::Length.into() };
-    let all = Operations::one(Default::default(), operation.clone());
-    let features = [operation.act.feature(), all.feature(), Write::Operations(Box::new(all)).feature()];
-    assert_eq!(features, [Feature::Scripts; 3]);
 }

@@ -80,7 +80,6 @@ impl BinaryParser {
     }
 
     /// Changes the namespace of the keys in later requests.
-    #[doc(hidden)]
     pub fn set_namespace(&mut self, namespace: Namespace) {
         self.namespace = namespace;
     }

@@ -10,7 +10,6 @@ use dkc_kv::{Command, Expiry, Key, Read, Recache, Record, Reply, StoreMode, Winn
 use super::{Meta, Verb};
 
 /// Returns the command that reads a record. It is a write only if `touch` sets an expiry.
-#[doc(hidden)]
 pub fn get_command(key: Key, touch: Option<Expiry>) -> Command {
     match touch {
         None => Command::Read(Read::Get { key }),

@@ -144,7 +144,6 @@ impl Certificates {
     /// Like [`Self::certify`], but refuses if the slave's certificate and this server's issuer have different
     /// authorities. Otherwise a stolen certificate of the old authority could be renewed under the new one
     /// during a rotation. A backup node keeps its grant.
-    #[doc(hidden)]
     pub fn certify_connected(&self, connection: &Connection, request: &[u8]) -> CertifyOutcome {
         let grant = connection.is_of_backup_node().then_some(BACKUP_URI);
         let signed = self.sign_for_slave(&connection.peer, grant, request).and_then(|chain| {

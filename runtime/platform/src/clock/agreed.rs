@@ -97,7 +97,6 @@ pub struct AgreedClock {
 
 /// A jump of this host's clock that the server does not follow yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HeldJump {
     /// The size of the jump, which is negative for a jump backwards.
     pub ahead_ms: i64,

@@ -3,7 +3,6 @@
 //! everywhere, so that a simulation controls them too.
 
 pub mod agreed;
-#[doc(hidden)]
 pub mod awake;
 pub mod grid;
 pub mod of_servers;

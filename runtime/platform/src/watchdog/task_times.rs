@@ -17,7 +17,6 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 static ACCOUNTS: Mutex<BTreeMap<u64, (&str, Arc<AtomicU64>)>> = Mutex::new(BTreeMap::new());
 
 /// The processor time that a running task has used.
-#[non_exhaustive]
 pub struct TaskTime {
     /// Distinguishes tasks with the same name.
     pub id: u64,

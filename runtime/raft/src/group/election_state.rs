@@ -80,7 +80,6 @@ impl ElectionState {
 
 impl Group {
     /// Returns how often this replica has recently voted to replace a leader that was still connected.
-    #[doc(hidden)]
     pub fn recent_elections(&self) -> u32 {
         self.election.timer.recent_elections() as u32
     }

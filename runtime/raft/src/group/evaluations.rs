@@ -6,7 +6,6 @@ use super::Group;
 
 impl Group {
     /// Returns an evaluator that works beside the tablet's proposer.
-    #[doc(hidden)]
     pub fn evaluator_with(&self, interpreters: &SharedInterpreters) -> ScriptEvaluator {
         ScriptEvaluator::sharing(self.services.clone(), self.space.clone(), interpreters)
     }

@@ -36,14 +36,12 @@ impl Machine {
 
     /// Returns the twin that serves in place of a hidden namespace. The result may be stale, so it is no
     /// reason to tell a client that the namespace has moved.
-    #[doc(hidden)]
     #[inline]
     pub fn serving_instead_of(&self, namespace: &Namespace) -> Option<Serving> {
         self.with_links(|links| Some(links.moved(namespace.as_str())?.serving))
     }
 
     /// Returns the namespace's name in the other layout, if the two are linked.
-    #[doc(hidden)]
     pub fn twin_of(&self, namespace: &Namespace) -> Option<Namespace> {
         self.with_links(|links| links.twin_of(namespace))
     }

@@ -156,7 +156,6 @@ impl FrozenTabletReader {
     }
 
     /// Visits the next keys of a namespace. See `Tablet::scan_records`.
-    #[doc(hidden)]
     pub fn scan_records(
         &self,
         namespace: &Namespace,
@@ -179,7 +178,6 @@ impl FrozenTabletReader {
     }
 
     /// Reads from the snapshot for the driver that changes a namespace's layout.
-    #[doc(hidden)]
     pub fn read_namespace(&self, read: &NamespaceRead) -> Result<NamespaceReply, StorageError> {
         self.tablet.read_namespace(&self.snapshot, read)
     }

@@ -41,7 +41,6 @@ fn refusal(reason: impl Display) -> RepairError {
 impl Group {
     /// Rebuilds this replica if it cannot be read, from a voter that runs and is not known to differ from the
     /// majority. Returns `None` if there is nothing to do. The future must not be cancelled.
-    #[doc(hidden)]
     pub async fn rebuild_if_unreadable(&self) -> Option<Result<(), RepairError>> {
         self.machine.unreadable()?;
         let machine = self.machine.clone();

@@ -33,9 +33,6 @@ pub struct CommandInfo {
     pub complexity: Complexity,
     /// The capability that every server must support before the command can run.
     pub capability: Capability,
-    /// The released form of `capability`.
-    #[doc(hidden)]
-    pub feature: dkc_kv::Feature,
     /// The subcommands, in the order of `HELP`. Most commands have none.
     pub subcommands: &'static [Subcommand],
     /// The flags of the key that routes the command, and the flags of its other keys.
@@ -137,7 +134,6 @@ pub const fn row(
         access,
         complexity,
         capability,
-        feature: capability.feature(),
         subcommands: &[],
         key_flags: keys.flags,
         categories: categories | implied,

@@ -17,7 +17,7 @@ use dkc_cluster::feed::{FeedReply, FeedRequest};
 use dkc_cluster::member::{ControlWord, status_text};
 use dkc_cluster::meta::{MemberChange, MetaRefusal};
 use dkc_node::config;
-use dkc_node::control::{Handler, answer_as_call, reloaded};
+use dkc_node::control::{Handler, reloaded};
 use dkc_router::Router;
 use futures::future::BoxFuture;
 pub use snapshot::page_of_salvaged;
@@ -55,9 +55,6 @@ impl Handler for ServerControl {
 
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
-            if let Some(reply) = answer_as_call(self, &request).await {
-                return reply;
-            }
             match request {
                 ControlRequest::Status { is_brief } => {
                     ControlReply::Status(Box::new(self.server.status_as(is_brief)))

@@ -111,7 +111,6 @@ fn is_allowed(request: &ControlRequest) -> bool {
         | ControlRequest::CutPage { .. }
         | ControlRequest::EndCut { .. }
         | ControlRequest::BackupDone { .. } => true,
-        ControlRequest::Word { line } => Call::of_word(line).is_some_and(|call| is_allowed_call(&call)),
         ControlRequest::Feed { request } => {
             FeedRequest::of_control_with_history(request).is_some_and(|(feed, _)| is_allowed_in_feed(&feed))
         }

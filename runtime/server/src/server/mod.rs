@@ -481,7 +481,6 @@ impl Server {
     }
 
     /// Returns the part that changes the layouts of namespaces.
-    #[doc(hidden)]
     pub fn layouts(&self) -> &Arc<Layouts> {
         &self.layouts
     }

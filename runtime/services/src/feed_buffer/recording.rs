@@ -42,7 +42,6 @@ impl FeedBuffer {
     ///
     /// Each tablet leaves out the entries up to its index in `unneeded_through`. Tablets replay their logs at
     /// different speeds, so the old changes of one would otherwise evict the newest changes of another.
-    #[doc(hidden)]
     pub fn recover(&self, consumers: Vec<String>, unneeded_through: BTreeMap<TabletId, u64>) {
         *self.unneeded_through.lock() = unneeded_through;
         self.is_recovering.store(true, Ordering::SeqCst);
@@ -50,7 +49,6 @@ impl FeedBuffer {
     }
 
     /// Returns whether no consumer has asked for the recording since [`FeedBuffer::recover`].
-    #[doc(hidden)]
     pub fn is_recovering(&self) -> bool {
         self.is_recovering.load(Ordering::SeqCst)
     }
@@ -116,7 +114,6 @@ impl FeedBuffer {
     }
 }
 
-#[doc(hidden)]
 impl ReplicaFeed {
     /// Leaves out the entries that [`FeedBuffer::recover`] has named for this tablet.
     pub fn skip_unneeded(&self, tablet: TabletId) {

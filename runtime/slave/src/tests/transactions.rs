@@ -118,7 +118,7 @@ async fn a_split_mget_does_not_report_an_oversized_answer_as_a_miss() {
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn an_atomic_pair_sends_each_command_across_slots_as_one_transaction() {
-    let (slave, sent) = start(|pair| pair.set_consistency(None, true).unwrap()).await;
+    let (slave, sent) = start(|pair| pair.atomic = true).await;
     let lines = [
         "rpush l x; mset a 1 b 2; incr b; mget a l b none; incr b; exists a b a; del a b none; mget {t}a {t}b",
         "watch b; mset a 1 b 2; multi; get b; exec",
@@ -140,7 +140,7 @@ async fn an_atomic_pair_sends_each_command_across_slots_as_one_transaction() {
 
 #[tokio::test]
 async fn an_atomic_mset_may_exceed_the_size_of_a_value_and_an_oversized_one_reports_its_total_size() {
-    let (slave, _) = start(|pair| pair.set_consistency(None, true).unwrap()).await;
+    let (slave, _) = start(|pair| pair.atomic = true).await;
     let (mut client, value) = (Client::of(&slave).await, "v".repeat(500_000));
     for tag in ["", "{t}"] {
         assert_eq!(client.ask(&format!("mset {tag}a {value} {tag}b {value} {tag}c {value}")).await, "+OK");

@@ -82,12 +82,7 @@ pub trait Leader {
     /// Runs a script to its end.
     fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort>;
     /// Whether every replica can apply writes that need this capability.
-    fn supports(&self, capability: Capability) -> bool {
-        self.is_known(capability.feature())
-    }
-    /// The released form of `supports`.
-    #[doc(hidden)]
-    fn is_known(&self, _: dkc_kv::Feature) -> bool {
+    fn supports(&self, _capability: Capability) -> bool {
         true
     }
     /// Asks the leader to start a capability, and to run the current write again afterwards. Returns false

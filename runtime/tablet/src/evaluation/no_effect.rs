@@ -19,7 +19,6 @@ use crate::{Batch, Item, Outcome, Rows, Tablet};
 impl Tablet {
     /// Returns the outcomes of a batch that changes nothing, or `None` if the batch needs a log entry. Like
     /// the reply to a read, the outcomes may be sent only after the leader has confirmed that it still leads.
-    #[doc(hidden)]
     pub fn outcomes_without_effect<R: Rows>(
         &self,
         rows: &R,

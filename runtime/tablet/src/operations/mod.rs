@@ -135,7 +135,6 @@ fn read_metered<R: Rows>(
 impl Tablet {
     /// Like [`Tablet::read`], but replies [`Reply::TooLarge`] as soon as Redis operations have loaded or
     /// answered more than `bytes_max`. A limit above the usual budget of an answer has no effect.
-    #[doc(hidden)]
     pub fn read_with_size_limit<R: Rows>(
         &self,
         rows: &R,

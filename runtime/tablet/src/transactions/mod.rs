@@ -237,7 +237,6 @@ impl Transactions {
 }
 
 /// Whether all keys are in one slot. Slaves and servers check this too, but the tablet does not rely on them.
-#[doc(hidden)]
 pub fn is_in_one_slot(operations: &Operations) -> bool {
     let Key { namespace, bytes } = &operations.key;
     let mut others = operations.named_keys().filter(|key| *key != bytes).peekable();

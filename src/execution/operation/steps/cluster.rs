@@ -110,7 +110,6 @@ impl Servers<'_> {
             ClusterAction::StartMove(moved) => self.start_move(moved).await,
             ClusterAction::WaitMove(moved) => self.wait_until_moved(moved).await,
             ClusterAction::AbortMove(moved) => self.abort_move(moved).await,
-            _ => Err(StepError::UnknownAction),
         }
     }
 

@@ -59,8 +59,6 @@ pub enum StepError {
     Journal(JournalError),
     #[error("the host is no longer in the inventory")]
     UnknownHost,
-    #[error("this shell cannot carry out the step")]
-    UnknownAction,
     #[error("the node is no longer in the inventory")]
     UnknownNode,
     #[error("{dir} on {host} does not belong to this node: {reason}")]
@@ -241,7 +239,6 @@ impl HostStep<'_> {
                 self.host.must(Script::new("move directory", MOVE_NODE, &arguments, MOVE_LIMIT)).await?;
                 Ok(())
             }
-            _ => Err(StepError::UnknownAction),
         }
     }
 

@@ -195,7 +195,6 @@ impl Execution<'_> {
                 };
                 return servers.run(action).await;
             }
-            _ => return Err(StepError::UnknownAction),
         };
         let entry = self.inventory.host(&step.host).ok_or(StepError::UnknownHost)?;
         let host = self.world.host(&step.host, &entry).await?;

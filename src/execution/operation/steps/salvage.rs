@@ -29,7 +29,7 @@ use super::backup::{PAGE_TIMEOUT, parse_location, planned_backup, unexpected_rep
 use super::servers::Servers;
 use super::{Execution, StepError};
 use crate::hosts::world::salvage::Salvager;
-use crate::released::stored_texts;
+use crate::local::stored_texts;
 
 /// A server, and the parts that remain to be copied from it.
 type Remaining<'a> = (&'a Endpoint, Vec<&'a SalvagePart>);

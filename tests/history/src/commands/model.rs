@@ -20,7 +20,6 @@ pub type Answer = Vec<String>;
 /// A command on the keys of one group. Lists and sets are numbered separately, and a source comes before its
 /// destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Command {
     Push(usize, u64),
     Range(usize),

@@ -10,7 +10,6 @@ use super::{Blob, ExportedContent};
 /// The maximum number of characters of a key or score that an error message quotes.
 const SHOWN_CHARS_MAX: usize = 80;
 
-#[doc(hidden)]
 impl ExportedContent {
     /// Encodes a value. The formats of scores differ between the producers of records, and all are exact.
     pub fn encode(part: &ValuePart, score_text: fn(f64) -> String) -> ExportedContent {

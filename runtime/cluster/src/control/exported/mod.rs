@@ -158,7 +158,6 @@ fn split_by_size<T>(
 
 impl ExportedRecord {
     /// Builds a record with the attributes of its key.
-    #[doc(hidden)]
     pub fn new(key: Blob, content: ExportedContent, attributes: Attributes, continues: bool) -> Self {
         let Attributes { flags, expires_at_ms, recache } = attributes;
         ExportedRecord { key, content, flags, expires_at_ms, continues, recache }

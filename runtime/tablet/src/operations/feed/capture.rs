@@ -50,7 +50,6 @@ pub struct Capture {
 impl Capture {
     /// Sets whether to record a full copy of a large key beside its compact change, such as the swap for a
     /// rename. A new capture records the copy.
-    #[doc(hidden)]
     pub fn with_copies(self, is_wanted: bool) -> Capture {
         Capture { skips_copies: !is_wanted, ..self }
     }
@@ -63,7 +62,6 @@ pub fn has_feed_changes(changes: &Changes) -> bool {
 
 impl Captured {
     /// Decodes the change, or all changes of a compact form.
-    #[doc(hidden)]
     pub fn decode_all(&self) -> Result<Vec<Change>, BadBytes> {
         match self {
             Captured::Compact(packed) => unpack(packed, "changes"),

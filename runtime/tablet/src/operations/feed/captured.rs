@@ -65,7 +65,6 @@ impl CapturedWriter {
     }
 
     /// Adds the compact form of the entry. It must come first.
-    #[doc(hidden)]
     pub fn push_compact(&mut self, changes: &[Change]) {
         self.push(COMPACT, &[&pack(&changes)]);
     }
@@ -103,7 +102,6 @@ impl CapturedChanges {
 
     /// Returns only the form that suits a consumer best. If the consumer continues inside the entry, that is
     /// the full form, and the result is `None` if the entry lacks it.
-    #[doc(hidden)]
     pub fn best_form_for(&self, form: ChangeForm, is_continued: bool) -> Option<CapturedChanges> {
         let Some(&[COMPACT, a, b, c, d]) = self.0.first_chunk::<5>() else { return Some(self.clone()) };
         let mut compact = self.0.clone();

@@ -78,7 +78,6 @@ type Found = (Vec<(Bytes, Bytes)>, Option<Bytes>);
 
 impl Tablet {
     /// Answers a [`NamespaceRead`]. The rows must not change between the parts of one key.
-    #[doc(hidden)]
     pub fn read_namespace<R: Rows>(
         &self,
         rows: &R,

@@ -6,7 +6,9 @@
 //!
 //! The message of a new limit begins with [`TOO_LARGE`] itself.
 
-pub(crate) use crate::released::with_visible_code;
+mod limit_texts;
+
+pub(crate) use limit_texts::with_visible_code;
 
 /// The error code of a command that exceeds one of dkc's limits, with the space that follows it.
 pub const TOO_LARGE: &str = "TOOLARGE ";

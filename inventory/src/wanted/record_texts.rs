@@ -1,13 +1,13 @@
-//! Stores each [`Record`] of release 0.4.0 as a text parameter, which is the form that its shells read.
+//! Stores each [`Record`] as a text parameter.
 
 use dkc_base::text::join;
 use dkc_cluster::config::{AddedParameters, Setting};
 
-use crate::wanted::backup_node::BackupNode;
-use crate::wanted::fitted::FittedNames;
-use crate::wanted::model::Overrides;
-use crate::wanted::record::Record;
-use crate::wanted::twins::MovedNamespace;
+use super::backup_node::BackupNode;
+use super::fitted::FittedNames;
+use super::model::Overrides;
+use super::record::Record;
+use super::twins::MovedNamespace;
 
 fn text<'a>(own: &'a Overrides, name: &str) -> Option<&'a str> {
     if let Setting::Text(text) = own.get(name)? { Some(text) } else { None }
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn each_record_keeps_the_text_of_release_0_4_0() {
+    fn each_record_keeps_its_text() {
         check::<Vec<MovedNamespace>>("moved_namespaces", "{a}:a,b:{b}");
         check::<FittedNames>("fitted_parameters", "connections_max,memory_bytes");
         let node = concat!(

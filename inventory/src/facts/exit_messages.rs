@@ -1,15 +1,12 @@
-//! Reads the facts that the released types of observations and plans hold only as text.
+//! Reads the messages with which systemd and the supervisor report the end of a daemon.
 
 use crate::facts::observed::{EXPOSED_BY_MODE, Failure, HostFacts, KEEPS_CRASHING, NodeView};
-use crate::planning::{Plan, Refusal};
 use crate::wanted::model::NodeName;
 
 /// The prefix of the error message that a daemon prints when it exits.
 const DAEMON_ERROR_PREFIX: &str = "dkcd: ";
 /// The daemon's errors about a disk format that is too new for it contain one of these phrases.
 const UNKNOWN_FORMAT: [&str; 2] = [", this program knows ", ", which this program cannot read"];
-/// The start of an impact line about a node that an empty plan does not cover.
-const UNVERIFIED: &str = "not verified: ";
 
 impl Failure {
     pub(crate) fn of(message: &str, node: &NodeName) -> Failure {
@@ -66,17 +63,5 @@ impl HostFacts {
     /// Returns whether the mode of the root directory lets other users write to it.
     pub(crate) fn is_root_exposed_by_mode(&self) -> bool {
         self.root_exposure.as_ref().is_some_and(|reason| reason.starts_with(EXPOSED_BY_MODE))
-    }
-}
-
-impl Plan {
-    /// Notes that the plan says nothing about a node, for this reason.
-    pub(crate) fn add_unverified(&mut self, reason: &Refusal) {
-        self.impact.push(format!("{UNVERIFIED}{reason}"));
-    }
-
-    /// Returns either those notes, or the other lines of the impact.
-    pub(crate) fn impact_lines(&self, are_unverified: bool) -> impl Iterator<Item = &String> {
-        self.impact.iter().filter(move |line| line.starts_with(UNVERIFIED) == are_unverified)
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the facts that released control replies and the meta state hold only as text.
+//! Reads the facts that control replies and the meta state hold only as text.
 //!
 //! *Invariant:* these texts never change, because nodes of earlier releases send and store them. The list is
 //! closed, because a [`Call`](crate::call::Call) has a typed reply.
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_errors_of_released_servers_have_their_causes() {
+    fn the_errors_of_servers_have_their_causes() {
         let unknown = crate::control::ControlRequest::from_json(r#"{"do":"later"}"#).unwrap_err();
         for (text, want) in [
             (&format!("invalid request: {unknown}")[..], Cause::UnknownRequest),

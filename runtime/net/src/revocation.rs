@@ -1,4 +1,4 @@
-//! Writes and reads the refusal of a revoked slave, for which the released [`Refusal`] has no variant.
+//! Writes and reads the refusal of a revoked slave, which travels as text.
 
 use dkc_base::ids::SlaveId;
 use dkc_cluster::wire::Refusal;

@@ -1,5 +1,5 @@
-//! Writes and reads the facts that journals and manifests store as text. Released programs read the same
-//! files, so these texts cannot change.
+//! Writes and reads the facts that journals and manifests store as text. The texts cannot change,
+//! because old files must stay readable.
 
 use dkc_archive::Manifest;
 use dkc_base::ids::TabletId;
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_of_autoscale_is_marked_as_in_0_4_0() {
+    fn a_command_of_autoscale_keeps_its_mark() {
         assert_eq!(autoscaled("grow -n c0 h4"), "grow -n c0 h4 (autoscale)");
         assert!(is_autoscaled("grow -n c0 h4 (autoscale)") && !is_autoscaled("grow -n autoscale h4"));
     }

@@ -1,4 +1,4 @@
-//! Keeps the functions that releases up to 0.4.0 made public. Their problems have no kinds and no ids.
+//! Returns problems without their kinds and ids, for the reports that show only their texts.
 
 use std::collections::BTreeMap;
 

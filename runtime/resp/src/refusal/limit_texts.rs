@@ -1,4 +1,4 @@
-//! Recognises the limits of releases up to 0.4.0 by their texts.
+//! Recognises the errors about limits by their texts.
 //!
 //! Servers use `ERR` in their texts. Replicas store some of them (R1), and the control protocol
 //! identifies a [`dkc_kv::Fault`] by its text. The code is therefore replaced when the reply is written.
