@@ -14,7 +14,7 @@ use dkc_base::ids::NodeUuid;
 use dkc_cluster::call::CallReply;
 #[cfg(not(feature = "simulation"))]
 use dkc_cluster::config::Protocol;
-use dkc_cluster::config::{AddedParameters, NodeConfig, Role, layout};
+use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_node::config::ConfigError;
 #[cfg(not(feature = "simulation"))]
 use dkc_node::slave_error::SlaveError;
@@ -311,16 +311,15 @@ fn take_over(directory: &Path, inheritance: &mut Inheritance) -> Result<(), Fail
 
 fn run_role(directory: &Path, config: NodeConfig, inheritance: &mut Inheritance) -> Result<(), Failure> {
     let (role, directory) = (config.role.clone(), directory.to_owned());
-    let added = inheritance
-        .returned_config()
-        .map_or_else(|| config::read_added(&directory), AddedParameters::in_file);
+    let (server_threads, slave_threads) =
+        (config.parameters.worker_threads(), config.parameters.slave_worker_threads());
     if let Role::Server(_) = role {
-        return Ok(run_on_threads(&role, added.worker_threads(), crate::start::run(directory, config))??);
+        return Ok(run_on_threads(&role, server_threads, crate::start::run(directory, config))??);
     }
     let stopped = crate::start::stop_at_pending_signal()
         .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
     let slave = crate::start::run_restartable(directory, config, inheritance, stopped);
-    Ok(run_on_threads(&role, added.slave_worker_threads(), slave)??)
+    Ok(run_on_threads(&role, slave_threads, slave)??)
 }
 
 fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {

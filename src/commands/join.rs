@@ -13,8 +13,7 @@ use std::path::{Path, PathBuf};
 
 use dkc_base::ids::{MemberNo, Namespace, NodeId, NodeUuid};
 use dkc_cluster::config::{
-    AddedParameters, NODE_CONFIG_VERSION, NodeConfig, NodeFile, Pair, Protocol, Role, ServerEntry, SlaveRole,
-    layout,
+    NODE_CONFIG_VERSION, NodeConfig, Pair, Protocol, Role, ServerEntry, SlaveRole, layout,
 };
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use dkc_cluster::token::JoinToken;
@@ -79,7 +78,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let config = match earlier_enrolment_config(&staged)? {
         Some(config) => config,
         None => {
-            let provisional = NodeFile::from(placeholder_config(&token, &wanted));
+            let provisional = placeholder_config(&token, &wanted);
             let checked = plan(session, &provisional, &staged).await?;
             if session.settings.dry_run {
                 return operation::carry_out(session, checked, InventoryChanges::default()).await;
@@ -124,7 +123,7 @@ fn describe(config: &NodeConfig) -> String {
     )
 }
 
-async fn plan(session: &Session, file: &NodeFile, staged: &Path) -> Result<Plan, CommandError> {
+async fn plan(session: &Session, file: &NodeConfig, staged: &Path) -> Result<Plan, CommandError> {
     let (mut inventory, _) = inventory_of(file).ok_or_else(|| CommandError::bug("not a slave"))?;
     let own = session.inventory()?;
     let is_supervised = observe::playground::find(&own).is_some();
@@ -142,10 +141,10 @@ async fn plan(session: &Session, file: &NodeFile, staged: &Path) -> Result<Plan,
         operation: operation::begin(session),
         generation: session.inventory()?.generation,
         program: own_program()?,
-        config: file.config.clone(),
+        config: file.clone(),
         staged: super::backup::path_text(staged)?,
     };
-    planning::join_with(&observed, &request, &file.added).map_err(operation::refused("join"))
+    planning::join(&observed, &request).map_err(operation::refused("join"))
 }
 
 /// Returns a placeholder configuration, so that the local checks can run before enrolment.
@@ -178,22 +177,21 @@ fn file_error(action: &'static str, path: &Path, source: std::io::Error) -> Comm
 }
 
 /// Returns the configuration from an earlier enrolment with this token, if there is one.
-fn earlier_enrolment_config(staged: &Path) -> Result<Option<NodeFile>, CommandError> {
+fn earlier_enrolment_config(staged: &Path) -> Result<Option<NodeConfig>, CommandError> {
     let path = staged.join(layout::CONFIG);
     let read = durable_file::if_exists(fs::read_to_string(&path));
     let Some(text) = read.map_err(|error| file_error("read", &path, error))? else { return Ok(None) };
-    NodeFile::parse(&text, &path.display().to_string()).map(Some).map_err(|error| join_error(error.into()))
+    NodeConfig::parse(&text, &path.display().to_string()).map(Some).map_err(|error| join_error(error.into()))
 }
 
 /// Enrols with the token and stages the slave's files. The configuration is written last, so its presence
 /// means that all files are complete.
-async fn enrol(token: &JoinToken, wanted: &WantedPair, staged: &Path) -> Result<NodeFile, CommandError> {
+async fn enrol(token: &JoinToken, wanted: &WantedPair, staged: &Path) -> Result<NodeConfig, CommandError> {
     durable_file::create_private_directory(staged).map_err(|error| file_error("make", staged, error))?;
     let key = StagedKey::at(&staged.join(KEY_FILE)).map_err(join_error)?;
     let enrolled = enrol_somewhere(token, &key).await.map_err(join_error)?;
-    let added = AddedParameters::in_enrolment(&enrolled.enrolment.parameters);
     let slave = NewSlave::of(token, &key, enrolled, wanted).map_err(join_error)?;
-    let file = NodeFile { config: slave.config, added };
+    let file = slave.config;
     let text = file.to_yaml();
     let files =
         [(STAGED_NODE, &slave.node_pem), (STAGED_ANCHORS, &slave.anchors_pem), (layout::CONFIG, &text)];

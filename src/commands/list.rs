@@ -1,6 +1,6 @@
 //! `list` prints registered names, one per line. With `-o`, it prints the same as `show`.
 
-use dkc_cluster::config::Parameter;
+use dkc_cluster::config::PARAMETERS;
 use dkc_inventory::show;
 
 use super::show::Args as What;
@@ -50,7 +50,7 @@ pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Res
             // For compatibility with the first release, which had no groups, a cluster's name lists the
             // parameters that can be set.
             Some(name) if matches!(session.config_named(name)?, ConfigTarget::Cluster(_)) => {
-                Parameter::all().map(|parameter| parameter.name.to_owned()).collect()
+                PARAMETERS.iter().map(|parameter| parameter.name.to_owned()).collect()
             }
             _ => show::list_configs(&inventory),
         },

@@ -35,7 +35,7 @@ use dkc_inventory::planning::Holding;
 #[command(after_help = "Stopped servers are upgraded first, then running servers, then running slaves. Two \
                   releases can run side by side if they share a wire version. A rollback is possible as long \
                   as the previous program can read the data on disk. Both are checked first.\n\n\
-                  EXAMPLES\n  upgrade -n c0 --dry-run\n  upgrade -n c0\n  upgrade -n c0 --to ./dkc-0.4.0\n  upgrade -n c0 --finish\n  upgrade -n c0 --rollback")]
+                  EXAMPLES\n  upgrade -n c0 --dry-run\n  upgrade -n c0\n  upgrade -n c0 --to ./dkc-0.6.0\n  upgrade -n c0 --finish\n  upgrade -n c0 --rollback")]
 #[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
@@ -147,7 +147,7 @@ async fn finish(session: &mut Session, cluster: ClusterName, allow_silent: bool)
     let hosts = apply::hosts(&session.inventory()?, &clusters);
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let (known, name) = (&inventory.clusters[&cluster], FormatHold::PARAMETER.to_owned());
-    let hold = inventory.added_parameters_of(known).format_hold();
+    let hold = inventory.parameters_of(known).unwrap_or_default().format_hold();
     let mut change = ModifyCluster::parameters(cluster, Default::default(), Vec::new());
     let group = known.config.as_ref().and_then(|group| inventory.configs.get(group));
     if group.is_some_and(|group| group.contains_key(&name)) {

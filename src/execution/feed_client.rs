@@ -8,7 +8,6 @@ use dkc_cluster::feed::{
     ChangeCursor, ChangesRequest, ConsumerReport, EntryChanges, FeedPosition, FeedReply, FeedRequest, Marker,
     marker_interval,
 };
-use dkc_kv::Refusal;
 use dkc_kv::change::ChangeForm;
 use dkc_platform::retry::Retry;
 
@@ -144,10 +143,7 @@ impl<'s> FeedClient<'s> {
         request: &FeedRequest,
         history: Option<FeedHistoryId>,
     ) -> Result<(FeedReply, Option<FeedHistoryId>), CommandError> {
-        let wrap = |feed_request: &FeedRequest| {
-            history.map_or_else(|| feed_request.to_control(), |id| feed_request.to_control_with_history(id))
-        };
-        let (mut request, mut earlier) = (wrap(request), request.for_earlier_release());
+        let request = history.map_or_else(|| request.to_control(), |id| request.to_control_with_history(id));
         let (session, mut failures) = (self.session, 0);
         let mut retry = Retry::unlimited(RETRY_PAUSE)
             .with_backoff(|pause| (pause + RETRY_PAUSE).min(RETRY_PAUSE * QUIET_FAILURES));
@@ -165,11 +161,6 @@ impl<'s> FeedClient<'s> {
                     return Ok(reply);
                 }
             };
-            if let Some(earlier) = earlier.take_if(|_| Refusal::quoted_in(&reason) == Refusal::NotEverywhere)
-            {
-                request = wrap(&earlier);
-                continue;
-            }
             (self.client, failures) = (None, failures + 1);
             if failures == QUIET_FAILURES {
                 session.ui.warn(&format!(

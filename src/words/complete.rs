@@ -11,6 +11,7 @@ use std::sync::Arc;
 use clap_complete::engine::{ArgValueCandidates, ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::{Bash, EnvCompleter, Fish};
 use dkc_base::ordering::{Gather, Order};
+use dkc_cluster::config::PARAMETERS;
 use dkc_cluster::config::{Parameter, Range};
 use dkc_inventory::edit::App;
 use dkc_inventory::model::Inventory;
@@ -202,7 +203,7 @@ pub fn members() -> Lookup {
 }
 
 fn parameter_candidates() -> impl Iterator<Item = CompletionCandidate> {
-    let all = Parameter::all();
+    let all = PARAMETERS.iter();
     all.map(|p| CompletionCandidate::new(format!("{}=", p.name)).help(Some(p.explanation.into())))
 }
 

@@ -10,6 +10,7 @@ mod tests;
 use dkc_base::ids::{ClusterName, Namespace, SlaveId};
 use dkc_base::text::join;
 use dkc_base::units::{Unit, parse_size};
+use dkc_cluster::config::PARAMETERS;
 use dkc_cluster::config::{Pair, Parameter, Protocol};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::names::nearest;
@@ -47,7 +48,7 @@ impl Typed {
         let row = SETTINGS.iter().find(|(names, ..)| names.split(' ').any(|known| known == name));
         // Patterns such as `log-*` also match dkc's own parameters and their misspellings.
         let is_tuning = || {
-            let parameters = Parameter::all().map(|parameter| parameter.name.replace('_', "-"));
+            let parameters = PARAMETERS.iter().map(|parameter| parameter.name.replace('_', "-"));
             has_redis_spelling
                 && dkcd::container::is_tuning_directive(&name)
                 && nearest(&name, parameters).is_empty()

@@ -22,7 +22,7 @@ fn the_changelog_names_every_new_command_and_parameter() {
 
     let mut names = Vec::new();
     collect_commands(&dkc::cli::program(), "", &mut names);
-    names.extend(dkc_cluster::config::Parameter::all().map(|row| row.name.to_owned()));
+    names.extend(dkc_cluster::config::PARAMETERS.iter().map(|row| row.name.to_owned()));
     names.extend(dkc_resp::rows().map(|row| row.name.replace('|', " ").to_uppercase()));
 
     names.retain(|name| !BASELINE.split(',').any(|released| released.trim() == name.as_str()));

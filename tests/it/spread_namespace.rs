@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use dkc_base::ids::TabletId;
 use dkc_cluster::control::{NodeStatus, TabletStatus};
-use dkc_cluster::layout::{LayoutRecord, LayoutRequest};
+use dkc_cluster::layout::LayoutRequest;
 use dkc_cluster::ring::{founding_slots, slot_of};
 
 use crate::applications::{LIMIT, pair, slaves};

@@ -3,20 +3,14 @@
 //! *Invariant:* `diff config`, `apply config` and `deploy` all use this module, so the differences that dkc
 //! shows are the differences that it acts on.
 
-use dkc_cluster::config::{ConfigChange, NodeConfig, NodeFile, Parameter, layout};
-use dkc_cluster::control::RoleStatus;
-use dkc_cluster::wire::WIRE_VERSION_REPLICAS;
+use dkc_cluster::config::{ConfigChange, NodeConfig, Parameter, layout};
 use serde::Serialize;
 
 use crate::deployment::divergence::foreign_author;
 use crate::deployment::pair_changes::pair_changes;
 use crate::deployment::render;
 use crate::facts::observed::{HostView, NodeView, ObservedState};
-use crate::facts::zones::can_change_zones;
 use crate::wanted::model::{Inventory, NodeName};
-
-/// The wire version of the first programs that need no restart for the parameters of the other role.
-const WIRE_VERSION_ROLE_PARAMETERS: u32 = 20;
 
 /// The action that brings a node to its wanted configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,8 +37,8 @@ impl ConfigAction {
         if view.identity.is_none() || !view.files.contains_key(layout::CONFIG) {
             return ConfigAction::NotInstalled;
         }
-        let is_written = render::is_file_written(&wanted, view);
-        match (file_change_in_use(view, &wanted), view.is_running()) {
+        let is_written = render::is_written(&wanted, view);
+        match (change_in_use(view, &wanted), view.is_running()) {
             (Some(change), true) => match (change.restart_needed.is_empty(), change.dynamic.is_empty()) {
                 (false, _) => ConfigAction::Restart(Some(change)),
                 (true, false) => ConfigAction::Reload(change),
@@ -65,44 +59,14 @@ impl ConfigAction {
 /// Returns `None` if the node is not running, does not report its configuration, or reports one that this
 /// release cannot parse. In the last two cases only a restart is certain to apply a change.
 pub fn in_use(view: &NodeView) -> Option<NodeConfig> {
-    file_in_use(view).map(|file| file.config)
-}
-
-/// Like [`in_use`], with the added parameters.
-pub(crate) fn file_in_use(view: &NodeView) -> Option<NodeFile> {
     let text = view.status.as_ref().filter(|_| view.is_running())?.config_in_use.as_deref()?;
-    NodeFile::parse(text, layout::CONFIG).ok()
+    NodeConfig::parse(text, layout::CONFIG).ok()
 }
 
 /// Returns the parameters that a running node must change, divided into those that its program can reload and
 /// those that need a restart. Returns `None` whenever [`in_use`] does.
 pub fn change_in_use(view: &NodeView, wanted: &NodeConfig) -> Option<ConfigChange> {
-    file_change_in_use(view, &NodeFile { config: wanted.clone(), added: file_in_use(view)?.added })
-}
-
-/// Like [`change_in_use`], with the added parameters.
-pub(crate) fn file_change_in_use(view: &NodeView, wanted: &NodeFile) -> Option<ConfigChange> {
-    let mut change = file_in_use(view)?.change_to(&render::file_as_read(wanted, view));
-    if view
-        .running_program()
-        .is_none_or(|program| program.versions.wire.newest < WIRE_VERSION_ROLE_PARAMETERS)
-    {
-        change = change.with_fixed_parameters();
-    }
-    let status = view.status.as_ref()?;
-    Some(match &status.role {
-        RoleStatus::Slave(slave) if !slave.reloads_pairs => change.with_fixed_pairs(),
-        RoleStatus::Server(_) if !can_change_replicas(view) => {
-            change.with_fixed_replicas().with_fixed_zones()
-        }
-        RoleStatus::Server(_) if !can_change_zones(view) => change.with_fixed_zones(),
-        _ => change,
-    })
-}
-
-/// Returns whether the server runs a program that supports a change of the number of replicas.
-pub(crate) fn can_change_replicas(view: &NodeView) -> bool {
-    view.running_program().is_some_and(|program| program.versions.wire.newest >= WIRE_VERSION_REPLICAS.into())
+    Some(in_use(view)?.change_to(&render::as_read(wanted, view)))
 }
 
 /// Returns a warning that says which listeners a slave closes when it reloads, and why. Applications must
@@ -176,8 +140,8 @@ fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> 
         ConfigAction::Restart(None) => {
             file_row("runs and does not report its configuration".into(), "restart", false)
         }
-        ConfigAction::Reload(change) => changed_rows(node, file_in_use(&view), wanted, &change),
-        ConfigAction::Restart(Some(change)) => changed_rows(node, file_in_use(&view), wanted, &change),
+        ConfigAction::Reload(change) => changed_rows(node, in_use(&view), wanted, &change),
+        ConfigAction::Restart(Some(change)) => changed_rows(node, in_use(&view), wanted, &change),
         ConfigAction::Write => {
             let written = view.written_file();
             let change =
@@ -199,12 +163,12 @@ fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> 
 /// Returns one row for each parameter or section, such as the pairs, that differs.
 fn changed_rows(
     node: &NodeName,
-    now: Option<NodeFile>,
-    wanted: Option<NodeFile>,
+    now: Option<NodeConfig>,
+    wanted: Option<NodeConfig>,
     change: &ConfigChange,
 ) -> Vec<DiffRow> {
-    let value = |config: &Option<NodeFile>, name: &str| match (config, Parameter::named(name)) {
-        (Some(config), Some(parameter)) => config.value_of(parameter).to_string(),
+    let value = |config: &Option<NodeConfig>, name: &str| match (config, Parameter::named(name)) {
+        (Some(config), Some(parameter)) => parameter.value_in(&config.parameters).to_string(),
         (Some(config), None) if name == "replicas" => config.replicas().unwrap_or_default().to_string(),
         _ => String::new(),
     };

@@ -15,7 +15,8 @@ mod merge;
 
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
 use dkc_base::ordering::{Gather, Order};
-use dkc_cluster::config::{NodeConfig, NodeFile, Parameter, Role, layout};
+use dkc_cluster::config::PARAMETERS;
+use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_cluster::ring::Node;
 
 use crate::deployment::pair_changes::pair_changes;
@@ -48,18 +49,18 @@ pub(crate) enum Divergence<'a> {
 pub(crate) struct ForeignSettings<'a> {
     pub node: NodeName,
     pub author: &'a Author,
-    pub written: NodeFile,
-    pub wanted: NodeFile,
+    pub written: NodeConfig,
+    pub wanted: NodeConfig,
 }
 
 impl<'a> ForeignSettings<'a> {
     fn for_node(inventory: &Inventory, node: &NodeName, view: &'a NodeView) -> Option<ForeignSettings<'a>> {
         let author = foreign_author(inventory, node, view)?;
         let written = view.written_file()?;
-        let wanted = render::file_as_read(&render::installed_config(inventory, node, view)?, view);
+        let wanted = render::as_read(&render::installed_config(inventory, node, view)?, view);
         let is_same_node = written.node_uuid == wanted.node_uuid;
         let base =
-            view.base_config_text.as_deref().and_then(|text| NodeFile::parse(text, layout::CONFIG).ok());
+            view.base_config_text.as_deref().and_then(|text| NodeConfig::parse(text, layout::CONFIG).ok());
         let written =
             base.and_then(|base| merge::with_own_changes(&base, &written, &wanted)).unwrap_or(written);
         let settings = ForeignSettings { node: node.clone(), author, written, wanted };
@@ -81,9 +82,9 @@ impl<'a> ForeignSettings<'a> {
             let text = format!("the pairs of {} ({changes})", node.spoken());
             return Vec::from_iter((written != wanted).then_some(text));
         }
-        let parameters = Parameter::all().filter_map(|row| {
-            let value = written.value_of(row);
-            (value != wanted.value_of(row)).then(|| match row.name {
+        let parameters = PARAMETERS.iter().filter_map(|row| {
+            let value = row.value_in(&written.parameters);
+            (value != row.value_in(&wanted.parameters)).then(|| match row.name {
                 crate::wanted::backup_node::RECORD => "the backup node".to_owned(),
                 name => format!("{name}={}", row.spell(&value)),
             })
@@ -181,10 +182,8 @@ pub(crate) fn divergences<'a>(
     let newest = newest.and_then(|view| view.written_file());
     let is_superseded = |server: &ForeignSettings<'_>| {
         let is_older = server.node.is_server() && time.is_some_and(|time| server.author.time < *time);
-        let differs = |newest: &NodeFile| {
-            newest.parameters != server.written.parameters
-                || newest.added != server.written.added
-                || newest.replicas() != server.written.replicas()
+        let differs = |newest: &NodeConfig| {
+            newest.parameters != server.written.parameters || newest.replicas() != server.written.replicas()
         };
         is_older && newest.as_ref().is_some_and(differs)
     };

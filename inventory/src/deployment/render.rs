@@ -10,13 +10,12 @@ use std::collections::BTreeSet;
 use dkc_base::ids::NodeUuid;
 use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::{
-    AddedParameters, NODE_CONFIG_VERSION, NodeConfig, NodeFile, Pair, Role, ServerRole, SlaveRole,
-    Vocabulary, layout,
+    NODE_CONFIG_VERSION, NodeConfig, Pair, ReadPolicy, Role, ServerRole, SlaveRole, Vocabulary, layout,
 };
 use sha2::{Digest, Sha256};
 
 use crate::facts::observed::{NodeView, ServiceManager};
-use crate::wanted::model::{CONTACTS_MAX, Cluster, Inventory, NodeName, Overrides, Server};
+use crate::wanted::model::{CONTACTS_MAX, Cluster, Inventory, NodeName, Server};
 use crate::words::document::Document;
 
 /// Longest path of a Unix socket (`sun_path` without its terminator).
@@ -67,25 +66,25 @@ pub fn node_config(inventory: &Inventory, node: &NodeName) -> Option<NodeConfig>
             .filter(|s| s.has_moved)
             .map(|s| (s.node_uuid, s.address.clone()))
             .gather(),
-        parameters: inventory.parameters_of(cluster).ok()?,
+        parameters: inventory.parameters_of_node(node)?,
     })
 }
 
-/// Like [`node_config`], with the added parameters.
-pub fn node_file(inventory: &Inventory, node: &NodeName) -> Option<NodeFile> {
-    let added = inventory.added_parameters_of_node(node)?;
-    Some(NodeFile { config: node_config(inventory, node)?, added })
-}
-
-/// Like [`node_file`], for a node that keeps its installed program. A parameter that the inventory does not
+/// Like [`node_config`], for a node that keeps its installed program. A parameter that the inventory does not
 /// set keeps the default of that program, so a changed default is no difference until the node is upgraded.
-pub(crate) fn installed_config(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<NodeFile> {
-    let mut file = node_file(inventory, node)?;
+pub(crate) fn installed_config(
+    inventory: &Inventory,
+    node: &NodeName,
+    view: &NodeView,
+) -> Option<NodeConfig> {
+    let mut file = node_config(inventory, node)?;
     let present = view.config_text.as_deref().filter(|_| view.vocabulary() < Vocabulary::NEWEST);
     if let Some(present) = present.and_then(|text| NodeConfig::parse(text, layout::CONFIG).ok()) {
+        // The default of 0.5.0 is a lease.
         let chosen = inventory.overrides_of(inventory.clusters.get(node.cluster())?);
-        let is_chosen = |name: &str| chosen.contains_key(name);
-        file.config.parameters.keep_former_defaults(view.vocabulary(), &present.parameters, &is_chosen);
+        if present.parameters.read == ReadPolicy::Lease && !chosen.contains_key("read") {
+            file.parameters.read = ReadPolicy::Lease;
+        }
     }
     Some(file)
 }
@@ -117,29 +116,9 @@ fn slave_seed_list(cluster: &Cluster, slave: NodeUuid) -> Vec<&Server> {
     listed
 }
 
-/// Returns the text of `node.yaml` for a program of this release, without added parameters.
-pub fn config_text(config: &NodeConfig) -> String {
-    file_text(&config.clone().into())
-}
-
 /// Returns the text of `node.yaml` for a program of this release.
-pub fn file_text(file: &NodeFile) -> String {
-    brief_text(file, file.to_value())
-}
-
-/// Returns the text with every parameter, as 0.2.0 writes it. Such a file is not rewritten only for its form.
-fn full_text(file: &NodeFile) -> String {
+pub fn config_text(file: &NodeConfig) -> String {
     with_head(file.to_value())
-}
-
-fn brief_text(file: &NodeFile, mut content: serde_yaml::Value) -> String {
-    let is_added = |name: &str| file.added.overrides().any(|(added, _)| added == name);
-    if let Some(serde_yaml::Value::Mapping(parameters)) = content.get_mut("parameters") {
-        parameters.retain(|name, _| {
-            name.as_str().is_none_or(|name| is_added(name) || !file.parameters.is_implied(name))
-        });
-    }
-    with_head(content)
 }
 
 fn with_head(content: serde_yaml::Value) -> String {
@@ -147,75 +126,39 @@ fn with_head(content: serde_yaml::Value) -> String {
     format!("{head}\n{}", Document::from(content).file_text())
 }
 
-/// Like [`file_text_for`], without added parameters.
-pub fn config_text_for(
-    config: &NodeConfig,
-    vocabulary: Vocabulary,
-    present: Option<&str>,
-) -> Result<String, String> {
-    file_text_for(&config.clone().into(), vocabulary, present)
-}
-
 /// Returns the text of `node.yaml` for a program that understands only `vocabulary`. `present` is the text of
 /// the file that is to be replaced. The error names a setting that the vocabulary cannot express.
-pub fn file_text_for(
-    file: &NodeFile,
+pub fn config_text_for(
+    file: &NodeConfig,
     vocabulary: Vocabulary,
     present: Option<&str>,
 ) -> Result<String, String> {
     if vocabulary == Vocabulary::NEWEST {
-        let text = file_text(file);
-        return Ok(present
-            .filter(|existing| *existing != text && *existing == full_text(file))
-            .map_or(text, str::to_owned));
+        return Ok(config_text(file));
     }
-    let present = present.and_then(|text| Some((text, NodeFile::parse(text, layout::CONFIG).ok()?)));
-    let mut file = file.clone();
-    file.config.parameters.retired_cache_bytes =
-        present.as_ref().and_then(|(_, present)| present.parameters.retired_cache_bytes);
-    let known: Overrides =
-        file.added.overrides().filter(|(name, value)| vocabulary.has_setting(name, value)).gather();
-    let mut content = file.in_words_of(vocabulary)?;
-    AddedParameters::in_overrides(&known).add_to(&mut content);
-    let text = brief_text(&file, content);
+    let present = present.and_then(|text| Some((text, NodeConfig::parse(text, layout::CONFIG).ok()?)));
+    let text = with_head(file.in_words_of(vocabulary)?);
     // Keep the existing file if it differs only in form, such as another release's header comment.
-    let is_same = |present: &NodeFile| NodeFile::parse(&text, layout::CONFIG).as_ref() == Ok(present);
+    let is_same = |present: &NodeConfig| NodeConfig::parse(&text, layout::CONFIG).as_ref() == Ok(present);
     Ok(match present {
         Some((kept, present)) if vocabulary.reads(kept) && is_same(&present) => kept.to_owned(),
         _ => text,
     })
 }
 
-/// Returns `config` as the node's installed program would read it from the deployed file.
-pub fn as_read(config: &NodeConfig, view: &NodeView) -> NodeConfig {
-    file_as_read(&config.clone().into(), view).config
-}
-
-/// Like [`as_read`], with added parameters.
-pub(crate) fn file_as_read(file: &NodeFile, view: &NodeView) -> NodeFile {
-    let text = file_text_for(file, view.vocabulary(), view.config_text.as_deref());
-    text.ok().and_then(|text| NodeFile::parse(&text, layout::CONFIG).ok()).unwrap_or_else(|| file.clone())
-}
-
-/// Returns whether the node's `node.yaml` equals the file that a deploy would write for its installed
-/// program, if the cluster sets no added parameter.
-pub fn is_written(config: &NodeConfig, view: &NodeView) -> bool {
-    is_file_written(&config.clone().into(), view)
+/// Returns `file` as the node's installed program would read it from the deployed file.
+pub(crate) fn as_read(file: &NodeConfig, view: &NodeView) -> NodeConfig {
+    let text = config_text_for(file, view.vocabulary(), view.config_text.as_deref());
+    text.ok().and_then(|text| NodeConfig::parse(&text, layout::CONFIG).ok()).unwrap_or_else(|| file.clone())
 }
 
 /// Returns whether the node's `node.yaml` equals the file that a deploy would write for its installed
 /// program.
-pub(crate) fn is_file_written(file: &NodeFile, view: &NodeView) -> bool {
+pub(crate) fn is_written(file: &NodeConfig, view: &NodeView) -> bool {
     // A roll call reports no files. Rendering the file of each of a thousand servers would take seconds.
     let Some(present) = view.files.get(layout::CONFIG) else { return false };
-    let wanted = file_text_for(file, view.vocabulary(), view.config_text.as_deref());
+    let wanted = config_text_for(file, view.vocabulary(), view.config_text.as_deref());
     wanted.is_ok_and(|wanted| *present == digest(&wanted))
-        || (view.config_text.is_none() && *present == digest(&full_text(file)))
-}
-
-/// Returns whether `recorded` is the digest of this file, as this release or 0.2.0 writes it.
-pub(crate) fn is_digest_of(file: &NodeFile, recorded: &str) -> bool {
-    recorded == digest(&file_text(file)) || recorded == digest(&full_text(file))
 }
 
 /// Returns the SHA-256 of a `node.yaml` without added parameters, in hex.

@@ -328,7 +328,7 @@ mod tests {
         let plain = set_app_tls(&both.unwrap(), &app("{shop}"), false).unwrap().inventory;
         let nodes = plain.nodes_of(&app("blog").cluster);
         let listed =
-            nodes.iter().map(|node| plain.added_parameters_of_node(node).unwrap().apps_without_tls.clone());
+            nodes.iter().map(|node| plain.parameters_of_node(node).unwrap().apps_without_tls.clone());
         assert_eq!(Vec::from_iter(listed), ["none", "none", "none", "shop", "none"]);
         let strict = set_app_tls(&plain, &app("{shop}"), true).unwrap().inventory;
         assert!(strict.clusters.values().all(|cluster| cluster.parameters.is_empty()));

@@ -3,6 +3,7 @@
 //! reports it.
 
 use dkc_base::ids::{ClusterName, NodeAddress, NodeUuid};
+use dkc_cluster::config::PARAMETERS;
 use dkc_cluster::config::{Parameter, Setting, layout};
 use dkc_cluster::control::MetaView;
 
@@ -53,9 +54,9 @@ fn adopt_settings(inventory: &mut Inventory, name: &ClusterName, settings: &Fore
         inventory.adopt_plain_apps(written);
         return;
     }
-    for row in Parameter::all() {
-        let value = written.value_of(row);
-        if value != wanted.value_of(row) {
+    for row in PARAMETERS.iter() {
+        let value = row.value_in(&written.parameters);
+        if value != row.value_in(&wanted.parameters) {
             set_parameter(inventory, name, row, value);
         }
     }
@@ -120,7 +121,7 @@ fn record_files(inventory: &mut Inventory, observed: &ObservedState, name: &Clus
             || is_member(uuid)
             || (!node.is_server() && view.is_running());
         let is_written = render::installed_config(inventory, &node, view)
-            .is_some_and(|item| render::is_file_written(&item, view));
+            .is_some_and(|item| render::is_written(&item, view));
         let is_adopted = foreign_author(inventory, &node, view).is_some();
         if is_adopted || (is_installed && is_written) {
             set_deployed(inventory, &node, view.files.get(layout::CONFIG).cloned());

@@ -7,7 +7,7 @@ use dkc_base::ids::{
 };
 use dkc_base::ordering::{Gather, Order};
 use dkc_base::text::join;
-use dkc_cluster::config::{AddedParameters, Setting};
+use dkc_cluster::config::{Parameters, Setting};
 use dkc_cluster::ring::{REPLICAS_MAX, SERVERS_MAX, tablets_wanted};
 
 use super::parameters::{apply_hint, change, check_cluster, check_new, prefer_group};
@@ -339,12 +339,12 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
 /// Returns a note for each name in a new value of `pipelines_by_slot` that no registered pair uses. The edit
 /// still succeeds, because a slave that has joined with a token may use the namespace.
 fn unused_namespace_notes(inventory: &Inventory, request: &ModifyCluster) -> Vec<String> {
-    let Some(Setting::Text(list)) = request.set.get(AddedParameters::PIPELINES_BY_SLOT) else {
+    let Some(Setting::Text(list)) = request.set.get(Parameters::PIPELINES_BY_SLOT) else {
         return Vec::new();
     };
     let is_used =
-        |name| inventory.pairs_of(&request.name).any(|pair| AddedParameters::is_namespace_of(name, pair));
-    AddedParameters::names_in(list)
+        |name| inventory.pairs_of(&request.name).any(|pair| Parameters::is_namespace_of(name, pair));
+    Parameters::names_in(list)
         .filter(|name| *name != "none" && !is_used(name))
         .map(|name| format!("note: no registered pair of {} has the namespace {name}", request.name))
         .collect()

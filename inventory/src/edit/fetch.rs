@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress, NodeId, NodeUuid};
 use dkc_base::ordering::{Gather, Order};
-use dkc_cluster::config::{NodeFile, Parameter, Role, ServerEntry, ServerRole, layout};
+use dkc_cluster::config::PARAMETERS;
+use dkc_cluster::config::{NodeConfig, Role, ServerEntry, ServerRole, layout};
 use dkc_cluster::control::{MetaView, RoleStatus};
 
 use super::catch_up::{catch_up, joining_addresses};
@@ -32,7 +33,7 @@ pub struct Fetch {
 /// A node found on a host, with its parsed configuration.
 struct FetchedNode<'a> {
     host: &'a HostAddress,
-    config: NodeFile,
+    config: NodeConfig,
     view: &'a NodeView,
 }
 
@@ -109,12 +110,12 @@ fn usable_nodes<'a>(observed: &'a ObservedState, lines: &mut Vec<String>) -> Vec
     found
 }
 
-fn read_node_config(name: &NodeName, view: &NodeView) -> Result<NodeFile, String> {
+fn read_node_config(name: &NodeName, view: &NodeView) -> Result<NodeConfig, String> {
     if view.is_closed {
         return Err("the login user cannot read its directory".into());
     }
     let text = view.config_text.as_deref().ok_or("it has no node.yaml")?;
-    let config = NodeFile::parse(text, layout::CONFIG).map_err(|error| error.to_string())?;
+    let config = NodeConfig::parse(text, layout::CONFIG).map_err(|error| error.to_string())?;
     let own = match &config.role {
         Role::Server(server) => NodeName::Server(config.cluster.clone(), server.number),
         Role::Slave(slave) => NodeName::Slave(config.cluster.clone(), slave.id),
@@ -275,9 +276,9 @@ fn removed_servers(
 }
 
 /// Returns the parameters that differ from this release's defaults.
-fn non_default_parameters(file: &NodeFile) -> Overrides {
-    let set = Parameter::all().filter(|row| file.value_of(row) != row.default_value());
-    set.map(|row| (row.name.to_owned(), file.value_of(row))).gather()
+fn non_default_parameters(file: &NodeConfig) -> Overrides {
+    let set = PARAMETERS.iter().filter(|row| row.value_in(&file.parameters) != row.default_value());
+    set.map(|row| (row.name.to_owned(), row.value_in(&file.parameters))).gather()
 }
 
 fn merge_cluster(

@@ -1,6 +1,7 @@
 //! Validates and applies parameter changes, for both configuration groups and clusters.
 
 use dkc_base::ids::ClusterName;
+use dkc_cluster::config::PARAMETERS;
 use dkc_cluster::config::{Parameter, Parameters};
 
 use super::EditError;
@@ -28,7 +29,7 @@ fn parameter_error(rule: String) -> EditError {
 pub(super) fn change(overrides: &mut Overrides, set: &Overrides, unset: &[String]) -> Result<(), EditError> {
     for name in unset {
         if Parameter::named(name).is_none() {
-            let known: Vec<&str> = Parameter::all().map(|parameter| parameter.name).collect();
+            let known: Vec<&str> = PARAMETERS.iter().map(|parameter| parameter.name).collect();
             let rule = format!("known parameters: {}", known.join(", "));
             return Err(EditError::BadValue { what: format!("parameter '{name}'"), rule });
         }

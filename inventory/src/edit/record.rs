@@ -12,10 +12,8 @@ use crate::wanted::twins;
 pub fn record_deployed(inventory: &Inventory, nodes: &[NodeName]) -> EditOutcome {
     let mut after = inventory.clone();
     for node in nodes {
-        let digest = render::node_file(inventory, node).map(|file| {
-            let kept = inventory.deployed_of(node).filter(|recorded| render::is_digest_of(&file, recorded));
-            kept.map_or_else(|| render::digest(&render::file_text(&file)), str::to_owned)
-        });
+        let digest =
+            render::node_config(inventory, node).map(|file| render::digest(&render::config_text(&file)));
         set_deployed(&mut after, node, digest);
     }
     EditOutcome::from(inventory, after, Vec::new())

@@ -5,7 +5,7 @@
 //! clusters keep theirs.
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::config::{AddedParameters, Parameter, Parameters, Setting};
+use dkc_cluster::config::{Parameter, Parameters, Setting};
 use dkc_kv::{VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT};
 
 use super::EditOutcome;
@@ -97,8 +97,8 @@ pub(super) fn keep_initial_limits(
         "cluster {name}: value_max_bytes stays 64MiB and log_segment_bytes at least 65MiB, because values of \
          that size may already be stored"
     );
-    if let Some(bytes) = wanted.filter(|_| !set.contains_key(AddedParameters::MEMCACHED_VALUE_MAX)) {
-        parameters.insert(AddedParameters::MEMCACHED_VALUE_MAX.to_owned(), Setting::Number(bytes));
+    if let Some(bytes) = wanted.filter(|_| !set.contains_key(Parameters::MEMCACHED_VALUE_MAX)) {
+        parameters.insert(Parameters::MEMCACHED_VALUE_MAX.to_owned(), Setting::Number(bytes));
         note.push_str("; your limit is set as memcached_value_max_bytes");
     }
     Some(note)
@@ -143,11 +143,11 @@ pub(super) fn keep_memcached_limit(before: &Inventory, after: &mut Inventory, na
 /// Sets the limit of memcached pairs if the cluster has the highest `value_max_bytes` and no such limit.
 fn keep_memcached_at(inventory: &mut Inventory, name: &ClusterName, bytes: u64) {
     let Some(cluster) = inventory.clusters.get(name) else { return };
-    let is_needed = !inventory.overrides_of(cluster).contains_key(AddedParameters::MEMCACHED_VALUE_MAX)
+    let is_needed = !inventory.overrides_of(cluster).contains_key(Parameters::MEMCACHED_VALUE_MAX)
         && inventory
             .parameters_of(cluster)
             .is_ok_and(|all| all.value_max_bytes == VALUE_MAX_BYTES_LIMIT as u64);
     if is_needed && let Some(cluster) = inventory.clusters.get_mut(name) {
-        cluster.parameters.insert(AddedParameters::MEMCACHED_VALUE_MAX.to_owned(), Setting::Number(bytes));
+        cluster.parameters.insert(Parameters::MEMCACHED_VALUE_MAX.to_owned(), Setting::Number(bytes));
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{HostAddress, Namespace, NodeUuid};
-use dkc_cluster::config::{NodeConfig, NodeFile, Vocabulary, layout};
+use dkc_cluster::config::{NodeConfig, Vocabulary, layout};
 use dkc_cluster::control::{MetaView, NodeStatus, RunningProgram, ServerStatus, TokensView};
 use dkc_cluster::versions::ProgramVersions;
 use serde::{Deserialize, Serialize};
@@ -484,8 +484,8 @@ impl NodeView {
     }
 
     /// Like [`Self::written_config`], with the added parameters.
-    pub(crate) fn written_file(&self) -> Option<NodeFile> {
-        NodeFile::parse(self.config_text.as_deref()?, layout::CONFIG).ok()
+    pub(crate) fn written_file(&self) -> Option<NodeConfig> {
+        NodeConfig::parse(self.config_text.as_deref()?, layout::CONFIG).ok()
     }
 
     /// Returns the status that the node reported, if it is a server and answered.
@@ -525,10 +525,9 @@ impl NodeView {
         self.reads.unwrap_or(Vocabulary::NEWEST)
     }
 
-    /// Returns whether the node's program reads its private key from the certificate file, where deploys
-    /// write it. The first release expects the key in a separate file.
-    pub fn takes_certificates(&self) -> bool {
-        self.vocabulary() > Vocabulary::FIRST
+    /// Returns whether the shell can write the node's configuration and certificates.
+    pub fn is_supported(&self) -> bool {
+        self.vocabulary().is_supported()
     }
 
     /// Returns the cluster's system user if that user owns the directory, and `None` if the login user does.

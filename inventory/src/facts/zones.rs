@@ -6,18 +6,11 @@
 
 use dkc_base::ids::ClusterName;
 use dkc_cluster::ring::{Node, RingMap};
-use dkc_cluster::wire::WIRE_VERSION_ZONES;
 
-use crate::facts::observed::NodeView;
 use crate::wanted::model::Inventory;
 
 /// The number of servers that a message names. It only counts the others.
 const SERVERS_NAMED_MAX: usize = 4;
-
-/// Returns whether the server runs a program that supports a change of zones.
-pub(crate) fn can_change_zones(view: &NodeView) -> bool {
-    view.running_program().is_some_and(|program| program.versions.wire.newest >= WIRE_VERSION_ZONES.into())
-}
 
 /// A member whose zone in the ring is not the zone of its host in the inventory.
 #[derive(Debug, Clone, PartialEq, Eq)]

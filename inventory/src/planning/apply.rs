@@ -22,7 +22,7 @@ use super::revoke_access::revocation_steps;
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::timeouts::{timeouts_refusal, wanted_timeouts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, grants};
-use crate::deployment::config_drift::{ConfigAction, closed_by_reload, file_in_use};
+use crate::deployment::config_drift::{ConfigAction, closed_by_reload, in_use};
 use crate::deployment::render;
 use crate::edit::record_deployed;
 use crate::facts::observed::ObservedState;
@@ -116,8 +116,11 @@ pub(super) fn apply_to(
 
 /// Returns the hold of a running server, if the inventory allows a format that this hold forbids.
 fn ended_hold(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<FormatHold> {
-    let held = file_in_use(&place.view()).filter(|_| place.node.is_server())?.added.format_hold()?;
-    let wanted = inventory.added_parameters_of(inventory.clusters.get(place.node.cluster())?).format_hold();
+    let held = in_use(&place.view()).filter(|_| place.node.is_server())?.parameters.format_hold()?;
+    let wanted = inventory
+        .parameters_of(inventory.clusters.get(place.node.cluster())?)
+        .unwrap_or_default()
+        .format_hold();
     let is_freed = |format| !held.allows_state(format) && wanted.is_none_or(|hold| hold.allows_state(format));
     Capability::ALL.iter().any(|capability| is_freed(capability.state_format())).then_some(held)
 }
@@ -224,7 +227,7 @@ impl RollingApply<'_> {
     /// and addresses of its pairs, so a change of pairs can outdate it.
     fn needs_certificate(&self, place: &ObservedNode<'_>) -> bool {
         let has_authority = self.request.authorities.contains_key(place.node.cluster());
-        let is_taken = place.view().takes_certificates();
+        let is_taken = place.view().is_supported();
         !place.node.is_server() && has_authority && is_taken && self.authorities.needs_certificate(place)
     }
 }

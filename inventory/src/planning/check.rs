@@ -137,7 +137,7 @@ fn node_steps(
     }
     // No certificate can be issued without the authority. `check` reports that.
     let has_authority = request.authorities.contains_key(place.node.cluster());
-    let is_taken = lacks_program(place, &view) || view.takes_certificates();
+    let is_taken = lacks_program(place, &view) || view.is_supported();
     if has_authority && is_taken && authorities.needs_certificate(place) {
         actions.push(issue_certificate(inventory, place, uuid));
     }

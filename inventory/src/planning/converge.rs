@@ -108,7 +108,6 @@ pub fn converge(
         stages.revoke_in_partner(&present, partner);
     }
     if let Some(record) = present.backup_node_of(name).filter(|_| !backup.is_empty()) {
-        stages.require_backup_support(&present)?;
         stages.revoke_unregistered(&present, &ring, &record.replaces);
         stages.add_slaves(&present, &backup)?;
     }

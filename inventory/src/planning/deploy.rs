@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_base::ordering::Gather;
 use dkc_base::text::join;
-use dkc_cluster::config::{ConfigChange, NodeConfig, NodeFile, ReadPolicy, Vocabulary, layout};
+use dkc_cluster::config::{ConfigChange, FormatHold, NodeConfig, PARAMETERS, ReadPolicy, Vocabulary, layout};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate, replaced_authorities};
 use super::forecast::Draft;
@@ -24,7 +24,7 @@ use super::timeouts::{timeouts_refusal, wanted_timeouts};
 use super::{
     Danger, HostAction, Operation, PastPlan, Plan, PlanRefusals, Program, Refusal, Selection, grants, unified,
 };
-use crate::deployment::config_drift::{closed_by_reload, file_change_in_use};
+use crate::deployment::config_drift::{change_in_use, closed_by_reload};
 use crate::deployment::render;
 use crate::edit::record_deployed;
 use crate::facts::observed::Obstacle;
@@ -269,7 +269,7 @@ pub(super) fn node_steps(
     let config = if request.config_only {
         render::installed_config(inventory, &place.node, &view)
     } else {
-        render::node_file(inventory, &place.node)
+        render::node_config(inventory, &place.node)
     };
     let (Some(config), Some(uuid)) = (config, inventory.uuid_of(&place.node)) else { return };
     let dir = place.dir();
@@ -285,7 +285,7 @@ pub(super) fn node_steps(
         // and a newer program can read older files.
         actions.push(program.link(&dir));
     }
-    if authorities.needs_certificate(place) && (!request.config_only || view.takes_certificates()) {
+    if authorities.needs_certificate(place) && (!request.config_only || view.is_supported()) {
         actions.push(issue_certificate(inventory, place, uuid));
     }
     let vocabulary = if request.config_only { view.vocabulary() } else { Vocabulary::NEWEST };
@@ -310,11 +310,11 @@ pub(super) fn node_steps(
 /// reports the second case.
 pub(super) fn config_step(
     dir: &str,
-    config: &NodeFile,
+    config: &NodeConfig,
     view: &NodeView,
     vocabulary: Vocabulary,
 ) -> Option<HostAction> {
-    let text = render::file_text_for(config, vocabulary, view.config_text.as_deref()).ok()?;
+    let text = render::config_text_for(config, vocabulary, view.config_text.as_deref()).ok()?;
     let present = view.files.get(layout::CONFIG);
     (present != Some(&render::digest(&text))).then(|| HostAction::WriteFile {
         path: format!("{dir}/{}", layout::CONFIG),
@@ -325,26 +325,30 @@ pub(super) fn config_step(
     })
 }
 
-/// Returns the action that gives a node the added parameters of the inventory, for a program with this
-/// vocabulary. It also sets `read=index` if the inventory has that value. It leaves the other settings as
-/// they are, because their changes need the checks of a deploy.
-pub(super) fn added_parameters_step(
+/// Returns the action that gives a node the hold and the parameters that its present program lacks, for a program
+/// with this vocabulary. It also sets `read=index` if the inventory has that value. It leaves the other settings
+/// as they are, because their changes need the checks of a deploy.
+pub(super) fn new_parameters_step(
     inventory: &Inventory,
     place: &ObservedNode<'_>,
     vocabulary: Vocabulary,
 ) -> Option<HostAction> {
     let view = place.view();
-    if vocabulary <= Vocabulary::EIGHTH || !vocabulary.reads(view.config_text.as_deref()?) {
+    if !vocabulary.reads(view.config_text.as_deref()?) {
         return None;
     }
-    let added = inventory.added_parameters_of_node(&place.node)?;
-    let present = view.written_file()?;
-    let mut wanted = NodeFile { config: present.config.clone(), added };
+    let (chosen, present) = (inventory.parameters_of_node(&place.node)?, view.written_file()?);
+    let mut wanted = present.clone();
+    for row in PARAMETERS {
+        if row.name == FormatHold::PARAMETER
+            || !view.vocabulary().has_setting(row.name, &row.value_in(&chosen))
+        {
+            row.copy(&chosen, &mut wanted.parameters);
+        }
+    }
     // Up to 0.5.0 the default was a lease, which an upgrade must not keep.
-    if vocabulary > Vocabulary::TENTH
-        && render::node_file(inventory, &place.node)?.config.parameters.read == ReadPolicy::Index
-    {
-        wanted.config.parameters.read = ReadPolicy::Index;
+    if vocabulary > Vocabulary::PREVIOUS && chosen.read == ReadPolicy::Index {
+        wanted.parameters.read = ReadPolicy::Index;
     }
     (wanted != present).then(|| config_step(&place.dir(), &wanted, &view, vocabulary))?
 }
@@ -360,7 +364,7 @@ pub(super) fn unsupported_config_refusal(inventory: &Inventory, place: &Observed
 /// node is not running or does not report its configuration.
 fn pending_config_change(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<ConfigChange> {
     let view = place.view();
-    file_change_in_use(&view, &render::installed_config(inventory, &place.node, &view)?)
+    change_in_use(&view, &render::installed_config(inventory, &place.node, &view)?)
 }
 
 pub(super) fn reload_step(steps: &mut Steps, inventory: &Inventory, place: &ObservedNode<'_>) {

@@ -4,7 +4,7 @@
 //! not have the cluster's inventory, so the planner derives a minimal one from the slave's configuration.
 
 use dkc_base::ids::NodeId;
-use dkc_cluster::config::{AddedParameters, NodeConfig, NodeFile, Role, Vocabulary};
+use dkc_cluster::config::{NodeConfig, Role, Vocabulary};
 
 use super::deploy::{config_step, host_steps, install_refusals, runs_as, service_step};
 use super::forecast::Draft;
@@ -60,16 +60,7 @@ pub fn inventory_of(config: &NodeConfig) -> Option<(Inventory, NodeName)> {
 
 /// Plans the remaining steps to get the slave running on this machine. The plan is empty if it already runs.
 pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, PlanRefusals> {
-    join_with(observed, request, &AddedParameters::default())
-}
-
-/// Like [`join`], for a slave that has received added parameters.
-pub fn join_with(
-    observed: &ObservedState,
-    request: &JoinRequest,
-    added: &AddedParameters,
-) -> Result<Plan, PlanRefusals> {
-    let file = NodeFile { config: request.config.clone(), added: added.clone() };
+    let file = request.config.clone();
     let (mut inventory, node) = inventory_of(&request.config).expect("a slave's configuration");
     inventory.generation = request.generation;
     let deploy = DeployRequest::new(&request.operation, &request.program, &Default::default());
@@ -96,7 +87,7 @@ fn node_steps(
     steps: &mut Steps,
     inventory: &Inventory,
     request: &JoinRequest,
-    config: &NodeFile,
+    config: &NodeConfig,
     place: &ObservedNode<'_>,
 ) {
     let JoinRequest { program, staged, .. } = request;

@@ -10,8 +10,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_base::ordering::Gather;
 use dkc_base::text::join;
-use dkc_cluster::meta::{META_STATE_NEWEST, MemberChange};
-use dkc_cluster::wire::WIRE_VERSION_MAINTENANCE;
+use dkc_cluster::meta::MemberChange;
 
 use super::cluster_state::is_up;
 use super::forecast::Draft;
@@ -234,31 +233,10 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Refuses clusters that cannot record a maintenance or are moving data, and announces the new format.
+    /// Refuses clusters that are moving data.
     fn check_clusters(&mut self, nodes: &[NodeName]) {
         for cluster in clusters_of(nodes) {
             let Some(ring) = self.ring_facts(cluster) else { continue };
-            let servers = self.inventory.servers_of(cluster);
-            let programs = || servers.iter().filter_map(|node| self.observed.node(node)?.running_program());
-            if programs().all(|program| program.versions.wire.newest >= WIRE_VERSION_MAINTENANCE.into())
-                && programs().next().is_some()
-            {
-                let has_earlier = servers
-                    .iter()
-                    .filter_map(|node| self.observed.node(node))
-                    .any(|it| it.program_before.is_some());
-                if has_earlier
-                    && programs()
-                        .any(|item| item.disk.is_some_and(|item| item.meta < META_STATE_NEWEST.into()))
-                {
-                    self.plan.impact.push(format!("afterwards {cluster} cannot be rolled back to 0.2.0"));
-                }
-            } else {
-                let message =
-                    format!("servers of {cluster} run an earlier release, which has no maintenance");
-                let advice = format!("upgrade -n {cluster}");
-                self.refusals.push(Refusal::new(error_ids::PROGRAM_TOO_OLD, message).advise([advice]));
-            }
             if ring.view.merge.is_some()
                 && nodes.iter().any(|item| item.is_server() && item.cluster() == cluster)
             {

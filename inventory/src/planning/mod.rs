@@ -118,7 +118,7 @@ pub use destroy::{DestroyRequest, DestroyTarget, destroy, destroy_with};
 pub use diff::unified;
 use dkc_base::ids::{HostAddress, RingVersion};
 pub use header::Operation;
-pub use join::{JoinRequest, inventory_of, join, join_with};
+pub use join::{JoinRequest, inventory_of, join};
 pub use launch::{LaunchRequest, launch, launch_with_size_check};
 pub use maintenance::{MaintenanceAction, MaintenanceRequest, maintenance, refuse_own_machine};
 pub use membership_lock::{HolderState, MembershipChange, operation_words};

@@ -9,7 +9,7 @@ use std::fmt::Display;
 use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
 use dkc_base::text::join;
-use dkc_cluster::config::{AddedParameters, Parameter, Setting};
+use dkc_cluster::config::{Parameter, Parameters, Setting};
 use dkc_cluster::meta::MemberChange;
 
 use super::{Action, ClusterAction, HostAction, Plan, Step};
@@ -310,7 +310,7 @@ fn for_people(line: &str) -> Option<String> {
     let Some((start, value)) = line.split_once(": ") else { return Some(line.to_owned()) };
     let name = start.trim_start_matches(['+', '-', ' ']);
     match (Parameter::named(name), value.parse()) {
-        _ if [AddedParameters::BACKUP_NODE, AddedParameters::MOVED_NAMESPACES].contains(&name) => None,
+        _ if [Parameters::BACKUP_NODE, Parameters::MOVED_NAMESPACES].contains(&name) => None,
         (Some(parameter), Ok(number)) => {
             Some(format!("{start}: {}", parameter.spell(&Setting::Number(number))))
         }

@@ -19,7 +19,6 @@ use super::take_over::{
     Continuation, {self},
 };
 use super::{ClusterAction, Danger, Endpoint, Lock, Operation, Plan, PlanRefusals, Refusal, Step};
-use crate::deployment::config_drift::can_change_replicas;
 use crate::edit::counted;
 use crate::facts::lock_purpose::LockPurpose;
 use crate::facts::observed::ObservedState;
@@ -83,7 +82,7 @@ impl ReplicaChange<'_> {
         let remaining = self.remaining(inventory);
         // A running merge has already chosen its placement.
         if started.is_none() || (facts.view.merge.is_none() && facts.view.ring.needs_other_replicas()) {
-            self.check(&facts, observed, &remaining)?;
+            self.check(&facts)?;
         }
 
         let (before, after) = self.replica_counts(&facts, wanted);
@@ -137,12 +136,7 @@ impl ReplicaChange<'_> {
         (before.min(servers), wanted.min(servers))
     }
 
-    fn check(
-        &self,
-        facts: &RingFacts<'_>,
-        observed: &ObservedState,
-        remaining: &[NodeName],
-    ) -> Result<(), Refusal> {
+    fn check(&self, facts: &RingFacts<'_>) -> Result<(), Refusal> {
         let name = self.cluster;
         if let Some(merge) = facts.view.merge.as_ref().filter(|_| self.members.is_none()) {
             return Err(Refusal::refuse_merging(name, &merge.describe()));
@@ -153,16 +147,7 @@ impl ReplicaChange<'_> {
                 format!("the replicas of {name} cannot change while No.{} accepts no writes", down.number);
             return Err(Refusal::new(error_ids::DEGRADED, text).advise([format!("status cluster -n {name}")]));
         }
-        let is_old = |node: &&NodeName| {
-            observed.node(node).is_some_and(|view| view.status.is_some() && !can_change_replicas(view))
-        };
-        match remaining.iter().find(is_old) {
-            Some(node) => {
-                let text = format!("{node} runs a release that cannot change the number of replicas");
-                Err(Refusal::new(error_ids::ILLEGAL_WORD, text).advise([format!("upgrade -n {name}")]))
-            }
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     fn impact(&self, facts: &RingFacts<'_>, wanted: u32) -> String {

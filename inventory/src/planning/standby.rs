@@ -12,7 +12,7 @@ use dkc_base::ids::{ClusterName, NodeUuid};
 use dkc_base::ordering::Order;
 use dkc_cluster::feed::{ClusterRole, StandbyStatus, is_link};
 use dkc_cluster::meta::{RevokedSlave, TokenEnd, TokenView};
-use dkc_cluster::promotion::{PAUSE_MAX, WIRE_VERSION_BOUNDED_PROMOTION};
+use dkc_cluster::promotion::PAUSE_MAX;
 
 use super::backup::{serving_ring, set_only_step};
 use super::forecast::Draft;
@@ -280,7 +280,7 @@ pub fn promote_standby(
     if is_forced {
         plan.impact.extend(forced_impact(cluster, status));
     } else {
-        plan.impact.extend(planned_impact(inventory, observed, cluster, partner));
+        plan.impact.extend(planned_impact(cluster, partner));
     }
     plan.impact.push(format!("the slaves of {partner} switch to {cluster} automatically"));
     if inventory.recorded_backup_node(partner).is_some() {
@@ -329,25 +329,12 @@ fn check_promotion(
     Err(refuse(message, advice))
 }
 
-/// Describes the pause of a planned promotion. Only servers of release 0.3.0 or later limit it.
-fn planned_impact(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    cluster: &ClusterName,
-    partner: &ClusterName,
-) -> [String; 2] {
-    let is_old = |node: &NodeName| {
-        let program = observed.node(node).and_then(|view| view.running_program());
-        program.is_some_and(|status| status.versions.wire.newest < u32::from(WIRE_VERSION_BOUNDED_PROMOTION))
-    };
-    let old = [cluster, partner].into_iter().flat_map(|name| inventory.servers_of(name)).find(is_old);
-    let pause = match old {
-        Some(node) => format!("writes pause without a time limit, because {node} runs an earlier release"),
-        None => format!(
-            "writes pause for at most {} s; if {cluster} needs longer, {partner} stays the primary",
-            PAUSE_MAX.as_secs()
-        ),
-    };
+/// Describes the pause of a planned promotion.
+fn planned_impact(cluster: &ClusterName, partner: &ClusterName) -> [String; 2] {
+    let pause = format!(
+        "writes pause for at most {} s; if {cluster} needs longer, {partner} stays the primary",
+        PAUSE_MAX.as_secs()
+    );
     [pause, format!("no write is lost, and {partner} refuses all requests afterwards")]
 }
 

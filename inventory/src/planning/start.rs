@@ -215,7 +215,7 @@ fn is_installed(view: &NodeView) -> bool {
 fn config_differs(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
     let view = place.view();
     !render::installed_config(inventory, &place.node, &view)
-        .is_some_and(|config| render::is_file_written(&config, &view))
+        .is_some_and(|config| render::is_written(&config, &view))
 }
 
 /// Refuses ports that another program uses, and a slave without pairs.

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, HostAddress};
-use dkc_cluster::config::{NodeConfig, NodeFile, layout};
+use dkc_cluster::config::{NodeConfig, layout};
 use serde::Serialize;
 
 use super::authority::{Authorities, AuthorityView};
@@ -169,7 +169,7 @@ impl DriftChecker<'_> {
     fn config(
         &self,
         place: &ObservedNode<'_>,
-        config: &NodeFile,
+        config: &NodeConfig,
         view: &NodeView,
         advice: &str,
     ) -> Option<FileDrift> {
@@ -205,7 +205,7 @@ impl DriftChecker<'_> {
             _ => (layout::TLS_CERT, DriftCause::Differs, describe_certificate(view)),
         };
         let upgrade = format!("upgrade -n {}", place.node.cluster());
-        let advice = if view.takes_certificates() { advice.to_owned() } else { upgrade };
+        let advice = if view.is_supported() { advice.to_owned() } else { upgrade };
         Some(file_drift(place, file, cause, format!("{text}\n"), advice))
     }
 

@@ -177,11 +177,10 @@ fn note_remaining_access(
     }));
 }
 
-/// Refuses a node that runs the first release. That program reads its key from a separate file, where it
-/// would find the old key. The key would not match the new certificate, so the node could not start again.
+/// Refuses a node whose program might not find the new key, and so could not start again.
 fn cannot_read_key(place: &ObservedNode<'_>) -> Option<Refusal> {
-    let text = "a key stored in the certificate file";
-    (!place.view().takes_certificates()).then(|| Refusal::program_too_old(&place.host, &place.node, text))
+    let text = "certificates from this release";
+    (!place.view().is_supported()).then(|| Refusal::program_too_old(&place.host, &place.node, text))
 }
 
 fn rotation_impact(

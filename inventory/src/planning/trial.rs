@@ -1,7 +1,7 @@
 //! Plans an upgrade together with the parameters that it changes, such as the hold of the disk formats during
 //! the trial of a release.
 
-use dkc_cluster::config::{ADDED_PARAMETERS, AddedParameters, FormatHold, Protocol, Setting, Vocabulary};
+use dkc_cluster::config::{FormatHold, Parameters, Setting, Vocabulary};
 use dkc_cluster::versions::ProgramVersions;
 use dkc_kv::VALUE_MAX_BYTES_LIMIT;
 
@@ -34,9 +34,7 @@ pub fn upgrade_with_parameters(
 ) -> Result<(Plan, EditOutcome), PlanRefusals> {
     let name = &request.cluster;
     let servers = inventory.servers_of(name);
-    // A program of 0.3.0 or earlier would ignore the added parameters.
-    let target =
-        target_versions(observed, &request.to).filter(|target| target.vocabulary > Vocabulary::EIGHTH);
+    let target = target_versions(observed, &request.to);
     let installed: Vec<&ProgramVersions> =
         servers.iter().filter_map(|node| installed_versions(inventory, observed, node)).collect();
     let state = installed.iter().map(|versions| versions.state.newest).min().unwrap_or(0);
@@ -46,7 +44,18 @@ pub fn upgrade_with_parameters(
         target.is_some_and(|target| target.vocabulary.has_setting(FormatHold::PARAMETER, &value))
     };
     let possible = FormatHold::within(state, meta).filter(is_known);
-    let present = inventory.clusters.get(name).and_then(|it| inventory.added_parameters_of(it).format_hold());
+    let present = inventory
+        .clusters
+        .get(name)
+        .and_then(|it| inventory.parameters_of(it).unwrap_or_default().format_hold());
+    if let Some(hold) = present.filter(|hold| !hold.is_possible() && is_known(hold))
+        && target.is_some_and(|target| target.vocabulary > Vocabulary::PREVIOUS)
+    {
+        let message = format!("{name} still holds the disk formats of {}", hold.release());
+        let refusal =
+            Refusal::new(error_ids::PARAMETERS, message).because("the new program needs state format 13");
+        return Err(refusal.advise([format!("upgrade -n {name} --finish")]).into());
+    }
     // The new program's nodes would not get this value, and its shell could not read the inventory.
     let ends_hold = target.is_some() && present.is_some_and(|hold| !is_known(&hold));
     let present = present.filter(|_| !ends_hold);
@@ -63,8 +72,7 @@ pub fn upgrade_with_parameters(
         let hold = possible.ok_or_else(|| {
             let refusal =
                 Refusal::new(error_ids::PARAMETERS, format!("the formats of {name} cannot be held"));
-            let reason =
-                "that needs an upgrade from 0.2.0 or later to 0.4.0 or later, and to a newer release";
+            let reason = "that needs an upgrade from 0.5.0 or later to a newer release";
             refusal.because(reason).advise([format!("upgrade -n {name}")])
         })?;
         change.set.insert(FormatHold::PARAMETER.to_owned(), Setting::Text(hold.release().to_owned()));
@@ -76,24 +84,17 @@ pub fn upgrade_with_parameters(
     if request.to == UpgradeTarget::Before
         && let Some(previous) = previous_vocabulary(inventory, observed, request)
     {
-        if previous <= Vocabulary::EIGHTH && inventory.recorded_backup_node(name).is_some() {
-            let message = format!("the previous program of {name} does not support its backup node");
-            let refusal = Refusal::new(error_ids::PROGRAM_TOO_OLD, message);
-            return Err(refusal.advise([format!("backup disable -n {name}")]).into());
-        }
-        let plain_apps = AddedParameters::APPS_WITHOUT_TLS;
-        if set.contains_key(plain_apps) && !previous.has_parameter(plain_apps) {
-            let message = format!("the previous program of {name} accepts a password only with TLS");
-            let refusal = Refusal::new(error_ids::PROGRAM_TOO_OLD, message);
-            return Err(refusal.advise([format!("modify config -c {name} --reset {plain_apps}")]).into());
-        }
-        let added = ADDED_PARAMETERS.iter().map(|row| row.name).filter(|name| *name != FormatHold::PARAMETER);
-        let unknown = added.filter(|name| set.contains_key(*name) && !previous.has_parameter(name));
-        change.unset.extend(unknown.map(str::to_owned));
+        let is_unknown = |(name, value): &(&String, &Setting)| {
+            previous.is_supported() && *name != FormatHold::PARAMETER && !previous.has_setting(name, value)
+        };
+        change.unset.extend(set.iter().filter(is_unknown).map(|(name, _)| name.clone()));
     }
-    if target.is_some() && memcached_would_lose_its_limit(inventory, observed, request) {
+    if target.is_some()
+        && !request.without_slaves
+        && super::migrate::memcached_would_lose_its_limit(inventory, observed, name)
+    {
         let limit = Setting::Number(VALUE_MAX_BYTES_LIMIT as u64);
-        change.set.insert(AddedParameters::MEMCACHED_VALUE_MAX.to_owned(), limit);
+        change.set.insert(Parameters::MEMCACHED_VALUE_MAX.to_owned(), limit);
     }
     let (ungrouped, group_notes) = move_out_of_group(inventory, &change);
     let edited = if change.set.is_empty() && change.unset.is_empty() {
@@ -197,7 +198,7 @@ pub fn ignores_default_user(
         Some(versions) => Some(versions.vocabulary),
         None => previous_vocabulary(inventory, observed, request),
     };
-    !request.without_slaves && target.is_some_and(|vocabulary| vocabulary <= Vocabulary::TENTH)
+    !request.without_slaves && target.is_some_and(|vocabulary| vocabulary <= Vocabulary::PREVIOUS)
 }
 
 /// Returns the oldest vocabulary of the programs to which a rollback returns the nodes.
@@ -211,31 +212,11 @@ fn previous_vocabulary(
         let view = facts.nodes.get(node)?;
         let (before, now) = (view.program_before.clone()?, view.program.clone()?);
         let versions = facts.program_versions.get(&before);
-        let vocabulary = versions.map_or(Vocabulary::FIRST, |versions| versions.vocabulary);
+        let vocabulary = versions.map_or(Vocabulary::UNREPORTED, |versions| versions.vocabulary);
         (before != now).then_some((before, now, vocabulary))
     };
     let changes: Vec<_> = inventory.nodes_of(&request.cluster).iter().filter_map(change_of).collect();
     // A node that an interrupted upgrade did not reach keeps its program.
     let returning = changes.iter().filter(|(_, now, _)| changes.iter().all(|(before, ..)| before != now));
     returning.map(|(.., vocabulary)| *vocabulary).min()
-}
-
-/// Returns whether a memcached pair of 0.3.0 or earlier accepts values of 64 MiB. Later releases give such a
-/// pair 1 MiB, unless `memcached_value_max_bytes` is set.
-fn memcached_would_lose_its_limit(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    request: &UpgradeRequest,
-) -> bool {
-    let Some(cluster) = inventory.clusters.get(&request.cluster) else { return false };
-    let has_large_values = |node: &NodeName| {
-        let earlier = observed.node(node).filter(|view| view.vocabulary() <= Vocabulary::EIGHTH);
-        earlier.and_then(|view| view.written_config()).is_some_and(|config| {
-            config.parameters.value_max_bytes == VALUE_MAX_BYTES_LIMIT as u64
-                && config.pairs().iter().any(|pair| pair.protocol == Protocol::Memcache)
-        })
-    };
-    !request.without_slaves
-        && !inventory.overrides_of(cluster).contains_key(AddedParameters::MEMCACHED_VALUE_MAX)
-        && inventory.nodes_of(&request.cluster).iter().any(has_large_values)
 }

@@ -15,11 +15,11 @@ use std::collections::BTreeMap;
 use dkc_base::ids::ClusterName;
 use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::Vocabulary;
-use dkc_cluster::versions::{DiskFormats, ProgramVersions, STATE_FORMAT_TREES};
+use dkc_cluster::versions::{DiskFormats, ProgramVersions};
 use goal::TargetProgram;
 
 use super::cluster_state::{is_up, members_up, tolerated_failures};
-use super::deploy::{added_parameters_step, config_step, host_refusals, service_step};
+use super::deploy::{config_step, host_refusals, new_parameters_step, service_step};
 use super::forecast::{Draft, assess};
 use super::gate::Gate;
 use super::header::ring_version;
@@ -298,7 +298,7 @@ fn readable_config(
     let vocabulary = target.versions.as_ref()?.vocabulary;
     let view = place.view();
     let is_read = view.config_text.as_ref().is_none_or(|text| vocabulary.reads(text));
-    let config = render::node_file(inventory, &place.node).filter(|_| !is_read)?;
+    let config = render::node_config(inventory, &place.node).filter(|_| !is_read)?;
     config_step(&place.dir(), &config, &view, vocabulary)
 }
 
@@ -309,7 +309,7 @@ fn server_unit_step(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<H
     if !place.node.is_server() || render::is_unit_as_written(view.unit_text.as_deref()?) == Some(false) {
         return None;
     }
-    service_step(inventory, place, &view.written_file()?.config)
+    service_step(inventory, place, &view.written_file()?)
 }
 
 /// Adds the steps for one node. The link changes while the node still serves, so the downtime is only one
@@ -332,8 +332,7 @@ fn node_steps(
     }
     // The old program may not read these parameters, and the new one must start with them.
     let vocabulary = target.versions.as_ref().map(|versions| versions.vocabulary);
-    if let Some(write) = vocabulary.and_then(|vocabulary| added_parameters_step(inventory, place, vocabulary))
-    {
+    if let Some(write) = vocabulary.and_then(|vocabulary| new_parameters_step(inventory, place, vocabulary)) {
         steps.node(phase, place, write);
     }
     if let Some(install) = server_unit_step(inventory, place) {
@@ -363,10 +362,7 @@ fn impact_lines(name: &ClusterName, upgrades: &[NodeUpgrade<'_>]) -> Vec<String>
     let slaves = upgrades.iter().filter(|upgrade| upgrade.is_started && !upgrade.place.node.is_server());
     let slaves: Vec<String> = slaves.map(|upgrade| upgrade.place.node.to_string()).collect();
     if !slaves.is_empty() {
-        lines.push(format!(
-            "TLS clients and subscribers of {} must reconnect (all clients, from or to 0.3.0 or earlier)",
-            slaves.join(", ")
-        ));
+        lines.push(format!("TLS clients and subscribers of {} must reconnect", slaves.join(", ")));
     }
     lines
 }
@@ -422,13 +418,12 @@ fn rollback_limit(upgrade: &NodeUpgrade<'_>) -> Option<RollbackLimit> {
     let old = old.or(running.map(|program| &program.versions));
     let written = DiskFormats { state: new.state.newest, log: new.log.newest, meta: new.meta.newest };
     match old {
-        Some(old) if old.state.newest < STATE_FORMAT_TREES && new.state.contains(STATE_FORMAT_TREES) => {
-            let timing = "lists, hashes, sets, streams and large edited strings are converted once the last \
-                        server is upgraded, so take a backup first if you have any";
-            old.cannot_read(&written).map(|reason| RollbackLimit::Later(format!("{reason}; {timing}")))
+        Some(old) if !old.vocabulary.is_supported() && new.vocabulary > Vocabulary::PREVIOUS => {
+            let reason = old.cannot_read(&written)?;
+            Some(RollbackLimit::AtOnce(format!("when {} has started, {reason}", upgrade.place.node)))
         }
         Some(old) => old.cannot_read(&written).map(RollbackLimit::Later),
-        None if view.reads == Some(Vocabulary::FIRST) => {
+        None if view.reads == Some(Vocabulary::UNREPORTED) => {
             let reason = ProgramVersions::first().cannot_read(&written)?;
             Some(RollbackLimit::AtOnce(format!("when {} has started, {reason}", upgrade.place.node)))
         }

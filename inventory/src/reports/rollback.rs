@@ -4,7 +4,7 @@ use dkc_base::ids::ClusterName;
 use dkc_cluster::config::FormatHold;
 use serde::Serialize;
 
-use crate::deployment::config_drift::file_in_use;
+use crate::deployment::config_drift::in_use;
 use crate::facts::observed::{HostFacts, NodeView, ObservedState};
 use crate::wanted::model::{Inventory, NodeName};
 
@@ -46,7 +46,7 @@ impl RollbackReport {
                 silent = Some(Verdict::Unknown(format!("{node} does not answer")));
                 continue;
             };
-            holds.extend(file_in_use(view).map(|file| file.added.format_hold()));
+            holds.extend(in_use(view).map(|file| file.parameters.format_hold()));
             disks.extend(view.running_program().and_then(|program| program.disk));
             has_newer_formats |= can_start_unreadable_format(facts, view);
             verdicts.extend(verdict(&node, facts, view));

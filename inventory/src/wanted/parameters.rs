@@ -5,7 +5,8 @@
 //! it.
 
 use dkc_base::ids::{ClusterName, ConfigName};
-use dkc_cluster::config::{AddedParameters, Parameter, Parameters, Setting};
+use dkc_cluster::config::PARAMETERS;
+use dkc_cluster::config::{Parameter, Parameters, Setting};
 
 use crate::wanted::model::{Cluster, Inventory, NodeName, Overrides};
 
@@ -48,23 +49,18 @@ impl Inventory {
         Parameters::with_overrides(&self.overrides_of(cluster))
     }
 
-    /// Returns a cluster's values of the parameters that [`Parameters`] has no fields for.
-    pub fn added_parameters_of(&self, cluster: &Cluster) -> AddedParameters {
-        AddedParameters::in_overrides(&self.overrides_of(cluster))
-    }
-
-    /// Returns the added parameters in a node's file. Only servers get `moved_namespaces`, and only servers
+    /// Returns the parameters in a node's file. Only servers get `moved_namespaces`, and only servers
     /// and the backup node get the parameter that records the backup node.
-    pub(crate) fn added_parameters_of_node(&self, node: &NodeName) -> Option<AddedParameters> {
+    pub(crate) fn parameters_of_node(&self, node: &NodeName) -> Option<Parameters> {
         let mut overrides = self.overrides_of(self.clusters.get(node.cluster())?);
         if !node.is_server() {
-            overrides.remove(AddedParameters::MOVED_NAMESPACES);
+            overrides.remove(Parameters::MOVED_NAMESPACES);
         }
         if !node.is_server() && self.as_backup_node(node).is_none() {
-            overrides.remove(AddedParameters::BACKUP_NODE);
+            overrides.remove(Parameters::BACKUP_NODE);
         }
         self.keep_own_plain_apps(node, &mut overrides);
-        Some(AddedParameters::in_overrides(&overrides))
+        Parameters::with_overrides(&overrides).ok()
     }
 
     /// Returns the clusters that are attached to a configuration group.
@@ -104,5 +100,5 @@ fn resolve_all(resolve: impl Fn(&'static Parameter) -> (Setting, Origin)) -> Vec
         let (value, origin) = resolve(parameter);
         ResolvedParameter { parameter, value, origin }
     };
-    Parameter::all().map(resolve_one).collect()
+    PARAMETERS.iter().map(resolve_one).collect()
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, SlaveId};
 use dkc_base::ordering::Gather;
 use dkc_base::text::join;
-use dkc_cluster::config::{AddedParameters, NodeFile, Pair, Setting};
+use dkc_cluster::config::{NodeConfig, Pair, Parameters, Setting};
 
 use crate::wanted::model::{Inventory, NodeName, Overrides};
 use crate::wanted::record::Record;
@@ -18,7 +18,7 @@ pub(crate) const RECORD: &str = PlainApps::NAME;
 pub(crate) struct PlainApps(pub BTreeSet<String>);
 
 impl Record for PlainApps {
-    const NAME: &str = AddedParameters::APPS_WITHOUT_TLS;
+    const NAME: &str = Parameters::APPS_WITHOUT_TLS;
 
     fn read(own: &Overrides) -> PlainApps {
         let text = own.get(RECORD).map(Setting::to_string).filter(|text| text != "none");
@@ -35,7 +35,7 @@ impl Inventory {
     /// Returns whether a pair of this slave accepts its password without TLS.
     pub fn allows_no_tls(&self, slave: SlaveId, pair: &Pair) -> bool {
         let cluster = self.slaves.get(&slave).and_then(|slave| self.clusters.get(&slave.cluster));
-        cluster.is_some_and(|cluster| self.added_parameters_of(cluster).allows_no_tls(pair))
+        cluster.is_some_and(|cluster| self.parameters_of(cluster).unwrap_or_default().allows_no_tls(pair))
     }
 
     /// Adds the pair's application to the record, or removes it.
@@ -53,8 +53,8 @@ impl Inventory {
     }
 
     /// Adds the applications that a slave's file lists.
-    pub(crate) fn adopt_plain_apps(&mut self, file: &NodeFile) {
-        for pair in file.registered_pairs().iter().filter(|pair| file.added.allows_no_tls(pair)) {
+    pub(crate) fn adopt_plain_apps(&mut self, file: &NodeConfig) {
+        for pair in file.registered_pairs().iter().filter(|pair| file.parameters.allows_no_tls(pair)) {
             self.set_without_tls(&file.cluster, pair, true);
         }
     }

@@ -1,7 +1,7 @@
 //! Stores each [`Record`] as a text parameter.
 
 use dkc_base::text::join;
-use dkc_cluster::config::{AddedParameters, Setting};
+use dkc_cluster::config::{Parameters, Setting};
 
 use super::backup_node::BackupNode;
 use super::fitted::FittedNames;
@@ -22,7 +22,7 @@ fn store_text(own: &mut Overrides, name: &str, text: String) {
 }
 
 impl Record for Option<BackupNode> {
-    const NAME: &str = AddedParameters::BACKUP_NODE;
+    const NAME: &str = Parameters::BACKUP_NODE;
 
     fn read(own: &Overrides) -> Self {
         serde_json::from_str(text(own, Self::NAME)?).ok()
@@ -35,7 +35,7 @@ impl Record for Option<BackupNode> {
 }
 
 impl Record for Vec<MovedNamespace> {
-    const NAME: &str = AddedParameters::MOVED_NAMESPACES;
+    const NAME: &str = Parameters::MOVED_NAMESPACES;
 
     fn read(own: &Overrides) -> Self {
         let parse = |entry: &str| {

@@ -1,7 +1,7 @@
 //! Tests configuration groups: which value takes precedence, what is refused, and how a change to a group
 //! affects its clusters.
 
-use dkc_cluster::config::{NodeFile, Vocabulary};
+use dkc_cluster::config::{NodeConfig, Vocabulary};
 use dkc_inventory::edit::{self, Change, EditError, ModifyCluster, ModifyConfig, RegisterConfig};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::{render, yaml};
@@ -187,16 +187,18 @@ fn fitted_values_give_way_to_a_group_and_to_other_hosts_until_the_operator_sets_
 }
 
 #[test]
-fn the_record_of_fitted_values_reaches_only_the_files_of_programs_that_know_it() {
+fn the_record_of_fitted_values_reaches_the_files() {
     let large = fitted(&three_servers(), 16);
     assert_eq!(yaml::parse(&yaml::to_text(&large), "").unwrap(), large);
-    let file = render::node_file(&large, &large.node_names()[0]).unwrap();
-    let read =
-        |vocabulary| NodeFile::parse(&render::file_text_for(&file, vocabulary, None).unwrap(), "").unwrap();
-    let record = overrides("fitted_parameters=connections_max,memory_bytes");
-    assert!(read(Vocabulary::NEWEST).added.overrides().eq(record));
-    let earlier = read(Vocabulary::EIGHTH);
-    assert_eq!((earlier.added.overrides().count(), earlier.parameters.memory_bytes), (0, 4 << 30));
+    let file = render::node_config(&large, &large.node_names()[0]).unwrap();
+    let read = |vocabulary| {
+        NodeConfig::parse(&render::config_text_for(&file, vocabulary, None).unwrap(), "").unwrap()
+    };
+    for vocabulary in [Vocabulary::PREVIOUS, Vocabulary::NEWEST] {
+        let parameters = read(vocabulary).parameters;
+        assert_eq!(parameters.fitted_parameters, "connections_max,memory_bytes");
+        assert_eq!(parameters.memory_bytes, 4 << 30);
+    }
 }
 
 /// Returns `three_servers` as a command registers it, with the limits of a new cluster.
@@ -209,16 +211,16 @@ fn new_cluster() -> Inventory {
 
 /// Returns the largest values of Redis pairs and of memcached pairs, in MiB.
 fn limits_mib(inventory: &Inventory) -> (u64, usize) {
-    let file = render::node_file(inventory, &inventory.node_names()[0]).unwrap();
-    (file.parameters.value_max_bytes >> 20, file.added.memcached_value_max_bytes(&file.parameters) >> 20)
+    let file = render::node_config(inventory, &inventory.node_names()[0]).unwrap();
+    (file.parameters.value_max_bytes >> 20, file.parameters.memcached_value_max_bytes() >> 20)
 }
 
 #[test]
 fn a_new_cluster_gets_64_mib_until_the_operator_chooses_otherwise() {
     let new = new_cluster();
     assert_eq!(limits_mib(&new), (64, 1));
-    let text = render::file_text(&render::node_file(&new, &new.node_names()[0]).unwrap());
-    assert!(Vocabulary::EIGHTH.reads(&text), "0.3.0 reads the files");
+    let text = render::config_text(&render::node_config(&new, &new.node_names()[0]).unwrap());
+    assert!(Vocabulary::PREVIOUS.reads(&text), "0.5.0 reads the files");
     let after = |set: &str| limits_mib(&cluster(&new, Change::Keep, set).unwrap());
     assert_eq!(after("log_level=debug"), (64, 1));
     assert_eq!(after("value_max_bytes=8388608"), (8, 8));

@@ -70,16 +70,12 @@ fn of_the_first_release() -> (Inventory, ObservedState) {
     let (inventory, mut observed) = deployed();
     for node in inventory.node_names() {
         let config = render::node_config(&inventory, &node).unwrap();
-        let text = if node.is_server() {
-            render::config_text_for(&config, Vocabulary::FIRST, None).unwrap()
-        } else {
-            SLAVE.to_owned()
-        };
+        let text = if node.is_server() { render::config_text(&config) } else { SLAVE.to_owned() };
         let view = view(&inventory, &mut observed, &node);
         view.files.insert(layout::CONFIG.into(), render::digest(&text));
         view.config_text = Some(text);
         view.program = Some(OLD.into());
-        view.reads = Some(Vocabulary::FIRST);
+        view.reads = Some(Vocabulary::UNREPORTED);
     }
     (inventory, observed)
 }
@@ -122,7 +118,7 @@ fn older_programs_get_no_configuration_that_they_cannot_read() {
     let plan = config_only(&inventory, &observed);
     assert_eq!(written(&plan).len(), 4);
     for (node, text) in written(&plan) {
-        assert!(Vocabulary::FIRST.reads(text) && text.contains("heartbeat_ms: 60"), "{text}");
+        assert!(Vocabulary::UNREPORTED.reads(text) && text.contains("heartbeat_ms: 60"), "{text}");
         assert_eq!(text.contains("cache_bytes: 33554432"), !node.is_server(), "what was set there stays");
         NodeConfig::parse(text, "").unwrap();
     }
@@ -135,11 +131,11 @@ fn a_changed_default_is_no_drift_until_it_is_set_or_the_program_is_replaced() {
     for node in &nodes {
         let mut config = render::node_config(&inventory, node).unwrap();
         config.parameters.script_timeout_ms = 2_000;
-        let text = render::config_text_for(&config, Vocabulary::THIRD, None).unwrap();
+        let text = render::config_text_for(&config, Vocabulary::PREVIOUS, None).unwrap();
         let view = view(&inventory, &mut observed, node);
         view.files.insert(layout::CONFIG.into(), render::digest(&text));
         (view.config_text, view.program, view.reads) =
-            (Some(text), Some(OLD.into()), Some(Vocabulary::THIRD));
+            (Some(text), Some(OLD.into()), Some(Vocabulary::PREVIOUS));
     }
     assert_eq!(config_drift::rows(&inventory, &observed, &nodes), []);
     assert!(config_only(&inventory, &observed).is_empty());
@@ -151,14 +147,15 @@ fn a_changed_default_is_no_drift_until_it_is_set_or_the_program_is_replaced() {
 }
 
 #[test]
-fn node_files_stay_readable_by_the_third_release_until_a_newer_parameter_is_set() {
+fn node_files_are_readable_by_the_previous_release_and_omit_optional_defaults() {
     let (inventory, _) = deployed();
     let text =
         |inventory: &Inventory, node| render::config_text(&render::node_config(inventory, node).unwrap());
     let raised = with_parameters(&inventory, &[("feed_buffer_bytes", 1 << 30)]);
     let nodes = inventory.node_names();
     for node in &nodes {
-        assert!(Vocabulary::THIRD.reads(&text(&inventory, node)));
+        assert!(Vocabulary::PREVIOUS.reads(&text(&inventory, node)));
+        assert!(!text(&inventory, node).contains("feed_buffer_bytes"));
         assert!(text(&raised, node).contains("feed_buffer_bytes: 1073741824"));
     }
 }

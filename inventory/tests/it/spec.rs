@@ -1,7 +1,7 @@
 //! Descriptions of clusters: how they are read and printed, and the plans that `apply FILE` makes of them.
 
 use dkc_base::ids::SlaveId;
-use dkc_cluster::config::{PasswordHash, Vocabulary};
+use dkc_cluster::config::PasswordHash;
 use dkc_cluster::meta::OperationId;
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
@@ -355,7 +355,7 @@ fn a_backup_node_is_described_and_only_off_removes_it() {
     let record = with.backup_node_of(&name).unwrap();
     assert_eq!((record.settings.every_s, record.settings.is_continuous), (21_600, false));
     let proxy = with.slave_node(SlaveId(0)).unwrap();
-    assert_eq!(render::node_file(&with, &proxy), render::node_file(&before, &proxy));
+    assert_eq!(render::node_config(&with, &proxy), render::node_config(&before, &proxy));
     assert_eq!(edit::backup_hosts(&before, &name).first(), before.host_of(&proxy).as_ref());
     for same in [&text, &described(&with)] {
         let edit = matched(&with, same);
@@ -368,7 +368,7 @@ fn a_backup_node_is_described_and_only_off_removes_it() {
 }
 
 #[test]
-fn a_backup_node_leaves_a_lost_host_and_needs_new_servers() {
+fn a_backup_node_leaves_a_lost_host() {
     let mut stage = Stage::three();
     let text = described(&stage.inventory) + BACKUP;
     stage.inventory = matched(&stage.inventory, &text).outcome.inventory;
@@ -387,9 +387,4 @@ fn a_backup_node_leaves_a_lost_host_and_needs_new_servers() {
         assert!(revoked.unwrap() < installed.unwrap(), "{}", plan.text());
         stage.inventory = matched(&stage.inventory, &moved).outcome.inventory;
     }
-    for view in lab::facts_mut(&mut stage.observed, "10.77.0.12").nodes.values_mut() {
-        view.reads = Some(Vocabulary::EIGHTH);
-        view.status.as_mut().unwrap().program = None;
-    }
-    assert!(lab::refused(converge(&mut stage, &moved)).contains("does not support a backup node"));
 }

@@ -132,7 +132,7 @@ fn programs_that_would_not_find_their_new_key_get_no_certificate() {
     lab::facts_mut(&mut observed, "10.77.0.13")
         .nodes
         .values_mut()
-        .for_each(|view| view.reads = Some(Vocabulary::FIRST));
+        .for_each(|view| view.reads = Some(Vocabulary::UNREPORTED));
     for ca in [false, true] {
         let refusal = planning::rotate(&inventory, &observed, &rotate_request(ca)).unwrap_err();
         let text = "a key stored in the certificate file";

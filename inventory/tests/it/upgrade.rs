@@ -1,6 +1,7 @@
 //! Tests the plans that upgrade nodes and roll them back: the order, the health check between two nodes, and
 //! the refusals.
 
+use dkc_cluster::config::Vocabulary;
 use dkc_cluster::control::RunningProgram;
 use dkc_cluster::lineage::BadLineage;
 use dkc_cluster::meta::BadBytes;
@@ -501,10 +502,43 @@ fn a_server_that_would_restart_below_its_disk_reserve_is_refused() {
     planned(&inventory, &observed, new_program()).unwrap();
 }
 
-/// Returns the versions of release 0.3.0.
-fn versions_of_0_3_0() -> ProgramVersions {
-    let (state, meta) = (VersionRange::new(1, 11), VersionRange::new(1, 10));
-    ProgramVersions { state, meta, vocabulary: dkc_cluster::config::Vocabulary::EIGHTH, ..versions("0.3.0") }
+/// Returns the versions of the previous release.
+fn previous_versions() -> ProgramVersions {
+    ProgramVersions { wire: VersionRange::new(1, 21), vocabulary: Vocabulary::PREVIOUS, ..versions("0.5.0") }
+}
+
+#[test]
+fn a_cluster_from_before_the_previous_release_upgrades_only_while_stopped_and_for_good() {
+    let (wire, state) = (VersionRange::new(1, 20), VersionRange::new(1, 12));
+    let old = ProgramVersions { wire, state, vocabulary: Vocabulary(9), ..versions("0.4.0") };
+    let (inventory, mut observed) = running();
+    for number in 0..4 {
+        let view = view_mut(&inventory, &mut observed, number);
+        view.reads = Some(old.vocabulary);
+        view.status.as_mut().unwrap().program.as_mut().unwrap().versions = old.clone();
+        let host = inventory.host_of(&inventory.node_names()[number]).unwrap();
+        lab::facts_mut(&mut observed, host.as_str()).program_versions.insert(PROGRAM.into(), old.clone());
+    }
+    // The slave is the last node, and it alone is a reason to refuse.
+    for number in 0..4 {
+        let refusal = refused(planned(&inventory, &observed, new_program()));
+        assert!(refusal.contains("while it runs: 0.4.0 speaks wire version"), "{refusal}");
+        let view = view_mut(&inventory, &mut observed, number);
+        (view.run, view.status, view.meta) = (RunState::Stopped, None, None);
+    }
+    let plan = planned(&inventory, &observed, new_program()).unwrap();
+    assert!(plan.undo.starts_with("none: when c0-0 has started"), "{}", plan.undo);
+}
+
+#[test]
+fn an_upgrade_is_refused_during_the_hold_of_an_earlier_upgrade() {
+    let (mut inventory, observed) = running();
+    let hold = dkc_cluster::config::Setting::Text("0.4.0".to_owned());
+    inventory.clusters.values_mut().next().unwrap().parameters.insert("hold_formats".to_owned(), hold);
+    let (request, holding) = (request(new_program()), planning::Holding::IfNeeded);
+    let refusal = planning::upgrade_with_parameters(&inventory, &observed, &request, holding).unwrap_err();
+    let advice = refusal.problem("upgrade").advice.join("\n");
+    assert!(advice.contains("--finish"), "{advice}");
 }
 
 #[test]
@@ -512,19 +546,19 @@ fn a_hold_reaches_each_server_between_its_link_and_its_start() {
     let (inventory, mut observed) = running();
     for number in 0..4 {
         let view = view_mut(&inventory, &mut observed, number);
-        view.reads = Some(versions_of_0_3_0().vocabulary);
-        view.status.as_mut().unwrap().program.as_mut().unwrap().versions = versions_of_0_3_0();
+        view.reads = Some(previous_versions().vocabulary);
+        view.status.as_mut().unwrap().program.as_mut().unwrap().versions = previous_versions();
     }
     let (plan, edited) = planning::upgrade_with_parameters(
         &inventory,
         &observed,
         &request(new_program()),
-        planning::Holding::IfNeeded,
+        planning::Holding::Always,
     )
     .unwrap();
     let node = inventory.node_names().remove(0);
-    let hold = dkc_inventory::render::node_file(&edited.inventory, &node).unwrap().added.format_hold();
-    assert_eq!(hold.map(|hold| hold.release()), Some("0.3.0"));
+    let hold = dkc_inventory::render::node_config(&edited.inventory, &node).unwrap().parameters.format_hold();
+    assert_eq!(hold.map(|hold| hold.release()), Some("0.5.0"));
     assert_eq!(plan.base, inventory.generation);
     assert_eq!(plan.undo, "upgrade -n c0 --rollback, for as long as the formats are held");
     let own = plan.steps.iter().filter(|step| step.node.as_ref() == Some(&node));
@@ -538,16 +572,16 @@ fn a_hold_reaches_each_server_between_its_link_and_its_start() {
 }
 
 #[test]
-fn a_node_of_0_4_0_gets_only_the_holds_that_it_knows() {
-    use dkc_cluster::config::{Setting, Vocabulary};
+fn a_node_of_the_previous_release_gets_only_the_holds_that_it_knows() {
+    use dkc_cluster::config::Setting;
 
     let (mut inventory, _) = running();
-    for (release, is_known) in [("0.3.0", true), ("0.4.0", false)] {
+    for (release, is_known) in [("0.4.0", true), ("0.5.0", false)] {
         let cluster = inventory.clusters.values_mut().next().unwrap();
         cluster.parameters.insert("hold_formats".to_owned(), Setting::Text(release.to_owned()));
-        let file = dkc_inventory::render::node_file(&inventory, &inventory.node_names()[0]).unwrap();
-        let is_written = [Vocabulary::NINTH, Vocabulary::NEWEST].map(|vocabulary| {
-            dkc_inventory::render::file_text_for(&file, vocabulary, None).unwrap().contains("hold_formats")
+        let file = dkc_inventory::render::node_config(&inventory, &inventory.node_names()[0]).unwrap();
+        let is_written = [Vocabulary::PREVIOUS, Vocabulary::NEWEST].map(|vocabulary| {
+            dkc_inventory::render::config_text_for(&file, vocabulary, None).unwrap().contains("hold_formats")
         });
         assert_eq!(is_written, [is_known, true], "{release}");
     }
@@ -564,7 +598,7 @@ fn a_hold_that_the_new_program_does_not_know_is_refused() {
     )
     .unwrap();
     let UpgradeTarget::Program { versions, .. } = &mut target else { panic!("not a program") };
-    versions.vocabulary = dkc_cluster::config::Vocabulary::NINTH;
+    versions.vocabulary = Vocabulary::PREVIOUS;
     let refusal =
         planning::upgrade_with_parameters(&inventory, &observed, &request(target), planning::Holding::Always)
             .unwrap_err();
@@ -574,7 +608,7 @@ fn a_hold_that_the_new_program_does_not_know_is_refused() {
 #[test]
 fn a_hold_ends_if_the_new_program_does_not_know_it() {
     let ((mut inventory, observed), mut target) = (running(), new_program());
-    let hold = dkc_cluster::config::Setting::Text("0.4.0".to_owned());
+    let hold = dkc_cluster::config::Setting::Text("0.5.0".to_owned());
     inventory.clusters.values_mut().next().unwrap().parameters.insert("hold_formats".to_owned(), hold);
     let is_held = |target| {
         let (plan, edited) = planning::upgrade_with_parameters(
@@ -589,7 +623,7 @@ fn a_hold_ends_if_the_new_program_does_not_know_it() {
     };
     assert_eq!(is_held(new_program()), (true, true));
     let UpgradeTarget::Program { versions, .. } = &mut target else { panic!("not a program") };
-    versions.vocabulary = dkc_cluster::config::Vocabulary::NINTH;
+    versions.vocabulary = Vocabulary::PREVIOUS;
     assert_eq!(is_held(target), (false, false));
 }
 
@@ -665,7 +699,7 @@ fn only_a_rollback_to_0_3_0_removes_the_limit_of_memcached() {
     assert!(keeps_limit(&observed));
     for host in observed.hosts.values_mut() {
         let dkc_inventory::observed::HostView::Facts(facts) = host else { panic!("silent") };
-        facts.program_versions.insert(PROGRAM.to_owned(), versions_of_0_3_0());
+        facts.program_versions.insert(PROGRAM.to_owned(), previous_versions());
     }
     assert!(!keeps_limit(&observed));
 }

@@ -6,9 +6,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The first wire version whose servers limit a planned promotion and can cancel it.
-pub const WIRE_VERSION_BOUNDED_PROMOTION: u8 = 16;
-
 /// A primary resumes writes by itself if its standby has not taken over within this time. It is half of the
 /// default `request_deadline_ms`, so that the slaves can hide the pause from applications.
 pub const PAUSE_MAX: Duration = Duration::from_secs(5);

@@ -19,12 +19,8 @@ use crate::wire::{WIRE_VERSION, WIRE_VERSION_OLDEST};
 pub const LOG_FORMAT: u32 = 1;
 /// The oldest format of the state store that this program can open.
 pub const STATE_FORMAT_OLDEST: u32 = 1;
-/// The state format that stores collections as trees. A cluster with collections switches to it
-/// automatically, once all its servers support it.
+/// The state format that stores collections as trees.
 pub const STATE_FORMAT_TREES: u32 = Capability::Trees.state_format();
-/// The state format that stores large strings in pages. A cluster switches to it automatically after an edit
-/// of a large string, once all its servers support it.
-pub const STATE_FORMAT_PAGED_STRINGS: u32 = Capability::PagedStrings.state_format();
 /// The state format of a cluster that has or had a standby, or is or was one.
 pub const STATE_FORMAT_STANDBY: u32 = Capability::Standby.state_format();
 /// The state format of a standby that has followed the rename of a large key. A server also has it while one
@@ -103,13 +99,12 @@ pub struct ProgramVersions {
     /// The formats of the meta group's state.
     pub meta: VersionRange,
     /// The configuration fields that the program can read.
-    #[serde(default = "second_vocabulary")]
+    #[serde(default = "unreported_vocabulary")]
     pub vocabulary: Vocabulary,
 }
 
-/// Returns the vocabulary of the release that reported its versions but no vocabulary.
-fn second_vocabulary() -> Vocabulary {
-    Vocabulary::SECOND
+fn unreported_vocabulary() -> Vocabulary {
+    Vocabulary::UNREPORTED
 }
 
 /// The format versions that a server's data directory currently uses.
@@ -145,7 +140,7 @@ impl ProgramVersions {
             state: only,
             log: only,
             meta: only,
-            vocabulary: Vocabulary::FIRST,
+            vocabulary: Vocabulary::UNREPORTED,
         }
     }
 
@@ -230,7 +225,8 @@ mod tests {
     #[test]
     fn published_versions_stay_supported_and_get_no_new_features() {
         let own = ProgramVersions::own("0.9.0");
-        for (range, published) in [(own.wire, 21), (own.state, 13), (own.log, 1), (own.meta, 10)] {
+        assert!(own.wire.contains(21), "{own:?}");
+        for (range, published) in [(own.state, 13), (own.log, 1), (own.meta, 10)] {
             assert!(range.contains(1) && range.contains(published), "{own:?}");
         }
         assert!(own.vocabulary.0 >= 10, "{own:?}");

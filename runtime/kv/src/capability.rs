@@ -85,10 +85,9 @@ capabilities! {
 }
 
 impl Capability {
-    /// Returns whether the capability is newer than release 0.4.0.
-    pub fn is_added(self) -> bool {
-        self > Capability::LargeElements
-    }
+    /// The capability that every server has. A leader's first entry starts it, so the earlier ones matter only
+    /// for the replay of old logs.
+    pub const BASELINE: Capability = Capability::ConditionalDeletes;
 }
 
 #[cfg(test)]

@@ -538,8 +538,10 @@ impl Write {
         match self {
             Write::Standby(write) => write.capability(),
             Write::Notify { .. } => Capability::Settings,
-            // Releases up to 0.4.0 record only `Settings` for their actions in such a namespace (R1).
-            write if write.namespace().is_settings() && !of_actions.is_added() => Capability::Settings,
+            // A replay of old entries must record only `Settings` for such a namespace (R1).
+            write if write.namespace().is_settings() && of_actions < Capability::BASELINE => {
+                Capability::Settings
+            }
             _ if of_actions > Capability::Basic => of_actions,
             Write::Invalidate { .. } | Write::Win { .. } => Capability::Recache,
             Write::Store { mode, .. } if mode.affects_recache() => Capability::Recache,

@@ -28,10 +28,6 @@ pub enum Refusal {
     UnknownRequest,
     /// Some server runs a release that does not know the command.
     NotEverywhere,
-    /// A flush cannot be atomic yet, because state format 12 cannot start.
-    NoAtomicFlush,
-    /// A command cannot span slots yet, for the same reason.
-    NoEvaluation,
     /// Any other reason, whose text is only for people.
     Other,
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use dkc_base::ids::GroupId;
-use dkc_cluster::wire::{Frame, Hello, Kind, Progress, Refusal, WIRE_VERSION_PROGRESS};
+use dkc_cluster::wire::{Frame, Hello, Kind, Progress, Refusal};
 use dkc_platform::clock::grid;
 use dkc_platform::retry::Retry;
 use parking_lot::Mutex;
@@ -168,16 +168,15 @@ impl OutstandingRequests {
     }
 
     /// Removes the requests that have timed out and are not extended, and collects the groups that need a
-    /// progress query. A timed-out request may leave a receiver for its late reply behind. `may_query` is
-    /// true if the server supports [`Kind::ProgressQuery`].
-    fn check_deadlines(&mut self, now: Instant, may_query: bool) -> TickOutcome {
+    /// progress query. A timed-out request may leave a receiver for its late reply behind.
+    fn check_deadlines(&mut self, now: Instant) -> TickOutcome {
         let mut review = TickOutcome::default();
         self.confirmations.remove_expired(now);
         for (slot, (_, entry)) in self.slots.iter_mut().enumerate() {
             let Some(waiting) = entry else { continue };
             let mut keeps_waiting = now < waiting.deadline
                 || waiting.transfer.as_mut().is_some_and(|it| it.keeps_waiting(&mut self.markers, now));
-            if may_query && let Some(limits) = waiting.receiver.extension_limits() {
+            if let Some(limits) = waiting.receiver.extension_limits() {
                 // At its overall deadline (`limits.leading`), a request waits one more tick if the server has
                 // not yet been asked whether it leads.
                 keeps_waiting |= !waiting.is_queried && limits.leading <= now;
@@ -682,11 +681,10 @@ fn dispatch(shared: &Shared, batch: Vec<Frame>) {
 
 fn expire_overdue(shared: &Shared, echoed: u64) {
     let now = Instant::now();
-    let may_query = shared.sender.wire_version() >= WIRE_VERSION_PROGRESS;
     let (TickOutcome { timed_out, to_query }, marker) = {
         let mut pending = shared.pending.lock();
         pending.markers.echoed = echoed;
-        (pending.check_deadlines(now, may_query), pending.markers.take_wanted())
+        (pending.check_deadlines(now), pending.markers.take_wanted())
     };
     if let Some(marker) = marker {
         // The next tick sends another one.

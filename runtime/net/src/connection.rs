@@ -19,9 +19,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{
-    APPEND_FRAME_MAX_BYTES, BadFrame, DOUBLE_ANSWER_FRAME_MAX_BYTES, FRAME_MAX_BYTES,
-    FRAME_MAX_BYTES_BEFORE_HELLO, Frame, FrameDecoder, HEADER_BYTES, Kind, WIRE_VERSION_DOUBLE_ANSWERS,
-    encode_with, header,
+    BadFrame, DOUBLE_ANSWER_FRAME_MAX_BYTES, FRAME_MAX_BYTES, FRAME_MAX_BYTES_BEFORE_HELLO, Frame,
+    FrameDecoder, HEADER_BYTES, Kind, encode_with, header,
 };
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
@@ -152,7 +151,7 @@ impl Shared {
             writes_begun: AtomicU64::new(0),
             written_slices: AtomicU64::new(0),
             wire,
-            script_sources: ScriptSources::new(wire),
+            script_sources: ScriptSources::default(),
             peer_chain,
         }
     }
@@ -341,10 +340,8 @@ fn append_frame(
     encode_with(wire, kind, id, group, out, |out| tail = body(out));
     let bytes = out.len() - start + tail.as_ref().map_or(0, Bytes::len);
     let max = match kind {
-        Kind::RaftAppend | Kind::RaftSnapshot | Kind::Answer if wire >= WIRE_VERSION_DOUBLE_ANSWERS => {
-            DOUBLE_ANSWER_FRAME_MAX_BYTES
-        }
-        Kind::RaftAppend => APPEND_FRAME_MAX_BYTES,
+        Kind::RaftAppend | Kind::RaftSnapshot | Kind::Answer => DOUBLE_ANSWER_FRAME_MAX_BYTES,
+
         _ => FRAME_MAX_BYTES,
     };
     if bytes > max {
@@ -701,14 +698,14 @@ async fn write_in_slices(
 
 #[cfg(all(test, not(feature = "simulation")))]
 mod tests {
-    use dkc_cluster::wire::WIRE_VERSION_RUNS;
+    use dkc_cluster::wire::WIRE_VERSION;
 
     use super::*;
 
     /// Starts a task for each delay, which yields that many times and then sends a frame. Returns the number
     /// of frames in the next write. The tests pause the clock, so `COLLECT_TIME_MAX` has no effect.
     async fn frames_in_next_write(delays: impl IntoIterator<Item = usize>) -> usize {
-        let shared = Arc::new(Shared::new(WIRE_VERSION_RUNS, Vec::new()));
+        let shared = Arc::new(Shared::new(WIRE_VERSION, Vec::new()));
         for delay in delays {
             let sender = Sender { shared: shared.clone() };
             tokio::spawn(async move {
@@ -726,7 +723,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn with_several_workers_a_writer_yields_rarely_unless_that_brings_frames() {
-        let sender = Sender { shared: Arc::new(Shared::new(WIRE_VERSION_RUNS, Vec::new())) };
+        let sender = Sender { shared: Arc::new(Shared::new(WIRE_VERSION, Vec::new())) };
         let mut collector = FrameCollector::new(3);
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         let mut yielding_writes = |writes: usize, brings_frames: bool| {

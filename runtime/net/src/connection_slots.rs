@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use dkc_base::ids::{Namespace, NodeUuid};
+use dkc_base::ids::NodeUuid;
 use dkc_base::ordering::Gather;
 use dkc_cluster::wire::Refusal;
 use parking_lot::Mutex;
@@ -70,15 +70,6 @@ impl ConnectedSlaves {
     /// certificate is valid.
     pub fn access_ids(&self) -> BTreeMap<NodeUuid, Option<(NodeUuid, i64)>> {
         self.0.slaves(|taker| Some((taker.certified.access?, taker.certified.validity.from_s)))
-    }
-
-    /// Returns the address of a slave below this wire version that may use one of these namespaces.
-    pub fn older_than(&self, wire_version: u8, namespaces: &[Namespace]) -> Option<IpAddr> {
-        let found = self.0.slaves(|taker| {
-            let has_access = namespaces.iter().any(|namespace| taker.certified.may_use(namespace));
-            (has_access && taker.sender.wire_version() < wire_version).then_some(taker.source)
-        });
-        found.into_values().flatten().next()
     }
 
     /// Records that a connected slave has received a certificate that expires at `until_s`.

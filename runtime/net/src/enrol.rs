@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeAddress};
 use dkc_cluster::token::JoinToken;
-use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Enrolment, Frame, Kind, WIRE_VERSION_OLDEST};
+use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Enrolment, Frame, Kind, WIRE_VERSION_UNNEGOTIATED};
 use dkc_platform::names;
 use rustls::ClientConfig;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -84,7 +84,7 @@ async fn enrol_at(
         TlsConnector::from(config).connect(tls::server_name(), tokio::io::BufReader::new(stream));
     let stream = connecting.await.map_err(|error| broken(explain(&error)))?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-    let (mut frames, sender) = connection::open(stream.into(), WIRE_VERSION_OLDEST);
+    let (mut frames, sender) = connection::open(stream.into(), WIRE_VERSION_UNNEGOTIATED);
     let anchors = expect_frame(&mut frames, Kind::AnchorsAre).await.map_err(broken)?.body;
     check_server(token, address, &anchors, &chain)?;
     let enrol_request = EnrolRequest {

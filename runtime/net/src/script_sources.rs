@@ -4,22 +4,18 @@
 use std::borrow::Cow;
 
 use bytes::BytesMut;
-use dkc_cluster::wire::sources::{Dictionary, UnknownSource, WIRE_VERSION_SOURCES};
+use dkc_cluster::wire::sources::{Dictionary, UnknownSource};
 use dkc_cluster::wire::{Request, Run};
 use dkc_kv::{Command, Write};
 use parking_lot::Mutex;
 
-/// One end's dictionary of scripts. If the peer's wire version is too old, there is no dictionary and every
-/// request carries its sources.
-pub struct ScriptSources(Option<Mutex<Dictionary>>);
+/// One end's dictionary of scripts.
+#[derive(Default)]
+pub struct ScriptSources(Mutex<Dictionary>);
 
 impl ScriptSources {
-    pub(super) fn new(wire_version: u8) -> ScriptSources {
-        ScriptSources((wire_version >= WIRE_VERSION_SOURCES).then(Mutex::default))
-    }
-
     fn dictionary_for(&self, command: &Command) -> Option<&Mutex<Dictionary>> {
-        self.0.as_ref().filter(|_| matches!(command, Command::Write(write) if write.has_script()))
+        matches!(command, Command::Write(write) if write.has_script()).then_some(&self.0)
     }
 
     /// Appends the body of a request, without the script sources that the server already has.

@@ -13,7 +13,7 @@ use dkc_cluster::certificate::SERVER_NAME;
 use dkc_cluster::config::layout;
 use dkc_cluster::token::Secret;
 use dkc_cluster::versions::VersionRange;
-use dkc_cluster::wire::{WIRE_VERSION, WIRE_VERSION_OLDEST};
+use dkc_cluster::wire::{WIRE_VERSION, WIRE_VERSION_OLDEST, WIRE_VERSION_UNNEGOTIATED};
 use dkc_platform::clock;
 use parking_lot::RwLock;
 use rustls::client::danger::ServerCertVerifier as _;
@@ -340,10 +340,9 @@ impl Tls {
         Ok((peer, alpn))
     }
 
-    /// Returns the negotiated wire version of an accepted connection. If the peer named none, returns the
-    /// oldest version, so that a refusal can still be sent.
+    /// Returns the wire version of an accepted connection.
     pub fn wire_version(&self, tls: &rustls::ServerConnection) -> u8 {
-        self.negotiated(tls.alpn_protocol()).map_or(WIRE_VERSION_OLDEST, |(_, wire)| wire)
+        self.negotiated(tls.alpn_protocol()).map_or(WIRE_VERSION_UNNEGOTIATED, |(_, wire)| wire)
     }
 
     fn negotiated(&self, name: Option<&[u8]>) -> Result<(Alpn, u8), TlsError> {

@@ -7,16 +7,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dkc_cluster::config::{
-    AddedParameters, BadConfig, ConfigChange, NodeConfig, NodeFile, Parameters, layout,
-};
+use dkc_cluster::config::{BadConfig, ConfigChange, NodeConfig, Parameters, layout};
 use dkc_cluster::control::ControlReply;
 use tokio::sync::{Mutex, MutexGuard, watch};
 
 use crate::logging;
-
-/// How often [`read_added`] tries to read the file, so that a passing error does not reset its parameters.
-const READ_ATTEMPTS: usize = 3;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -24,26 +19,26 @@ pub enum ConfigError {
     NoConfig { path: PathBuf, source: io::Error },
     #[error(transparent)]
     Bad(#[from] BadConfig),
+    #[error(
+        "this release cannot hold the formats of {0}; remove hold_formats, which ends the rollback to {0}"
+    )]
+    OldHold(&'static str),
 }
 
 /// Reads and checks the configuration of the node in `directory`.
 pub fn read(directory: &Path) -> Result<NodeConfig, ConfigError> {
-    read_file(directory).map(|file| file.config)
-}
-
-/// Returns the added parameters of a node whose other settings [`read`] has returned. A node without a file,
-/// as in the simulation, has their defaults.
-pub fn read_added(directory: &Path) -> AddedParameters {
-    let file = (0..READ_ATTEMPTS).find_map(|_| read_file(directory).ok());
-    file.map(|file| file.added).unwrap_or_default()
-}
-
-/// Like [`read`], with the added parameters.
-pub fn read_file(directory: &Path) -> Result<NodeFile, ConfigError> {
     let path = directory.join(layout::CONFIG);
     let text = std::fs::read_to_string(&path)
         .map_err(|source| ConfigError::NoConfig { path: path.clone(), source })?;
-    Ok(NodeFile::parse(&text, &path.display().to_string())?)
+    let config = NodeConfig::parse(&text, &path.display().to_string())?;
+    check_hold(&config.parameters)?;
+    Ok(config)
+}
+
+/// Refuses a hold that this program would break with its first log entry.
+pub fn check_hold(parameters: &Parameters) -> Result<(), ConfigError> {
+    let broken = parameters.format_hold().filter(|hold| !hold.is_possible());
+    broken.map_or(Ok(()), |hold| Err(ConfigError::OldHold(hold.release())))
 }
 
 /// The configuration in use, shared by all parts of the node.
@@ -53,7 +48,6 @@ pub struct ActiveConfig(Arc<Inner>);
 struct Inner {
     directory: PathBuf,
     config: watch::Sender<Arc<NodeConfig>>,
-    added: watch::Sender<AddedParameters>,
     /// Serialises reloads, so that an older version of the file cannot replace a newer one.
     reloading: Mutex<()>,
 }
@@ -74,35 +68,19 @@ pub enum ReloadError {
 }
 
 impl ActiveConfig {
-    /// Starts with `config`, and with the added parameters of the file in `directory`.
-    pub fn new(directory: &Path, config: NodeConfig) -> ActiveConfig {
-        ActiveConfig::of_file(directory, NodeFile { config, added: read_added(directory) })
-    }
-
-    /// Starts with this content, whatever the file in `directory` has.
-    pub fn of_file(directory: &Path, NodeFile { mut config, added }: NodeFile) -> ActiveConfig {
+    /// Starts with `config`. A reload reads the file in `directory`.
+    pub fn new(directory: &Path, mut config: NodeConfig) -> ActiveConfig {
         // This retired parameter has no effect. Ignore it, so that changing it does not require a restart.
         config.parameters.retired_cache_bytes = None;
         ActiveConfig(Arc::new(Inner {
             directory: directory.to_owned(),
             config: watch::Sender::new(Arc::new(config)),
-            added: watch::Sender::new(added),
             reloading: Mutex::default(),
         }))
     }
 
     pub fn config(&self) -> Arc<NodeConfig> {
         self.0.config.borrow().clone()
-    }
-
-    /// Returns the added parameters in use.
-    pub fn added(&self) -> AddedParameters {
-        self.0.added.borrow().clone()
-    }
-
-    /// Returns the content in use.
-    pub fn file(&self) -> NodeFile {
-        NodeFile { config: NodeConfig::clone(&self.config()), added: self.added() }
     }
 
     /// Returns a receiver that is notified after each successful reload.
@@ -112,7 +90,7 @@ impl ActiveConfig {
 
     /// Returns the configuration in use as YAML, for the status report.
     pub fn text(&self) -> Option<String> {
-        Some(self.file().to_yaml())
+        Some(self.config().to_yaml())
     }
 
     /// Reads the file again without applying it. Fails if a changed setting needs a restart.
@@ -120,20 +98,14 @@ impl ActiveConfig {
         let guard = self.0.reloading.lock().await;
         let directory = self.0.directory.clone();
         // Reading a file may block on a slow disk.
-        let read = dkc_platform::task::spawn_blocking(move || read_file(&directory)).await;
+        let read = dkc_platform::task::spawn_blocking(move || read(&directory)).await;
         let mut wanted = read.map_err(|_| ReloadError::Stopping)??;
-        wanted.config.parameters.retired_cache_bytes = None;
-        let change = self.file().change_to(&wanted);
+        wanted.parameters.retired_cache_bytes = None;
+        let change = self.config().change_to(&wanted);
         if !change.restart_needed.is_empty() {
             return Err(ReloadError::RestartNeeded(change.restart_needed));
         }
-        Ok(Reload {
-            in_use: self,
-            wanted: Arc::new(wanted.config),
-            added: wanted.added,
-            change,
-            _guard: guard,
-        })
+        Ok(Reload { in_use: self, wanted: Arc::new(wanted), change, _guard: guard })
     }
 }
 
@@ -141,7 +113,6 @@ impl ActiveConfig {
 pub struct Reload<'a> {
     in_use: &'a ActiveConfig,
     pub wanted: Arc<NodeConfig>,
-    added: AddedParameters,
     pub change: ConfigChange,
     _guard: MutexGuard<'a, ()>,
 }
@@ -156,7 +127,6 @@ impl Reload<'_> {
         logging::set_level(log_level).map_err(|_| ReloadError::LogLevel(log_level.clone()))?;
         logging::set_format(*log_format);
         let applied = apply(&self.wanted);
-        self.in_use.0.added.send_replace(self.added.clone());
         self.in_use.0.config.send_replace(self.wanted.clone());
         tracing::info!(changed = self.change.dynamic.join(", "), "configuration reloaded");
         Ok(applied)
@@ -213,8 +183,9 @@ parameters:
             }
         };
         check(CONFIG, Ok(&[])).await;
-        check(&format!("{CONFIG}  hold_formats: 0.3.0\n"), Ok(&["hold_formats"])).await;
-        assert!(in_use.added().format_hold().is_some());
+        check(&format!("{CONFIG}  hold_formats: 0.4.0\n"), Err("cannot hold the formats of 0.4.0")).await;
+        check(&format!("{CONFIG}  hold_formats: 0.5.0\n"), Ok(&["hold_formats"])).await;
+        assert!(in_use.config().parameters.format_hold().is_some());
         assert!(in_use.text().expect("a text").contains("hold_formats"));
         check(CONFIG, Ok(&["hold_formats"])).await;
         check(&format!("{CONFIG}  cache_bytes: 16777216\n"), Ok(&[])).await;

@@ -4,7 +4,7 @@
 //! with the entries that precede it in that request. A tablet therefore never has an entry that cannot be
 //! sent.
 
-use dkc_cluster::wire::{APPEND_FRAME_MAX_BYTES, DOUBLE_ANSWER_FRAME_MAX_BYTES, FRAME_MAX_BYTES};
+use dkc_cluster::wire::{DOUBLE_ANSWER_FRAME_MAX_BYTES, FRAME_MAX_BYTES};
 use dkc_kv::{KEY_MAX_BYTES, OPERATIONS_MAX_BYTES, VALUE_MAX_BYTES_LIMIT};
 pub use dkc_tablet::batch::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 
@@ -18,13 +18,7 @@ pub const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// An upper bound of the size of an append request without its entries.
 const APPEND_OVERHEAD_MAX_BYTES: usize = 64 * 1024;
 const _: () = assert!(READ_BYTES_MAX + ENTRY_MAX_BYTES + APPEND_OVERHEAD_MAX_BYTES <= FRAME_MAX_BYTES);
-/// From state format 12 on, an entry can also carry a reply of this size (`dkc_tablet::answer_max_bytes`).
-const LOGGED_REPLY_MAX_BYTES: usize = OPERATIONS_MAX_BYTES;
-const _: () = assert!(
-    READ_BYTES_MAX + ENTRY_MAX_BYTES + LOGGED_REPLY_MAX_BYTES + APPEND_OVERHEAD_MAX_BYTES
-        <= APPEND_FRAME_MAX_BYTES
-);
-/// From state format 13 on, a script's reply can have this size (`dkc_tablet::double_answer_max_bytes`).
+/// An entry can also carry a script's reply of this size (`dkc_tablet::double_answer_max_bytes`).
 const DOUBLE_REPLY_MAX_BYTES: usize = OPERATIONS_MAX_BYTES + VALUE_MAX_BYTES_LIMIT;
 const _: () = assert!(
     READ_BYTES_MAX + ENTRY_MAX_BYTES + DOUBLE_REPLY_MAX_BYTES + APPEND_OVERHEAD_MAX_BYTES

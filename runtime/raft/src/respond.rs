@@ -9,9 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dkc_base::ids::GroupId;
-use dkc_cluster::wire::{
-    Answer, FRAME_MAX_BYTES, Kind, REPLY_BOUNDED_MAX_BYTES, WIRE_VERSION_DOUBLE_ANSWERS, encode_answers,
-};
+use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Kind, REPLY_BOUNDED_MAX_BYTES, encode_answers};
 use dkc_kv::kind::ReplyKind;
 use dkc_kv::standby::{FENCED, Mode, READ_ONLY};
 use dkc_kv::{Reply, Value};
@@ -153,16 +151,6 @@ impl ReplySender {
 
     pub(crate) fn accepts_no_entry(&self) -> bool {
         self.accepts_no_entry
-    }
-
-    /// Returns whether the destination can receive a script's double answer.
-    pub(crate) fn accepts_double_answer(&self) -> bool {
-        let sender = match &self.destination {
-            Some(Destination::Connection { sender, .. }) => sender,
-            Some(Destination::Part { all, .. }) => &all.sender,
-            _ => return false,
-        };
-        sender.wire_version() >= WIRE_VERSION_DOUBLE_ANSWERS
     }
 
     pub fn connection(sender: Sender, id: u64, group: GroupId) -> ReplySender {

@@ -12,14 +12,13 @@ use dkc_services::changed_keys::ChangeRecords;
 use dkc_services::pubsub::Channels;
 use dkc_services::quotas::Quotas;
 use dkc_services::wait_queues::WaitQueues;
+use dkc_tablet::Batch;
 use dkc_tablet::evaluation::{EvaluatedBatch, Leader};
 use dkc_tablet::eviction::Usage;
-use dkc_tablet::{Batch, Need};
 
 use crate::machine::Machine;
 use crate::replication::transport::Transport;
 use crate::tuning::Tuning;
-use crate::write::layout_upgrade;
 
 /// Once the evaluation of a batch has taken this long, its entry takes no further write. The remaining writes
 /// are answered with `Busy`, and their senders retry.
@@ -66,20 +65,8 @@ impl ServiceHost for ReplicaHost {
         self.machine.next_index()
     }
 
-    fn all_speak(&self, wire_version: u8) -> bool {
-        self.transport.all_speak(wire_version)
-    }
-
-    fn postpone_for(&self, need: Need) -> bool {
-        let can_start = layout_upgrade::can_start(&self.machine, &self.transport, need);
-        if can_start {
-            *self.machine.postponed_for.lock() = Some(need);
-        }
-        can_start
-    }
-
-    fn may_start_format(&self, state_format: u32) -> bool {
-        self.transport.may_start_format(state_format)
+    fn refusal_of(&self, capability: dkc_kv::Capability) -> Option<String> {
+        self.transport.refusal_of(capability)
     }
 
     fn now_ms(&self) -> u64 {

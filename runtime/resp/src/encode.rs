@@ -20,12 +20,11 @@ pub enum Version {
 /// Redis's error for keys in different slots, followed by the remedy, because applications often show only
 /// this message. The text of `Fault::CrossSlot` omits the remedy: replicas may store it, so it cannot change.
 pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot. \
-    Commands across slots need dkc 0.4.0 or later on all servers, without hold_formats. \
-    Finish the upgrade (dkc upgrade), or give the keys the same {tag}.";
+    Give the keys the same {tag}.";
 
 /// Replaces the text of `Fault::ElementTooLong`, which cannot change either.
 const ELEMENT_TOO_LONG: &str = "TOOLARGE element is too long: a group or consumer may have 16384 bytes. \
-    A field or member may have value_max_bytes, or 65024 bytes until the upgrade to dkc 0.4.0 is complete.";
+    A field or member may have value_max_bytes.";
 
 /// The maximum length of an error message. Longer messages are truncated.
 const ERROR_MAX_BYTES: usize = 4096;

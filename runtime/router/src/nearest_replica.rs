@@ -2,7 +2,6 @@
 //! are near and lightly loaded.
 
 use dkc_base::ids::NodeId;
-use dkc_cluster::wire::WIRE_VERSION_READ_ANY;
 use dkc_net::Client;
 
 use crate::latency::ReadLatency;
@@ -11,13 +10,10 @@ use crate::routes::View;
 /// One in this many reads goes to the replicas in rotation, so that all their latencies stay up to date.
 const MEASURE_EVERY: u32 = 32;
 
-/// Returns the replica to ask, or `None` if no responsive replica supports follower reads. `reads` is the
+/// Returns the replica to ask, or `None` if none is responsive. `reads` is the
 /// number of follower reads so far.
 pub(super) fn choose(view: &View, voters: &[NodeId], reads: u32) -> Option<(NodeId, Client)> {
-    let able = |node: &NodeId| {
-        let client = view.link(*node)?.answering()?;
-        (client.wire_version() >= WIRE_VERSION_READ_ANY).then_some((*node, client))
-    };
+    let able = |node: &NodeId| Some((*node, view.link(*node)?.answering()?));
     if reads.is_multiple_of(MEASURE_EVERY) {
         // In a large ring, this opens the connections to the replicas.
         voters.iter().filter_map(|node| view.use_link(*node)).for_each(|link| drop(link.current()));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dkc_base::ids::GroupId;
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, LinkState, RoleView};
-use dkc_cluster::wire::{Kind, WIRE_VERSION_FEED, WIRE_VERSION_LINK_STATE};
+use dkc_cluster::wire::{Kind, WIRE_VERSION_LINK_STATE};
 use dkc_kv::codec::{pack, unpack};
 
 use dkc_net::Link;
@@ -22,8 +22,7 @@ impl Shared {
     }
 
     async fn ask_feed(&self, request: &FeedRequest, timeout: Duration) -> Option<FeedReply> {
-        let connected = self.peers.links().into_iter().filter_map(|link| link.answering());
-        let able: Vec<_> = connected.filter(|client| client.wire_version() >= WIRE_VERSION_FEED).collect();
+        let able = Vec::from_iter(self.peers.links().into_iter().filter_map(|link| link.answering()));
         let client = able.get(dkc_platform::random::unique_u64() as usize % able.len().max(1))?;
         let answer = client.request(Kind::Feed, GroupId::META, &pack(request), timeout).await.ok()?;
         unpack(&answer.body, "reply of the change feed").ok()

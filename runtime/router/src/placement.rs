@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use dkc_base::ids::TabletId;
-use dkc_cluster::wire::WIRE_VERSION_RUNS;
 use dkc_kv::Key;
 
 use crate::read_batch::leader_of;
@@ -18,13 +17,13 @@ impl Placement {
         self.0.of_key(key).place.tablet
     }
 
-    /// Returns true if the presumed leader of the key's tablet is connected, and its wire version allows a
-    /// run in one frame. It may start a connection to that server.
+    /// Returns true if the presumed leader of the key's tablet is connected. It may start a connection to that
+    /// server.
     pub fn takes_runs(&self, key: &Key) -> bool {
-        self.leader_supports_wire_version(key, WIRE_VERSION_RUNS)
+        leader_of(&self.0, &self.0.of_key(key)).is_some()
     }
 
-    /// Like [`Placement::takes_runs`], for any wire version.
+    /// Like [`Placement::takes_runs`], and the server must support this wire version.
     pub fn leader_supports_wire_version(&self, key: &Key, wire_version: u8) -> bool {
         let leader = leader_of(&self.0, &self.0.of_key(key));
         leader.is_some_and(|(_, client)| client.wire_version() >= wire_version)

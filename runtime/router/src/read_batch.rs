@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::wire::{
-    Answer, Frame, Kind, READS_MAX, Reads, UNORDERED_READS_MAX, WIRE_VERSION_ORDERED_READS,
-    WIRE_VERSION_READS, decode_answers,
+    Answer, Frame, Kind, READS_MAX, Reads, UNORDERED_READS_MAX, WIRE_VERSION_ORDERED_READS, decode_answers,
 };
 use dkc_kv::{Command, Key};
 use dkc_net::{Client, ExtensionLimits, NetError, Receive};
@@ -150,13 +149,12 @@ fn may_batch(call: &Call) -> bool {
     is_read && call.reply_is_bounded && call.tablet.is_none() && call.staleness_max_ms.is_none()
 }
 
-/// Returns the presumed leader if it is connected, is not silent and supports batched reads. If the link to
+/// Returns the presumed leader if it is connected and is not silent. If the link to
 /// it is unused so far, this starts a connection attempt.
 pub(super) fn leader_of(view: &View, route: &Route<'_>) -> Option<(NodeId, Client)> {
     let leader = route.state.leader();
     let link = view.use_link(leader).filter(|link| !relay::is_wanted(link))?;
-    let client = link.current().ok()?;
-    (client.wire_version() >= WIRE_VERSION_READS).then_some((leader, client))
+    Some((leader, link.current().ok()?))
 }
 
 impl ReadsInFlight {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_base::ids::{MemberNo, NodeId};
-use dkc_cluster::wire::WIRE_VERSION_RELAY;
 use dkc_net::{Client, Link};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -48,7 +47,6 @@ pub(super) fn choose_server(view: &View, leader: NodeId, voters: &[NodeId]) -> O
     let others = view.ring.nodes.iter().map(|node| node.node_id);
     voters.iter().copied().chain(others).filter(|node| *node != leader).find_map(|node| {
         let link = view.link(node)?;
-        let client = link.answering().inspect(|_| link.note_use())?;
-        (client.wire_version() >= WIRE_VERSION_RELAY).then_some(client)
+        link.answering().inspect(|_| link.note_use())
     })
 }

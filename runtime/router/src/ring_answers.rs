@@ -1,6 +1,5 @@
 //! Builds a server's replies to ring watches, which are the slaves' long polls for a newer ring map. A reply
-//! is the difference from the watcher's map if the server still has that map and the watcher's wire version
-//! allows it. Otherwise it is the whole map. Each reply is encoded once and shared by all watchers.
+//! is the difference from the watcher's map if the server still has that map. Otherwise it is the whole map. Each reply is encoded once and shared by all watchers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_base::ids::RingVersion;
 use dkc_cluster::ring::{RingDifference, RingMap};
-use dkc_cluster::wire::{Kind, WIRE_VERSION_RING_DIFFERS, encode_ring, encode_ring_difference};
+use dkc_cluster::wire::{Kind, encode_ring, encode_ring_difference};
 
 /// The number of ring maps that are kept. Watchers ask again immediately, so they miss only the changes of
 /// one round trip.
@@ -31,12 +30,12 @@ impl RingAnswers {
         self.full_map = None;
     }
 
-    /// Returns the reply for a watcher that has ring version `known` and uses wire version `wire`. Returns
+    /// Returns the reply for a watcher that has ring version `known`. Returns
     /// `None` while there is no map.
-    pub fn answer(&mut self, known: RingVersion, wire: u8) -> Option<(Kind, Bytes)> {
+    pub fn answer(&mut self, known: RingVersion) -> Option<(Kind, Bytes)> {
         let newest = self.maps.front()?.0.clone();
         let known_map = self.maps.iter_mut().find(|(map, _)| map.version == known);
-        Some(match known_map.filter(|_| wire >= WIRE_VERSION_RING_DIFFERS) {
+        Some(match known_map {
             Some((known_map, difference)) => {
                 let make = || encode_ring_difference(&RingDifference::between(known_map, &newest));
                 (Kind::RingDiffers, difference.get_or_insert_with(make).clone())

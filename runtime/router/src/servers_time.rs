@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dkc_base::ids::GroupId;
-use dkc_cluster::wire::{AGREED_TIME, Kind, WIRE_VERSION_AGREED_TIME};
+use dkc_cluster::wire::{AGREED_TIME, Kind};
 use dkc_platform::clock::of_servers;
 use dkc_platform::worker;
 use tokio::time::Instant;
@@ -23,24 +23,16 @@ impl Router {
             let clients =
                 Vec::from_iter(self.shared.peers.links().iter().filter_map(|link| link.answering()));
             // The same server is asked for as long as it answers, so that the time does not alternate.
-            match clients.get(failures % clients.len().max(1)) {
-                Some(client) if client.wire_version() >= WIRE_VERSION_AGREED_TIME => {
-                    let sent = Instant::now();
-                    let answer =
-                        client.request(Kind::PeerControl, GroupId::META, AGREED_TIME, ASK_TIMEOUT).await;
-                    match answer.ok().and_then(|frame| <[u8; 8]>::try_from(&frame.body[..]).ok()) {
-                        Some(time) => {
-                            of_servers::note(Some((u64::from_be_bytes(time), sent.elapsed())));
-                            interval = ASK_INTERVAL;
-                        }
-                        None => failures += 1,
+            if let Some(client) = clients.get(failures % clients.len().max(1)) {
+                let sent = Instant::now();
+                let answer = client.request(Kind::PeerControl, GroupId::META, AGREED_TIME, ASK_TIMEOUT).await;
+                match answer.ok().and_then(|frame| <[u8; 8]>::try_from(&frame.body[..]).ok()) {
+                    Some(time) => {
+                        of_servers::note(u64::from_be_bytes(time), sent.elapsed());
+                        interval = ASK_INTERVAL;
                     }
+                    None => failures += 1,
                 }
-                Some(_) => {
-                    of_servers::note(None);
-                    interval = ASK_INTERVAL;
-                }
-                None => {}
             }
             worker::sleep(interval).await;
         }

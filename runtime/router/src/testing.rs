@@ -424,7 +424,7 @@ fn answer_watch(sender: &Sender, frame: Frame, mut ring: watch::Receiver<RingMap
         answers.add(Arc::new(ring.borrow().clone()));
         if let Ok(ring) = ring.wait_for(|ring| ring.version > newer_than && !ring.tablets.is_empty()).await {
             answers.add(Arc::new(ring.clone()));
-            let (kind, body) = answers.answer(newer_than, sender.wire_version()).unwrap();
+            let (kind, body) = answers.answer(newer_than).unwrap();
             watches.lock().push(kind);
             let _ = sender.send(kind, frame.id, frame.group, &body);
         }

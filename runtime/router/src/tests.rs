@@ -4,10 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{Namespace, NodeId, RingVersion, TabletId};
-use dkc_cluster::versions::VersionRange;
-use dkc_cluster::wire::{Answer, Request, WIRE_VERSION_RELAY, WIRE_VERSION_TRACKING};
+use dkc_cluster::wire::{Answer, Request};
 use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
-use dkc_net::NodeRole;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -375,18 +373,6 @@ async fn an_unreachable_leader_is_reached_through_a_relay() {
 }
 
 #[tokio::test]
-async fn servers_of_the_previous_release_are_not_used_as_relays() {
-    let cluster = Cluster::start(3, 1, led_by_the_first).await;
-    let old = VersionRange::new(1, u32::from(WIRE_VERSION_RELAY) - 1);
-    let router = cluster.router_with(cluster.authority.tls_speaking(old, NodeRole::Slave), SHORT);
-    router.execute(set("k")).await.unwrap();
-    cluster.set_down(NodeId(1), true);
-    let error = router.execute(set("k")).await.unwrap_err();
-    assert!(matches!(error, RouteError::Unreachable { .. } | RouteError::Unknown { .. }), "{error}");
-    assert_eq!(*cluster.relayed.lock(), []);
-}
-
-#[tokio::test]
 async fn a_request_is_retried_when_its_relay_cannot_reach_the_leader_either() {
     // Node 2 reports that it cannot reach the leader, and becomes the leader a little later.
     let attempts = Arc::new(Mutex::new(0));
@@ -418,10 +404,10 @@ impl CachedReads for Untracked {
     }
 }
 
-/// Sends two tracked reads, the second through a relay. Returns whether the leader was asked to track each.
-async fn tracked_by_the_leader(newest: u8) -> Vec<bool> {
+#[tokio::test]
+async fn tracking_is_requested_only_from_a_directly_reached_server() {
     let (cluster, seen) = seen_by_the_leader().await;
-    let tls = cluster.authority.tls_speaking(VersionRange::new(1, newest.into()), NodeRole::Slave);
+    let tls = cluster.tls();
     let cache = Arc::new(Untracked::default());
     let router = cluster.caching_router(tls, LONG, Some(cache.clone()));
     for is_down in [false, true] {
@@ -432,13 +418,7 @@ async fn tracked_by_the_leader(newest: u8) -> Vec<bool> {
     let tracked: Vec<bool> = seen.lock().iter().map(|(_, request)| request.is_tracked).collect();
     let untracked = tracked.iter().filter(|is_tracked| !**is_tracked).count() as u64;
     assert_eq!(cache.0.load(Ordering::SeqCst), untracked, "the cache knows of {tracked:?}");
-    tracked
-}
-
-#[tokio::test]
-async fn tracking_is_requested_only_from_a_directly_reached_server_that_supports_it() {
-    assert_eq!(tracked_by_the_leader(WIRE_VERSION_TRACKING).await, [true, false]);
-    assert_eq!(tracked_by_the_leader(WIRE_VERSION_TRACKING - 1).await, [false, false]);
+    assert_eq!(tracked, [true, false]);
 }
 
 /// Builds a `get` with a bounded reply, as a slave sends it.

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use dkc_cluster::wire::sources::WIRE_VERSION_SOURCES;
 use dkc_cluster::wire::{Answer, Progress};
 use dkc_kv::operation::{Act as Work, End, ListAct, Script};
 use dkc_kv::{Command, Operation, Operations, Reply, Value, Write};
@@ -23,8 +22,8 @@ fn script() -> Call {
 }
 
 /// The size of the requests for twenty calls of one script.
-async fn bytes_sent(wire_version: u8) -> usize {
-    let (calls, leader) = ((0..20).map(|_| script()).collect(), (LONG, Progress::Executing, wire_version));
+async fn bytes_sent() -> usize {
+    let (calls, leader) = ((0..20).map(|_| script()).collect(), (LONG, Progress::Executing));
     let (_, seen) = run(calls, leader, |_| Act::Answer(Answer::Reply(Reply::Done))).await;
     assert_eq!(seen.len(), 20);
     let mut sent = BytesMut::new();
@@ -33,10 +32,9 @@ async fn bytes_sent(wire_version: u8) -> usize {
 }
 
 #[tokio::test]
-async fn a_script_source_is_sent_once_unless_the_server_is_too_old() {
-    let bytes = bytes_sent(WIRE_VERSION_SOURCES).await;
+async fn a_script_source_is_sent_once() {
+    let bytes = bytes_sent().await;
     assert!((SOURCE_BYTES..SOURCE_BYTES + 20 * 150).contains(&bytes), "{bytes}");
-    assert!(bytes_sent(WIRE_VERSION_SOURCES - 1).await > 20 * SOURCE_BYTES);
 }
 
 /// The first attempt found no job and wrote no log entry. The retry may then pop one.
@@ -48,7 +46,7 @@ async fn a_late_script_reply_is_preferred_to_the_reply_of_the_retry_only_if_it_i
             0 => Act::Late(Answer::Reply(reply(late_bytes))),
             _ => Act::Answer(Answer::Reply(reply(3))),
         };
-        run(vec![script()], (LONG, Progress::NotLeading, WIRE_VERSION_SOURCES), server).await.0
+        run(vec![script()], (LONG, Progress::NotLeading), server).await.0
     };
     let (small, large) = tokio::join!(outcome(0), outcome(2000));
     assert_eq!((small, large), (vec![Ok(reply(3))], vec![Ok(reply(2000))]));
@@ -64,7 +62,6 @@ async fn a_late_reply_that_a_list_was_empty_does_not_hide_the_element_that_the_r
         0 => Act::Late(Answer::Reply(Reply::Value(Value::Nil))),
         _ => Act::Answer(Answer::Reply(job())),
     };
-    let (outcomes, _) =
-        run(vec![pop.into()], (LONG, Progress::NotLeading, WIRE_VERSION_SOURCES), server).await;
+    let (outcomes, _) = run(vec![pop.into()], (LONG, Progress::NotLeading), server).await;
     assert_eq!(outcomes, [Ok(job())]);
 }

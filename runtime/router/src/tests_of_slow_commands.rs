@@ -4,10 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{Namespace, NodeId};
-use dkc_cluster::versions::VersionRange;
-use dkc_cluster::wire::{Answer, Progress, Request, WIRE_VERSION_PROGRESS};
+use dkc_cluster::wire::{Answer, Progress, Request};
 use dkc_kv::{Command, Key, Read, Reply, Write};
-use dkc_net::NodeRole;
 use parking_lot::Mutex;
 
 use crate::testing::{Act, Cluster};
@@ -38,7 +36,7 @@ fn done() -> Answer {
 /// Returns the outcomes and the requests that the server saw.
 pub(super) async fn run(
     calls: Vec<Call>,
-    (deadline, progress, wire_version): (Duration, Progress, u8),
+    (deadline, progress): (Duration, Progress),
     script: impl Fn(usize) -> Act + Send + Sync + 'static,
 ) -> (Vec<Outcome>, Vec<Request>) {
     let seen = Arc::new(Mutex::new(Vec::new()));
@@ -53,7 +51,7 @@ pub(super) async fn run(
     })
     .await;
     cluster.set_progress(NodeId(1), progress);
-    let tls = cluster.authority.tls_speaking(VersionRange::new(1, wire_version.into()), NodeRole::Slave);
+    let tls = cluster.tls();
     let router = cluster.router_with(tls, LONG);
     // The connection is opened before the deadline under test applies.
     router.execute_everywhere(Command::Read(Read::Count { namespace: Namespace::default() })).await.unwrap();
@@ -64,7 +62,7 @@ pub(super) async fn run(
 
 #[tokio::test]
 async fn a_slow_command_is_sent_once_and_gets_its_answer() {
-    let leader = (LONG, Progress::Replicating, WIRE_VERSION_PROGRESS);
+    let leader = (LONG, Progress::Replicating);
     let (outcomes, seen) = run(vec![read(), write()], leader, |_| Act::Slow(SLOW, done())).await;
     assert_eq!((outcomes, seen.len()), (vec![Ok(Reply::Done); 2], 2));
 }
@@ -72,7 +70,7 @@ async fn a_slow_command_is_sent_once_and_gets_its_answer() {
 #[tokio::test]
 async fn reads_that_miss_their_deadline_are_reported_as_too_slow() {
     let shares_a_frame = || Call { reply_is_bounded: true, ..read() };
-    let leader = (SHORT, Progress::Executing, WIRE_VERSION_PROGRESS);
+    let leader = (SHORT, Progress::Executing);
     let (outcomes, seen) =
         run(vec![read(), shares_a_frame(), shares_a_frame()], leader, |_| Act::Silence).await;
     assert!(outcomes.iter().all(|it| it.as_ref().is_err_and(RouteError::is_too_slow)), "{outcomes:?}");
@@ -81,8 +79,8 @@ async fn reads_that_miss_their_deadline_are_reported_as_too_slow() {
 
 #[tokio::test]
 async fn a_write_waits_beyond_its_deadline_only_while_the_leader_executes() {
-    let executing = (SHORT, Progress::Executing, WIRE_VERSION_PROGRESS);
-    let replicating = (SHORT, Progress::Replicating, WIRE_VERSION_PROGRESS);
+    let executing = (SHORT, Progress::Executing);
+    let replicating = (SHORT, Progress::Replicating);
     let ((answered, _), (expired, _), (stuck, seen)) = tokio::join!(
         run(vec![write()], executing, |_| Act::Slow(SLOW, done())),
         run(vec![write()], executing, |_| Act::Slow(SLOW, Answer::Busy)),
@@ -97,8 +95,7 @@ async fn a_write_waits_beyond_its_deadline_only_while_the_leader_executes() {
 #[tokio::test]
 async fn a_write_that_timed_out_in_the_servers_queue_is_resent_with_a_longer_timeout() {
     let script = |count| if count == 0 { Act::Slow(SHORT, Answer::Busy) } else { Act::Answer(done()) };
-    let (outcomes, seen) =
-        run(vec![write()], (LONG, Progress::Executing, WIRE_VERSION_PROGRESS), script).await;
+    let (outcomes, seen) = run(vec![write()], (LONG, Progress::Executing), script).await;
     assert_eq!(outcomes, [Ok(Reply::Done)]);
     assert!(seen[0].timeout_ms == 1_000 && seen[1].timeout_ms > 10_000 && !seen[1].is_retry, "{seen:?}");
 }
@@ -106,19 +103,14 @@ async fn a_write_that_timed_out_in_the_servers_queue_is_resent_with_a_longer_tim
 #[tokio::test]
 async fn without_a_progress_report_a_write_is_retried_and_its_late_reply_is_accepted() {
     let script = |count| if count == 0 { Act::Late(done()) } else { Act::Answer(Answer::Unknown) };
-    let (deposed, older) = tokio::join!(
-        run(vec![write()], (LONG, Progress::NotLeading, WIRE_VERSION_PROGRESS), script),
-        run(vec![write()], (LONG, Progress::Executing, WIRE_VERSION_PROGRESS - 1), script),
-    );
-    for (outcomes, seen) in [deposed, older] {
-        assert_eq!(outcomes, [Ok(Reply::Done)]);
-        assert!(seen[1].is_retry && seen[1].sequence == seen[0].sequence, "{seen:?}");
-    }
+    let (outcomes, seen) = run(vec![write()], (LONG, Progress::NotLeading), script).await;
+    assert_eq!(outcomes, [Ok(Reply::Done)]);
+    assert!(seen[1].is_retry && seen[1].sequence == seen[0].sequence, "{seen:?}");
 }
 
 #[tokio::test]
 async fn a_read_is_retried_however_often_its_server_answers_unknown() {
     let script = |count| Act::Answer(if count < 20 { Answer::Unknown } else { done() });
-    let (outcomes, _) = run(vec![read()], (LONG, Progress::Executing, WIRE_VERSION_PROGRESS), script).await;
+    let (outcomes, _) = run(vec![read()], (LONG, Progress::Executing), script).await;
     assert_eq!(outcomes, [Ok(Reply::Done)]);
 }

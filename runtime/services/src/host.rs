@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use dkc_base::ids::Namespace;
+use dkc_kv::Capability;
 use dkc_kv::quota::Quota;
 use dkc_kv::{Read, Reply};
+use dkc_tablet::Batch;
 use dkc_tablet::evaluation::{EvaluatedBatch, Leader};
 use dkc_tablet::eviction::Usage;
-use dkc_tablet::{Batch, Need};
 
 use crate::changed_keys::ChangeRecords;
 use crate::pubsub::Channels;
@@ -43,18 +44,8 @@ pub trait ServiceHost: Send + Sync {
     /// Returns the index of the next log entry that this replica will apply.
     fn next_index(&self) -> u64;
 
-    /// Returns whether every known server speaks at least this version of the wire protocol.
-    fn all_speak(&self, wire_version: u8) -> bool;
-
-    /// See [`Leader::postpone_for`].
-    fn postpone_for(&self, _need: Need) -> bool {
-        false
-    }
-
-    /// Returns whether the parameter `hold_formats` lets a leader start this state format.
-    fn may_start_format(&self, _state_format: u32) -> bool {
-        true
-    }
+    /// See [`Leader::refusal_of`].
+    fn refusal_of(&self, capability: Capability) -> Option<String>;
 
     /// Returns the time of day that the servers agree on, in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::wire::WIRE_VERSION_SAFETY;
 use dkc_kv::channels::{LeaderQueryKind, Message};
 use dkc_kv::operation::Script;
 use dkc_kv::{Capability, Value};
@@ -18,7 +17,7 @@ use dkc_platform::warm_threads::WarmThreads;
 use dkc_script::{Interpreter, too_slow};
 use dkc_tablet::batch::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use dkc_tablet::evaluation::{EvaluatedBatch, Host, Leader, ScriptAbort, Shortage};
-use dkc_tablet::{Batch, EntryTerms, Item, Need};
+use dkc_tablet::{Batch, Item};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -61,8 +60,6 @@ struct BatchEvaluation {
     host: Arc<dyn ServiceHost>,
     space: Space,
     batch: Batch,
-    terms: EntryTerms,
-    delivers_double_answers: bool,
     interpreters: Interpreters,
     interpreters_max: usize,
     abandoned: usize,
@@ -89,7 +86,7 @@ impl ScriptEvaluator {
     pub fn leader(&self, abandoned: usize) -> impl Leader + use<> {
         let batch = Batch { now_ms: self.host.now_ms(), ..Batch::default() };
         let interpreters_max = SHARED_INTERPRETERS_MAX;
-        BatchEvaluation { abandoned, interpreters_max, ..self.begin(batch, self.terms()) }
+        BatchEvaluation { abandoned, interpreters_max, ..self.begin(batch) }
     }
 
     /// Returns the time after which the thread of an evaluation is abandoned, and the error for its client.
@@ -98,11 +95,9 @@ impl ScriptEvaluator {
         (self.host.entry_time_max() + timeout + ABANDON_DELAY, Value::error(too_slow(timeout).0))
     }
 
-    fn begin(&self, batch: Batch, terms: EntryTerms) -> BatchEvaluation {
+    fn begin(&self, batch: Batch) -> BatchEvaluation {
         BatchEvaluation {
             batch,
-            terms,
-            delivers_double_answers: false,
             host: self.host.clone(),
             space: self.space.clone(),
             abandoned: Arc::strong_count(&self.interpreters) - 1,
@@ -116,28 +111,11 @@ impl ScriptEvaluator {
         }
     }
 
-    /// Returns the size and memory limits that the next entry carries to all replicas. Its evaluation must
-    /// use the same limits.
-    pub fn terms(&self) -> EntryTerms {
-        let has_budget = self.host.all_speak(WIRE_VERSION_SAFETY);
-        EntryTerms { value_max_bytes: self.host.value_max_bytes(), has_budget, starts: None }
-    }
-
     /// Evaluates a batch and returns the entry to propose. The result has no items if the state changed
     /// during the evaluation. A batch with a script runs on a blocking thread. If a script cannot be stopped,
     /// that thread is abandoned and the entry holds only the script's timeout error.
-    pub async fn rehearse(&self, batch: Batch, terms: EntryTerms) -> EvaluatedBatch {
-        self.rehearse_with(batch, terms, false).await
-    }
-
-    /// Like [`Self::rehearse`], with the value for [`Leader::delivers_double_answers`].
-    pub async fn rehearse_with(
-        &self,
-        batch: Batch,
-        terms: EntryTerms,
-        delivers_double_answers: bool,
-    ) -> EvaluatedBatch {
-        let evaluation = Arc::new(BatchEvaluation { delivers_double_answers, ..self.begin(batch, terms) });
+    pub async fn evaluate(&self, batch: Batch) -> EvaluatedBatch {
+        let evaluation = Arc::new(self.begin(batch));
         if !evaluation.batch.items.iter().any(|item| item.write.has_script()) {
             return evaluation.evaluate();
         }
@@ -209,17 +187,8 @@ impl Leader for BatchEvaluation {
         Ok(returned)
     }
 
-    fn supports(&self, capability: Capability) -> bool {
-        self.host.all_speak(capability.wire_version())
-            && self.host.may_start_format(capability.state_format())
-    }
-
-    fn postpone_for(&self, need: Need) -> bool {
-        self.host.postpone_for(need)
-    }
-
-    fn delivers_double_answers(&self) -> bool {
-        self.delivers_double_answers
+    fn refusal_of(&self, capability: Capability) -> Option<String> {
+        self.host.refusal_of(capability)
     }
 
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64 {
@@ -228,10 +197,6 @@ impl Leader for BatchEvaluation {
 
     fn describe_channels(&self, namespace: &Namespace, query: &LeaderQueryKind) -> Option<Value> {
         describe_channels(self.host.channels(), namespace, query)
-    }
-
-    fn has_budget(&self) -> bool {
-        self.terms.has_budget
     }
 
     fn shortage(&self, namespace: &Namespace) -> Option<Shortage> {

@@ -41,8 +41,8 @@ pub(super) struct SharedResources {
     pub router: Router,
     pub tls: Arc<Tls>,
     pub in_use: ActiveConfig,
-    /// The added parameters with which the slave has started.
-    pub added: dkc_cluster::config::AddedParameters,
+    /// The parameters with which the slave has started.
+    pub at_start: dkc_cluster::config::Parameters,
     pub traffic: Arc<Traffic>,
     pub memory: Arc<Memory>,
     pub timeouts: Arc<Timeouts>,
@@ -135,7 +135,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         activity: activity.clone(),
         emulation: emulation.clone(),
         is_atomic: is_atomic.clone(),
-        orders_by_slot: shared.added.orders_by_slot(pair),
+        orders_by_slot: shared.at_start.orders_by_slot(pair),
         reach: shared.reach.clone(),
         outage: Default::default(),
         users_outage: Default::default(),

@@ -156,7 +156,7 @@ use std::time::{Duration, Instant};
 
 pub use disabled_commands::disable_commands;
 use dkc_base::ids::{Namespace, SlaveId};
-use dkc_cluster::config::{NodeConfig, NodeFile, Role, layout};
+use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_cluster::control::{RestartProgress, ServerLink};
 use dkc_cluster::feed::PartnerLink;
 use dkc_cluster::metrics;
@@ -210,7 +210,7 @@ impl Slave {
     /// Loads the certificates, starts the router and creates the shared state. No pair is open yet.
     fn new(
         directory: &Path,
-        NodeFile { config, added }: NodeFile,
+        config: NodeConfig,
         id: SlaveId,
         own: Arc<RecentWrites>,
     ) -> Result<Slave, SlaveError> {
@@ -222,8 +222,7 @@ impl Slave {
         let limits = Limits::from_parameters(&config.parameters);
         let timeouts = Arc::new(Timeouts::new(limits, memory.clone(), traffic.clone()));
         let connections_max = host_limits::FileLimit::of_process().fit(config.parameters.connections_max);
-        let in_use =
-            ActiveConfig::of_file(directory, NodeFile { config: config.clone(), added: added.clone() });
+        let in_use = ActiveConfig::new(directory, config.clone());
         let redis_pairs = Arc::new(resp::RedisPairs::default());
         let asked = redis_pairs.clone();
         router.answer_surveys(Arc::new(move |question| asked.answer(&question)));
@@ -238,14 +237,14 @@ impl Slave {
             memory,
             timeouts,
             value_max_bytes: config.parameters.value_max_bytes as usize,
-            memcached_value_max_bytes: added.memcached_value_max_bytes(&config.parameters),
+            memcached_value_max_bytes: config.parameters.memcached_value_max_bytes(),
             connections_max: Arc::new(AtomicU32::new(connections_max)),
             sources: Arc::default(),
             own,
             started: Instant::now(),
             workers,
             handover: Arc::default(),
-            added,
+            at_start: config.parameters.clone(),
         });
         let directory = directory.to_owned();
         let certificates = Certificates::new(tls, directory.clone());
@@ -422,10 +421,7 @@ async fn start(
 ) -> Result<RunningSlave, SlaveError> {
     let Role::Slave(role) = config.role.clone() else { return Err(SlaveError::NotASlave) };
     let own = Arc::new(RecentWrites::new());
-    let returned = inheritance.as_deref().and_then(Inheritance::returned_config);
-    let returned = returned.and_then(|text| NodeFile::parse(text, layout::CONFIG).ok());
-    let added = returned.map_or_else(|| dkc_node::config::read_added(directory), |file| file.added);
-    let slave = Arc::new(Slave::new(directory, NodeFile { config, added }, role.id, own.clone())?);
+    let slave = Arc::new(Slave::new(directory, config, role.id, own.clone())?);
     let possible = pairs::openable_pairs(&role.pairs);
     let is_alone_in_process = inheritance.is_some();
     if is_alone_in_process {

@@ -72,7 +72,7 @@ pub(super) struct PairTls {
 
 impl PairTls {
     fn is_optional(&self) -> bool {
-        self.in_use.added().allows_no_tls(&self.pair)
+        self.in_use.config().parameters.allows_no_tls(&self.pair)
     }
 }
 

@@ -14,7 +14,7 @@ use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::ring::slot_of;
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::operation::{Act, NamespaceAct};
-use dkc_kv::{Command, Fault, Operation, Operations, Refusal, Reply, Value, Write};
+use dkc_kv::{Command, Operation, Operations, Refusal, Reply, Value, Write};
 use dkc_platform::worker::Workers;
 /// The outcome of one command.
 pub(crate) use dkc_router::Outcome;
@@ -423,12 +423,10 @@ impl<P: Protocol> Service<P> {
             };
             let outcome = self.router.execute(all.on_all_tablets().into_command()).await;
             self.note_write(&flush);
-            match outcome {
-                Ok(Reply::Value(Value::Array(_))) => return Ok(()),
-                _ if lacks_atomic_flush(&outcome) => {}
-                Ok(other) => return Err(RouteError::Refused(format!("unexpected reply: {other:?}"))),
-                Err(error) => return Err(error),
-            }
+            return match outcome? {
+                Reply::Value(Value::Array(_)) => Ok(()),
+                other => Err(RouteError::Refused(format!("unexpected reply: {other:?}"))),
+            };
         }
         let outcomes = self.router.execute_on_each_tablet(flush.clone()).await.map_err(partly_done);
         self.note_write(&flush);
@@ -452,16 +450,6 @@ impl<P: Protocol> Service<P> {
 
 pub(crate) fn flush_operation() -> Operation {
     Operation { key: Default::default(), act: Act::Namespace(NamespaceAct::Flush) }
-}
-
-/// Returns whether a transaction with a flush has had no effect, because of old servers or held formats.
-pub(crate) fn lacks_atomic_flush(outcome: &Outcome) -> bool {
-    match outcome {
-        Err(RouteError::Refused(reason)) => {
-            matches!(Refusal::of(reason), Refusal::NoAtomicFlush | Refusal::NotEverywhere)
-        }
-        outcome => matches!(outcome, Ok(Reply::Value(Value::Fault(Fault::CrossSlot)))),
-    }
 }
 
 /// Turns a definite error into an unknown outcome, because other keys or tablets may have been written.

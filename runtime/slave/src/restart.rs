@@ -133,7 +133,7 @@ pub(super) async fn prepare(slave: &Slave) -> Result<SavedSlave, RestartProgress
     }
     Ok(SavedSlave {
         program: std::env::current_exe().map_err(failed)?,
-        config: slave.in_use.file().to_yaml(),
+        config: slave.in_use.config().to_yaml(),
         failure: None,
         listeners,
         pairs: Vec::new(),

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::config::{NodeConfig, NodeFile, Pair, Protocol, layout};
+use dkc_cluster::config::{NodeConfig, Pair, Protocol, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus, SlaveStatus};
 use dkc_platform::{durable_file, fatal};
 use dkc_server::StartError;
@@ -80,7 +80,7 @@ pub fn unwritable(path: &Path) -> impl FnOnce(std::io::Error) -> Failure {
     }
 }
 
-pub fn write_config(directory: &Path, file: &NodeFile) -> Result<(), Failure> {
+pub fn write_config(directory: &Path, file: &NodeConfig) -> Result<(), Failure> {
     let (path, text) =
         (directory.join(layout::CONFIG), format!("# Rewritten at every start.\n{}", file.to_yaml()));
     durable_file::replace(&path, text.as_bytes(), CONFIG_MODE).map_err(unwritable(&path))

@@ -11,8 +11,8 @@ use dkc_base::ids::{ClusterId, MemberNo, NodeAddress, NodeId, NodeUuid, SlaveId}
 use dkc_base::ordering::Gather;
 use dkc_cluster::certificate::{CertificateRole, Validity, holder_uri};
 use dkc_cluster::config::{
-    AddedParameters, NODE_CONFIG_VERSION, NodeConfig, NodeFile, Pair, Parameters, Role, ServerEntry,
-    ServerRole, Setting, SlaveRole, layout,
+    NODE_CONFIG_VERSION, NodeConfig, Pair, Parameters, Role, ServerEntry, ServerRole, Setting, SlaveRole,
+    layout,
 };
 use dkc_net::certificates::params::{leaf_params, params};
 use dkc_platform::clock;
@@ -49,32 +49,31 @@ fn free_address(previous: Option<&NodeAddress>) -> Result<NodeAddress, Failure> 
 
 /// Returns the parameters with the `chosen` values, and with the limits of a new cluster. A directory of an
 /// earlier start gets those limits too, because `serve` keeps no parameters between starts.
-pub fn parameters(mut chosen: serde_yaml::Mapping) -> Result<(Parameters, AddedParameters), Failure> {
+pub fn parameters(mut chosen: serde_yaml::Mapping) -> Result<Parameters, Failure> {
     let bad = |error: serde_yaml::Error| invalid(format!("--parameter: {error}"));
-    let mut overrides: BTreeMap<String, Setting> =
-        serde_yaml::from_value(chosen.clone().into()).map_err(bad)?;
+    let overrides: BTreeMap<String, Setting> = serde_yaml::from_value(chosen.clone().into()).map_err(bad)?;
     for (name, value) in Parameters::initial_limits(&overrides) {
         chosen.insert(name.into(), serde_yaml::to_value(value).map_err(bad)?);
     }
-    let parameters: Parameters = serde_yaml::from_value(chosen.into()).map_err(bad)?;
+    let mut parameters: Parameters = serde_yaml::from_value(chosen.into()).map_err(bad)?;
     // A limit that was chosen also applies to memcached, even if it equals the limit of a new cluster.
-    let of_memcached = AddedParameters::default().memcached_value_max_bytes(&parameters) as u64;
-    if overrides.contains_key("value_max_bytes") && of_memcached < parameters.value_max_bytes {
-        let limit = Setting::Number(parameters.value_max_bytes);
-        overrides.entry(AddedParameters::MEMCACHED_VALUE_MAX.to_owned()).or_insert(limit);
+    if overrides.contains_key("value_max_bytes")
+        && !overrides.contains_key(Parameters::MEMCACHED_VALUE_MAX)
+        && (parameters.memcached_value_max_bytes() as u64) < parameters.value_max_bytes
+    {
+        parameters.memcached_value_max_bytes = parameters.value_max_bytes;
     }
-    Ok((parameters, AddedParameters::in_overrides(&overrides)))
+    dkc_node::config::check_hold(&parameters)?;
+    Ok(parameters)
 }
 
-/// Removes the added parameters from the file of a server that has started. The `serve` of an earlier release
+/// Removes the newer settings from the file of a server that has started. The `serve` of the previous release
 /// takes the identity from this file, and would refuse them after a rollback.
-pub fn remove_added_parameters(directory: &Path) -> Result<(), Failure> {
-    let file = dkc_node::config::read_file(directory)?;
-    if file.added == AddedParameters::default() {
-        Ok(())
-    } else {
-        write_config(directory, &file.config.into())
-    }
+pub fn keep_readable_for_rollback(directory: &Path) -> Result<(), Failure> {
+    let present = dkc_node::config::read(directory)?;
+    let readable = present.in_words_of(dkc_cluster::config::Vocabulary::PREVIOUS).map_err(invalid)?;
+    let readable: NodeConfig = serde_yaml::from_value(readable).map_err(invalid)?;
+    if readable == present { Ok(()) } else { write_config(directory, &readable) }
 }
 
 /// Returns the server's configuration. It keeps the identity of an earlier start in this directory.
@@ -120,7 +119,7 @@ pub fn slave_config(server: &NodeConfig, pairs: Vec<Pair>) -> NodeConfig {
 }
 
 /// Writes the directories of the nodes, and leaves their data as it is.
-pub fn write(nodes: [(&Path, &NodeConfig); 2], added: &AddedParameters) -> Result<(), Failure> {
+pub fn write(nodes: [(&Path, &NodeConfig); 2]) -> Result<(), Failure> {
     let no_certificate = |error| invalid(format!("cannot create a certificate: {error}"));
     let validity = Validity::days(clock::certificate_now_s(), CERTIFICATE_DAYS);
     let (mut authority, key) =
@@ -146,7 +145,7 @@ pub fn write(nodes: [(&Path, &NodeConfig); 2], added: &AddedParameters) -> Resul
             durable_file::replace(&path, text.as_bytes(), PRIVATE_MODE).map_err(unwritable(&path))?;
         }
         // The configuration comes first, because the next start takes the identity from it.
-        write_config(directory, &NodeFile { config: config.clone(), added: added.clone() })?;
+        write_config(directory, config)?;
         initialise(directory, config.node_uuid)?;
     }
     Ok(())
@@ -159,9 +158,9 @@ mod tests {
     #[test]
     fn redis_gets_64_mib_and_memcached_1_mib_unless_a_limit_is_chosen() {
         let limits_mib = |chosen: &str| {
-            let (all, added) = parameters(serde_yaml::from_str(chosen).unwrap()).ok()?;
+            let all = parameters(serde_yaml::from_str(chosen).unwrap()).ok()?;
             all.check().ok()?;
-            Some((all.value_max_bytes >> 20, added.memcached_value_max_bytes(&all) >> 20))
+            Some((all.value_max_bytes >> 20, all.memcached_value_max_bytes() >> 20))
         };
         assert_eq!(limits_mib("{}"), Some((64, 1)));
         assert_eq!(limits_mib("{log_segment_bytes: 8MiB}"), Some((1, 1)));

@@ -144,7 +144,7 @@ fn all_parameters(given: &[String], conf: &RedisConf) -> Result<Vec<String>, Fai
     Ok(all)
 }
 
-fn parse_parameters(given: &[String]) -> Result<(Parameters, dkc_cluster::config::AddedParameters), Failure> {
+fn parse_parameters(given: &[String]) -> Result<Parameters, Failure> {
     let given = given.iter().map(|text| {
         text.split_once('=').ok_or_else(|| invalid(format!("--parameter {text}: expected NAME=VALUE")))
     });
@@ -205,7 +205,8 @@ fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), 
     let pairs = pairs(arguments, conf)?;
     // A later value replaces an earlier one.
     let settings = [fitted_parameters()?, all_parameters(&arguments.parameter, conf)?].concat();
-    let (parameters, added) = parse_parameters(&settings)?;
+    let parameters = parse_parameters(&settings)?;
+    let worker_threads = parameters.worker_threads();
     if is_in_image() {
         let file = Path::new(arguments.redis_server.first().map_or("", String::as_str));
         check_mounts(Path::new("/"), &[root, file]).map_err(invalid)?;
@@ -236,13 +237,13 @@ fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), 
     let data = RedisData::find(find, (root, &server_dir), parameters.value_max_bytes as usize)?;
     let server = one_node::server_config(&server_dir, parameters)?;
     let slave = one_node::slave_config(&server, pairs);
-    one_node::write([(&server_dir, &server), (&slave_dir, &slave)], &added)?;
+    one_node::write([(&server_dir, &server), (&slave_dir, &slave)])?;
     logging::begin(&server.parameters);
     let role = server.role.clone();
     signals.defer();
     run_on_threads(
         &role,
-        added.worker_threads(),
+        worker_threads,
         run_nodes(root, &signals, data, (server_dir, server), (slave_dir, slave)),
     )?
 }
@@ -269,7 +270,7 @@ async fn run_nodes(
         Some(_) => {}
         None => return server_node.stop().await,
     }
-    one_node::remove_added_parameters(&root.join(SERVER_DIR))?;
+    one_node::keep_readable_for_rollback(&root.join(SERVER_DIR))?;
     if let Some(data) = data {
         let (directory, namespace) = (root.join(SERVER_DIR), REDIS_NAMESPACE.parse().map_err(invalid)?);
         let loading = tokio::task::spawn_blocking(move || data.load(&directory, &namespace));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::certificate::LEAF_DAYS;
-use dkc_cluster::config::{NodeConfig, NodeFile, Protocol, Role, THREADS_MAX, layout};
+use dkc_cluster::config::{NodeConfig, Protocol, Role, THREADS_MAX, layout};
 use dkc_node::directory_lock::DirectoryLock;
 use dkc_node::slave_error::SlaveError;
 use dkc_node::{config, logging};
@@ -84,14 +84,14 @@ fn run(arguments: &SidecarArguments) -> Result<(), Failure> {
     let wanted =
         WantedPair { listen: None, protocol: Protocol::Redis, namespace: arguments.namespace.clone() };
     join(&directory, &arguments.token_file, &wanted)?;
-    let NodeFile { mut config, added } = config::read_file(&directory)?;
+    let mut config = config::read(&directory)?;
     let Role::Slave(role) = &mut config.role else {
         return Err(StartError::from(SlaveError::NotASlave).into());
     };
     let joined_for = role.pairs.first().map(|pair| pair.namespace.clone());
     role.pairs = pairs(&wanted.namespace.or(joined_for).unwrap_or_default())?;
     let config = NodeConfig::parse(&config.to_yaml(), layout::CONFIG).map_err(invalid)?;
-    node::write_config(&directory, &NodeFile { config: config.clone(), added })?;
+    node::write_config(&directory, &config)?;
     // The file is left over if the previous process was stopped.
     let _ = fs::remove_file(directory.join(DRAINING));
     logging::begin(&config.parameters);

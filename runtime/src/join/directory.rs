@@ -12,7 +12,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use dkc_cluster::certificate::shown;
-use dkc_cluster::config::{AddedParameters, NodeConfig, NodeFile, layout};
+use dkc_cluster::config::{NodeConfig, layout};
 use dkc_net::{Identity, NodeRole, Tls};
 use dkc_node::directory_lock::DirectoryLock;
 use dkc_platform::durable_file::{self, PRIVATE_MODE, PUBLIC_MODE};
@@ -43,9 +43,8 @@ pub async fn join_directory(directory: &Path, token: &Path, wanted: &WantedPair)
     let key_path = staging.join(KEY_FILE);
     let key = StagedKey::at(&key_path)?;
     let enrolled = enrol_somewhere(&token, &key).await?;
-    let added = AddedParameters::in_enrolment(&enrolled.enrolment.parameters);
     let slave = NewSlave::of(&token, &key, enrolled, wanted)?;
-    write(&staging, &slave, added)?;
+    write(&staging, &slave)?;
     remove(&key_path)?;
     rename_into_place(&staging, directory)?;
     Ok(true)
@@ -73,13 +72,12 @@ fn make_directory(path: &Path) -> Result<(), JoinError> {
 
 /// Writes all files of a node except the link to the executable. Fails if the certificate, key and
 /// configuration do not match.
-fn write(directory: &Path, slave: &NewSlave, added: AddedParameters) -> Result<(), JoinError> {
+fn write(directory: &Path, slave: &NewSlave) -> Result<(), JoinError> {
     let config = &slave.config;
     for name in [layout::TLS_DIR, layout::RUN_DIR, layout::LOG_DIR] {
         make_directory(&directory.join(name))?;
     }
-    let file = NodeFile { config: config.clone(), added };
-    let text = format!("# Written by dkcd slave --join.\n{}", file.to_yaml());
+    let text = format!("# Written by dkcd slave --join.\n{}", config.to_yaml());
     let files: [(&str, &str, u32); 5] = [
         (layout::NODE_MARKER, &format!("{}\n", config.node_uuid), CONFIG_MODE),
         (layout::TLS_CERT, &slave.node_pem, PRIVATE_MODE),

@@ -13,7 +13,6 @@ use dkc_cluster::ring::upstream_marks::is_mark;
 use dkc_kv::kind::WriteKind;
 use dkc_kv::layout::Serving;
 use dkc_kv::number::{CounterError, CounterUpdate};
-use dkc_kv::operation::Act;
 use dkc_kv::operation::transaction::{RESTART, TransactionStep};
 use dkc_kv::standby::Mode;
 use dkc_kv::{
@@ -23,6 +22,7 @@ use dkc_kv::{
 
 use crate::budget::{ENTRY_FULL_BYTES, Meter, UNBUDGETED_ANSWERS_MAX_BYTES};
 use crate::head::{Head, garbage_row, slot_of_row};
+use crate::migrate::OldRule;
 use crate::overlay::Overlay;
 use crate::rows::{
     KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW, capability_row,
@@ -168,7 +168,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     pub fn must_defer(&self, item: &Item) -> bool {
         self.is_full()
             || self.tablet.transactions.is_blocked_by_lock(&item.write)
-            || (self.tablet.has_large_elements() && self.tablet.sessions.lacks_room_for(item))
+            || (!self.tablet.replays(OldRule::SmallStoredReplies)
+                && self.tablet.sessions.lacks_room_for(item))
     }
 
     /// Stores the outcome of an applied item in its session.
@@ -177,7 +178,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         // copy.
         let is_read =
             || matches!(&item.write, Write::Operations(all) if !all.is_write() && all.step().is_none());
-        let (needs_row, has_rows) = (is_large(outcome) && !is_read(), self.tablet.has_large_elements());
+        let (needs_row, has_rows) =
+            (is_large(outcome) && !is_read(), !self.tablet.replays(OldRule::SmallStoredReplies));
         self.tablet.sessions.keep(item, outcome, needs_row && has_rows);
         if needs_row && !has_rows {
             self.tablet.sessions.keep_unstored(item, outcome);
@@ -203,14 +205,9 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             self.tablet.links = links;
             return outcome;
         }
-        let writes_before = self.changes.writes();
         let outcome = self.write(&item.write)?.map_or(Outcome::Unknown, Outcome::Reply);
         if item.session != 0 {
             self.keep_outcome(item, &outcome);
-            if !self.tablet.has_large_elements() && is_large(&outcome) {
-                self.tablet.has_missed_large_data |=
-                    self.changes.writes() > writes_before && changes_data(&item.write);
-            }
         }
         Ok(outcome)
     }
@@ -225,7 +222,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             WriteKind::Layout(packed) => self.change_layout(packed)?.to_reply(),
             WriteKind::Standby(standby) => return self.standby(standby).map(Some),
             _ if write.key().is_some_and(|key| key.bytes.len() > KEY_MAX_BYTES) => Reply::TooLarge,
-            WriteKind::LoadTable { table, .. } if self.tablet.has_large_elements() => {
+            WriteKind::LoadTable { table, .. } if !self.tablet.replays(OldRule::NoTables) => {
                 self.load_table(write.namespace(), table)?
             }
             WriteKind::Operations(all) | WriteKind::LoadTable { instead: all, .. } => {
@@ -525,7 +522,6 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             self.add_garbage(&key_row, head);
         }
         if head.has_entry_rows() {
-            self.tablet.has_entry_rows = true;
             // A rename or a copy may move an unconverted collection to a key that the conversion to trees has
             // already passed. The conversion then goes back to that key.
             if self.tablet.convert_from.as_ref().is_some_and(|from| key_row.row < *from) {
@@ -716,15 +712,6 @@ impl Tablet {
     pub(crate) fn raise_versions(&mut self, at_least: u64) {
         self.state.version = self.state.version.max(at_least);
         self.absent_watches.start_at(self.state.version);
-    }
-}
-
-/// Whether the write is more than a read that goes through the log.
-fn changes_data(write: &Write) -> bool {
-    match write {
-        Write::Operations(all) => all.has(Act::changes_data),
-        Write::Effects(effects) => !effects.operations.all.is_empty(),
-        _ => true,
     }
 }
 

@@ -22,7 +22,7 @@ use bytes::{Bytes, BytesMut};
 use dkc_kv::codec::{BadBytes, PutFields, Reader};
 use dkc_kv::{Capability, Key, Write, codec};
 
-use crate::{Batch, Item, Need, Outcome};
+use crate::{Batch, Item, Outcome};
 
 /// The maximum size of a log entry, unless a single write is larger. It keeps a follower's append short.
 pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -40,10 +40,9 @@ const ITEM_MIN_BYTES: usize = 4;
 /// The typical size of an item without its key and value, used to reserve capacity.
 const ITEM_TYPICAL_BYTES: usize = 64;
 
-/// A way of storing data that a tablet starts to use at an entry of its log. Each includes the earlier ones.
+/// A way of storing data that an entry of an old log starts. Each includes the earlier ones.
 ///
-/// The number is the format byte of that entry, so a release that does not know the layout stops there
-/// instead of diverging. Format 3 is taken by the entry that splits a tablet.
+/// The number is the format byte of that entry. Format 3 is taken by the entry that splits a tablet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
     /// Collections are trees (state format 7).
@@ -72,11 +71,9 @@ impl Layout {
 pub struct EntryTerms {
     /// The maximum size of a value that the entry's writes may produce.
     pub value_max_bytes: usize,
-    /// Whether a command that needs too much memory is rolled back. Releases before wire version 10 carry out
-    /// such a command, so a leader sets this only when it knows of no server with such a release.
+    /// Whether a command that needs too much memory is rolled back. Only old entries lack a budget.
     pub has_budget: bool,
-    /// The tablet uses this layout from this entry on. A leader sets it only when it knows that all replicas
-    /// can read the layout.
+    /// The tablet uses this layout from this entry on. Only old entries start one.
     pub starts: Option<Layout>,
 }
 
@@ -136,9 +133,9 @@ impl Batch {
         Layout::newest(|layout| bytes.first() == Some(&(layout as u8)))
     }
 
-    /// Encodes an entry that starts a capability. A release without it stops there instead of diverging.
-    pub(crate) fn encode_starting(&self, capability: Capability) -> Bytes {
-        self.encode_as(capability.state_format() as u8)
+    /// Encodes the empty batch that starts [`Capability::BASELINE`].
+    pub fn encode_start(now_ms: u64) -> Bytes {
+        Batch { now_ms, ..Batch::default() }.encode_as(Capability::BASELINE.state_format() as u8)
     }
 
     /// Encodes an empty batch, after which the tablet [sets its clock back](crate::Tablet::set_clock_back).
@@ -151,10 +148,10 @@ impl Batch {
         bytes.first() == Some(&FORMAT_SETTING_CLOCK_BACK)
     }
 
-    /// Returns the capability that an encoded entry starts, if it is newer than release 0.3.0.
+    /// Returns the capability that an encoded entry starts.
     pub fn starts_capability(bytes: &[u8]) -> Option<Capability> {
         if Batch::sets_clock_back(bytes) {
-            return Some(Need::CLOCK_SET_BACK.capability);
+            return Some(Capability::ConditionalDeletes);
         }
         let format = u32::from(*bytes.first()?);
         Capability::ALL

@@ -63,7 +63,6 @@ pub mod across;
 mod apply;
 pub mod batch;
 mod budget;
-mod capabilities;
 mod clock;
 mod cursors;
 pub mod data_rows;
@@ -73,6 +72,7 @@ pub mod eviction;
 mod expiry_census;
 mod head;
 mod links;
+mod migrate;
 mod open_drafts;
 mod operations;
 mod overlay;
@@ -106,18 +106,17 @@ use apply::ApplyContext;
 pub use batch::{EntryTerms, Layout};
 pub use budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, WORK_MAX_BYTES, answer_max_bytes, double_answer_max_bytes};
 use bytes::Bytes;
-pub use capabilities::{Need, refusal_before_large_elements};
 pub use clock::CLOCK_AHEAD_MAX_MS;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;
 use dkc_kv::codec::{BadBytes, unpack};
 use dkc_kv::events::KeyEvents;
-use dkc_kv::operation::{Act, Content, KeyAct};
 use dkc_kv::standby::{Mode, StandbyState};
 use dkc_kv::{Capability, Key, Read, Reply, Write};
 use erased_rows::{AnyRows, RowError, with_any_rows};
 pub use links::Links;
+use migrate::OldRule;
 pub use operations::abort_text;
 pub use operations::feed::{Capture, Captured, CapturedChanges, CapturedWriter, has_feed_changes};
 pub use operations::feed::{ListedValue, NamespaceRead, NamespaceReply};
@@ -125,8 +124,8 @@ pub use own_rows::{OwnRows, is_own, slot_in};
 use recount::Recount;
 pub use removal::{EXPIRE_PER_BATCH_MAX, SWEEP_PER_BATCH_MAX};
 use rows::{
-    CONVERSION_ROW, FEATURE_ROW, KIND_ELEMENT, KIND_SESSION, KIND_SYSTEM, NamespaceState, RANGE_ROW,
-    RECOUNT_ROW, STANDBY_ROW, STATE_ROW, SWEEP_ROW, State,
+    CONVERSION_ROW, FEATURE_ROW, KIND_SESSION, KIND_SYSTEM, NamespaceState, RANGE_ROW, RECOUNT_ROW,
+    STANDBY_ROW, STATE_ROW, SWEEP_ROW, State,
 };
 use sessions::Sessions;
 pub use sessions::{
@@ -235,19 +234,8 @@ pub struct Tablet {
     starts: Option<Layout>,
     /// See [`Tablet::start_with_next_batch`].
     starts_capability: Option<Capability>,
-    /// A hint for the leader that an applied write would have used `Capability::LargeElements`. No row
-    /// depends on it, so replicas may differ in it.
-    has_missed_large_data: bool,
     /// The data row at which the conversion of collections to trees continues.
     convert_from: Option<Vec<u8>>,
-    /// A hint for the leader that some collection still has a row for each entry, so that the tablet should
-    /// start to use trees. No row depends on the hint, so replicas may differ in it.
-    has_entry_rows: bool,
-    /// A hint for the leader that a command has changed a part of a large string, so that the tablet should
-    /// start to use paged strings. No row depends on the hint, so replicas may differ in it.
-    has_edited_large_string: bool,
-    /// The same kind of hint for [`Need::RENEWED_STRING`].
-    has_renewed_large_string: bool,
     slots: RangeInclusive<SlotId>,
     /// The minimum epoch of a request that has no key, such as a flush or a scan. A split raises it.
     since_epoch: u32,
@@ -304,11 +292,7 @@ impl Tablet {
             has_budget: true,
             starts: None,
             starts_capability: None,
-            has_missed_large_data: false,
             convert_from: None,
-            has_entry_rows: false,
-            has_edited_large_string: false,
-            has_renewed_large_string: false,
             slots,
             since_epoch: 0,
             is_split: false,
@@ -344,43 +328,17 @@ impl Tablet {
         let own = tablet.own(rows);
         tablet.expiry_not_before_ms = tablet.removal.first_expiry_ms(&own)?;
         tablet.has_garbage = tablet.removal.has_garbage(&own)?;
-        if !tablet.uses_trees() {
-            own.scan_range(&[KIND_ELEMENT], &[KIND_ELEMENT + 1], &mut |_, _| {
-                tablet.has_entry_rows = true;
-                false
-            })?;
-        }
         Ok(tablet)
     }
 
     /// Whether new collections are stored as trees.
     pub fn uses_trees(&self) -> bool {
-        self.capability >= Capability::Trees
+        !self.replays(OldRule::RowPerElement)
     }
 
-    /// Whether a large string is divided into pages when a part of it is changed.
-    pub fn uses_paged_strings(&self) -> bool {
-        self.capability >= Capability::PagedStrings
-    }
-
-    /// Whether the leader should start this storage layout with this batch, provided that all replicas can
-    /// read it. The caller checks that. A tablet that has no use for a layout never starts it, so that it
-    /// stays readable for earlier releases.
-    pub fn needs(&self, layout: Layout, batch: &Batch) -> bool {
-        let writes_collection = |item: &Item| match &item.write {
-            Write::Operations(operations) => operations.has(|act| match act {
-                Act::Key(KeyAct::Restore { content, .. }) => !matches!(content, Content::String(_)),
-                _ => act.changes_data() && act.is_for_collection(),
-            }),
-            _ => false,
-        };
-        let has_use = || match layout {
-            Layout::Trees => self.has_entry_rows || batch.items.iter().any(writes_collection),
-            Layout::PagedStrings => self.has_edited_large_string,
-        };
-        // The leader evaluates a batch with the current layout, and replicas must apply it with the same one.
-        // So a batch that needs an evaluation never starts a layout.
-        self.capability < layout.capability() && has_use() && !batch.items.iter().any(Item::needs_evaluation)
+    /// Makes the next batch start a capability.
+    pub fn start_with_next_batch(&mut self, capability: Capability) {
+        self.starts_capability = Some(capability);
     }
 
     /// Whether commands have a memory budget and are rolled back when they fail. A command that fails halfway
@@ -686,7 +644,7 @@ impl Tablet {
     }
 
     fn events(&self, namespace: &Namespace) -> KeyEvents {
-        if self.capability < Capability::Settings || self.moved(namespace).is_some() {
+        if self.replays(OldRule::NoKeyEvents) || self.moved(namespace).is_some() {
             return KeyEvents::default();
         }
         self.namespaces.get(namespace).map(|state| state.events).unwrap_or_default()

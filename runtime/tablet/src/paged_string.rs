@@ -18,11 +18,12 @@ use dkc_kv::Key;
 use dkc_kv::change::Attributes;
 use dkc_kv::codec::BadBytes;
 
+use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::{CollectionKind, Head, element_prefix, marks, slot_of_row};
+use crate::migrate::OldRule;
 use crate::rows::{RecordHeader, encode_record};
 use crate::view::{KeyRow, View};
-use crate::{Need, Rows};
 
 pub const PAGE_BYTES: usize = 4096;
 /// An edited string up to this length stays in one row.
@@ -197,12 +198,11 @@ impl<R: Rows> ApplyContext<'_, R> {
         let mut has_changes = key_row.present().is_none_or(|present| present.value_bytes() < length);
         let draft = if let Some(old) = key_row.any_head() {
             StringDraft::Paged(Pages::new(&key_row, old), head_of(old.incarnation, length))
-        } else if is_large && self.tablet.uses_paged_strings() {
+        } else if is_large && !self.tablet.replays(OldRule::UnpagedStrings) {
             let head = head_of(header.version, length);
             has_changes = true;
             StringDraft::Paged(self.write_string_pages(&key_row, &head, value), head)
         } else {
-            self.tablet.has_edited_large_string |= is_large;
             let mut padded = Vec::with_capacity(length as usize);
             padded.extend_from_slice(value);
             padded.resize(length as usize, 0);
@@ -222,13 +222,14 @@ impl<R: Rows> ApplyContext<'_, R> {
     pub fn rewrite_expiry(&mut self, key_row: KeyRow, header: &RecordHeader, value: &[u8]) {
         let is_renewed = key_row.live().is_some_and(|record| record.expires_at_ms.is_some())
             && header.expires_at_ms.is_some_and(|at_ms| at_ms > self.tablet.clock_ms());
-        if is_renewed && key_row.any_head().is_none() && value.len() > RENEWED_ROW_MAX_BYTES {
-            if self.tablet.meets(Need::RENEWED_STRING) {
-                let head = head_of(header.version, value.len() as u64);
-                self.write_string_pages(&key_row, &head, value);
-                return self.put_head(key_row, header, &head);
-            }
-            self.tablet.has_renewed_large_string = true;
+        if is_renewed
+            && key_row.any_head().is_none()
+            && value.len() > RENEWED_ROW_MAX_BYTES
+            && !self.tablet.replays(OldRule::RenewalRewritesValue)
+        {
+            let head = head_of(header.version, value.len() as u64);
+            self.write_string_pages(&key_row, &head, value);
+            return self.put_head(key_row, header, &head);
         }
         self.rewrite_header(key_row, header, value);
     }

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dkc_cluster::ring::upstream_marks::is_mark;
-use dkc_kv::Capability;
 use dkc_kv::codec::BadBytes;
 
 use crate::apply::ApplyContext;
 use crate::head::{Head, due_ms, garbage_row, slot_of_row};
 use crate::links::Links;
+use crate::migrate::OldRule;
 use crate::row_queue::RowQueue;
 use crate::rows::{
     KIND_DATA, KIND_ELEMENT, KIND_EXPIRY, KIND_GARBAGE, SWEEP_ROW, encode_sweep, expiry_row, is_head,
@@ -127,7 +127,7 @@ pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
     }
     for (expiry_row, data_row) in expired {
         let (name, key) = split_data_row(&data_row)?;
-        let may_have_events = context.tablet.capability >= Capability::Settings;
+        let may_have_events = !context.tablet.replays(OldRule::NoKeyEvents);
         match context
             .tablet
             .namespaces

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dkc_cluster::ring::ALL_SLOTS;
-use dkc_kv::{Command, Reply, VALUE_MAX_BYTES_DEFAULT, Write};
+use dkc_kv::{Capability, Command, Reply, VALUE_MAX_BYTES_DEFAULT, Write};
 
 use crate::rows::write_changes;
-use crate::{Batch, EntryTerms, Item, Layout, Outcome, Tablet};
+use crate::{Batch, Item, Outcome, Tablet};
 
 /// The initial time: a day in 2025, so that small absolute times are in the past.
 pub const BEGAN_MS: u64 = 1_763_000_000_000;
@@ -27,12 +27,8 @@ impl Replica {
         Replica { tablet: open(&rows), rows }
     }
 
-    fn apply(&mut self, batch: &Batch, starts: Option<Layout>) -> Vec<Outcome> {
-        self.tablet.set_terms(EntryTerms {
-            value_max_bytes: VALUE_MAX_BYTES_DEFAULT,
-            has_budget: true,
-            starts,
-        });
+    fn apply(&mut self, batch: &Batch) -> Vec<Outcome> {
+        self.tablet.start_with_next_batch(Capability::BASELINE);
         let (outcomes, changes) = self.tablet.apply(&self.rows, batch).expect("rows that were written here");
         write_changes(&mut self.rows, changes);
         outcomes
@@ -91,16 +87,9 @@ impl Replicas {
         }
     }
 
-    /// The first replica is the leader, which decides when a layout or capability starts.
     fn apply(&mut self, batch: &Batch) -> Vec<Outcome> {
-        if let Some(need) = self.one.tablet.needs_before(batch).pop() {
-            for replica in [&mut self.one, &mut self.other] {
-                replica.tablet.start_with_next_batch(need.capability);
-            }
-        }
-        let starts = Layout::newest(|layout| self.one.tablet.needs(layout, batch));
-        let outcomes = self.one.apply(batch, starts);
-        assert_eq!(outcomes, self.other.apply(batch, starts), "{batch:?}");
+        let outcomes = self.one.apply(batch);
+        assert_eq!(outcomes, self.other.apply(batch), "{batch:?}");
         outcomes
     }
 

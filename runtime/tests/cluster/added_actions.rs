@@ -1,15 +1,14 @@
-//! Tests the wire version and the state format of the actions that release 0.4.0 lacks.
+//! Tests conditional deletes, and their form in a stored log.
 //!
 //! `KEEP=conditional-deletes-13 cargo test -p dkcd --test cluster -- --ignored keeps_a_log_with` created
 //! `tests/formats/conditional-deletes-13`. Its server was killed, so the actions are still in its log.
 
 use dkc_base::ids::{ClusterId, NodeUuid};
-use dkc_kv::{Capability, NOT_EVERYWHERE};
+use dkc_kv::Capability;
 use uuid::Uuid;
 
 use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of, split};
-use crate::lab::{Lab, Server, wait_for};
-use crate::rolling_upgrade::start_with_wire;
+use crate::lab::Lab;
 use crate::scripts::redis;
 use crate::slave::Application;
 
@@ -72,54 +71,22 @@ fn the_fixture_has_the_results_of_its_added_actions() {
 }
 
 #[test]
-fn a_script_starts_the_format_in_a_tablet_that_has_the_previous_one() {
-    let lab = Lab::bootstrapped(1, 1, |_| {});
+fn stream_entries_are_acknowledged_and_deleted_in_a_script_and_across_slots() {
+    let lab = Lab::bootstrapped(2, 4, |_| {});
     lab.wait_for_leaders();
     let (_slave, mut application) = redis(&lab);
     fill(&mut application);
-    application.check(&format!("RPUSH jobs {}\r\n", "j".repeat(2000)), ":1\r\n");
-    assert_eq!(formats_of(&lab.servers[0]).state, Capability::LargeElements.state_format());
-    application.check(SCRIPT, DELETED);
-    assert_eq!(formats_of(&lab.servers[0]).state, CAPABILITY.state_format());
-}
-
-#[test]
-fn added_actions_change_nothing_until_the_last_server_is_upgraded() {
-    // With two servers, every leader has connected to the other one and knows its version.
-    let mut lab = Lab::new(2, 4, |_| {});
-    start_with_wire(&mut lab.servers[1], CAPABILITY.wire_version() - 1);
-    lab.servers[0].start();
-    lab.servers.iter().for_each(Server::wait_until_responsive);
-    lab.found();
-    lab.wait_for_leaders();
-    let (_slave, mut application) = redis(&lab);
-    fill(&mut application);
-    for refusal in [application.line(PLAIN), application.line(SCRIPT), delete_across_slots(&mut application)]
-    {
-        assert!(refusal.contains(NOT_EVERYWHERE), "{refusal}");
-    }
-    application.check("XLEN s\r\nEXISTS n\r\n", ":4\r\n:0\r\n");
-    assert!(lab.servers.iter().all(|server| formats_of(server).state < CAPABILITY.state_format()));
-
-    lab.servers[1].stop();
-    lab.servers[1].start();
-    lab.wait_for_leaders();
-    let unused = "EVAL \"return redis.call('xackdel', 's', 'g', 'ids', 1, '9-1')[1]\" 1 s\r\n";
-    wait_for("the action is accepted", || application.line(unused).starts_with(":-1"));
     delete_three_entries(&mut application);
-    let has_format = |server: &Server| formats_of(server).state == CAPABILITY.state_format();
-    wait_for("the new format", || lab.servers.iter().all(has_format));
 }
 
 #[test]
-fn a_composed_action_starts_the_format_only_in_a_transaction_across_slots() {
+fn delex_works_alone_in_a_script_and_across_slots() {
     let lab = Lab::bootstrapped(1, 4, |_| {});
     lab.wait_for_leaders();
     let (_slave, mut application) = redis(&lab);
     let script = "EVAL \"return redis.call('delex', 's', 'ifne', 'w')\" 1 s\r\n";
     application.check("SET s v\r\nDELEX s IFEQ w\r\nDELEX s IFEQ v\r\n", "+OK\r\n:0\r\n:1\r\n");
     application.check(&format!("SET s v\r\n{script}SET s v\r\n"), "+OK\r\n:1\r\n+OK\r\n");
-    assert!(formats_of(&lab.servers[0]).state < Capability::LargeElements.state_format());
     application.check("MULTI\r\nINCR n\r\nDELEX s IFEQ v\r\n", "+OK\r\n+QUEUED\r\n+QUEUED\r\n");
     application.check("EXEC\r\nEXISTS s\r\n", "*2\r\n:1\r\n:1\r\n:0\r\n");
     assert_eq!(formats_of(&lab.servers[0]).state, CAPABILITY.state_format());

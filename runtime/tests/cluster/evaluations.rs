@@ -1,17 +1,12 @@
-//! Tests commands and scripts across tablets under contention, and their formats.
+//! Tests commands and scripts across tablets under contention.
 
 use std::collections::BTreeSet;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::Protocol;
 use dkc_cluster::ring::{SLOTS, slot_of};
-use dkc_kv::operation::{Act, NamespaceAct};
-use dkc_kv::{Capability, Command, Fault, Key, Operation, Operations, Reply, Value, Write};
 
-use crate::formats::formats_of;
-use crate::lab::{Lab, Server, wait_for};
-use crate::large_elements::write_in_session;
-use crate::rolling_upgrade::start_with_wire;
+use crate::lab::Lab;
 use crate::slave::Application;
 
 const CLIENTS: usize = 50;
@@ -20,20 +15,10 @@ const TAKE_JOB: &str = "local job = redis.call('LPOP', KEYS[ARGV[1] + 0]) local 
     redis.call('RPUSH', done, job) \
     redis.call('SET', done .. job, redis.call('XADD', done .. 's', '*', 'job', job), 'EX', 999) return job + 0";
 
-/// Returns two servers, of which the second speaks like 0.3.0.
-fn lab_during_upgrade(tablets: u16) -> Lab {
-    let mut lab = Lab::new(2, tablets, |_| {});
-    start_with_wire(&mut lab.servers[1], Capability::LargeElements.wire_version() - 1);
-    lab.servers[0].start();
-    lab.servers.iter().for_each(Server::wait_until_responsive);
-    lab.found();
-    lab.wait_for_leaders();
-    lab
-}
-
 #[test]
-fn commands_span_tablets_after_the_upgrade_and_fifty_clients_share_a_queue() {
-    let mut lab = lab_during_upgrade(2);
+fn commands_span_tablets_and_fifty_clients_share_a_queue() {
+    let lab = Lab::bootstrapped(2, 2, |_| {});
+    lab.wait_for_leaders();
     let (_slave, listen) = lab.slave_of(Protocol::Redis, |all| all.request_deadline_ms = 60_000, None);
     let [queue, done] = [false, true].map(|is_upper| {
         let is_there = |key: &String| {
@@ -45,16 +30,6 @@ fn commands_span_tablets_after_the_upgrade_and_fifty_clients_share_a_queue() {
     let jobs: String = (100..100 + 2 * CLIENTS).map(|job| format!(" {job}")).collect();
     client.check(&format!("RPUSH {queue}{jobs}\r\n"), ":100\r\n");
     let lmove = format!("LMOVE {queue} {done} LEFT RIGHT\r\n");
-    // The outcome of a retry is unknown if its session has not started.
-    wait_for("a definite refusal", || client.line(&lmove).starts_with("-CROSSSLOT"));
-
-    lab.servers[1].stop();
-    lab.servers[1].start();
-    for (first, second) in [(&queue, &done), (&done, &queue)] {
-        wait_for("the upgrade", || client.line(&format!("SINTERCARD 2 {first}x {second}x\r\n")) == ":0\r\n");
-    }
-    let has_format = |server: &Server| formats_of(server).state == Capability::LargeElements.state_format();
-    assert!(!lab.servers.iter().any(has_format), "a rollback stays possible until the first write");
 
     // The two orders of the keys have different coordinators, so their attempts conflict.
     let work = |number: usize| {
@@ -70,7 +45,6 @@ fn commands_span_tablets_after_the_upgrade_and_fifty_clients_share_a_queue() {
         workers.into_iter().flat_map(|worker| worker.join().expect("no errors")).collect()
     });
     assert_eq!(taken, (100..100 + 2 * CLIENTS).collect());
-    wait_for("the new format", || lab.servers.iter().all(has_format));
 
     let aborted = "redis.call('DEL', KEYS[2]) redis.call('GET', 'undeclared')";
     assert!(client.line(&format!("EVAL \"{aborted}\" 2 {queue} {done}\r\n")).starts_with("-CROSSSLOT"));
@@ -79,20 +53,4 @@ fn commands_span_tablets_after_the_upgrade_and_fifty_clients_share_a_queue() {
     let in_order: String = (100..100 + 2 * CLIENTS).map(|job| format!("$3\r\n{job}\r\n")).collect();
     client.check(&format!("LRANGE {done} 0 -1\r\nXLEN {done}s\r\n"), &format!("*100\r\n{in_order}:50\r\n"));
     client.check(&lmove, "$-1\r\n");
-}
-
-#[test]
-fn a_retried_copy_or_flush_gets_a_definite_refusal_during_the_upgrade() {
-    let lab = lab_during_upgrade(1);
-    let key = Key { namespace: Namespace::default(), bytes: "k".into() };
-    let start = Command::Write(Write::Delete { key: key.clone(), version: None });
-    write_in_session(&lab, start, 1, false);
-    let flush = Operation { key: key.bytes.clone(), act: Act::Namespace(NamespaceAct::Flush) };
-    let flush = Operations { watched: Some(Vec::new()), ..Operations::one(Namespace::default(), flush) };
-    let target = Key { bytes: "target".into(), ..key.clone() };
-    let requests = [Operations::copy_to(key, target, false), flush.on_all_tablets()];
-    for (sequence, request) in (2..).zip(requests) {
-        let (_, reply) = write_in_session(&lab, request.into_command(), sequence, true);
-        assert_eq!(reply, Reply::Value(Value::Fault(Fault::CrossSlot)));
-    }
 }

@@ -19,7 +19,7 @@ use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedContent, 
 use dkc_cluster::meta::{MemberChange, NewToken, TOKEN_USES_UNLIMITED};
 use dkc_cluster::token::{SecretHash, TokenId};
 use dkc_cluster::versions::{DiskFormats, STATE_FORMAT_NEWEST};
-use dkc_kv::Recache;
+use dkc_kv::{Capability, Recache};
 use uuid::Uuid;
 
 use crate::lab::{Lab, Server, wait_for};
@@ -205,7 +205,6 @@ fn keeps_a_directory_of_the_current_format_as_a_fixture() {
     crate::enrolment::enrol_a_fleet(&lab);
     write(0..KEYS / 2);
     let child = split(server);
-    wait_for("the state is in tables", || formats_of(server).state == 3);
     assert!(matches!(server.ask(&import_stale("stale")), ControlReply::Imported { .. }));
     write(KEYS / 2..KEYS);
     let (_slave, mut application) = redis(&lab);
@@ -254,9 +253,8 @@ fn a_directory_of_each_earlier_format_starts_and_has_its_data() {
         for (key, value) in (0..KEYS).map(key) {
             assert_eq!(server.get(&key), Some(value), "{name}: {key}");
         }
-        // Collections are converted in the background. A directory without them keeps its format.
-        let state = if formats.state >= 5 { 7 } else { formats.state };
-        wait_for("the collections are converted", || formats_of(server).state >= state);
+        let state = Capability::BASELINE.state_format();
+        wait_for("the leader starts today's format", || formats_of(server).state >= state);
         assert_eq!(formats_of(server), DiskFormats { state, ..formats }, "{name}");
         assert_eq!(server.meta().ring.replicas == 5, formats.meta >= 7, "{name}");
         assert_eq!(server.meta().maintenance.contains(&server.entry.node_uuid), formats.meta >= 10, "{name}");
@@ -272,23 +270,16 @@ fn a_directory_of_each_earlier_format_starts_and_has_its_data() {
         assert!(matches!(server.set("more", "room"), ControlReply::Data(_)));
         assert_eq!(server.get("more").as_deref(), Some("room"));
         assert!(matches!(server.ask(&ControlRequest::STATUS), ControlReply::Status(_)));
-        // The first use of a feature that the previous release lacks raises the format, so that release can
-        // no longer open the directory.
         assert_eq!(server.ask(&import_stale("old")), ControlReply::Imported { kept: vec![] });
-        assert_eq!(formats_of(server).state, state.max(4), "{name}");
         let (_slave, mut application) = redis(&lab);
         application.check("PUBLISH c m\r\n", ":0\r\n");
-        assert_eq!(formats_of(server).state, state.max(5), "{name}");
         application.check("PFADD p a\r\n", ":1\r\n");
-        assert_eq!(formats_of(server).state, state.max(6), "{name}");
         let kept = u8::from(formats.state >= 5);
         application.check("XLEN s\r\n", &format!(":{kept}\r\n"));
         let want = if formats.state >= 6 { "*1\r\n:9000000000\r\n:1\r\n" } else { "*1\r\n:-2\r\n:0\r\n" };
         application.check("HEXPIRETIME h FIELDS 1 f\r\nACL DELUSER shop\r\n", want);
         application.check("SADD members a\r\n", ":1\r\n");
-        assert_eq!(formats_of(server).state, 7, "{name}");
         application.check("XACK s g 1-1\r\n", &format!(":{kept}\r\n"));
-        assert_eq!(formats_of(server).state, 13, "{name}");
     }
 }
 
@@ -324,4 +315,12 @@ fn a_directory_of_a_later_format_is_refused_and_left_unchanged() {
     check(&log.join(segment), &|bytes| bytes[8] = 2, "has log format 2, this program knows 1");
     let (status, _) = lab.servers[0].dkcd(&["check-directory"]);
     assert_eq!(status, 0, "and as it was it is taken");
+}
+
+#[test]
+fn a_new_cluster_has_todays_format_before_its_first_write() {
+    let lab = Lab::bootstrapped(3, 4, |_| {});
+    lab.wait_for_leaders();
+    let has_format = |server: &Server| formats_of(server).state == Capability::BASELINE.state_format();
+    wait_for("the format", || lab.servers.iter().all(has_format));
 }

@@ -8,20 +8,17 @@ use bytes::BytesMut;
 use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
 use dkc_cluster::config::{Parameters, Protocol};
 use dkc_cluster::control::{ControlReply, DataRequest};
-use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Request, WIRE_VERSION_DOUBLE_ANSWERS};
+use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Request};
 use dkc_kv::operation::{Act, End, ListAct, Script};
-use dkc_kv::{Capability, Command, Operation, Operations, Reply, VALUE_MAX_BYTES_LIMIT, Value};
+use dkc_kv::{Command, Operation, Operations, Reply, VALUE_MAX_BYTES_LIMIT, Value};
 use uuid::Uuid;
 
-use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of, split};
+use crate::formats::{ADDRESS, keep, kept, reserve_address, server_of, split};
 use crate::lab::{Lab, Server, wait_for};
 use crate::misbehaving_slaves::{ask, request, try_connect};
-use crate::rolling_upgrade::start_with_wire;
 use crate::scripts::redis;
 use crate::service::purged_index;
 use crate::slave::Application;
-
-const FORMAT: u32 = Capability::LargeElements.state_format();
 
 fn job(end: &str) -> String {
     "j".repeat(70_000) + end
@@ -94,7 +91,6 @@ fn the_fixture_has_its_long_members_and_its_large_reply() {
     lab.start_all();
     lab.wait_for_leaders();
     let server = &lab.servers[0];
-    assert_eq!(formats_of(server).state, FORMAT);
     assert!(is_job(&pop(&lab, true).1, "1"));
     split(server);
     assert_eq!(run(server, &["llen", "queue"]), answer(Value::Integer(1)));
@@ -107,11 +103,6 @@ fn the_fixture_has_its_long_members_and_its_large_reply() {
 fn a_retried_pop_gets_its_large_job_from_the_next_leader_and_after_a_power_cut() {
     let mut lab = Lab::bootstrapped(3, 1, |_| {});
     lab.wait_for_leaders();
-    // The leader starts the format only when it has been connected to every replica.
-    wait_for("the new format", || {
-        run(&lab.servers[0], &["rpush", "other", &job("")]);
-        formats_of(&lab.servers[0]).state == FORMAT
-    });
     assert_eq!(run(&lab.servers[0], &["rpush", "queue", &job("1"), &job("2")]), answer(Value::Integer(2)));
     let (leader, reply) = pop(&lab, false);
     assert!(is_job(&reply, "1"));
@@ -122,24 +113,6 @@ fn a_retried_pop_gets_its_large_job_from_the_next_leader_and_after_a_power_cut()
     lab.wait_for_leaders();
     assert!(is_job(&pop(&lab, true).1, "1"));
     wait_for("one job is left", || run(&lab.servers[0], &["llen", "queue"]) == answer(Value::Integer(1)));
-}
-
-#[test]
-fn a_retried_pop_gets_its_large_job_from_the_next_leader_before_the_new_format() {
-    let mut lab = Lab::new(3, 1, |_| {});
-    for server in &mut lab.servers {
-        start_with_wire(server, Capability::LargeElements.wire_version() - 1);
-    }
-    lab.servers.iter().for_each(Server::wait_until_responsive);
-    lab.found();
-    lab.wait_for_leaders();
-    assert_eq!(run(&lab.servers[0], &["rpush", "queue", &job("1"), &job("2")]), answer(Value::Integer(2)));
-    let (leader, reply) = pop(&lab, false);
-    assert!(is_job(&reply, "1"));
-    lab.servers[leader].kill();
-    let (leader, reply) = pop(&lab, true);
-    assert!(is_job(&reply, "1"));
-    assert!(formats_of(&lab.servers[leader]).state < FORMAT);
 }
 
 #[test]
@@ -189,23 +162,16 @@ fn a_script_reserves_the_largest_job_and_returns_it_twice() {
     let [job, reserved] = [0, 1].map(|attempts| format!("${bytes}\r\n{}\r\n", json_job(attempts, bytes)));
     application.check(&format!("EVAL \"{RESERVE}\" 1 q\r\n"), &format!("*2\r\n{job}{reserved}"));
     application.check("LLEN q\r\nZCARD {q}reserved\r\n", ":0\r\n:1\r\n");
-    let format = Capability::ConditionalDeletes.state_format();
-    wait_for("the new format", || lab.servers.iter().all(|server| formats_of(server).state == format));
 }
 
 #[test]
-fn a_double_answer_is_refused_without_effect_for_an_older_slave_and_survives_a_snapshot() {
+fn a_double_answer_survives_a_snapshot() {
     let mut lab = Lab::bootstrapped(3, 1, with_largest_values);
     lab.wait_for_leaders();
     lab.servers[2].kill();
-    let (mut slave, listen) = lab.slave_of(Protocol::Redis, with_largest_values, None);
-    slave.stop();
-    start_with_wire(&mut slave, WIRE_VERSION_DOUBLE_ANSWERS - 1);
-    wait_for("the slave answers", || slave.try_node_status().is_some());
+    let (_slave, listen) = lab.slave_of(Protocol::Redis, with_largest_values, None);
     let (mut application, bytes) = (Application::connect(&listen), FRAME_MAX_BYTES / 2 + 1);
     push_json_job(&mut application, bytes);
-    let refusal = application.line(&format!("EVAL \"{RESERVE}\" 1 q\r\n"));
-    assert!(refusal.starts_with("-TOOLARGE"), "{refusal}");
 
     let (digest, source) = (dkc_script::digest(RESERVE.as_bytes()), RESERVE.into());
     let script = Script { digest, source, keys: vec!["q".into()], ..Script::default() };
@@ -230,13 +196,8 @@ fn a_double_answer_is_refused_without_effect_for_an_older_slave_and_survives_a_s
 }
 
 #[test]
-fn long_members_change_nothing_until_the_last_server_is_upgraded() {
-    // With two servers, every leader has connected to the other one and knows its version.
-    let mut lab = Lab::new(2, 1, |_| {});
-    start_with_wire(&mut lab.servers[1], Capability::LargeElements.wire_version() - 1);
-    lab.servers[0].start();
-    lab.servers.iter().for_each(Server::wait_until_responsive);
-    lab.found();
+fn a_script_reserves_a_job_as_a_long_member() {
+    let lab = Lab::bootstrapped(2, 1, |_| {});
     lab.wait_for_leaders();
     let (_slave, mut application) = redis(&lab);
     let (job, key) = (job(""), "{a}queue");
@@ -244,36 +205,6 @@ fn long_members_change_nothing_until_the_last_server_is_upgraded() {
     application.check(&format!("*3\r\n$5\r\nRPUSH\r\n$8\r\n{key}\r\n{bulk}"), ":1\r\n");
     let script = "return redis.call('zadd', '{a}reserved', 1, redis.call('lpop', KEYS[1]))";
     let reserve = format!("EVAL \"{script}\" 1 {key}\r\n");
-    for command in [&reserve, &format!("*3\r\n$4\r\nSADD\r\n$1\r\ns\r\n{bulk}")] {
-        let refusal = application.line(command);
-        assert!(refusal.starts_with("-TOOLARGE element is too long"), "{refusal}");
-    }
-    application.check(&format!("LLEN {key}\r\n"), ":1\r\n");
-    assert!(lab.servers.iter().all(|server| formats_of(server).state < FORMAT));
-
-    lab.servers[1].stop();
-    lab.servers[1].start();
-    lab.wait_for_leaders();
-    wait_for("the script reserves the job", || application.line(&reserve).starts_with(":1"));
+    application.check(&reserve, ":1\r\n");
     application.check(&format!("LLEN {key}\r\nZCARD {{a}}reserved\r\n"), ":0\r\n:1\r\n");
-    wait_for("the new format", || lab.servers.iter().all(|server| formats_of(server).state == FORMAT));
-}
-
-#[test]
-fn a_flush_starts_no_format_while_an_older_server_is_down() {
-    let mut lab = Lab::new(3, 2, |_| {});
-    start_with_wire(&mut lab.servers[2], Capability::LargeElements.wire_version() - 1);
-    lab.servers[..2].iter_mut().for_each(Server::start);
-    lab.servers.iter().for_each(Server::wait_until_responsive);
-    lab.found();
-    lab.wait_for_leaders();
-    let (_slave, mut application) = redis(&lab);
-    application.check("SET a 1\r\n", "+OK\r\n");
-    // After a restart, the other servers no longer know the version of the older one.
-    lab.kill_all();
-    lab.servers[..2].iter_mut().for_each(Server::start);
-    lab.wait_for_leaders();
-    wait_for("the flush", || application.line("FLUSHDB\r\n").starts_with("+OK"));
-    application.check("EXISTS a\r\n", ":0\r\n");
-    assert!(lab.servers[..2].iter().all(|server| formats_of(server).state < FORMAT));
 }

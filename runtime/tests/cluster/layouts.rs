@@ -7,17 +7,13 @@ use dkc_cluster::feed::{FeedReply, FeedRequest, Order};
 use dkc_cluster::layout::{LayoutChange, LayoutError, LayoutRecord, LayoutReply, LayoutRequest, Link, Phase};
 use dkc_kv::{Command, Key, Read, Reply};
 
-use crate::formats::formats_of;
 use crate::lab::{Lab, Server, wait_for};
 use crate::redis_client::Client;
-use crate::rolling_upgrade::start_with_wire;
 use crate::split::split_widest;
 use crate::standby::{ROUND_TRIP_MS, primary_of};
 
 const SPREAD: &str = "default";
 const ONE_SLOT: &str = "{one}";
-/// The wire version of release 0.3.0.
-const EARLIER_WIRE_VERSION: u8 = 19;
 
 const WRITES: &str = "set text v pxat 9000000000000|setrange paged 900000 end|hset hash b 1 a 2|\
     hpexpireat hash 9000000000000 fields 1 a|sadd set 1 2|zadd sorted 1.5 a|xadd stream 1-1 f v|\
@@ -223,27 +219,10 @@ fn an_adoption_does_not_keep_healthy_tablets_paused_while_another_is_down() {
 
 #[test]
 fn a_standby_follows_a_change_and_finishes_the_next_one_after_its_promotion() {
-    let mut standby = Lab::new(1, 3, |parameters| parameters.round_trip_ms = ROUND_TRIP_MS);
-    start_with_wire(&mut standby.servers[0], EARLIER_WIRE_VERSION);
-    standby.servers[0].wait_until_responsive();
-    standby.found();
+    let standby = Lab::bootstrapped(1, 3, |parameters| parameters.round_trip_ms = ROUND_TRIP_MS);
     standby.wait_for_leaders();
     let primary = primary_of(&standby);
     let server = &primary.servers[0];
-    assert!(start(server, SPREAD, ONE_SLOT).unwrap_err().to_string().contains("cannot follow"));
-    assert_eq!([server, &standby.servers[0]].map(|it| formats_of(it).state), [9, 9]);
-    crate::stored_collections::restart(&mut standby);
-
-    let (mut slave, _) = primary.slave(|_| {});
-    slave.kill();
-    start_with_wire(&mut slave, EARLIER_WIRE_VERSION);
-    wait_for("the refusal beside an old slave", || {
-        let reply = ask(server, LayoutRequest::Check(name(SPREAD), name(ONE_SLOT)));
-        reply.is_err_and(|error| error.to_string().starts_with("a slave on"))
-    });
-    slave.kill();
-    std::fs::remove_dir_all(&slave.directory).unwrap();
-
     let (mut app, mut reader) = (Application::of(&primary), Client::of(&standby));
     wait_for("the order", || start(server, SPREAD, ONE_SLOT).is_ok());
     app.finish(server, Phase::Done);

@@ -9,12 +9,10 @@ use dkc_base::ids::NodeId;
 use dkc_cluster::config::layout;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::meta::{LEAVE_TEXT, MemberChange, OperationId};
-use dkc_cluster::wire::WIRE_VERSION_ZONES;
 use dkc_kv::Reply;
 
 use crate::formats::formats_of;
 use crate::lab::{Lab, Server, wait_for};
-use crate::rolling_upgrade::start_with_wire;
 
 /// The pause between two writes. All writes are read back at the end.
 const WRITE_PACE: Duration = Duration::from_millis(10);
@@ -179,21 +177,10 @@ fn the_meta_voters_spread_over_zones_and_follow_the_number_of_replicas() {
 }
 
 #[test]
-fn zones_change_only_after_the_last_server_is_upgraded() {
-    let mut lab = Lab::new(3, 1, |_| ());
-    start_with_wire(&mut lab.servers[2], WIRE_VERSION_ZONES - 1);
-    lab.servers[..2].iter_mut().for_each(Server::start);
-    lab.servers.iter().for_each(Server::wait_until_responsive);
-    lab.found();
+fn a_changed_zone_survives_a_restart() {
+    let mut lab = Lab::bootstrapped(3, 1, |_| ());
     let zones = vec![(lab.servers[0].entry.node_id, Some("east".to_owned()))];
     let rezone = MemberChange::SetZones { zones: zones.clone() };
-    let refusal = format!("{:?}", lab.servers[0].change(rezone.clone()));
-    assert!(refusal.contains("run `upgrade`"), "{refusal}");
-    assert!(lab.servers.iter().all(|server| formats_of(server).meta < 9), "the log has no such command");
-
-    lab.servers[2].stop();
-    lab.servers[2].start();
-    lab.servers[2].wait_until_responsive();
     wait_for("the change is accepted", || lab.servers[0].change(rezone.clone()) == ControlReply::Ok);
     wait_for("the new format", || lab.servers.iter().all(|server| formats_of(server).meta == 9));
 

@@ -3,7 +3,7 @@
 
 use dkc_cluster::config::PairCache;
 use dkc_cluster::control::{ControlReply, ControlRequest};
-use dkc_cluster::wire::{WIRE_VERSION, WIRE_VERSION_RECACHE};
+use dkc_cluster::wire::{WIRE_VERSION, WIRE_VERSION_OLDEST};
 use dkc_kv::Reply;
 use dkc_net::tls::TEST_WIRE_NEWEST;
 
@@ -36,8 +36,7 @@ fn check_cache_invalidation(application: &mut Application, slave: &Server, other
     for key in names().step_by(10) {
         wait_for("the slave answers from its cache", || {
             let before = hits();
-            // Read twice in a row, because a reply from the older server is cached only briefly.
-            application.get(&key).is_some() && application.get(&key).is_some() && hits() > before
+            application.get(&key).is_some() && hits() > before
         });
         wait_for("a write", || matches!(other.set(&key, value), ControlReply::Data(Reply::Stored { .. })));
         wait_for("the new value", || application.get(&key).as_deref() == Some(value));
@@ -61,7 +60,7 @@ fn wire_versions_with(node: &Server, server: &Server) -> Vec<String> {
 #[test]
 fn a_server_of_the_previous_release_serves_with_the_others_and_leads() {
     let mut lab = Lab::new(3, TABLETS, |_| {});
-    let before = format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_RECACHE - 1);
+    let before = format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_OLDEST);
     lab.servers[0].start_under(&["env", &before]);
     lab.servers[1..].iter_mut().for_each(Server::start);
     lab.servers.iter().for_each(Server::wait_until_responsive);
@@ -75,11 +74,6 @@ fn a_server_of_the_previous_release_serves_with_the_others_and_leads() {
 
     wait_for("each server leads", || lab.servers.iter().all(|server| led_tablets(server) > 0));
     writes_and_reads(&mut application, "mixed");
-    // Such a command would be replicated to the log of the older server, which does not know it.
-    let refused =
-        "SERVER_ERROR a server of the cluster runs a release that does not know this command; upgrade it\r\n";
-    application.check("md key-00 I\r\n", refused);
-    application.check("mg none N30\r\n", refused);
     application.check("mg none\r\nmg key-00 v R30\r\n", "EN\r\nVA 5\r\nmixed\r\n");
     check_cache_invalidation(&mut application, &slave, &newer[0], "by others");
     for server in newer {
@@ -94,8 +88,8 @@ fn a_server_of_the_previous_release_serves_with_the_others_and_leads() {
         let is_right = !versions.is_empty() && versions.iter().all(|wire| *wire == want.to_string());
         assert!(is_right, "{versions:?} instead of {want}\n{}", node.log());
     };
-    check(&slave, older, WIRE_VERSION_RECACHE - 1);
-    check(&newer[0], older, WIRE_VERSION_RECACHE - 1);
+    check(&slave, older, WIRE_VERSION_OLDEST);
+    check(&newer[0], older, WIRE_VERSION_OLDEST);
     check(&newer[0], &newer[1], WIRE_VERSION);
     check(&slave, &newer[0], WIRE_VERSION);
     // A server closes the connection if it receives a frame that its wire version does not have.

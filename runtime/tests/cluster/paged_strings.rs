@@ -11,14 +11,11 @@ use dkc_base::ids::{ClusterId, NodeUuid};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use uuid::Uuid;
 
-use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of};
-use crate::lab::{Lab, Server, wait_for};
+use crate::formats::{ADDRESS, keep, kept, reserve_address, server_of};
+use crate::lab::Lab;
 use crate::redis_client::Client;
-use crate::rolling_upgrade::{assert_replicas_are_equal, start_with_wire};
+use crate::rolling_upgrade::assert_replicas_are_equal;
 use crate::stored_collections::restart;
-
-/// The last wire version without paged strings. It has trees.
-const EARLIER_WIRE_VERSION: u8 = 11;
 
 /// Numbered lines of 8 bytes.
 fn lines(numbers: std::ops::Range<usize>) -> String {
@@ -76,7 +73,6 @@ fn a_directory_with_paged_strings_opens_intact_and_accepts_writes() {
     let (status, output) = lab.servers[0].dkcd(&["check-directory"]);
     assert_eq!((status, output.trim()), (0, "ok"));
     restart(&mut lab);
-    assert_eq!(formats_of(&lab.servers[0]).state, 8);
     let mut client = Client::of(&lab);
     for (key, value) in stored() {
         assert_holds(&mut client, key, &value);
@@ -89,16 +85,11 @@ fn a_directory_with_paged_strings_opens_intact_and_accepts_writes() {
 }
 
 #[test]
-fn strings_get_pages_only_after_the_last_server_is_upgraded() {
-    let mut lab = Lab::new(3, 1, |_| {});
-    lab.servers.iter_mut().for_each(|server| start_with_wire(server, EARLIER_WIRE_VERSION));
-    lab.servers.iter().for_each(Server::wait_until_responsive);
-    lab.found();
+fn a_paged_string_grows_while_its_servers_restart() {
+    let mut lab = Lab::bootstrapped(3, 1, |_| {});
     lab.wait_for_leaders();
     let (mut client, mut count) = (Client::of(&lab), 5_000);
     client.run(&format!("set log {}", lines(0..count)));
-    client.run("rpush list element");
-    // Scripts alone must be enough to start the format.
     let mut append = |client: &mut Client| {
         let more = lines(count..count + 100);
         client.run(&format!("eval \"return redis.call('append', KEYS[1], ARGV[1])\" 1 log {more}"));
@@ -107,14 +98,10 @@ fn strings_get_pages_only_after_the_last_server_is_upgraded() {
     };
     for at in 0..lab.servers.len() {
         append(&mut client);
-        client.run("rpush list element");
-        assert!(lab.servers.iter().all(|server| formats_of(server).state < 8), "{at} of 3 are upgraded");
         lab.servers[at].stop();
         lab.servers[at].start();
         lab.servers[at].wait_until_responsive();
     }
-    append(&mut client);
-    wait_for("the new format", || lab.servers.iter().all(|server| formats_of(server).state == 8));
     append(&mut client);
     assert_replicas_are_equal(&lab);
     restart(&mut lab);

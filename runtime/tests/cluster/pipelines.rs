@@ -5,8 +5,6 @@ use std::net::TcpStream;
 use std::ops::RangeInclusive;
 
 use dkc_cluster::config::{Parameters, Protocol, Role, Upstream, UpstreamWrites};
-use dkc_cluster::wire::WIRE_VERSION_RUNS;
-use dkc_net::tls::TEST_WIRE_NEWEST;
 
 use crate::lab::{Lab, Server, TIMEOUT, preferred_leaders_lead, wait_for};
 use crate::slave::Application;
@@ -305,17 +303,6 @@ fn a_pipeline_over_all_tablets_takes_the_entries_of_one_transaction() {
         (format!("HSET h{n} f v\r\nHLEN h{n}\r\nEXPIRE h{n} 9999\r\n"), ":1\r\n:1\r\n:1\r\n".into())
     });
     bench.check(9, 1..=100, mixture);
-}
-
-#[test]
-fn an_older_server_gets_the_commands_one_by_one() {
-    let mut lab = Lab::new(1, 1, long_script_timeout);
-    lab.servers[0].start_under(&["env", &format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_RUNS - 1)]);
-    lab.servers[0].wait_until_responsive();
-    lab.found();
-    lab.wait_for_leaders();
-    // Six of the twelve commands write, and three read before a write.
-    Bench::new(lab, Protocol::Redis).check(3, 27..=27, mixture);
 }
 
 #[test]

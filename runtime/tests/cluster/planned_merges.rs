@@ -3,9 +3,7 @@
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::control::ControlReply;
-use dkc_cluster::wire::WIRE_VERSION_RING_DIFFERS;
 use dkc_net::ALL_CONNECTED_MAX;
-use dkc_net::tls::TEST_WIRE_NEWEST;
 
 use crate::lab::{Lab, Server, wait_for};
 use crate::membership::{service_in, service_out};
@@ -29,29 +27,19 @@ fn wait_until_all_agree(lab: &Lab, format: u32) -> Vec<NodeId> {
 }
 
 #[test]
-fn a_large_ring_merges_with_an_old_server_and_uses_planned_merges_after_its_upgrade() {
+fn a_large_ring_uses_planned_merges() {
     let mut lab = Lab::new(ALL_CONNECTED_MAX + 1, 6, |parameters| parameters.request_deadline_ms = 30_000);
-    let (leaving, older) = (ALL_CONNECTED_MAX - 1, ALL_CONNECTED_MAX);
-    lab.servers[older]
-        .start_under(&["env", &format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_RING_DIFFERS - 1)]);
-    lab.servers[..older].iter_mut().for_each(Server::start);
-    lab.servers.iter().for_each(Server::wait_until_responsive);
+    let (leaving, last) = (ALL_CONNECTED_MAX - 1, ALL_CONNECTED_MAX);
+    lab.start_all();
     lab.found();
     let keys = || (0..20).map(|number| format!("key-{number}"));
-    keys().for_each(|key| assert!(matches!(lab.servers[older].set(&key, "kept"), ControlReply::Data(_))));
+    keys().for_each(|key| assert!(matches!(lab.servers[last].set(&key, "kept"), ControlReply::Data(_))));
     let node = lab.servers[leaving].entry.node_id;
     assert!(wait_until_all_agree(&lab, 1).contains(&node));
 
     service_out(&lab.servers[0], &lab.servers[leaving]);
-    assert!(!wait_until_all_agree(&lab, 1).contains(&node));
+    assert!(!wait_until_all_agree(&lab, PLANNED_FORMAT).contains(&node));
 
-    assert_eq!(lab.servers[older].stop(), 0);
-    let hears_older = |server: &Server, is_up: bool| {
-        server.try_status().is_some_and(|status| status.members[older].is_up == is_up)
-    };
-    wait_for("the voters miss it", || lab.servers[..3].iter().all(|voter| hears_older(voter, false)));
-    lab.servers[older].start();
-    wait_for("they hear it again", || lab.servers[..3].iter().all(|voter| hears_older(voter, true)));
     service_in(&lab.servers[0], &lab.servers[leaving]);
     assert!(wait_until_all_agree(&lab, PLANNED_FORMAT).contains(&node));
     keys().for_each(|key| assert_eq!(lab.servers[leaving].get(&key).as_deref(), Some("kept")));

@@ -1,5 +1,5 @@
 //! Servers are upgraded one by one while an application moves jobs through collections of every type. No job
-//! is lost or repeated, although the collections are converted under that load, and the replicas stay equal.
+//! is lost or repeated, and the replicas stay equal.
 //!
 //! The earlier release is this program, limited to an earlier wire version. Set `DKC_TEST_EARLIER_DAEMON` to
 //! the path of a real release's `dkcd` to upgrade from that release.
@@ -8,23 +8,23 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 
 use dkc_cluster::control::{ControlReply, ControlRequest, ReplicaRequest};
+use dkc_cluster::versions::STATE_FORMAT_NEWEST;
+use dkc_cluster::wire::WIRE_VERSION_OLDEST;
 use dkc_net::tls::TEST_WIRE_NEWEST;
 
 use crate::formats::formats_of;
 use crate::lab::{Lab, Server, wait_for};
 use crate::redis_client::Client;
 
-/// The wire version of the last release that stores each element in a row.
-const EARLIER_WIRE_VERSION: u8 = 9;
 /// Jobs that wait in each collection.
 const BACKLOG: usize = 500;
 /// The minimum number of jobs that pass through the collections between two steps of the upgrade.
 const JOBS_PER_STEP: usize = 20;
 
-pub fn start_with_wire(server: &mut Server, wire_version: u8) {
+fn start_as_previous_release(server: &mut Server) {
     match std::env::var("DKC_TEST_EARLIER_DAEMON") {
         Ok(daemon) => server.start_under(&["sh", "-c", r#"shift; exec "$0" "$@""#, &daemon]),
-        Err(_) => server.start_under(&["env", &format!("{TEST_WIRE_NEWEST}={wire_version}")]),
+        Err(_) => server.start_under(&["env", &format!("{TEST_WIRE_NEWEST}={WIRE_VERSION_OLDEST}")]),
     }
 }
 
@@ -99,7 +99,7 @@ pub fn assert_replicas_are_equal(lab: &Lab) {
 #[test]
 fn collections_under_load_lose_nothing_in_a_rolling_upgrade() {
     let mut lab = Lab::new(3, 1, |_| {});
-    lab.servers.iter_mut().for_each(|server| start_with_wire(server, EARLIER_WIRE_VERSION));
+    lab.servers.iter_mut().for_each(start_as_previous_release);
     lab.servers.iter().for_each(Server::wait_until_responsive);
     lab.found();
     lab.wait_for_leaders();
@@ -127,13 +127,13 @@ fn collections_under_load_lose_nothing_in_a_rolling_upgrade() {
         };
         for at in 0..lab.servers.len() {
             let_jobs_pass();
-            let can_roll_back = lab.servers.iter().all(|server| formats_of(server).state < 7);
-            assert!(can_roll_back, "a collection was converted while {at} of 3 servers were upgraded");
             lab.servers[at].stop();
             lab.servers[at].start();
             lab.servers[at].wait_until_responsive();
         }
-        wait_for("the conversion", || lab.servers.iter().all(|server| formats_of(server).state >= 7));
+        wait_for("the format", || {
+            lab.servers.iter().all(|server| formats_of(server).state == STATE_FORMAT_NEWEST)
+        });
         let_jobs_pass();
     });
     assert_backlog(&mut client, passed.into_inner());

@@ -1,8 +1,7 @@
 //! Scripts that change nothing write no log entry, and a connection carries each source once.
 
 use dkc_cluster::config::Protocol;
-use dkc_cluster::wire::sources::{DICTIONARY_MAX_BYTES, WIRE_VERSION_SOURCES};
-use dkc_net::tls::TEST_WIRE_NEWEST;
+use dkc_cluster::wire::sources::DICTIONARY_MAX_BYTES;
 
 use crate::lab::{Lab, wait_for};
 use crate::scripts::redis;
@@ -64,7 +63,7 @@ fn a_leader_without_a_majority_answers_no_read_only_script() {
 }
 
 #[test]
-fn scripts_run_after_the_source_cache_overflows_and_after_a_server_downgrade() {
+fn scripts_run_after_the_source_cache_overflows_and_after_a_server_restart() {
     const SCRIPTS: usize = 6;
     let mut lab = Lab::bootstrapped(1, 1, |parameters| parameters.script_timeout_ms = 20_000);
     let (_slave, mut application) = redis(&lab);
@@ -78,7 +77,7 @@ fn scripts_run_after_the_source_cache_overflows_and_after_a_server_downgrade() {
     };
     run_all();
     lab.servers[0].stop();
-    lab.servers[0].start_under(&["env", &format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_SOURCES - 1)]);
+    lab.servers[0].start();
     lab.servers[0].wait_until_responsive();
     run_all();
     assert!(!lab.servers[0].log().contains("whose source was not sent"));

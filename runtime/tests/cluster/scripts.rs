@@ -3,8 +3,6 @@
 use dkc_cluster::config::{Parameters, Protocol};
 use dkc_cluster::control::ControlRequest;
 use dkc_cluster::ring::{SLOTS, slot_of};
-use dkc_cluster::wire::{WIRE_VERSION_SCRIPTS, WIRE_VERSION_SETTINGS};
-use dkc_net::tls::TEST_WIRE_NEWEST;
 
 use crate::lab::{Lab, Server, wait_for};
 use crate::slave::Application;
@@ -14,40 +12,6 @@ pub fn redis(lab: &Lab) -> (Server, Application) {
     let (slave, listen) =
         lab.slave_of(Protocol::Redis, |parameters| parameters.request_deadline_ms = 30_000, None);
     (slave, Application::connect(&listen))
-}
-
-#[test]
-fn scripts_are_refused_until_every_server_supports_them() {
-    are_refused_before(WIRE_VERSION_SCRIPTS, &["EVAL return 0", "PUBLISH c m", "XADD s * f v"]);
-    let commands = [
-        "PFADD p a",
-        "SORT a STORE a",
-        "HEXPIRE h 9 FIELDS 1 f",
-        "ACL SETUSER u",
-        "CONFIG SET notify-keyspace-events KA",
-    ];
-    are_refused_before(WIRE_VERSION_SETTINGS, &commands);
-}
-
-fn are_refused_before(version: u8, commands: &[&str]) {
-    let mut lab = Lab::new(3, 1, |_| {});
-    lab.servers[0].start_under(&["env", &format!("{TEST_WIRE_NEWEST}={}", version - 1)]);
-    lab.servers[1..].iter_mut().for_each(Server::start);
-    lab.servers.iter().for_each(Server::wait_until_responsive);
-    lab.found();
-    lab.wait_for_leaders();
-    let (_slave, mut application) = redis(&lab);
-    application.check("SET k v\r\n", "+OK\r\n");
-    application.check("BLPOP l 0.05\r\n", "*-1\r\n");
-    for command in commands {
-        application.check(
-            &format!("{command}\r\n"),
-            "-ERR a server of the cluster runs a release that does not know this command; upgrade it\r\n",
-        );
-    }
-    lab.servers[0].stop();
-    lab.servers[0].start();
-    wait_for("the upgrade", || application.line("PFADD upgraded a\r\n") == ":1\r\n");
 }
 
 #[test]

@@ -16,15 +16,12 @@ use dkc_kv::{Command, Expiry, Key, Reply, StoreMode, Write};
 use uuid::Uuid;
 
 use crate::enrolment::issue;
-use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of};
+use crate::formats::{ADDRESS, keep, kept, reserve_address, server_of};
 use crate::lab::{Lab, Server, set_at, wait_for};
 use crate::redis_client::Client;
-use crate::rolling_upgrade::start_with_wire;
 use crate::stored_collections::restart;
 use crate::two_slots::Sources;
 
-/// The last wire version without the change feed.
-const EARLIER_WIRE_VERSION: u8 = 14;
 /// Allows a longer pause, so that a change of layout can switch on a busy machine.
 pub const ROUND_TRIP_MS: u64 = 100;
 const PARTNER: ClusterId = ClusterId(Uuid::from_u128(7));
@@ -69,7 +66,6 @@ fn a_fenced_directory_stays_fenced_and_keeps_its_data() {
     let _address = reserve_address();
     let mut lab = server_of(&kept("fenced-9"));
     restart(&mut lab);
-    assert_eq!(formats_of(&lab.servers[0]).state, 9);
     let (partner, link) = (Some(PARTNER), Some(TokenId(PARTNER.0)));
     let fenced = FeedReply::Role(RoleView { role: ClusterRole::Fenced, generation: 3, partner, link });
     wait_for("the role", || ask(&lab.servers[0], &FeedRequest::Role) == fenced);
@@ -98,7 +94,6 @@ fn the_staging_namespace_is_reserved_by_the_first_pairing_and_only_if_it_is_empt
 
     let refusal = ask(server, &pair(1));
     assert!(matches!(&refusal, FeedReply::Refused(why) if why.contains("has keys in")), "{refusal:?}");
-    assert!(formats_of(server).state < 9, "the refused order is not stored");
 
     write(Write::Delete { key: key(), version: None });
     assert_eq!(ask(server, &pair(2)), FeedReply::Done);
@@ -145,17 +140,13 @@ fn follow_a_large_rename(standby: &mut Lab) -> Client {
     }
     wait_for("the list", || reader.run("llen {t}old") == b":3\r\n");
     sources.check(&|sent| reader.connect().finish(sent), ["-READONLY"; 4]);
-    assert_eq!(formats_of(&standby.servers[0]).state, 9, "a copy allows a rollback to 0.2.0");
     writer.run("rename {t}old {t}new");
     wait_for("the rename", || reader.run("llen {t}new") == b":3\r\n");
-    // The large elements have started format 12 on the primary.
-    assert_eq!([&primary, &*standby].map(|lab| formats_of(&lab.servers[0]).state), [12, 10]);
     standby.kill_all();
     reader
 }
 
 fn check_renamed_list(standby: &Lab, mut client: Client) {
-    assert_eq!(formats_of(&standby.servers[0]).state, 10);
     wait_for("the promotion", || {
         ask(&standby.servers[0], &FeedRequest::Order(2, Order::ForcePromote)) == FeedReply::Done
     });
@@ -220,29 +211,4 @@ fn a_paused_primary_resumes_writes_without_its_standby_and_refuses_the_late_fenc
     assert_eq!(order(&lab, 6, Order::Fence(2)), FeedReply::Done);
     wait_for("the permanent fence", || state(&lab) == Some((ClusterRole::Fenced, None)));
     assert!(matches!(mark(&lab), FeedReply::Refused(_)));
-}
-
-#[test]
-fn the_feed_and_a_standby_wait_for_the_last_server_to_be_upgraded() {
-    let mut lab = Lab::new(3, 1, |_| {});
-    start_with_wire(&mut lab.servers[2], EARLIER_WIRE_VERSION);
-    lab.servers[..2].iter_mut().for_each(Server::start);
-    lab.servers.iter().for_each(Server::wait_until_responsive);
-    lab.found();
-    lab.wait_for_leaders();
-    assert_ne!(ask(&lab.servers[0], &pair(1)), FeedReply::Done);
-    assert!(lab.servers.iter().all(|server| formats_of(server).state < 9));
-    // After this refusal, a standby fences the primary without a pause.
-    let (pause, refusal) = (FeedRequest::Order(3, Order::Pause(1)), dkc_kv::NOT_EVERYWHERE.to_owned());
-    assert_eq!(ask(&lab.servers[0], &pause), FeedReply::Refused(refusal));
-    lab.servers[2].stop();
-    lab.servers[2].start();
-    lab.servers[2].wait_until_responsive();
-    wait_for("a marker", || matches!(ask(&lab.servers[0], &FeedRequest::Mark(None)), FeedReply::Marker(..)));
-    assert!(
-        lab.servers.iter().all(|server| formats_of(server).state < 9),
-        "the feed alone allows a rollback"
-    );
-    wait_for("the pairing", || ask(&lab.servers[0], &pair(2)) == FeedReply::Done);
-    wait_for("the new format", || lab.servers.iter().all(|server| formats_of(server).state == 9));
 }

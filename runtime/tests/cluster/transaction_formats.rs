@@ -1,4 +1,4 @@
-//! Tests the wire version and the state format of transactions across slots.
+//! Tests the stored form of transactions across slots.
 //!
 //! `KEEP=transactions-11 cargo test -p dkcd --test cluster -- --ignored keeps_an_unfinished` created
 //! `tests/formats/transactions-11`. Its tablet 0 has a commit record, and its tablet 1 the prepared part.
@@ -6,12 +6,11 @@
 use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
 use dkc_cluster::control::{ControlReply, DataRequest};
 use dkc_cluster::ring::slot_of;
-use dkc_kv::{Capability, Reply, Value};
+use dkc_kv::{Reply, Value};
 use uuid::Uuid;
 
-use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of, split};
+use crate::formats::{ADDRESS, keep, kept, reserve_address, server_of, split};
 use crate::lab::{Lab, Server, wait_for};
-use crate::rolling_upgrade::start_with_wire;
 
 /// Returns one key of each of the two tablets.
 fn keys() -> [String; 2] {
@@ -66,44 +65,9 @@ fn a_server_finishes_the_unfinished_transaction_in_the_fixture() {
     lab.start_all();
     lab.wait_for_leaders();
     let server = &lab.servers[0];
-    assert_eq!(formats_of(server).state, 11);
     assert_both_hold(server, "kept");
     // Tablet 0 splits only after its commit record is deleted.
     split(server);
     assert!(has_committed(&transact(server, "append", " and more")));
     assert_both_hold(server, "kept and more");
-}
-
-#[test]
-fn transactions_get_crossslot_until_the_last_server_is_upgraded() {
-    // With two servers, every leader has connected to the other one and knows its version.
-    let mut lab = Lab::new(2, 2, |_| {});
-    start_with_wire(&mut lab.servers[1], Capability::Transactions.wire_version() - 1);
-    lab.servers[0].start();
-    lab.servers.iter().for_each(Server::wait_until_responsive);
-    lab.found();
-    lab.wait_for_leaders();
-    for key in keys() {
-        assert!(matches!(lab.servers[0].set(&key, "old"), ControlReply::Data(Reply::Stored { .. })));
-    }
-    // If the leader stalls, the router retries, and the refusal of a retry leaves the outcome unknown.
-    let mut reply = String::new();
-    wait_for("a definite reply", || {
-        let answer = transact(&lab.servers[0], "set", "refused");
-        reply = format!("{answer:?}");
-        !matches!(answer, ControlReply::Error { is_outcome_unknown: true, .. })
-    });
-    assert!(reply.to_uppercase().contains("CROSSSLOT"), "{reply}");
-
-    lab.servers[1].stop();
-    lab.servers[1].start();
-    lab.wait_for_leaders();
-    wait_for("both keys are unchanged", || {
-        keys().iter().all(|key| lab.servers[0].try_get(key).as_deref() == Some("old"))
-    });
-    let has_format = |server: &Server| formats_of(server).state == Capability::Transactions.state_format();
-    assert!(!lab.servers.iter().any(has_format), "a rollback stays possible until the first use");
-    wait_for("a commit", || has_committed(&transact(&lab.servers[0], "set", "new")));
-    assert_both_hold(&lab.servers[0], "new");
-    wait_for("the new format", || lab.servers.iter().all(has_format));
 }

@@ -4,8 +4,7 @@
 //! records arrive would evict or refuse some of them, and ports or zones may not suit the new cluster.
 
 use dkc_base::ids::ClusterName;
-use dkc_base::ordering::Gather;
-use dkc_cluster::config::{AddedParameters, FormatHold, Parameter, Parameters, Setting};
+use dkc_cluster::config::{FormatHold, Parameter, Parameters, Setting};
 use dkc_inventory::fitted;
 use dkc_inventory::model::Overrides;
 
@@ -13,23 +12,17 @@ use dkc_inventory::model::Overrides;
 const VALUE_MAX: &str = "value_max_bytes";
 
 /// Lists the recorded parameters that have another value in the target cluster, and says how to set them.
-pub fn differences(
-    recorded: Option<&Overrides>,
-    target: &Parameters,
-    added: &AddedParameters,
-    cluster: &ClusterName,
-) -> Vec<String> {
+pub fn differences(recorded: Option<&Overrides>, target: &Parameters, cluster: &ClusterName) -> Vec<String> {
     let Some(recorded) = recorded else {
         return vec![format!(
             "this backup does not record parameters: check that {cluster} has the quotas and limits that you need"
         )];
     };
     let (mut lines, mut args) = (Vec::new(), Vec::new());
-    let mut added: Overrides = added.overrides().gather();
     for (name, value) in &fitted::chosen(recorded) {
         // A parameter of another release cannot be set here.
         let Some(parameter) = Parameter::named(name) else { continue };
-        let present = added.remove(name).unwrap_or_else(|| parameter.value_in(target));
+        let present = parameter.value_in(target);
         match value {
             _ if present == *value || name == FormatHold::PARAMETER => {}
             // `modify config` would refuse the whole command for segments that cannot hold a value.
@@ -86,9 +79,12 @@ mod tests {
             args.iter().map(|(name, value)| ((*name).to_owned(), value.parse().unwrap())).collect()
         };
         let cluster = "c1".parse().unwrap();
-        let target = Parameters::with_overrides(&overrides(&[("log_level", "debug")])).unwrap();
-        let added = AddedParameters::in_overrides(&overrides(&[("memcached_value_max_bytes", "2048")]));
-        let lines = |args| differences(Some(&overrides(args)), &target, &added, &cluster).join("\n");
+        let target = Parameters::with_overrides(&overrides(&[
+            ("log_level", "debug"),
+            ("memcached_value_max_bytes", "2048"),
+        ]))
+        .unwrap();
+        let lines = |args| differences(Some(&overrides(args)), &target, &cluster).join("\n");
         assert_eq!(lines(&[("memcached_value_max_bytes", "2048")]), "");
         assert!(lines(&[("memcached_value_max_bytes", "0")]).contains("memcached_value_max_bytes=0"));
         assert_eq!(lines(&[("log_level", "debug"), ("of_a_later_release", "1")]), "");
@@ -102,6 +98,6 @@ mod tests {
         assert!(raised.contains("raise it: modify config -c c1 value_max_bytes=2097152, then"), "{raised}");
         let highest = raise_advice(&target, &cluster, 64 << 20);
         assert!(highest.contains("value_max_bytes=67108864 log_segment_bytes=68157440, then"), "{highest}");
-        assert!(differences(None, &target, &added, &cluster)[0].contains("does not record parameters"));
+        assert!(differences(None, &target, &cluster)[0].contains("does not record parameters"));
     }
 }

@@ -253,9 +253,7 @@ impl OpenedBackup<'_> {
         let manifest = &self.backup.manifest;
         let chunks = manifest.chunks.iter().filter(|chunk| twins.selects(selection, chunk));
         growth.compressed_bytes = Some(chunks.map(|chunk| chunk.bytes).sum());
-        let added = cluster.map(|cluster| inventory.added_parameters_of(cluster)).unwrap_or_default();
-        let notes =
-            target.map(|target| parameters::differences(manifest.parameters.as_ref(), &target, &added, into));
+        let notes = target.map(|target| parameters::differences(manifest.parameters.as_ref(), &target, into));
         let mut notes = notes.unwrap_or_default();
         notes.extend(
             moves

@@ -27,8 +27,6 @@ use crate::services::backup_node::{self, place};
 use dkc_archive::BackupLocation;
 
 const READ_IF_PRESENT: &str = r#"[ ! -e "$1" ] || cat "$1""#;
-/// The wire version of the first release whose backup node can use a limited SSH key.
-const WIRE_VERSION_SSH_GATE: u32 = 21;
 /// A server passes the end of a continuous backup on to all others, so a few are enough.
 const TOLD_SERVERS_MAX: usize = 3;
 
@@ -182,15 +180,8 @@ impl NodeChange {
         let may_need_keys = report
             .is_some_and(|it| it.backup.error.is_some() || it.continuous.error.is_some())
             && matches!(BackupLocation::parse(&to), Ok(BackupLocation::Bucket { .. }));
-        // If the backup node is not running yet, look at the cluster's servers instead.
-        let is_running = observed.node(&node).is_some_and(|view| view.status.is_some());
-        let nodes = if is_running { vec![node.clone()] } else { before.servers_of(cluster) };
-        let views = nodes.iter().filter_map(|node| observed.node(node));
-        options.access.knows_gate = views
-            .filter_map(|view| view.status.as_ref()?.program.as_ref())
-            .all(|program| program.versions.wire.newest >= WIRE_VERSION_SSH_GATE);
         let is_new_access = options.access.is_renewed
-            || place::has_outdated_key(&to, &options.access, &secrets)
+            || place::has_outdated_key(&to, &secrets)
             || may_need_keys
             || on_host.is_none()
             || !former.is_some_and(is_same);

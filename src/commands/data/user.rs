@@ -164,7 +164,7 @@ async fn require_new_slaves(session: &Session, server: &Server) -> Result<(), Co
     .await;
     let is_old = |node: &&NodeName| {
         let program = observed.node(node).and_then(|view| view.status.as_ref()?.program.as_ref());
-        program.is_some_and(|program| program.versions.vocabulary <= Vocabulary::TENTH)
+        program.is_some_and(|program| program.versions.vocabulary <= Vocabulary::PREVIOUS)
     };
     let Some(old) = slaves.iter().find(is_old) else { return Ok(()) };
     Err(refused(format!("{} runs an older release, which would still admit default", old.spoken()))

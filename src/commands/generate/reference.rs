@@ -8,7 +8,8 @@ use std::fmt::Write;
 
 use clap::{Arg, Command};
 use dkc_base::ordering::{Gather, Order};
-use dkc_cluster::config::{Parameter, Range};
+use dkc_cluster::config::PARAMETERS;
+use dkc_cluster::config::Range;
 use dkc_cluster::metrics;
 use dkc_inventory::status::State;
 use dkc_platform::fatal;
@@ -163,7 +164,7 @@ fn parameters_page() -> String {
          and prints them in JSON and YAML.\n\n\
          | parameter | default | unit | allowed | takes effect | meaning |\n|---|---|---|---|---|---|\n",
     );
-    for parameter in Parameter::all() {
+    for parameter in PARAMETERS.iter() {
         let default = parameter.spell(&parameter.default_value());
         let (name, unit, change) = (parameter.name, parameter.unit, parameter.takes_effect());
         let range = match parameter.range {

@@ -2,7 +2,7 @@
 
 use clap::Command;
 use dkc_base::ordering::Order;
-use dkc_cluster::config::Parameter;
+use dkc_cluster::config::PARAMETERS;
 
 use crate::words::spellings::{self, FILLERS, has};
 use crate::words::syntax::{self, Syntax};
@@ -76,7 +76,7 @@ fn commands_for_spelling(root: &Command, word: &str) -> Vec<String> {
 fn ranked(root: &Command, words: &[String]) -> Vec<(Vec<Option<usize>>, Entry)> {
     let mut all = Vec::new();
     collect_entries(root, "", &mut all);
-    all.extend(Parameter::all().map(|parameter| Entry {
+    all.extend(PARAMETERS.iter().map(|parameter| Entry {
         name: parameter.name.into(),
         summary: format!("parameter: {}", parameter.explanation),
         details: String::new(),

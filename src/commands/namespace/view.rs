@@ -11,7 +11,7 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::planning::layout::{self, MoveSurvey, NamespaceMove};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::twins::MovedNamespace;
-use dkc_kv::{Refusal, Reply};
+use dkc_kv::Reply;
 
 use crate::commands::data::Server;
 use crate::commands::deploy::authorities_of;
@@ -47,12 +47,8 @@ impl ClusterView {
     }
 
     pub async fn read_record(&mut self, session: &Session) -> Result<(), CommandError> {
-        self.record = match self.ask(session, LayoutRequest::Status).await? {
-            Ok(record) => record,
-            // The plan names the servers of earlier releases.
-            Err(reason) if Refusal::of(&reason) == Refusal::NotEverywhere => LayoutRecord::default(),
-            Err(reason) => return Err(self.no_answer(reason)),
-        };
+        let reply = self.ask(session, LayoutRequest::Status).await?;
+        self.record = reply.map_err(|reason| self.no_answer(reason))?;
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use directory::PlaygroundDir;
 use dkc_base::ids::{ClusterName, HostAddress, NodeAddress, SlaveId};
 use dkc_base::text::join;
 use dkc_cluster::config::sizing::server_threads;
-use dkc_cluster::config::{AddedParameters, Protocol, Setting};
+use dkc_cluster::config::{Parameters, Protocol, Setting};
 use dkc_inventory::edit::{self, RegisterCluster, RegisterHosts, RegisterPair, RegisterSlave};
 use dkc_inventory::model::{Inventory, Overrides};
 use dkc_inventory::planning::{Selection, Target};
@@ -213,7 +213,7 @@ fn thread_limits() -> Overrides {
     if is_chosen || server_threads(cores()) <= THREADS_MAX {
         return Overrides::new();
     }
-    let names = [AddedParameters::WORKER_THREADS, AddedParameters::SLAVE_WORKER_THREADS];
+    let names = [Parameters::WORKER_THREADS, Parameters::SLAVE_WORKER_THREADS];
     names.map(|name| (name.to_owned(), Setting::Number(THREADS_MAX as u64))).into()
 }
 

@@ -162,7 +162,9 @@ mod tests {
         locked.save(&planned).unwrap();
         for name in planned.clusters.keys() {
             let (deployed, founded) = (planned.servers_of(name), vec![name.clone()]);
-            InventoryChanges { deployed, founded, ..Default::default() }.end(&locked, &planned).unwrap();
+            InventoryChanges { deployed, founded, ..Default::default() }
+                .end(&locked, &planned, &BTreeMap::new())
+                .unwrap();
         }
         let clusters = locked.load().unwrap().clusters;
         assert!(clusters.values().all(|it| it.founded && it.servers[0].deployed.is_some()), "{clusters:?}");

@@ -261,7 +261,8 @@ async fn facts_of(
         if needs_programs { ask_program_versions(&host, &facts.root).await? } else { BTreeMap::new() };
     for view in facts.nodes.values_mut() {
         let Some(program) = &view.program else { continue };
-        let from_program = || programs.get(program).map_or(Vocabulary::FIRST, |versions| versions.vocabulary);
+        let from_program =
+            || programs.get(program).map_or(Vocabulary::UNREPORTED, |versions| versions.vocabulary);
         view.reads = Some(reported_vocabulary(view).unwrap_or_else(from_program));
     }
     facts.program_versions = programs;

@@ -10,6 +10,7 @@ mod misplaced;
 
 use std::collections::HashMap;
 
+use dkc_cluster::config::PARAMETERS;
 use dkc_cluster::config::Parameter;
 use dkc_inventory::names::nearest;
 
@@ -126,7 +127,8 @@ fn unknown_settings(words: &[String]) -> Vec<&str> {
 
 /// Returns whether the words set parameters of dkc, whose names may have a typing error.
 fn are_settings(words: &[String]) -> bool {
-    let is_known = |name: &String| !nearest(name, Parameter::all().map(|row| row.name.to_owned())).is_empty();
+    let is_known =
+        |name: &String| !nearest(name, PARAMETERS.iter().map(|row| row.name.to_owned())).is_empty();
     parse_parameters(words, &Default::default()).is_ok_and(|settings| settings.keys().all(is_known))
 }
 

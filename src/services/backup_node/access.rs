@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dkc_base::saved_text;
 use dkc_cluster::backup_node::{NODE_DIR_VARIABLE, STATE_DIR};
-use dkc_cluster::config::{NodeFile, ServerEntry, layout};
+use dkc_cluster::config::{NodeConfig, ServerEntry, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::ring::RingMap;
 use dkc_inventory::model::{CONTACTS_MAX, Inventory};
@@ -114,7 +114,7 @@ impl NodeAccess {
     }
 
     /// Writes the inventory if it has changed. A damaged inventory is replaced.
-    fn save(&self, file: &NodeFile, ring: Option<&RingMap>) -> Result<(), String> {
+    fn save(&self, file: &NodeConfig, ring: Option<&RingMap>) -> Result<(), String> {
         let path = self.store.inventory_file();
         let failed = |error: std::io::Error| format!("cannot write {}: {error}", path.display());
         durable_file::create_private_directory(self.store.dir()).map_err(failed)?;
@@ -140,8 +140,8 @@ impl NodeAccess {
     }
 }
 
-fn read_config(path: &std::path::Path) -> Result<NodeFile, String> {
+fn read_config(path: &std::path::Path) -> Result<NodeConfig, String> {
     let bytes = std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    NodeFile::parse(&String::from_utf8_lossy(&saved_text::plain(bytes)), layout::CONFIG)
+    NodeConfig::parse(&String::from_utf8_lossy(&saved_text::plain(bytes)), layout::CONFIG)
         .map_err(|error| error.to_string())
 }

@@ -35,8 +35,6 @@ pub(crate) struct Access {
     pub is_renewed: bool,
     /// The URL of the metadata service, if the node is to use its host's instance role.
     pub role_url: Option<String>,
-    /// Whether the node's program can use an SSH key that is limited to the backups.
-    pub knows_gate: bool,
 }
 
 fn parse(to: &str) -> Result<BackupLocation, CommandError> {
@@ -76,18 +74,17 @@ pub(crate) async fn prepare(
             Box::pin(directory::check(&session.world, inventory, node, &path)).await?
         }
         BackupLocation::Host { host, path } => {
-            Box::pin(host::prepare(session, inventory, node, &host, &path, access.knows_gate, secrets))
-                .await?
+            Box::pin(host::prepare(session, inventory, node, &host, &path, secrets)).await?
         }
     };
     secrets.environment.extend(proxy);
     Ok(vec![line])
 }
 
-/// Returns whether the node's SSH key can do more than its program needs, or less.
-pub(crate) fn has_outdated_key(to: &str, access: &Access, secrets: &Secrets) -> bool {
+/// Returns whether the node's SSH key is not limited to the backups.
+pub(crate) fn has_outdated_key(to: &str, secrets: &Secrets) -> bool {
     matches!(parse(to), Ok(BackupLocation::Host { .. }))
-        && access.knows_gate != secrets.environment.contains_key(dkc_archive::store::SSH_GATE_VARIABLE)
+        && !secrets.environment.contains_key(dkc_archive::store::SSH_GATE_VARIABLE)
 }
 
 /// Returns whether the place is a bucket for which this shell has other keys than the node.

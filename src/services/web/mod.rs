@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use access::Access;
 use clusters::Clusters;
-use dkc_cluster::config::Parameter;
+use dkc_cluster::config::PARAMETERS;
 use dkc_inventory::model::Inventory;
 use dkc_platform::accept;
 pub use forms::Forms;
@@ -168,7 +168,7 @@ impl<'s> Site<'s> {
             "hosts": Vec::from_iter(inventory.hosts.keys()),
             "applications": Vec::from_iter(applications::rows(inventory).into_iter().map(|row| row.application)),
             "groups": Vec::from_iter(inventory.configs.keys()),
-            "parameters": Vec::from_iter(Parameter::all().map(|parameter| parameter.name)),
+            "parameters": Vec::from_iter(PARAMETERS.iter().map(|parameter| parameter.name)),
             "jobs": self.jobs.summaries(),
             "is_terminal_asking": self.session.world.is_somebody_asked(),
         })

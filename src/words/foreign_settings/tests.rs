@@ -77,7 +77,7 @@ fn every_setting_gets_a_valid_line_that_repeats_no_password() {
 #[test]
 fn parameters_of_dkc_and_their_misspellings_are_not_foreign() {
     let others = ["log-level", "log_levl", "log_cache_bytes", "cluster-name", "no_such"];
-    for name in Parameter::all().map(|parameter| parameter.name).chain(others) {
+    for name in dkc_cluster::config::PARAMETERS.iter().map(|parameter| parameter.name).chain(others) {
         assert_eq!(answer(&format!("{name}=1")), None);
     }
 }

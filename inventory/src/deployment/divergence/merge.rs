@@ -4,18 +4,22 @@
 //! setting in which the inventory still equals the base belongs to the other operator. One that the inventory
 //! has changed is its own, and deploying it undoes nothing.
 
-use dkc_cluster::config::{NodeFile, layout};
+use dkc_cluster::config::{NodeConfig, layout};
 use serde_yaml::Value;
 
 /// The field that identifies a pair.
 const LISTEN: &str = "listen";
 
 /// Returns `written` with the changes from `base` to `wanted`, or `None` if that is no valid configuration.
-pub(super) fn with_own_changes(base: &NodeFile, written: &NodeFile, wanted: &NodeFile) -> Option<NodeFile> {
+pub(super) fn with_own_changes(
+    base: &NodeConfig,
+    written: &NodeConfig,
+    wanted: &NodeConfig,
+) -> Option<NodeConfig> {
     let [base, written, wanted] = [base, written, wanted].map(|file| Some(file.to_value()));
     let text =
         serde_yaml::to_string(&merge_values(base.as_ref(), written.as_ref(), wanted.as_ref())?).ok()?;
-    NodeFile::parse(&text, layout::CONFIG).ok()
+    NodeConfig::parse(&text, layout::CONFIG).ok()
 }
 
 /// Merges maps by key and pairs by their listen address. `None` stands for an absent value.

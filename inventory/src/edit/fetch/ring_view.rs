@@ -2,7 +2,7 @@
 //! configuration and from the ring map, so it lacks logins, other slaves and other clusters.
 
 use dkc_base::ids::NodeId;
-use dkc_cluster::config::{NodeFile, Role, ServerEntry};
+use dkc_cluster::config::{NodeConfig, Role, ServerEntry};
 
 use super::non_default_parameters;
 use crate::edit::cluster::default_tablets;
@@ -14,7 +14,7 @@ const GROUP: &str = "dkc:ring-view";
 
 impl Inventory {
     /// Returns the inventory of the backup node with this configuration.
-    pub fn ring_view(file: &NodeFile, members: &[ServerEntry], replicas: u32) -> Inventory {
+    pub fn ring_view(file: &NodeConfig, members: &[ServerEntry], replicas: u32) -> Inventory {
         let mut view = Inventory { generation: Generation::NONE.next(), ..Inventory::empty() };
         let (mut servers, deployed) = (Vec::new(), Some(DEPLOYED_UNSEEN.to_owned()));
         for member in members {

@@ -7,7 +7,6 @@ use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::feed::ClusterRole;
 use dkc_cluster::ring::Node;
 use dkc_cluster::versions::{ProgramVersions, STATE_FORMAT_TREES};
-use dkc_cluster::wire::WIRE_VERSION_FEED;
 
 use super::disk_space::DiskSpace;
 use super::quotas::Excess;
@@ -145,15 +144,7 @@ impl Situation {
     /// Returns whether the cluster accepts writes as a primary, and can report them to followers.
     fn has_feed(&self) -> bool {
         let is_primary = self.pairing.as_ref().is_none_or(|(role, _)| *role == ClusterRole::Primary);
-        self.ring.is_some() && is_primary && self.all_servers_support(WIRE_VERSION_FEED)
-    }
-
-    /// Returns whether no server is known to run a program without this wire version.
-    pub fn all_servers_support(&self, version: u8) -> bool {
-        let servers = self.nodes.values().filter(|node| node.node_id.is_some());
-        servers
-            .filter_map(|node| self.versions(&node.running))
-            .all(|assessment| assessment.wire.newest >= version.into())
+        self.ring.is_some() && is_primary
     }
 
     /// Returns whether no server is known to run, or to start with, a program that cannot store trees.

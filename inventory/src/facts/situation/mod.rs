@@ -137,7 +137,7 @@ impl Situation {
             self.programs.entry(digest.clone()).or_insert_with(|| versions.clone());
         }
         // Only the first release cannot report its versions, but neither can a program that is missing.
-        let is_first = view.reads == Some(Vocabulary::FIRST) && running.is_none();
+        let is_first = view.reads == Some(Vocabulary::UNREPORTED) && running.is_none();
         if let Some(linked) =
             view.program.as_ref().filter(|item| is_first && facts.programs.contains_key(*item))
         {

@@ -221,11 +221,11 @@ impl Ring {
 
     /// Chooses the voters as the meta group's leader does. A server that is down stays a voter, but does not
     /// become one.
-    pub fn choose_meta_voters(&mut self, count_max: u32) {
+    pub fn choose_meta_voters(&mut self) {
         if spare_voters(&self.meta_voters, |node| self.up.contains(&node)).is_none() {
             return;
         }
-        let replicas = self.map().replicas.min(count_max);
+        let replicas = self.map().replicas;
         let present: BTreeSet<NodeId> = self.meta_voters.iter().copied().gather();
         let may_vote = |node: &&Node| {
             is_in_service(node) && (present.contains(&node.node_id) || self.up.contains(&node.node_id))

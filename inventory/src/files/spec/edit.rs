@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::{AddedParameters, Pair, Parameters, PasswordHash, Setting};
+use dkc_cluster::config::{Pair, Parameters, PasswordHash, Setting};
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use dkc_kv::VALUE_MAX_BYTES_LIMIT;
 
@@ -20,6 +20,19 @@ use crate::edit::{
 use crate::wanted::fitted;
 use crate::wanted::model::{Host, Inventory, Slave, THIS_MACHINE, this_machine};
 use crate::wanted::siblings::adopt_password;
+
+/// Commands such as `upgrade` set these parameters, so they stay unless a description names them.
+const KEPT_PARAMETERS: [&str; 9] = [
+    Parameters::APPS_WITHOUT_TLS,
+    Parameters::BACKUP_NODE,
+    "fitted_parameters",
+    dkc_cluster::config::FormatHold::PARAMETER,
+    Parameters::MEMCACHED_VALUE_MAX,
+    Parameters::MOVED_NAMESPACES,
+    Parameters::PIPELINES_BY_SLOT,
+    Parameters::SLAVE_WORKER_THREADS,
+    Parameters::WORKER_THREADS,
+];
 
 /// The result of [`match_spec`].
 #[derive(Debug, Clone, PartialEq)]
@@ -184,14 +197,14 @@ fn match_settings(inventory: &Inventory, spec: &ClusterSpec) -> Result<EditOutco
     if now.value_max_bytes == VALUE_MAX_BYTES_LIMIT as u64 {
         set.extend(Parameters::initial_limits(&spec.parameters));
     }
-    // Commands such as `upgrade` set added parameters, so they stay unless the description names them. So do
-    // the values that were fitted to the hosts.
+    // The values that were fitted to the hosts stay unless the description names them.
     let sizes = fitted::values(&cluster.parameters);
-    let added = inventory.added_parameters_of(cluster);
-    for (name, value) in added.overrides().chain(sizes.clone()) {
+    let mut kept = inventory.overrides_of(cluster);
+    kept.retain(|name, _| KEPT_PARAMETERS.contains(&name.as_str()));
+    for (name, value) in kept.into_iter().chain(sizes.clone()) {
         set.entry(name).or_insert(value);
     }
-    if Parameters::with_overrides(&set).as_ref() != Ok(&now) || AddedParameters::in_overrides(&set) != added {
+    if Parameters::with_overrides(&set).as_ref() != Ok(&now) {
         request.unset = cluster.parameters.keys().cloned().collect();
         fitted::unmark(&mut set, &spec.parameters);
         request.set = set;

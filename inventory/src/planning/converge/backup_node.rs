@@ -2,7 +2,6 @@
 //! files, which have the node's record. The applications' slaves are not touched.
 
 use dkc_base::ids::{NodeUuid, SlaveId};
-use dkc_cluster::config::Vocabulary;
 
 use super::{ConvergeRequest, Stages};
 use crate::deployment::config_drift::ConfigAction;
@@ -13,7 +12,7 @@ use crate::planning::forecast::Draft;
 use crate::planning::header::endpoints;
 use crate::planning::ring_rules::require_ring;
 use crate::planning::slaves::{draft_starts, is_new_slave};
-use crate::planning::steps::{Phase, Steps, nodes_with_facts};
+use crate::planning::steps::{Phase, Steps};
 use crate::planning::{ClusterAction, Danger, Plan, PlanRefusals, RecordedFact, Refusal};
 use crate::wanted::backup_node::BackupNode;
 use crate::wanted::model::{Inventory, NodeName};
@@ -32,7 +31,6 @@ pub fn enable_backup_node(
         return Err(refusal.advise([format!("backup disable -n {}", record.cluster)]).into());
     }
     let mut stages = Stages::new(inventory, observed, request);
-    stages.require_backup_support(inventory)?;
     stages.record_on_servers(inventory)?;
     stages.retire(inventory, &ring, &record.replaces)?;
     let node = [record.node()];
@@ -64,20 +62,6 @@ pub fn disable_backup_node(
 }
 
 impl Stages<'_> {
-    /// Refuses servers of 0.3.0 and earlier, which do not answer a backup node.
-    pub(super) fn require_backup_support(&self, inventory: &Inventory) -> Result<(), PlanRefusals> {
-        let servers = inventory.servers_of(&self.request.cluster);
-        let mut refusals = Vec::new();
-        for place in nodes_with_facts(inventory, &self.observed, &servers, &mut Vec::new()) {
-            let view = place.view();
-            let running = view.running_program().map(|program| program.versions.vocabulary);
-            if running.unwrap_or_else(|| view.vocabulary()) <= Vocabulary::EIGHTH {
-                refusals.push(Refusal::program_too_old(&place.host, &place.node, "a backup node"));
-            }
-        }
-        PlanRefusals::unless_empty(refusals)
-    }
-
     /// Updates the servers' files. It refuses to restart a server for another change that is still pending.
     fn record_on_servers(&mut self, inventory: &Inventory) -> Result<(), PlanRefusals> {
         let cluster = &self.request.cluster;

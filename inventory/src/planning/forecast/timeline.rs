@@ -10,7 +10,6 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::config::{NodeConfig, layout};
 use dkc_cluster::control::StateSize;
 use dkc_cluster::feed::ClusterRole;
-use dkc_cluster::ring::REPLICAS_MAX;
 use dkc_cluster::versions::{DiskFormats, ProgramVersions};
 
 use super::Inputs;
@@ -26,9 +25,6 @@ use crate::wanted::model::{Inventory, NodeName};
 const SLAVE_BYTES: u64 = 16 * 1024 * 1024;
 /// The number of log segments that a server needs: the active one and two others.
 const LOG_SEGMENTS_MIN: u64 = 3;
-/// The first wire version whose servers keep more voters in the meta group than `OLD_META_VOTERS`.
-const WIRE_VERSION_MORE_VOTERS: u8 = 16;
-const OLD_META_VOTERS: u32 = 3;
 
 /// The predicted states of one cluster.
 pub(super) struct Timeline {
@@ -356,9 +352,8 @@ impl PredictedCluster {
     }
 
     fn choose_meta_voters(&mut self) {
-        let is_new = self.situation.all_servers_support(WIRE_VERSION_MORE_VOTERS);
         if let Some(ring) = &mut self.situation.ring {
-            ring.choose_meta_voters(if is_new { REPLICAS_MAX } else { OLD_META_VOTERS });
+            ring.choose_meta_voters();
         }
     }
 

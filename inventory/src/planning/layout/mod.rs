@@ -277,8 +277,11 @@ impl NamespaceMove<'_> {
             let listeners = join(relaxed, ", ");
             lines.push(format!("MGET, MSET and DEL stop being atomic on {listeners}, because of --read any"));
         }
-        let added =
-            self.inventory.clusters.get(self.cluster).map(|it| self.inventory.added_parameters_of(it));
+        let added = self
+            .inventory
+            .clusters
+            .get(self.cluster)
+            .map(|it| self.inventory.parameters_of(it).unwrap_or_default());
         let keeps_order = |pair: &Pair| {
             pair.protocol == Protocol::Redis
                 && !added.as_ref().is_some_and(|added| added.orders_by_slot(pair))

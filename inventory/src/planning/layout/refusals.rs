@@ -14,13 +14,9 @@ use crate::facts::ring_facts::RingFacts;
 use crate::facts::situation::{DiskSpace, KEY_OVERHEAD_BYTES};
 use crate::planning::Refusal;
 use crate::planning::grants::may_have_slaves;
-use crate::wanted::model::NodeName;
 use crate::wanted::twins::MovedNamespace;
 use crate::words::error_ids;
 use crate::words::remedy::{Advice, Remedy};
-
-/// The wire version of the first programs that follow a namespace to its twin.
-const WIRE_VERSION_LAYOUTS: u32 = 20;
 
 fn refusal(message: String, advice: String) -> Refusal {
     Refusal::new(error_ids::LAYOUT, message).advise([advice])
@@ -35,7 +31,6 @@ pub(super) fn all(case: &NamespaceMove<'_>, ring: &RingFacts<'_>, survey: &MoveS
     }
     let mut refusals = Vec::new();
     for name in std::iter::once(cluster).chain(ring.partner(case.inventory)) {
-        refusals.extend(programs(case, name));
         refusals.extend(taken_name(case, name, survey));
         refusals.extend(pairs(case, name, survey));
         refusals.extend(disks(case, name, survey.bytes + survey.keys * KEY_OVERHEAD_BYTES));
@@ -50,28 +45,6 @@ pub(super) fn all(case: &NamespaceMove<'_>, ring: &RingFacts<'_>, survey: &MoveS
         refusals.push(refusal(reason.clone(), format!("status cluster -n {cluster}")));
     }
     refusals
-}
-
-fn programs(case: &NamespaceMove<'_>, cluster: &ClusterName) -> Option<Refusal> {
-    let NamespaceMove { inventory, observed, .. } = *case;
-    let wire_version = |node: &NodeName| {
-        let facts = observed.facts(&inventory.host_of(node)?)?;
-        let view = facts.nodes.get(node)?;
-        let installed = view.program.as_ref().and_then(|digest| facts.program_versions.get(digest));
-        Some(view.running_program().map(|program| &program.versions).or(installed)?.wire.newest)
-    };
-    let mut old = inventory.nodes_of(cluster);
-    old.retain(|node| wire_version(node).is_some_and(|version| version < WIRE_VERSION_LAYOUTS));
-    if !old.is_empty() {
-        let message = format!("these nodes run a release before 0.4.0: {}", join(old, ", "));
-        return Some(refusal(message, format!("upgrade -n {cluster}")));
-    }
-    let hold = inventory.added_parameters_of(inventory.clusters.get(cluster)?).format_hold();
-    let hold = hold.filter(|hold| !hold.allows_state(dkc_kv::Capability::LargeElements.state_format()))?;
-    Some(refusal(
-        format!("{cluster} holds the disk formats of {}, and a move needs a newer one", hold.release()),
-        format!("upgrade -n {cluster} --finish"),
-    ))
 }
 
 /// Refuses a new name that anyone else uses, because they would get access to the keys.

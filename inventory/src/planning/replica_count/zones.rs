@@ -17,7 +17,7 @@ use crate::facts::lock_purpose::LockPurpose;
 use crate::facts::observed::{HostView, ObservedState};
 use crate::facts::ring_facts::{RingFacts, amount};
 use crate::facts::zones::{
-    ZoneDifference, can_change_zones, zone_differences, {self},
+    ZoneDifference, zone_differences, {self},
 };
 use crate::planning::forecast::Draft;
 use crate::planning::{ClusterAction, Danger, Lock, PlanRefusals, Refusal, take_over};
@@ -162,12 +162,6 @@ impl ReplicaChange<'_> {
                 let text = format!("the zones of {name} cannot change while No.{} {state}", node.number);
                 return Err(Refusal::new(error_ids::DEGRADED, text)
                     .advise(advice(format!("status cluster -n {name}"))));
-            }
-            if view.is_some_and(|view| !can_change_zones(view)) {
-                let text = format!("{server} runs a release that cannot change zones");
-                return Err(
-                    Refusal::new(error_ids::ILLEGAL_WORD, text).advise(advice(format!("upgrade -n {name}")))
-                );
             }
         }
         Ok(())

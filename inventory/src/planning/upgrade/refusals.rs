@@ -6,8 +6,7 @@ use super::{NodeUpgrade, UpgradeRequest, UpgradeTarget};
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RingFacts;
 use crate::planning::Refusal;
-use crate::planning::value_limit::earlier_release_refusal;
-use crate::wanted::model::Inventory;
+use crate::wanted::model::{Inventory, NodeName};
 use crate::words::error_ids;
 
 pub(super) fn all_refusals(
@@ -20,13 +19,37 @@ pub(super) fn all_refusals(
         upgrades.iter().map(|upgrade| &upgrade.place).filter(|place| place.view().identity.is_none());
     let mut refusals = Vec::from_iter(missing.map(|place| Refusal::not_installed(&place.host, &place.node)));
     refusals.extend(upgrades.iter().filter_map(refuse_unknown_versions));
-    let server = upgrades.iter().find(|upgrade| upgrade.place.node.is_server());
-    let switch = |upgrade: &NodeUpgrade<'_>| {
-        earlier_release_refusal(inventory, observed, &request.cluster, upgrade.target.versions.as_ref())
-    };
-    refusals.extend(server.and_then(switch));
+    refusals.extend(running_old_release(inventory, observed, request, upgrades));
     refusals.extend(unhealthy_refusal(inventory, observed, request, upgrades));
     refusals
+}
+
+/// Refuses to switch programs while a node runs that could not communicate with the new one.
+fn running_old_release(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &UpgradeRequest,
+    upgrades: &[NodeUpgrade<'_>],
+) -> Option<Refusal> {
+    let (name, target) = (&request.cluster, upgrades.iter().find_map(|it| it.target.versions.as_ref())?);
+    let conflict = |node: &NodeName| {
+        let view = observed.node(node).filter(|view| view.is_running())?;
+        match view.running_program() {
+            Some(program) => program.versions.cannot_speak_with(target),
+            None => ProgramVersions::first()
+                .cannot_speak_with(target)
+                .filter(|_| !view.vocabulary().is_supported()),
+        }
+    };
+    let cause = inventory.nodes_of(name).iter().find_map(conflict)?;
+    let message = format!("{name} cannot switch to {} while it runs: {cause}", target.release);
+    let advice = [
+        "to keep serving, upgrade with the dkc of 0.5.0 first".to_owned(),
+        format!(
+            "or take a backup, stop the slaves and run: stop cluster -n {name}; upgrade -n {name}; start cluster -n {name}"
+        ),
+    ];
+    Some(Refusal::new(error_ids::WIRE_VERSIONS, message).advise(advice))
 }
 
 /// Refuses a program that does not report its versions. It might be unable to open the node's directory,

@@ -65,10 +65,9 @@ pub(super) fn rewrite_command(node: &NodeName) -> String {
     format!("deploy -n {} --config-only", node.cluster())
 }
 
-/// Returns the command that installs a new certificate. A node of the first release must be upgraded first,
-/// because its program would not find the new key.
+/// Returns the command that installs a new certificate. A node of an old release must be upgraded first.
 pub(crate) fn renew_command(node: &NodeName, view: &NodeView) -> String {
-    match (view.takes_certificates(), node.cluster()) {
+    match (view.is_supported(), node.cluster()) {
         (true, _) => rewrite_command(node),
         (false, name) => format!("upgrade -n {name}, then deploy -n {name}"),
     }
@@ -133,7 +132,7 @@ fn changed_configuration(context: &DiagnosisContext<'_>, node: &NodeName, view: 
 /// Returns whether `node.yaml` equals the file that a deploy would write.
 pub(super) fn is_written(context: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView) -> bool {
     render::installed_config(context.inventory, node, view)
-        .is_some_and(|wanted| render::is_file_written(&wanted, view))
+        .is_some_and(|wanted| render::is_written(&wanted, view))
 }
 
 /// Explains why a node is not serving. Returns `None` if its daemon answers and its data was not rolled back.

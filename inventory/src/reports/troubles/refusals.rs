@@ -16,21 +16,13 @@ const REPORTED_S: u64 = 24 * 3_600;
 #[derive(Clone, Copy, Default)]
 struct Limits {
     has_largest_values: bool,
-    /// Whether `hold_formats` forbids the format that has long members.
-    holds_formats: bool,
 }
 
 impl Limits {
     fn of(inventory: &Inventory, name: &ClusterName) -> Limits {
         let Some(cluster) = inventory.clusters.get(name) else { return Limits::default() };
         let value_max_bytes = inventory.parameters_of(cluster).unwrap_or_default().value_max_bytes;
-        Limits {
-            has_largest_values: value_max_bytes == dkc_kv::VALUE_MAX_BYTES_LIMIT as u64,
-            holds_formats: inventory
-                .added_parameters_of(cluster)
-                .format_hold()
-                .is_some_and(|hold| !hold.allows_state(dkc_kv::Capability::LargeElements.state_format())),
-        }
+        Limits { has_largest_values: value_max_bytes == dkc_kv::VALUE_MAX_BYTES_LIMIT as u64 }
     }
 }
 
@@ -59,10 +51,6 @@ fn notice(subject: &str, figures: &Figures, reason: &str, limits: Limits, now_s:
         "value" if limits.has_largest_values => {
             ("for too large a value", "make the application keep its values within 64 MiB")
         }
-        "name" if limits.holds_formats => (
-            "for too long a key or name",
-            "run upgrade --finish to allow long members, or use shorter keys and names",
-        ),
         "value" => ("for too large a value", "raise the parameter value_max_bytes, up to 64 MiB"),
         "name" => ("for too long a key or name", "make the application use shorter keys and names"),
         "request" => ("for too large a request", "make the application split its bulk calls"),
@@ -96,8 +84,8 @@ mod tests {
         assert_eq!(what("name", 120), None);
         assert_eq!(what("work", 120), None);
 
-        let limits = Limits { has_largest_values: true, holds_formats: true };
+        let limits = Limits { has_largest_values: true };
         let advice = |reason| notice("slave 0", figures, reason, limits, 0).unwrap().advice.unwrap();
-        assert!(!advice("value").contains("raise") && advice("name").contains("upgrade --finish"));
+        assert!(!advice("value").contains("raise"));
     }
 }

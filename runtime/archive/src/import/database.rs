@@ -74,9 +74,7 @@ impl Database {
 
     fn apply(&mut self, items: Vec<Item>) -> Result<Option<Outcome>, String> {
         let batch = Batch { now_ms: self.now_ms, epoch: 1, items };
-        if let Some(need) = self.tablet.needs_before(&batch).pop().filter(|need| need.is_required) {
-            self.tablet.start_with_next_batch(need.capability);
-        }
+        self.tablet.start_with_next_batch(dkc_kv::Capability::BASELINE);
         let (mut outcomes, changes) =
             self.tablet.apply(&self.rows, &batch).map_err(|error| error.to_string())?;
         write_changes(&mut self.rows, changes);

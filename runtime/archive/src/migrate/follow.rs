@@ -193,8 +193,8 @@ impl Follower {
                     ));
                 }
                 Step::Swap(..) | Step::ChangeLibraries => continue,
-                // The cluster may run an earlier release, or hold its formats.
-                Step::Run(Operation { key, act }) if act.capability().is_added() => {
+                Step::Run(Operation { key, act }) if act.capability() > dkc_kv::Capability::BASELINE => {
+                    // Some servers may not support the action yet.
                     self.handle_unreplayable_change(migration, (database, key), offset)?;
                     continue;
                 }

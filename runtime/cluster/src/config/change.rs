@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use super::{
-    Change, MovedAddresses, NodeConfig, PARAMETERS, Pair, Parameter, Role, ServerEntry, ServerRole, SlaveRole,
+    MovedAddresses, NodeConfig, PARAMETERS, Pair, Parameter, Role, ServerEntry, ServerRole, SlaveRole,
 };
 
 /// The name under which a [`ConfigChange`] lists a change of a slave's pairs.
@@ -34,31 +34,9 @@ impl ConfigChange {
         self.dynamic.contains(&PAIRS)
     }
 
-    /// Adjusts the result for a slave of an earlier release, which needs a restart to change its pairs.
-    pub fn with_fixed_pairs(self) -> ConfigChange {
-        self.require_restart(PAIRS)
-    }
-
-    /// Adjusts the result for a server of an earlier release, which refuses to reload another `replicas`.
-    pub fn with_fixed_replicas(self) -> ConfigChange {
-        self.require_restart(REPLICAS)
-    }
-
-    /// Adjusts the result for a server of an earlier release, which refuses to reload other zones.
-    pub fn with_fixed_zones(self) -> ConfigChange {
-        self.require_restart(ZONES)
-    }
-
     /// Returns whether the settings that a reload applies include the zones of servers.
     pub fn reloads_zones(&self) -> bool {
         self.dynamic.contains(&ZONES)
-    }
-
-    /// Adjusts the result for a node of an earlier release, which refuses to reload a parameter that any role
-    /// reads at its start.
-    pub fn with_fixed_parameters(self) -> ConfigChange {
-        let fixed = Parameter::all().filter(|parameter| parameter.change == Change::RestartNeeded);
-        fixed.fold(self, |change, parameter| change.require_restart(parameter.name))
     }
 
     /// Lists a changed parameter of a node with this role.
@@ -68,11 +46,6 @@ impl ConfigChange {
         } else {
             self.dynamic.push(parameter.name);
         }
-    }
-
-    fn require_restart(mut self, setting: &str) -> ConfigChange {
-        self.restart_needed.extend(self.dynamic.extract_if(.., |name| *name == setting));
-        self
     }
 }
 
@@ -112,9 +85,6 @@ impl NodeConfig {
                 matches!(wanted.role, Role::Slave(_))
                     || self.servers_after(&wanted.moved) == wanted.servers_after(&wanted.moved),
             ),
-            // A change of `cache_bytes` needs a restart. A node that uses it runs an earlier release, which
-            // cannot read its replacement `memory_bytes`.
-            ("cache_bytes", self.parameters.retired_cache_bytes == wanted.parameters.retired_cache_bytes),
         ];
         let mut change = ConfigChange::default();
         change.restart_needed.extend(fixed.iter().filter(|(_, is_same)| !is_same).map(|(name, _)| *name));

@@ -11,7 +11,7 @@ pub struct FormatHold {
     meta_newest: u32,
 }
 
-/// The releases whose formats can be held, oldest first.
+/// The values that files may have, oldest first. Only the last one can be kept.
 const HOLDS: [FormatHold; 4] = [
     FormatHold { release: "0.2.0", state_newest: 9, meta_newest: 8 },
     FormatHold { release: "0.3.0", state_newest: 11, meta_newest: 10 },
@@ -22,6 +22,8 @@ const HOLDS: [FormatHold; 4] = [
 impl FormatHold {
     /// The name of the parameter.
     pub const PARAMETER: &'static str = "hold_formats";
+    /// The hold of the previous release.
+    pub const PREVIOUS: FormatHold = HOLDS[3];
     /// The value of the parameter that holds nothing.
     pub(super) const OFF: &'static str = "off";
     /// All values of the parameter.
@@ -32,9 +34,15 @@ impl FormatHold {
         HOLDS.into_iter().find(|hold| hold.release == release)
     }
 
-    /// Returns the newest hold that keeps the data readable for a program with these newest formats.
+    /// Returns the hold that keeps the data readable for a program with these newest formats.
     pub fn within(state_newest: u32, meta_newest: u32) -> Option<FormatHold> {
-        HOLDS.into_iter().rfind(|hold| hold.state_newest <= state_newest && hold.meta_newest <= meta_newest)
+        Some(FormatHold::PREVIOUS)
+            .filter(|hold| hold.state_newest <= state_newest && hold.meta_newest <= meta_newest)
+    }
+
+    /// Returns whether this program can keep the hold. Its leaders start state format 13 in any case.
+    pub fn is_possible(self) -> bool {
+        self.allows_state(dkc_kv::Capability::BASELINE.state_format())
     }
 
     /// Returns the release whose formats are held, which is the value of the parameter.
@@ -69,12 +77,12 @@ mod tests {
     #[test]
     fn a_hold_allows_only_the_formats_of_its_release() {
         let release = |state, meta| FormatHold::within(state, meta).map(FormatHold::release);
-        assert_eq!([release(6, 6), release(9, 8), release(10, 10)], [None, Some("0.2.0"), Some("0.2.0")]);
-        assert_eq!([release(12, 10), release(13, 10)], [Some("0.4.0"), Some("0.5.0")]);
-        let hold = FormatHold::within(11, 10).unwrap();
-        assert_eq!((FormatHold::named("0.3.0"), FormatHold::named("off")), (Some(hold), None));
-        assert!(hold.allows_state(11) && !hold.allows_state(12));
+        assert_eq!([release(12, 10), release(13, 10), release(14, 11)], [None, Some("0.5.0"), Some("0.5.0")]);
+        let hold = FormatHold::PREVIOUS;
+        assert_eq!((FormatHold::named("0.5.0"), FormatHold::named("off")), (Some(hold), None));
+        assert!(hold.allows_state(13) && !hold.allows_state(14));
         assert!(hold.allows_meta(10) && !hold.allows_meta(11));
+        assert_eq!(HOLDS.map(FormatHold::is_possible), [false, false, false, true]);
         assert_eq!(FormatHold::WORDS.len(), HOLDS.len() + 1);
     }
 }

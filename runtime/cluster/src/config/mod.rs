@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ring::Node;
 
-mod added;
 mod change;
+mod derived;
 mod emulation;
 mod hold;
 pub(crate) mod pair;
@@ -25,14 +25,13 @@ pub mod sizing;
 mod tests;
 mod vocabulary;
 
-pub use added::{AddedParameters, NodeFile};
 pub use change::ConfigChange;
 pub use emulation::Emulation;
 pub use hold::FormatHold;
 pub use pair::{DATABASES, Pair, PairCache, Upstream, UpstreamAccess, UpstreamWrites};
 pub use parameters::{
-    ADDED_PARAMETERS, AddedValues, Change, LogFormat, MetricsAccess, PARAMETERS, Parameter, Parameters,
-    RETIRED, Range, ReadPolicy, RetiredParameter, SERVICEOUT_AFTER_MIN_MS, Switch, THREADS_MAX,
+    Change, LogFormat, MetricsAccess, PARAMETERS, Parameter, Parameters, RETIRED, Range, ReadPolicy,
+    RetiredParameter, SERVICEOUT_AFTER_MIN_MS, Switch, THREADS_MAX,
 };
 pub use parse::BadConfig;
 pub use password::{PasswordHash, password_text};

@@ -2,9 +2,6 @@
 //!
 //! The [`Parameters`] struct, its defaults, the output of `show config`, the validation of input and the
 //! reload logic are all derived from this table.
-//!
-//! A new parameter is a row in the second part of the table, and becomes a field of [`AddedValues`]. The
-//! first part is closed, because release 0.3.0 has fixed the fields of [`Parameters`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,7 +12,7 @@ use dkc_base::units::{Unit, UnitError};
 use dkc_kv::quota::Quota;
 use dkc_kv::{VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT, quota};
 use serde::de::{self, MapAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer};
 
 use super::PasswordHash;
 use super::hold::FormatHold;
@@ -170,12 +167,6 @@ fn next_value<'de, M: MapAccess<'de>, T: Deserialize<'de> + ValueKind>(
     T::from_setting(&number).ok_or_else(|| de::Error::custom(UnitError::TooLarge))
 }
 
-/// Validates the value of an added parameter in a file.
-fn check_next_value<'de, M: MapAccess<'de>>(map: &mut M, name: &str) -> Result<(), M::Error> {
-    let value: Setting = map.next_value()?;
-    Parameter::named(name).map_or(Ok(()), |parameter| parameter.check(&value)).map_err(de::Error::custom)
-}
-
 /// The values of the table's column that says when a change takes effect.
 #[expect(non_upper_case_globals, reason = "the table uses them like variants")]
 mod effect {
@@ -188,16 +179,13 @@ mod effect {
 }
 
 macro_rules! parameters {
-    ($($name:ident: $type:ty = $default:expr, $unit:literal, $range:expr, $change:ident, $explanation:literal;)+
-     [$($added:ident: $added_type:ty = $added_default:expr, $added_unit:literal, $added_range:expr, $added_change:ident, $added_explanation:literal;)+]) => {
+    ($($name:ident: $type:ty = $default:expr, $unit:literal, $range:expr, $change:ident, $explanation:literal;)+) => {
         /// The values of all parameters of a node. The names of sizes and times end with their unit.
-        #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+        #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct Parameters {
             $(#[doc = $explanation] pub $name: $type,)+
             /// The retired parameter `cache_bytes`. It is still accepted, so that a node starts when only its
-            /// program was upgraded. It has no effect and is not serialised. This field and `RETIRED` are to
-            /// be removed in the next release.
-            #[serde(rename = "cache_bytes", skip_serializing)]
+            /// program was upgraded. It has no effect and is not serialised.
             pub retired_cache_bytes: Option<u64>,
         }
 
@@ -208,14 +196,14 @@ macro_rules! parameters {
         }
 
         /// This is written by hand, because a field's unit decides which texts it accepts. Missing fields get
-        /// their defaults, and unknown or repeated fields are refused. Added parameters are only validated.
+        /// their defaults, and unknown or repeated fields are refused.
         impl<'de> Deserialize<'de> for Parameters {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Parameters, D::Error> {
                 #[derive(Clone, Copy, Deserialize)]
                 #[serde(field_identifier)]
                 #[allow(non_camel_case_types)]
-                enum Field { $($name,)+ $($added,)+ cache_bytes }
-                const NAMES: &[&str] = &[$(stringify!($name),)+ $(stringify!($added),)+ "cache_bytes"];
+                enum Field { $($name,)+ cache_bytes }
+                const NAMES: &[&str] = &[$(stringify!($name),)+ "cache_bytes"];
 
                 struct Fields;
                 impl<'de> Visitor<'de> for Fields {
@@ -231,7 +219,6 @@ macro_rules! parameters {
                             }
                             match field {
                                 $(Field::$name => parameters.$name = next_value(&mut map, $unit)?,)+
-                                $(Field::$added => check_next_value(&mut map, stringify!($added))?,)+
                                 Field::cache_bytes => parameters.retired_cache_bytes = map.next_value()?,
                             }
                         }
@@ -242,35 +229,7 @@ macro_rules! parameters {
             }
         }
 
-        /// The values of the parameters that were added after 0.3.0.
-        #[derive(Debug, Clone, PartialEq, Eq)]
-        pub struct AddedValues {
-            $(#[doc = $added_explanation] pub $added: $added_type,)+
-        }
-
-        impl AddedValues {
-            /// Applies valid overrides to the defaults.
-            pub(super) fn with(overrides: &BTreeMap<&str, Setting>) -> AddedValues {
-                AddedValues {
-                    $($added: overrides.get(stringify!($added)).and_then(ValueKind::from_setting).unwrap_or($added_default),)+
-                }
-            }
-        }
-
-        /// The parameters that were added after 0.3.0.
-        pub static ADDED_PARAMETERS: &[Parameter] = &[$(Parameter {
-            name: stringify!($added),
-            unit: $added_unit,
-            range: $added_range,
-            change: effect::$added_change.0,
-            readers: effect::$added_change.1,
-            explanation: $added_explanation,
-            get: |_| <$added_type>::to_setting(&$added_default),
-            set: |_, _| true,
-        },)+];
-
-        /// The parameters that are fields of `Parameters`, in their order. [`Parameter::all`] also has the
-        /// added ones.
+        /// The table of all parameters.
         pub static PARAMETERS: &[Parameter] = &[$(Parameter {
             name: stringify!($name),
             unit: $unit,
@@ -399,45 +358,38 @@ parameters! {
          `info,dkcd::raft=debug`.";
     log_format: LogFormat = LogFormat::Text, "", Range::Words(LogFormat::WORDS), Dynamic,
         "Log each event as a line of text or as a JSON object.";
-    [
-        memcached_value_max_bytes: u64 = 0, "bytes", number(0, VALUE_MAX_BYTES_LIMIT as u64), SlaveRestart,
-            "Size of the largest value that memcached pairs accept, up to value_max_bytes. 0 means \
-             value_max_bytes, or 1MiB if that is 64MiB, as in a new cluster.";
-        hold_formats: String = FormatHold::OFF.to_owned(), "", Range::Words(FormatHold::WORDS), Dynamic,
-            "Keep the data readable for this release, so that a rollback stays possible. Commands that need a \
-             newer disk format are refused. `upgrade` sets it.";
-        worker_threads: u64 = 0, "threads", number(0, THREADS_MAX as u64), ServerRestart,
-            "Threads on which a server handles requests. 0 means the variable DKC_WORKER_THREADS, \
-             or else all cores but one, or one thread with fewer than four cores.";
-        slave_worker_threads: u64 = 0, "threads", number(0, THREADS_MAX as u64), SlaveRestart,
-            "Threads on which a registered slave handles requests. 0 means the variable DKC_WORKER_THREADS, \
-             or else half of the cores.";
-        fitted_parameters: String = NONE.to_owned(), "", Range::Text { max_bytes: 256 }, Dynamic,
-            "The parameters that dkc has fitted to the hosts. dkc maintains this list. Reset it to keep \
-             their values as your own.";
-        backup_node: String = NONE.to_owned(), "", Range::Text { max_bytes: 16384 }, SlaveRestart,
-            "The backup node and its settings. Use `backup enable` to change them. Only that node restarts.";
-        moved_namespaces: String = NONE.to_owned(), "", Range::Text { max_bytes: 65536 }, Dynamic,
-            "The old and the present name of each namespace that has changed its layout. \
-             `modify namespace` maintains this list.";
-        apps_without_tls: String = NONE.to_owned(), "", Range::Text { max_bytes: 65536 }, Dynamic,
-            "The applications whose Redis pairs on loopback also accept their password without TLS. \
-             `register app --password` adds to this list.";
-        pipelines_by_slot: String = NONE.to_owned(), "", Range::Text { max_bytes: 65536 }, SlaveRestart,
-            "The namespaces, separated by commas, whose Redis pairs keep a pipeline's order only within each \
-             slot, as Redis Cluster does. Scripts and transactions for different tablets then run concurrently.";
-    ]
+    memcached_value_max_bytes: u64 = 0, "bytes", number(0, VALUE_MAX_BYTES_LIMIT as u64), SlaveRestart,
+        "Size of the largest value that memcached pairs accept, up to value_max_bytes. 0 means \
+         value_max_bytes, or 1MiB if that is 64MiB, as in a new cluster.";
+    hold_formats: String = FormatHold::OFF.to_owned(), "", Range::Words(FormatHold::WORDS), Dynamic,
+        "Keep the data readable for this release, so that a rollback stays possible. Commands that need a \
+         newer disk format are refused. `upgrade` sets it.";
+    worker_threads: u64 = 0, "threads", number(0, THREADS_MAX as u64), ServerRestart,
+        "Threads on which a server handles requests. 0 means the variable DKC_WORKER_THREADS, \
+         or else all cores but one, or one thread with fewer than four cores.";
+    slave_worker_threads: u64 = 0, "threads", number(0, THREADS_MAX as u64), SlaveRestart,
+        "Threads on which a registered slave handles requests. 0 means the variable DKC_WORKER_THREADS, \
+         or else half of the cores.";
+    fitted_parameters: String = NONE.to_owned(), "", Range::Text { max_bytes: 256 }, Dynamic,
+        "The parameters that dkc has fitted to the hosts. dkc maintains this list. Reset it to keep \
+         their values as your own.";
+    backup_node: String = NONE.to_owned(), "", Range::Text { max_bytes: 16384 }, SlaveRestart,
+        "The backup node and its settings. Use `backup enable` to change them. Only that node restarts.";
+    moved_namespaces: String = NONE.to_owned(), "", Range::Text { max_bytes: 65536 }, Dynamic,
+        "The old and the present name of each namespace that has changed its layout. \
+         `modify namespace` maintains this list.";
+    apps_without_tls: String = NONE.to_owned(), "", Range::Text { max_bytes: 65536 }, Dynamic,
+        "The applications whose Redis pairs on loopback also accept their password without TLS. \
+         `register app --password` adds to this list.";
+    pipelines_by_slot: String = NONE.to_owned(), "", Range::Text { max_bytes: 65536 }, SlaveRestart,
+        "The namespaces, separated by commas, whose Redis pairs keep a pipeline's order only within each \
+         slot, as Redis Cluster does. Scripts and transactions for different tablets then run concurrently.";
 }
 
 impl Parameter {
-    /// Returns every parameter, in the order of the table.
-    pub fn all() -> impl Iterator<Item = &'static Parameter> {
-        PARAMETERS.iter().chain(ADDED_PARAMETERS)
-    }
-
     /// Returns the parameter with this name.
     pub fn named(name: &str) -> Option<&'static Parameter> {
-        Parameter::all().find(|parameter| parameter.name == name)
+        PARAMETERS.iter().find(|parameter| parameter.name == name)
     }
 
     /// Returns whether a server or a slave reads the parameter only at its start. The other role still
@@ -456,10 +408,14 @@ impl Parameter {
         self.value_in(&Parameters::default())
     }
 
-    /// Returns this parameter's value in `parameters`. For an added parameter that is always the default, so
-    /// use [`NodeFile::value_of`](super::NodeFile::value_of) unless the row is from [`PARAMETERS`].
+    /// Returns this parameter's value in `parameters`.
     pub fn value_in(&self, parameters: &Parameters) -> Setting {
         (self.get)(parameters)
+    }
+
+    /// Gives `parameters` the value that this parameter has in `source`.
+    pub fn copy(&self, source: &Parameters, parameters: &mut Parameters) {
+        (self.set)(parameters, &self.value_in(source));
     }
 
     /// Converts a value to its stored form, in which a size or time such as `2GiB` is a plain number. An
@@ -789,6 +745,6 @@ fn unknown_name_message(name: &str) -> String {
     if let Some(retired) = RetiredParameter::named(name) {
         return format!("'{name}' is not a parameter any more; {} replaces it", retired.instead);
     }
-    let names: Vec<&str> = Parameter::all().map(|parameter| parameter.name).collect();
+    let names: Vec<&str> = PARAMETERS.iter().map(|parameter| parameter.name).collect();
     format!("'{name}' is not a parameter; use one of {}", names.join(", "))
 }

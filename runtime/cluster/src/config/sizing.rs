@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use dkc_base::ordering::Gather;
 
-use super::added::AddedParameters;
+use super::Parameters;
 use super::parameters::{Parameter, THREADS_MAX};
 use super::setting::Setting;
 use crate::ring::tablets_wanted;
@@ -55,7 +55,7 @@ impl Scale {
 }
 
 /// The parameters that [`fit`] may set.
-pub const FITTABLE: [&str; 4] = [CONNECTIONS.name, MEMORY.name, COPIES.name, AddedParameters::WORKER_THREADS];
+pub const FITTABLE: [&str; 4] = [CONNECTIONS.name, MEMORY.name, COPIES.name, Parameters::WORKER_THREADS];
 
 /// The processors and the memory of a host, within the limits of its cgroup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,7 +120,10 @@ pub fn slave_threads(cores: usize) -> usize {
 pub fn fit(hosts: &[SharedHost], replicas: u32, chosen: &BTreeMap<String, Setting>) -> Option<Fit> {
     let cores = hosts.iter().map(|host| host.share().cores).min()?;
     let memory_bytes = hosts.iter().map(|host| host.share().memory_bytes).min()?;
-    let threads = AddedParameters::in_overrides(chosen).worker_threads().unwrap_or(server_threads(cores));
+    let threads = match chosen.get(Parameters::WORKER_THREADS) {
+        Some(Setting::Number(threads @ 1..)) => *threads as usize,
+        _ => server_threads(cores),
+    };
     // A server that has its host to itself counts the processors at each start, and follows a resized host.
     let is_crowded = |host: &SharedHost| server_threads(host.share().cores) < server_threads(host.size.cores);
     let near_default = MEMORY.default_value() * 3 / 4..MEMORY.default_value() * 3 / 2;
@@ -129,7 +132,7 @@ pub fn fit(hosts: &[SharedHost], replicas: u32, chosen: &BTreeMap<String, Settin
         (MEMORY.name, (!near_default.contains(&budget)).then_some(budget)),
         (CONNECTIONS.name, CONNECTIONS.raised(memory_bytes / (GIB / CONNECTIONS_PER_GIB))),
         (COPIES.name, COPIES.raised((cores as u64).saturating_mul(COPY_BYTES_PER_CORE))),
-        (AddedParameters::WORKER_THREADS, hosts.iter().any(is_crowded).then_some(threads as u64)),
+        (Parameters::WORKER_THREADS, hosts.iter().any(is_crowded).then_some(threads as u64)),
     ];
     let open = values.into_iter().filter(|(name, _)| !chosen.contains_key(*name));
     Some(Fit {

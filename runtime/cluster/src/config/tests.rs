@@ -506,12 +506,6 @@ fn a_slave_can_reload_its_pairs_but_not_its_id() {
         assert!(SLAVE.contains(old), "{old}");
         let change = parse(SLAVE).unwrap().change_to(&parse(&SLAVE.replacen(old, new, 1)).unwrap());
         assert_eq!((&change.dynamic[..], &change.restart_needed[..]), (dynamic, restart_needed), "{new}");
-        // A slave of an earlier release reads its pairs only at start.
-        let fixed = change.with_fixed_pairs();
-        assert_eq!(
-            (fixed.dynamic.len(), fixed.restart_needed.len()),
-            (0, dynamic.len() + restart_needed.len())
-        );
     };
     check("id: 0", "id: 0", &[], &[]);
     check("id: 0", "id: 1", &[], &["role"]);
@@ -550,13 +544,13 @@ fn timeouts_that_would_break_the_leases_of_other_servers_are_incompatible() {
 }
 
 #[test]
-fn a_joining_slave_of_the_second_release_can_read_the_parameters_unless_a_newer_one_is_set() {
+fn a_joining_slave_of_the_previous_release_can_read_the_parameters() {
     let file = |parameters: &Parameters| {
         let parameters: serde_yaml::Value = serde_yaml::from_str(&parameters.for_joining_slave()).unwrap();
         serde_yaml::to_string(&std::collections::BTreeMap::from([("parameters", parameters)])).unwrap()
     };
     let mut parameters = Parameters { connections_max: 100, ..Parameters::default() };
-    assert!(Vocabulary::SECOND.reads(&file(&parameters)));
+    assert!(Vocabulary::PREVIOUS.reads(&file(&parameters)));
     parameters.quotas = "cache:1GiB:lru".into();
     assert_eq!(serde_yaml::from_str::<Parameters>(&parameters.for_joining_slave()).unwrap(), parameters);
 }

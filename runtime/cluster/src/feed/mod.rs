@@ -162,14 +162,6 @@ pub enum FeedRequest {
     Link,
 }
 
-impl FeedRequest {
-    /// Returns the request that a server of release 0.2.0 must get in place of this one, if it differs.
-    pub fn for_earlier_release(&self) -> Option<FeedRequest> {
-        let FeedRequest::ChangesIn(_, request) = self else { return None };
-        Some(FeedRequest::Changes(request.clone()))
-    }
-}
-
 /// The reply to a [`FeedRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FeedReply {

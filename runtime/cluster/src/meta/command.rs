@@ -218,7 +218,7 @@ pub enum MetaCommand {
         now_ms: u64,
     },
     /// Records a server's new address. The address is not checked for duplicates, so that two servers can
-    /// swap theirs. Idempotent. All servers must support `WIRE_VERSION_MOVED`.
+    /// swap theirs. Idempotent.
     Moved {
         /// The server that has moved.
         node: NodeId,
@@ -226,7 +226,7 @@ pub enum MetaCommand {
         address: NodeAddress,
     },
     /// Enrols a slave like `RedeemToken`, but stores this and all later slaves in pages, which are rows
-    /// separate from the meta state. All servers must support `WIRE_VERSION_PAGES`.
+    /// separate from the meta state.
     RedeemTokenToPage {
         /// The token's id.
         id: TokenId,
@@ -237,16 +237,14 @@ pub enum MetaCommand {
         /// The time at the proposing server, in milliseconds since the Unix epoch.
         now_ms: u64,
     },
-    /// Starts a merge like [`MemberChange::Merge`], but with a precomputed placement. All servers must
-    /// support `WIRE_VERSION_PLANS`.
+    /// Starts a merge like [`MemberChange::Merge`], but with a precomputed placement.
     PlannedMerge {
         /// The operation that the merge belongs to. `None` is accepted only while the lock is free.
         operation: Option<OperationId>,
         /// The placement that the meta group's leader has computed.
         plan: MergePlan,
     },
-    /// Stores a token that admits any number of slaves. All servers must support
-    /// `WIRE_VERSION_REUSABLE_TOKENS`.
+    /// Stores a token that admits any number of slaves.
     IssueReusableToken {
         /// The token, with only the hash of its secret.
         token: NewToken,
@@ -310,20 +308,18 @@ pub enum MemberChange {
         child: TabletId,
     },
     /// Sets the number of replicas per tablet, which the next merge carries out. It is refused during a merge
-    /// and while a member is `[Pending]`. Idempotent. All servers must support `WIRE_VERSION_REPLICAS`.
+    /// and while a member is `[Pending]`. Idempotent.
     SetReplicas {
         /// The new number, from 1 to `REPLICAS_MAX`.
         replicas: u32,
     },
     /// Sets the zones of members, and starts the merge that places the replicas by them. It is refused during
-    /// a merge or a split, and while another change is waiting for its merge. Idempotent. All servers must
-    /// support `WIRE_VERSION_ZONES`.
+    /// a merge or a split, and while another change is waiting for its merge. Idempotent.
     SetZones {
         /// The members with their new zones. `None` removes a zone. Other members keep their zones.
         zones: Vec<(NodeId, Option<String>)>,
     },
-    /// Begins or ends the maintenance of nodes. It does not need the membership lock. Idempotent. All servers
-    /// must support `WIRE_VERSION_MAINTENANCE`.
+    /// Begins or ends the maintenance of nodes. It does not need the membership lock. Idempotent.
     SetMaintenance {
         /// The identities of the servers and slaves.
         nodes: Vec<NodeUuid>,

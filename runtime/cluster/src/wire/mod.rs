@@ -36,63 +36,10 @@ pub const WIRE_VERSION: u8 = {
     let (feature, message) = (Capability::NEWEST.wire_version(), WIRE_VERSION_WITNESSES);
     if feature > message { feature } else { message }
 };
-/// The oldest supported version. It must include the previous release, so that a cluster can be upgraded one
-/// node at a time.
-pub const WIRE_VERSION_OLDEST: u8 = 1;
-/// The first version with `Kind::Relay`.
-pub const WIRE_VERSION_RELAY: u8 = 2;
-/// The first version with `Kind::ReadAny` and `Kind::ReadIndex`.
-pub const WIRE_VERSION_READ_ANY: u8 = 3;
-/// The first version with `Kind::Reads`.
-pub const WIRE_VERSION_READS: u8 = 4;
-/// The first version that supports [`dkc_kv::Recache`] and one-slot namespaces. Such writes are refused while
-/// any server has an older version, because that server could not apply the log entry.
-pub const WIRE_VERSION_RECACHE: u8 = Capability::Recache.wire_version();
-/// The first version with `Kind::Invalidate` and `Request::is_tracked`.
-pub const WIRE_VERSION_TRACKING: u8 = 4;
-/// The first version that supports scripts, pub/sub messages and streams.
-pub const WIRE_VERSION_SCRIPTS: u8 = Capability::Scripts.wire_version();
-/// The first version that supports `Capability::Settings`.
-pub const WIRE_VERSION_SETTINGS: u8 = Capability::Settings.wire_version();
-/// The first version that supports `Capability::Trees`.
-pub const WIRE_VERSION_TREES: u8 = Capability::Trees.wire_version();
-/// The first version that supports `Capability::PagedStrings`.
-pub const WIRE_VERSION_PAGED_STRINGS: u8 = Capability::PagedStrings.wire_version();
-/// The first version with `MetaCommand::Moved`.
-pub const WIRE_VERSION_MOVED: u8 = 6;
-/// The first version with `Kind::RingDiffers`.
-pub const WIRE_VERSION_RING_DIFFERS: u8 = 7;
-/// The first version with `MetaCommand::RedeemTokenToPage`.
-pub const WIRE_VERSION_PAGES: u8 = 8;
-/// The first version with `MetaCommand::PlannedMerge`.
-pub const WIRE_VERSION_PLANS: u8 = 9;
-/// The first version whose servers enforce the memory budget of a log entry, compare the checksums of
-/// replicas, and can skip an entry that cannot be applied.
-pub const WIRE_VERSION_SAFETY: u8 = 10;
-/// The first version with `Kind::ProgressQuery`.
-pub const WIRE_VERSION_PROGRESS: u8 = WIRE_VERSION_SAFETY;
-/// The first version with `Kind::Run`.
-pub const WIRE_VERSION_RUNS: u8 = 11;
-/// The first version with `MemberChange::SetReplicas` and `Read::Expiring`.
-pub const WIRE_VERSION_REPLICAS: u8 = 13;
-/// The first version with `MetaCommand::IssueReusableToken`.
-pub const WIRE_VERSION_REUSABLE_TOKENS: u8 = 14;
-/// The first version with `Act::Compound` and `LeaderQueryKind::Changes`.
-pub const WIRE_VERSION_COMPOUND: u8 = WIRE_VERSION_REUSABLE_TOKENS;
-/// The first version with the change feed, `Kind::Feed` and `Capability::Standby`.
-pub const WIRE_VERSION_FEED: u8 = Capability::Standby.wire_version();
-/// The first version with `FeedRequest::ChangesIn` and `Capability::Swaps`.
-pub const WIRE_VERSION_SWAPS: u8 = Capability::Swaps.wire_version();
-/// The first version with `MemberChange::SetZones`.
-pub const WIRE_VERSION_ZONES: u8 = 17;
-/// The first version with `MemberChange::SetMaintenance`.
-pub const WIRE_VERSION_MAINTENANCE: u8 = 18;
-/// The first version whose servers answer [`AGREED_TIME`].
-pub const WIRE_VERSION_AGREED_TIME: u8 = 21;
-/// From this version on, a slave accepts that a write without effect is answered without a log entry.
-pub const WIRE_VERSION_NO_EFFECT: u8 = 21;
-/// From this version on, a node accepts frames of up to [`DOUBLE_ANSWER_FRAME_MAX_BYTES`].
-pub const WIRE_VERSION_DOUBLE_ANSWERS: u8 = Capability::ConditionalDeletes.wire_version();
+/// The version of the previous release, so that a cluster can be upgraded one node at a time.
+pub const WIRE_VERSION_OLDEST: u8 = 21;
+/// The version in the frames of a connection that negotiates none, such as an enrolment.
+pub const WIRE_VERSION_UNNEGOTIATED: u8 = 1;
 /// The first version with `Kind::TermQuery` and `Kind::Witnessed`.
 pub const WIRE_VERSION_WITNESSES: u8 = 22;
 /// From this version on, `Reads` may have [`READS_MAX`] reads, and its replies are from moments in their
@@ -119,12 +66,9 @@ pub const HEADER_BYTES: usize = 4 + 1 + 1 + 8 + 2;
 /// The largest frame after the `Hello` was accepted. It fits the largest value with its headers. Raft
 /// snapshots and batches of log entries are split to stay below it.
 pub const FRAME_MAX_BYTES: usize = 80 * 1024 * 1024;
-/// The largest Raft append. From state format 12 on, an entry can have the largest reply beside the largest
-/// write. Releases before that format accept only [`FRAME_MAX_BYTES`].
-pub const APPEND_FRAME_MAX_BYTES: usize = FRAME_MAX_BYTES + dkc_kv::VALUE_MAX_BYTES_LIMIT;
-/// The largest append, chunk of a snapshot or answer from [`WIRE_VERSION_DOUBLE_ANSWERS`] on. Each may carry
-/// the reply of a script that returns the largest value twice.
-pub const DOUBLE_ANSWER_FRAME_MAX_BYTES: usize = APPEND_FRAME_MAX_BYTES + dkc_kv::VALUE_MAX_BYTES_LIMIT;
+/// The largest Raft append, chunk of a snapshot or answer. Each may carry the largest write, and the reply of
+/// a script that returns the largest value twice.
+pub const DOUBLE_ANSWER_FRAME_MAX_BYTES: usize = FRAME_MAX_BYTES + 2 * dkc_kv::VALUE_MAX_BYTES_LIMIT;
 /// The largest value in a reply if [`Request::reply_is_bounded`] is set. For a larger value, only its size is
 /// returned.
 pub const REPLY_BOUNDED_MAX_BYTES: usize = 64 * 1024;
@@ -138,7 +82,7 @@ pub enum Kind {
     /// The first frame from the connecting node. The body is a [`Hello`].
     Hello = 1,
     /// The accepting node's own [`Hello`]. After this frame, [`FRAME_MAX_BYTES`] applies. The frame's id is
-    /// the incarnation of the node's data directory. Releases before 0.4.0 send 0 and ignore the id.
+    /// the incarnation of the node's data directory.
     HelloAccepted = 2,
     /// The connection is refused and will be closed: the body is a `Refusal`.
     Refused = 3,

@@ -11,9 +11,6 @@ use bytes::Bytes;
 use dkc_kv::operation::{Act, Script};
 use dkc_kv::{Command, Write};
 
-/// The first wire version whose connections have a dictionary of script sources. Both ends must evict alike,
-/// so the sizes below cannot change within a wire version.
-pub const WIRE_VERSION_SOURCES: u8 = 11;
 /// The capacity of one dictionary.
 pub const DICTIONARY_MAX_BYTES: usize = 2 * 1024 * 1024;
 /// The overhead that is counted for each script, in addition to its source and digest.

@@ -19,10 +19,6 @@ pub use crate::released::format_12::{SINCE_SWITCH, twin_query};
 /// The name of the namespace with the records of layout changes. Only servers write to it.
 pub const RECORDS: &str = "dkc-layouts.settings";
 
-/// The refusal of a [`LayoutWrite`] while a server cannot apply it.
-pub const NEEDS_UPGRADE: &str =
-    "a namespace can change its layout only when all servers run dkc 0.4.0 or later, and hold_formats is off";
-
 /// Returns the namespace [`RECORDS`].
 pub fn records() -> &'static Namespace {
     static NAMESPACE: LazyLock<Namespace> = LazyLock::new(|| RECORDS.parse().expect("a valid name"));

@@ -9,10 +9,6 @@ use super::transaction::{AttemptId, ReadStamp};
 use crate::Value;
 pub use crate::released::format_12::CHECKED;
 
-/// The refusal of an evaluated part while state format 12 cannot start. Nothing has changed.
-pub const NO_EVALUATION: &str =
-    "a command can span slots only when all servers run dkc 0.4.0 or later, and hold_formats is off";
-
 /// A hash of one answer or of a sequence of answers. It is stored in logs, so the function never changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest(u128);

@@ -10,10 +10,6 @@ use super::{Act, CompoundAct, FieldAct, KeyAct, NamespaceAct, StringAct};
 use crate::Expiry;
 pub use crate::released::format_12::OUTDATED;
 
-/// The refusal of a flush across tablets while state format 12 cannot start. Nothing has changed.
-pub const NO_ATOMIC_FLUSH: &str =
-    "a flush is atomic only when all servers run dkc 0.4.0 or later, and hold_formats is off";
-
 /// The conditions under which a tablet runs its part. They are stored in logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {

@@ -4,8 +4,6 @@
 //! *Invariant:* these texts never change, because nodes of earlier releases send and compare them.
 
 use super::format_12::read_move;
-use crate::operation::evaluated::NO_EVALUATION;
-use crate::operation::terms::NO_ATOMIC_FLUSH;
 use crate::quota::{DISKS_FULL, NO_SPACE};
 use crate::standby::{FENCED, LOADING, READ_ONLY};
 use crate::{NOT_EVERYWHERE, Refusal};
@@ -23,8 +21,6 @@ impl Refusal {
             LOADING => Refusal::Loading,
             FENCED => Refusal::Fenced,
             NOT_EVERYWHERE => Refusal::NotEverywhere,
-            NO_ATOMIC_FLUSH => Refusal::NoAtomicFlush,
-            NO_EVALUATION => Refusal::NoEvaluation,
             _ if reason.starts_with(DISKS_FULL) => Refusal::DisksFull,
             _ if reason.starts_with(NO_SPACE) => Refusal::QuotaUsed,
             _ if reason.starts_with(UNDECODABLE) => Refusal::Undecodable,

@@ -88,7 +88,6 @@ fn a_move_survives_its_reply_and_its_text() {
 
 #[test]
 fn the_refusals_of_release_0_4_0_are_recognised() {
-    let until = "only when all servers run dkc 0.4.0 or later, and hold_formats is off";
     let moved = Moved { twins: twins(), serving: Serving::Spread };
     for (text, want) in [
         ("READONLY this cluster is a standby and accepts no writes; write to its primary", Refusal::ReadOnly),
@@ -106,8 +105,6 @@ fn the_refusals_of_release_0_4_0_are_recognised() {
             "a server of the cluster runs a release that does not know this command; upgrade it",
             Refusal::NotEverywhere,
         ),
-        (&format!("a flush is atomic {until}"), Refusal::NoAtomicFlush),
-        (&format!("a command can span slots {until}"), Refusal::NoEvaluation),
         ("namespace a has moved", Refusal::Other),
     ] {
         assert_eq!(Refusal::of(text), want, "{text}");

@@ -30,11 +30,10 @@ impl Interval {
         self.origin.elapsed().as_millis() as i64
     }
 
-    fn set(&self, reading: Option<(u64, Duration)>) {
-        let (earliest_ms, latest_ms) = reading.map_or((i64::MIN, i64::MAX), |(time_ms, round_trip)| {
-            let at_origin_ms = time_ms.min(1 << 62) as i64 - self.passed_ms();
-            (at_origin_ms - MARGIN_MS, at_origin_ms + round_trip.as_millis() as i64 + MARGIN_MS)
-        });
+    fn set(&self, time_ms: u64, round_trip: Duration) {
+        let at_origin_ms = time_ms.min(1 << 62) as i64 - self.passed_ms();
+        let (earliest_ms, latest_ms) =
+            (at_origin_ms - MARGIN_MS, at_origin_ms + round_trip.as_millis() as i64 + MARGIN_MS);
         self.earliest_ms.store(earliest_ms, Ordering::Relaxed);
         self.latest_ms.store(latest_ms, Ordering::Relaxed);
     }
@@ -52,10 +51,9 @@ pub fn now_ms() -> u64 {
     INTERVAL.nearest_to(super::now_ms())
 }
 
-/// Records the time that a server has just reported, with the duration of the exchange. `None` means that the
-/// servers cannot report their time.
-pub fn note(reading: Option<(u64, Duration)>) {
-    INTERVAL.set(reading);
+/// Records the time that a server has just reported, with the duration of the exchange.
+pub fn note(time_ms: u64, round_trip: Duration) {
+    INTERVAL.set(time_ms, round_trip);
 }
 
 #[cfg(test)]
@@ -68,11 +66,9 @@ mod tests {
         const HOUR: u64 = 3_600_000;
         let interval = Interval::unknown();
         assert_eq!(interval.nearest_to(NOW + HOUR), NOW + HOUR);
-        interval.set(Some((NOW, Duration::from_millis(2 * HOUR))));
+        interval.set(NOW, Duration::from_millis(2 * HOUR));
         assert_eq!(interval.nearest_to(NOW + HOUR), NOW + HOUR);
         let hours = |own_ms: u64| (interval.nearest_to(own_ms) + HOUR / 2 - NOW) / HOUR;
         assert_eq!([hours(NOW - 8 * HOUR), hours(NOW + 8 * HOUR)], [0, 2]);
-        interval.set(None);
-        assert_eq!(interval.nearest_to(5), 5);
     }
 }

@@ -74,8 +74,8 @@ use crate::ring_version::RingVersionSource;
 use crate::service_host::ReplicaHost;
 use crate::tuning::Tuning;
 use crate::types::{ApplyOutcome, LogId, Proposal, Types};
+use crate::write::clock_lead;
 use crate::write::entry_clock::EntryClock;
-use crate::write::layout_upgrade;
 use crate::write::lock_queue::LockQueue;
 use crate::write::pause::WritePause;
 use crate::write::propose::{ProposeError, Proposer, propose};
@@ -333,7 +333,6 @@ impl Group {
             overdue: self.proposer.overdue.clone(),
             latency: context.write_latency.clone(),
             evaluator: ScriptEvaluator::new(self.services.clone(), self.space.clone()),
-            transport: self.transport.clone(),
             splitting: self.proposer.splitting.clone(),
             read_check: self.proposer.read_check.clone(),
             lock_signals: self.proposer.lock_signals.clone(),
@@ -383,12 +382,10 @@ impl Group {
     /// Returns how far the tablet's clock is ahead of the agreed time, if this leader cannot set it back
     /// before the next write.
     pub fn uncorrectable_clock_lead_ms(&self) -> Option<u64> {
-        layout_upgrade::clock_ahead_ms(&self.machine, &self.clock).filter(|_| {
+        clock_lead::clock_ahead_ms(&self.machine, &self.clock).filter(|_| {
             let has_expired_rows =
                 self.machine.next_expiry_ms().is_some_and(|at_ms| at_ms <= self.machine.published_clock_ms());
-            self.is_leader()
-                && (has_expired_rows
-                    || !layout_upgrade::may_set_clock_back(&self.machine, &self.transport, &self.clock))
+            self.is_leader() && (has_expired_rows || !clock_lead::may_set_clock_back(&self.clock))
         })
     }
 

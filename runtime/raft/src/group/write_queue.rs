@@ -4,25 +4,21 @@
 //!
 //! *Invariant (O1):* a write of a run is queued only together with all writes before it.
 
-use std::cell::OnceCell;
 use std::sync::Arc;
 
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::Answer;
-use dkc_kv::kind::WriteKind;
 use dkc_kv::layout::Serving;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::Mode;
-use dkc_kv::{Capability, KEY_MAX_BYTES, NOT_EVERYWHERE, Write};
-use dkc_tablet::{Item, Need, refusal_before_large_elements};
+use dkc_tablet::Item;
 use tokio::sync::{Notify, mpsc};
 
 use super::Group;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::respond::write_refusal;
 use crate::tuning::QUEUE_ROOM_MAX;
-use crate::write::layout_upgrade::can_start;
 use crate::write::lock_queue::LockSignals;
 use crate::write::propose::size_bytes;
 use crate::write::queued::{AdmittedWrite, QueuedWrite};
@@ -60,7 +56,7 @@ impl Group {
     /// Queues a write for the next entry. If the queue is full, the answer is `Busy` at once. Every replica
     /// must apply the entry, so a write is refused if a server's release is too old for it.
     pub fn write(&self, write: QueuedWrite) {
-        match self.admit(&write.item, 0, &OnceCell::new()) {
+        match self.admit(&write.item, 0) {
             Ok(reservation) => self.enqueue(AdmittedWrite::new(write, reservation)),
             Err(answer) => write.respond.send(answer),
         }
@@ -70,12 +66,10 @@ impl Group {
     /// is not admitted or does not fit into the entry. All later writes are answered with `Busy`.
     pub fn write_run(&self, writes: impl Iterator<Item = QueuedWrite>) {
         let (mut run, mut bytes, mut has_ended) = (Vec::with_capacity(writes.size_hint().0), 0, false);
-        let oldest_wire = OnceCell::new();
         for write in writes {
             bytes += size_bytes(&write.item.write);
             has_ended |= !run.is_empty() && bytes > BATCH_BYTES_MAX;
-            match if has_ended { Err(Answer::Busy) } else { self.admit(&write.item, run.len(), &oldest_wire) }
-            {
+            match if has_ended { Err(Answer::Busy) } else { self.admit(&write.item, run.len()) } {
                 Ok(reservation) => run.push(AdmittedWrite::new(write, reservation)),
                 Err(answer) => {
                     has_ended = true;
@@ -100,13 +94,8 @@ impl Group {
     /// needs a newer format than the operator holds, or the queue or the memory budget is full.
     ///
     /// `before` is the number of earlier writes of its run. They are not queued yet, but count towards the
-    /// queue's limit. `oldest_wire` is looked up once for all of them.
-    fn admit(
-        &self,
-        Item { write, is_retry, .. }: &Item,
-        before: usize,
-        oldest_wire: &OnceCell<u8>,
-    ) -> Result<WriteReservation, Answer> {
+    /// queue's limit.
+    fn admit(&self, Item { write, is_retry, .. }: &Item, before: usize) -> Result<WriteReservation, Answer> {
         if let Some(answer) = self.answer_while_stopped() {
             return Err(answer);
         }
@@ -127,31 +116,12 @@ impl Group {
         if write.has_script() && self.tuning.script_timeout().is_zero() {
             return Err(Answer::Refused("scripts are switched off: script_timeout_ms is 0".into()));
         }
-        // A write that the leader evaluates is logged as its effects, and every server's release must be able
-        // to apply such an entry.
-        let least = if write.needs_evaluation() { Capability::Scripts } else { Capability::Basic };
-        let capability = write.capability().max(least);
-        if capability > Capability::Basic
-            && *oldest_wire.get_or_init(|| self.transport.oldest_wire()) < capability.wire_version()
-        {
-            return Err(Answer::Refused(NOT_EVERYWHERE.into()));
-        }
-        if write.step().is_some_and(TransactionStep::is_cleanup) {
-            return Ok(self.tuning.write_budget.overdraw(size_bytes(write)));
-        }
-        if capability > Capability::Basic
-            && let Some(hold) = self.transport.hold_against(capability.state_format())
-        {
-            return Err(Answer::Refused(hold.refusal()));
+        if let Some(refusal) = self.transport.refusal_of(write.capability()) {
+            return Err(Answer::Refused(refusal));
         }
         let bytes = size_bytes(write);
-        // Refusing the whole write here keeps a transaction from applying its other commands.
-        if (bytes > KEY_MAX_BYTES || write.step().is_some() || matches!(write.kind(), WriteKind::Layout(_)))
-            && let Some(refusal) = refusal_before_large_elements(write)
-            && !can_start(&self.machine, &self.transport, need_for_admission(write))
-            && !self.machine.has_large_elements()
-        {
-            return Err(self.refusal_from_state(Answer::Refused(refusal)));
+        if write.step().is_some_and(TransactionStep::is_cleanup) {
+            return Ok(self.tuning.write_budget.overdraw(bytes));
         }
         let queued = self.proposer.writes.max_capacity() - self.proposer.writes.capacity() + before;
         self.tuning.write_budget.take(bytes).filter(|_| self.tuning.has_room(queued)).ok_or(Answer::Busy)
@@ -161,16 +131,5 @@ impl Group {
         if let Err(error) = self.proposer.writes.try_send(queued) {
             error.into_inner().answer_all(&Answer::Busy);
         }
-    }
-}
-
-/// Returns the need that the leader must be able to meet before it queues a write of state format 12.
-///
-/// A slave replaces a refused flush with one for each tablet. A flush therefore starts no format while a
-/// replica that is down may run an older release.
-fn need_for_admission(write: &Write) -> Need {
-    match write {
-        Write::Operations(all) if all.flushes_across_tablets() => Need::LARGE_DATA,
-        _ => Need::REQUIRED,
     }
 }

@@ -52,7 +52,7 @@ use dkc_services::wait_queues::WaitQueues;
 use dkc_storage::{Install, LongWorkPolicy, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows};
 use dkc_tablet::evaluation::{EvaluatedBatch, Evaluation, Leader, ScriptAbort};
 use dkc_tablet::eviction::{EvictionHand, Usage, Victims};
-use dkc_tablet::{Batch, Capture, Changes, EntryTerms, Layout, Need, Outcome, Rows, Split, Tablet, rows};
+use dkc_tablet::{Batch, Capture, Changes, EntryTerms, Layout, Outcome, Rows, Split, Tablet, rows};
 use futures::{Stream, TryStreamExt};
 use openraft::impls::EmptyNode;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -206,8 +206,6 @@ pub struct Machine {
     /// The newest capability that the last entry used, until the applier records it in the store. Releases
     /// that lack a recorded capability refuse to open the data directory.
     capability: Mutex<Capability>,
-    /// The need for which the leader has postponed a write.
-    pub(crate) postponed_for: Mutex<Option<Need>>,
     pub(crate) proposed: proposed::ProposedBatches,
     stop: Mutex<Option<Stop>>,
     pub(crate) checksum: Checksum,
@@ -267,7 +265,6 @@ impl Machine {
             meta,
             channels,
             capability: Mutex::default(),
-            postponed_for: Mutex::default(),
             proposed: Default::default(),
             lines: WaitQueues::default(),
             events: Mutex::default(),
@@ -383,27 +380,6 @@ impl Machine {
 
     pub fn next_expiry_ms(&self) -> Option<u64> {
         self.lock_for_reading().tablet().and_then(Tablet::next_expiry_ms)
-    }
-
-    /// Returns whether the tablet should switch to this storage layout with this batch. See
-    /// [`Tablet::needs`].
-    pub(crate) fn needs(&self, layout: Layout, batch: &Batch) -> bool {
-        self.lock_for_reading().tablet().is_some_and(|tablet| tablet.needs(layout, batch))
-    }
-
-    /// Returns the reasons to start a capability before this batch. See [`Tablet::needs_before`].
-    pub(crate) fn needs_before(&self, batch: &Batch) -> Vec<Need> {
-        let state = self.lock_for_reading();
-        let Some(tablet) = state.tablet() else { return Vec::new() };
-        let mut needs = tablet.needs_before(batch);
-        needs.extend(self.postponed_for.lock().take().filter(|need| need.capability > tablet.capability()));
-        needs.sort_unstable();
-        needs
-    }
-
-    /// See [`Tablet::has_large_elements`].
-    pub fn has_large_elements(&self) -> bool {
-        self.lock_for_reading().tablet().is_some_and(Tablet::has_large_elements)
     }
 
     /// Returns the server that holds this replica.
@@ -633,9 +609,9 @@ impl Machine {
         state.tablet().is_some_and(|tablet| tablet.proves_conflict(&rows, check).unwrap_or(false))
     }
 
-    /// Returns whether the tablet's rows record this capability as used.
-    pub(crate) fn has_capability(&self, capability: Capability) -> bool {
-        self.lock_for_reading().tablet().is_some_and(|tablet| tablet.capability() >= capability)
+    /// Returns whether the tablet has started [`Capability::BASELINE`].
+    pub(crate) fn is_at_baseline(&self) -> bool {
+        self.lock_for_reading().tablet().is_some_and(|tablet| tablet.capability() >= Capability::BASELINE)
     }
 
     pub fn membership(&self) -> StoredMembership {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::control::{Blob, FailedEntry, StoppedReplica};
-use dkc_cluster::wire::{Answer, WIRE_VERSION_SAFETY};
+use dkc_cluster::wire::Answer;
 use dkc_kv::Write;
 use dkc_tablet::{Batch, Split};
 use tokio::time::Instant;
@@ -117,11 +117,8 @@ impl Group {
     }
 
     /// Commits a marker, a log entry that tells all replicas to skip an entry or to keep their state for a
-    /// checksum. Returns the marker's index. Refuses while a server's release is too old for markers.
+    /// checksum. Returns the marker's index.
     pub(crate) async fn propose_marker(&self, marker: Marker) -> Result<u64, RepairError> {
-        if !self.transport.all_speak(WIRE_VERSION_SAFETY) {
-            return Err(RepairError::Refused("a server runs an older release; finish the upgrade".into()));
-        }
         self.hibernation.touch();
         let proposing = propose(&self.raft, marker.proposal(), Instant::now() + MARKER_TIMEOUT);
         match tokio::time::timeout(MARKER_TIMEOUT, proposing).await {

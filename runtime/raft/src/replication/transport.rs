@@ -18,7 +18,8 @@ use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_base::ordering::Gather;
 use dkc_cluster::config::{FormatHold, MovedAddresses};
-use dkc_cluster::wire::{Kind, WIRE_VERSION, WIRE_VERSION_READ_ANY, decode_read_index};
+use dkc_cluster::wire::{Kind, WIRE_VERSION, decode_read_index};
+use dkc_kv::{Capability, NOT_EVERYWHERE};
 use dkc_net::{Client, Limit, Link, NetError, Peers, Target};
 use dkc_platform::concurrent::join_all;
 use futures::future::BoxFuture;
@@ -166,24 +167,8 @@ impl Transport {
         Some(self.messages.link(&self.target(node)?))
     }
 
-    /// Returns whether every server supports at least this wire version, as far as is known. A server that
-    /// has not been connected since this node started is assumed to support it, so that a dead server blocks
-    /// no feature.
-    pub fn all_speak(&self, version: u8) -> bool {
-        self.oldest_wire() >= version
-    }
-
-    /// Returns whether `node` is known to support at least this wire version. If it was never connected, such
-    /// as a new server, this tries to connect first.
-    pub async fn is_known_to_speak(&self, node: NodeId, version: u8, timeout: Duration) -> bool {
-        let Some(link) = self.link(node) else { return false };
-        if link.wire_version().is_none() {
-            let _ = tokio::time::timeout(timeout, link.client_now()).await;
-        }
-        link.wire_version() >= Some(version)
-    }
-
-    /// Returns the oldest wire version that any server is known to use. See [`Self::all_speak`].
+    /// Returns the oldest wire version that any server is known to use. A server that has not been connected
+    /// since this node started is left out, so that a dead server blocks no feature.
     pub fn oldest_wire(&self) -> u8 {
         let peer_set = self.peer_set();
         let reported =
@@ -201,14 +186,18 @@ impl Transport {
         *self.format_hold.read()
     }
 
-    /// Returns the hold that forbids this state format, if there is one.
-    pub fn hold_against(&self, state_format: u32) -> Option<FormatHold> {
-        self.format_hold().filter(|hold| !hold.allows_state(state_format))
-    }
-
-    /// Returns whether the parameter `hold_formats` lets a leader start this state format.
-    pub fn may_start_format(&self, state_format: u32) -> bool {
-        self.hold_against(state_format).is_none()
+    /// Returns why a write that needs this capability must stay out of the log: some server could not apply
+    /// it, or the operator holds the formats.
+    pub fn refusal_of(&self, capability: Capability) -> Option<String> {
+        if capability <= Capability::BASELINE {
+            return None;
+        }
+        if self.oldest_wire() < capability.wire_version() {
+            return Some(NOT_EVERYWHERE.into());
+        }
+        self.format_hold()
+            .filter(|hold| !hold.allows_state(capability.state_format()))
+            .map(FormatHold::refusal)
     }
 
     /// Records the oldest wire version in the ring, as reported by a voter of the meta group.
@@ -269,9 +258,6 @@ impl Transport {
     /// leader does not provide it.
     pub async fn ask_read_index(&self, leader: NodeId, group: GroupId, timeout: Duration) -> Option<u64> {
         let client = self.client(leader).await.ok()?;
-        if client.wire_version() < WIRE_VERSION_READ_ANY {
-            return None;
-        }
         let answer = client.request(Kind::ReadIndex, group, &[], timeout).await.ok()?;
         decode_read_index(&answer.body)
     }

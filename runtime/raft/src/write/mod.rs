@@ -1,8 +1,8 @@
 //! Turns queued writes into log entries.
 
 mod batching;
+pub(crate) mod clock_lead;
 pub(crate) mod entry_clock;
-pub(crate) mod layout_upgrade;
 pub(crate) mod lock_queue;
 mod memcached_limit;
 pub mod pause;

@@ -12,6 +12,8 @@
 //! *Invariant (W1):* an entry is planned and evaluated on a state that has all entries of earlier terms, and
 //! is appended only in the term in which it was planned. A new leader's log may hold committed writes that it
 //! has not applied yet, such as the write to a watched key.
+//!
+//! *Invariant:* nothing is evaluated or proposed before the entry that starts `Capability::BASELINE`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -45,12 +47,11 @@ use super::pause::WritePause;
 use super::queued::{AdmittedWrite, QueuedWrite};
 use super::split_fence::{Permit, SplitFence};
 use super::unlogged::ReadCheck;
-use super::{layout_upgrade, memcached_limit};
+use super::{clock_lead, memcached_limit};
 use crate::hibernate::Hibernation;
 use crate::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use crate::machine::{Machine, Raft};
 use crate::replication::log_ends::LogEnds;
-use crate::replication::transport::Transport;
 use crate::respond::{ReplySender, answer_with, limit_answer_size, write_refusal};
 use crate::ring_version::RingVersionSource;
 use crate::tuning::Tuning;
@@ -98,7 +99,6 @@ pub struct Proposer {
     pub overdue: Arc<Notify>,
     pub latency: Arc<Histogram>,
     pub evaluator: ScriptEvaluator,
-    pub transport: Arc<Transport>,
     pub splitting: Arc<SplitFence>,
     pub read_check: ReadCheck,
     pub lock_signals: Arc<LockSignals>,
@@ -291,11 +291,10 @@ impl Proposer {
     }
 
     /// Returns whether this leader should propose an entry without writes, either to remove expired records
-    /// or to switch the tablet to a new storage layout.
+    /// or to start the current state format.
     fn is_something_expired(&self) -> bool {
         let is_due = |at: u64| at <= self.clock.now_ms().max(self.machine.published_clock_ms());
-        let has_work = self.machine.next_expiry_ms().is_some_and(is_due)
-            || layout_upgrade::layout_to_start(&self.machine, &self.transport, &Batch::default()).is_some();
+        let has_work = self.machine.next_expiry_ms().is_some_and(is_due) || !self.machine.is_at_baseline();
         has_work && self.raft.is_leader() && self.clock.is_known()
     }
 
@@ -329,7 +328,8 @@ impl Proposer {
         // A clock that is ahead needs an entry that sets it back.
         if !batch.items.first()?.write.may_lack_effect()
             || !self.clock.is_known()
-            || layout_upgrade::clock_ahead_ms(&self.machine, self.clock.agreed()).is_some()
+            || clock_lead::clock_ahead_ms(&self.machine, self.clock.agreed()).is_some()
+            || !self.machine.is_at_baseline()
         {
             return None;
         }
@@ -353,7 +353,7 @@ impl Proposer {
         if base.is_none()
             || !self.clock.is_known()
             || self.set_clock_back(&batch, after).await.is_err()
-            || self.start_capability(&mut batch, after).await.is_err()
+            || self.start_baseline(after).await.is_err()
         {
             let (count, ring_version) = (taken.len(), self.ring_version.get());
             taken
@@ -363,8 +363,8 @@ impl Proposer {
         }
         batch.now_ms = self.clock.now_ms();
         let started = Instant::now();
-        let starts = layout_upgrade::layout_to_start(&self.machine, &self.transport, &batch);
-        let mut terms = EntryTerms { starts, ..self.evaluator.terms() };
+        let mut terms =
+            EntryTerms { value_max_bytes: self.machine.value_max_bytes(), has_budget: true, starts: None };
         let memcached_max_bytes = self.tuning.memcached_value_max_bytes();
         if memcached_limit::applies_to(batch.items.iter().map(|item| &item.write), memcached_max_bytes) {
             terms.value_max_bytes = terms.value_max_bytes.min(memcached_max_bytes);
@@ -373,10 +373,8 @@ impl Proposer {
         if batch.items.iter().any(|item| item.needs_evaluation()) {
             self.machine.prefetch_batch(&batch).await;
             doubts.extend(batch.items.iter().map(Item::watches_in_doubt));
-            let delivers_double_answers = taken.iter().all(|it| it.respond.accepts_double_answer());
             let first;
-            EvaluatedBatch { first, batch, large_answers, unlogged } =
-                self.evaluator.rehearse_with(batch, terms, delivers_double_answers).await;
+            EvaluatedBatch { first, batch, large_answers, unlogged } = self.evaluator.evaluate(batch).await;
             doubts.drain(..first);
             let rest = taken.split_off(first + batch.items.len());
             taken.drain(..first).chain(rest).for_each(|left_out| left_out.respond.send(Answer::Busy));
@@ -427,10 +425,10 @@ impl Proposer {
     /// Sets the tablet's clock back before a client's write, if the clock is ahead of the agreed time.
     async fn set_clock_back(&self, batch: &Batch, after: Option<LogId>) -> Result<(), ProposeError> {
         let clock = self.clock.agreed();
-        if layout_upgrade::clock_ahead_ms(&self.machine, clock).is_some()
+        if clock_lead::clock_ahead_ms(&self.machine, clock).is_some()
             && batch.items.iter().any(|item| !item.write.is_from_driver())
             && self.clock.has_majority_reported()
-            && layout_upgrade::may_set_clock_back(&self.machine, &self.transport, clock)
+            && clock_lead::may_set_clock_back(clock)
         {
             let entry = Proposal(Batch::encode_setting_clock_back(clock.now_ms()));
             Box::pin(propose_after(&self.raft, entry, Instant::now() + TICK_TIMEOUT, after)).await?;
@@ -438,14 +436,11 @@ impl Proposer {
         Ok(())
     }
 
-    /// Starts the capability that the batch needs, if any, with an entry of its own.
-    async fn start_capability(&self, batch: &mut Batch, after: Option<LogId>) -> Result<(), ProposeError> {
-        // A need can become impossible while a write is queued. The senders retry, and that write is refused.
-        let need = layout_upgrade::need_to_meet(&self.machine, &self.transport, batch);
-        if let Some(need) = need.map_err(|_| ProposeError::NotLeader(None))? {
-            batch.now_ms = self.clock.now_ms();
-            let until = Instant::now() + TICK_TIMEOUT;
-            Box::pin(propose_after(&self.raft, Proposal(need.entry(batch)), until, after)).await?;
+    /// Starts the current state format with an entry of its own, unless the tablet has it.
+    async fn start_baseline(&self, after: Option<LogId>) -> Result<(), ProposeError> {
+        if !self.machine.is_at_baseline() {
+            let entry = Proposal(Batch::encode_start(self.clock.now_ms()));
+            Box::pin(propose_after(&self.raft, entry, Instant::now() + TICK_TIMEOUT, after)).await?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use dkc_base::ids::{NodeId, NodeUuid, RingVersion, TabletId};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
-use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, ReadAny, Relay, Request, WIRE_VERSION_TRACKING};
+use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, ReadAny, Relay, Request};
 use dkc_kv::standby::FENCED;
 use dkc_kv::{Command, NOT_EVERYWHERE, Read, Refusal, Reply};
 use dkc_net::{Client, ExtensionLimits, LARGE_FRAME_BYTES, Link, NetError, Receive};
@@ -343,11 +343,10 @@ impl InFlightCommand {
     }
 
     /// Sets whether the request asks the server to push an invalidation when the key changes. That needs a
-    /// read that the caller wants to cache, and a direct connection with a recent wire version. `client` is
+    /// read that the caller wants to cache, and a direct connection. `client` is
     /// `None` for a relayed attempt.
     fn set_tracking_flag(&mut self, client: Option<&Client>) {
-        let is_able = |client: &Client| client.wire_version() >= WIRE_VERSION_TRACKING;
-        self.request.is_tracked = self.is_cached && client.is_some_and(is_able);
+        self.request.is_tracked = self.is_cached && client.is_some();
     }
 
     /// Returns a connection to a server that can relay the attempt, if `self.node` is not reachable directly.

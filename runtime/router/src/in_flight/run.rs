@@ -2,8 +2,8 @@
 //!
 //! The first unanswered command is the head of the run. It makes the attempts and holds the other commands as
 //! its followers. An attempt sends the head together with the next followers that belong to the same tablet
-//! ([`dkc_cluster::wire::Run`]). The head is sent alone through a relay, or to a server older than wire
-//! version 11. A transaction across slots is always sent alone, because it takes several entries.
+//! ([`dkc_cluster::wire::Run`]). The head is sent alone through a relay.
+//! A transaction across slots is always sent alone, because it takes several entries.
 //!
 //! *Invariant:* every attempt begins with the head, and a leader applies a prefix of an attempt. So no
 //! command is applied before its predecessor, even if an old attempt arrives late.
@@ -14,12 +14,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dkc_base::ids::{GroupId, TabletId};
-use dkc_cluster::wire::{
-    Answer, Frame, Kind, RUN_MAX, WIRE_VERSION_COMPOUND, WIRE_VERSION_RUNS, decode_answers,
-};
-use dkc_kv::kind::ActKind;
-use dkc_kv::operation::{Act, CompoundAct};
-use dkc_kv::{Capability, Command, Read, Reply, logged_read};
+use dkc_cluster::wire::{Answer, Frame, Kind, RUN_MAX, WIRE_VERSION, decode_answers};
+use dkc_kv::{Command, Read, Reply, logged_read};
 use dkc_net::{Client, NetError, Receive};
 use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
@@ -81,10 +77,7 @@ impl InFlightCommand {
     /// Returns how many of the run's later commands can go to this server together with the head. They must
     /// belong to `tablet` and fit into one log entry.
     pub(super) fn sendable_later_commands(&self, client: &Client, view: &View, tablet: TabletId) -> usize {
-        if self.followers.all.is_empty()
-            || client.wire_version() < WIRE_VERSION_RUNS
-            || spans_slots(&self.request.command)
-        {
+        if self.followers.all.is_empty() || spans_slots(&self.request.command) {
             return 0;
         }
         let mut bytes = self.payload_bytes();
@@ -250,12 +243,6 @@ impl InFlightCommand {
 }
 
 fn can_decode(wire_version: u8, command: &Command) -> bool {
-    let is_unknown = |act: &Act| match act.kind() {
-        ActKind::Compound(CompoundAct::SetFieldsIfKey { .. } | CompoundAct::RestoreExpiringHash { .. })
-        | ActKind::WriteWhole(_) => wire_version < Capability::Transactions.wire_version(),
-        ActKind::Added(_) => wire_version < act.capability().wire_version(),
-        ActKind::Compound(_) | ActKind::DeleteIfEqual(_) => wire_version < WIRE_VERSION_COMPOUND,
-        _ => false,
-    };
-    !command.operations().is_some_and(|all| all.has(is_unknown))
+    wire_version == WIRE_VERSION
+        || command.operations().is_none_or(|all| all.capability().wire_version() <= wire_version)
 }

@@ -14,7 +14,6 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::ring::{RingMap, SlotId, slot_of};
-use dkc_cluster::wire::WIRE_VERSION_SAFETY;
 use dkc_kv::codec::{decode_command, decode_reply, encode_command, encode_reply};
 use dkc_kv::{Command, Key, Read, Reply};
 use dkc_platform::{blocking, random};
@@ -126,13 +125,11 @@ impl Snapshots {
         let body: Bytes = [SNAPSHOT, &[step], &id.number.to_be_bytes(), arguments].concat().into();
         let answer = if id.node == self.replicas.node() {
             self.answer(&body).await?
-        } else if self.transport.is_known_to_speak(id.node, WIRE_VERSION_SAFETY, SHORT_STEP_TIMEOUT).await {
+        } else {
             match step {
                 READ => self.transport.transfer_control(id.node, body, READ_TIMEOUT).await.ok()?,
                 _ => self.transport.ask_control(id.node, body, SHORT_STEP_TIMEOUT).await.ok()?,
             }
-        } else {
-            return None;
         };
         answer.starts_with(SNAPSHOT).then(|| answer.slice(SNAPSHOT.len()..))
     }

@@ -11,9 +11,6 @@ use dkc_cluster::member::ControlWord;
 use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, NewToken, OperationId};
 use dkc_cluster::ring::ServiceState;
 use dkc_cluster::token::TokenId;
-use dkc_cluster::wire::{
-    WIRE_VERSION_MAINTENANCE, WIRE_VERSION_REPLICAS, WIRE_VERSION_REUSABLE_TOKENS, WIRE_VERSION_ZONES,
-};
 use dkc_platform::retry::Retry;
 use dkc_raft::ProposeError;
 
@@ -44,11 +41,6 @@ impl MetaGroup {
     }
 
     pub async fn issue_token(&self, token: NewToken) -> ControlReply {
-        if token.is_reusable() && !self.all_are_known_to_speak(WIRE_VERSION_REUSABLE_TOKENS).await {
-            return ControlReply::refusal(
-                "a reusable token needs all servers to run and support it; see `status`, and `upgrade` if necessary",
-            );
-        }
         let mut retry = Retry::within(CHANGE_TIMEOUT, POLL_INTERVAL);
         while retry.next_attempt().await.is_some() {
             let Some(now_ms) = self.agreed_now_ms() else { continue };
@@ -72,31 +64,6 @@ impl MetaGroup {
                 "node {node} still votes in the meta group, because no other member could replace it; are \
                 enough members up?"
             ));
-        }
-        if matches!(change, MemberChange::SetReplicas { .. })
-            && !self.all_are_known_to_speak(WIRE_VERSION_REPLICAS).await
-        {
-            return ControlReply::refusal(
-                "the number of replicas can change only if all servers run and support that; see `status`, and \
-                 run `upgrade`",
-            );
-        }
-        // Only the first command needs the check, so that a change can be resumed while a server is down.
-        if matches!(change, MemberChange::SetZones { .. })
-            && !self.state().has_zone_command()
-            && !self.all_are_known_to_speak(WIRE_VERSION_ZONES).await
-        {
-            return ControlReply::refusal(
-                "zones can change only if all servers run and support that; see `status`, and run `upgrade`",
-            );
-        }
-        if matches!(change, MemberChange::SetMaintenance { .. })
-            && !self.state().has_maintenance_command()
-            && !self.all_are_known_to_speak(WIRE_VERSION_MAINTENANCE).await
-        {
-            return ControlReply::refusal(
-                "the first maintenance needs all servers to run and support it; see `status`, and run `upgrade`",
-            );
         }
         let command = MetaCommand::Change { operation, change };
         if let Some(refusal) = self.hold_refusal(&command) {

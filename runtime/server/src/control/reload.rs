@@ -15,9 +15,8 @@ impl ServerControl {
         self.server.transport().set_moved(&reload.wanted.moved);
         self.router.set_moved(&reload.wanted.moved);
         let (local, parameters) = (self.server.local(), &reload.wanted.parameters);
-        let added = local.in_use().added();
-        self.server.transport().set_format_hold(added.format_hold());
-        local.tuning().set_memcached_value_max_bytes(added.memcached_value_max_bytes(parameters));
+        self.server.transport().set_format_hold(parameters.format_hold());
+        local.tuning().set_memcached_value_max_bytes(parameters.memcached_value_max_bytes());
         Ok(reload.change)
     }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeAddress;
 use dkc_cluster::meta::{MetaCommand, MetaReply};
-use dkc_cluster::wire::WIRE_VERSION_MOVED;
 use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
 use dkc_raft::Transport;
@@ -23,16 +22,12 @@ pub async fn announce_address(address: NodeAddress, meta: Arc<MetaGroup>, transp
     let command = MetaCommand::Moved { node: meta.node(), address };
     loop {
         let others = transport.others();
-        // Connect first, because a server's wire version is known only after a handshake. Do not propose
-        // while any server is known to run a release that cannot apply the command.
         let links: Vec<_> = others.iter().filter_map(|node| transport.link(*node)).collect();
         join_all(links.iter().map(|link| link.client())).await;
-        if links.iter().filter_map(|link| link.wire_version()).all(|version| version >= WIRE_VERSION_MOVED) {
-            let remote = join_all(others.iter().map(|node| meta.propose_at(*node, &command, PROPOSE_WAIT)));
-            let (local, remote) = tokio::join!(meta.propose_here(&command, PROPOSE_WAIT), remote);
-            if remote.into_iter().chain([local]).any(|reply| matches!(reply, Ok(MetaReply::Done))) {
-                return;
-            }
+        let remote = join_all(others.iter().map(|node| meta.propose_at(*node, &command, PROPOSE_WAIT)));
+        let (local, remote) = tokio::join!(meta.propose_here(&command, PROPOSE_WAIT), remote);
+        if remote.into_iter().chain([local]).any(|reply| matches!(reply, Ok(MetaReply::Done))) {
+            return;
         }
         worker::record_error("the meta group has not accepted the new address");
         worker::sleep(RETRY_INTERVAL).await;

@@ -17,8 +17,6 @@ use crate::state::meta_group::MetaGroup;
 /// A learner of the meta group can become a voter only while its log lags the leader's by at most this many
 /// entries.
 const LAG_MAX_ENTRIES: u64 = 64;
-/// The first wire version whose servers keep more than three voters.
-const WIRE_VERSION_MORE_VOTERS: u8 = 16;
 
 /// Makes at most one membership change, if this server leads the meta group. Later calls retry a failed
 /// change.
@@ -59,9 +57,7 @@ async fn try_keep_meta_members(
     let is_ready =
         |node: &NodeId| *node == meta.node() || (caught_up.contains(node) && leadership.is_up(*node));
     let ready = members.nodes.iter().copied().filter(is_ready).gather();
-    // A leader of release 0.2.0 would return to three voters, and may choose servers that are down.
-    let replicas = if meta.all_speak(WIRE_VERSION_MORE_VOTERS) { ring.replicas } else { 3 };
-    if let Some(wanted) = wanted_voters(ring, replicas, &members.voters, &ready)
+    if let Some(wanted) = wanted_voters(ring, ring.replicas, &members.voters, &ready)
         && (members.is_joint || members.voters != wanted.iter().copied().gather())
     {
         group.change_voters(&wanted, &members).await?;

@@ -117,8 +117,7 @@ impl Feed {
         FeedReply::Unavailable(format!("the changes of tablet {}: {reason}", start.tablet))
     }
 
-    /// Asks one server for a tablet's changes. A server of an earlier release is asked again with an older
-    /// request, whose reply every consumer can use.
+    /// Asks one server for a tablet's changes.
     async fn replica_changes(
         &self,
         node: NodeId,
@@ -128,21 +127,12 @@ impl Feed {
         last: u64,
         namespace: &Option<Namespace>,
     ) -> Result<PeerReply, AskError> {
-        if history == History::Confirmed {
-            let request = PeerRequest::ConfirmedChanges(form, start, last, namespace.clone());
-            match self.request(node, &request, READ_TIMEOUT).await {
-                Err(AskError::OldRelease) => {}
-                reply => return reply,
-            }
-        }
-        if form != ChangeForm::Released {
-            let request = PeerRequest::ChangesIn(form, start, last, namespace.clone());
-            match self.request(node, &request, READ_TIMEOUT).await {
-                Err(AskError::OldRelease) => {}
-                reply => return reply,
-            }
-        }
-        self.request(node, &PeerRequest::Changes(start, last, namespace.clone()), READ_TIMEOUT).await
+        let request = if history == History::Confirmed {
+            PeerRequest::ConfirmedChanges(form, start, last, namespace.clone())
+        } else {
+            PeerRequest::ChangesIn(form, start, last, namespace.clone())
+        };
+        self.request(node, &request, READ_TIMEOUT).await
     }
 
     /// Reads one page of a tablet's recorded changes from this server's replica, up to the log index `last`.

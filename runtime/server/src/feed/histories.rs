@@ -113,13 +113,9 @@ impl Feed {
     }
 }
 
-/// Judges the servers' replies to `FindHistory`. A server of release 0.2.0 remembers no ids, so the id is
-/// accepted. A majority is enough for a gap, because a dead server would otherwise hide it forever.
+/// Judges the servers' replies to `FindHistory`. A majority is enough for a gap, because a dead server would otherwise hide it forever.
 fn check_replies(replies: &[Result<PeerReply, AskError>]) -> Result<(), FeedReply> {
-    if replies
-        .iter()
-        .any(|reply| matches!(reply, Ok(PeerReply::Feed(FeedReply::Done)) | Err(AskError::OldRelease)))
-    {
+    if replies.iter().any(|reply| matches!(reply, Ok(PeerReply::Feed(FeedReply::Done)))) {
         return Ok(());
     }
     if replies.iter().flatten().count() > replies.len() / 2 {
@@ -156,7 +152,6 @@ mod tests {
         let (yes, no) = (|| Ok(PeerReply::Feed(FeedReply::Done)), || Ok(PeerReply::Feed(FeedReply::Gap)));
         let silent = || Err(AskError::Silent(String::new()));
         assert_eq!(check_replies(&[no(), no(), yes()]), Ok(()));
-        assert_eq!(check_replies(&[no(), no(), Err(AskError::OldRelease)]), Ok(()));
         assert_eq!(check_replies(&[no(), no(), silent()]), Err(FeedReply::Gap));
         assert!(matches!(check_replies(&[no(), silent(), silent()]), Err(FeedReply::Unavailable(_))));
         assert!(matches!(check_replies(&[]), Err(FeedReply::Unavailable(_))));

@@ -25,7 +25,6 @@ use consumers::safe;
 use dkc_base::ids::NodeId;
 use dkc_base::mutant::{self, Mutant};
 use dkc_cluster::feed::{ConsumerStatus, FeedReply, FeedRequest};
-use dkc_cluster::wire::WIRE_VERSION_SWAPS;
 use dkc_kv::change::ChangeForm;
 use dkc_kv::codec::{pack, unpack};
 use dkc_kv::standby::Mode;
@@ -54,7 +53,7 @@ const COPIES_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 /// The reason why another server gave no usable reply.
 #[derive(Debug, thiserror::Error)]
 enum AskError {
-    #[error("a server runs a release without the change feed")]
+    #[error("a server does not know the request")]
     OldRelease,
     #[error("{0}")]
     Silent(String),
@@ -157,10 +156,6 @@ impl Feed {
             ),
             PeerRequest::Prepare(consumer) => {
                 self.buffer.want(&consumer.as_ref().map(|report| safe(&report.name)).unwrap_or_default());
-                // A server of release 0.2.0 cannot decode a swap, so it needs copies for all its consumers.
-                if !self.transport.all_speak(WIRE_VERSION_SWAPS) {
-                    self.buffer.want_copies();
-                }
                 consumer.inspect(|report| self.consumers.hear(report, self.now_ms()));
                 if self.replicas.tablets().iter().any(|group| group.machine.uses_transactions()) {
                     return PeerReply::NeedsDrain;

@@ -23,10 +23,8 @@ use std::time::Duration;
 
 use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutReply, LayoutRequest};
 use dkc_cluster::ring::SlotId;
-use dkc_kv::layout::{NEEDS_UPGRADE, Report};
 use dkc_kv::standby::Mode;
-use dkc_kv::{Capability, Read, Reply};
-use dkc_net::ConnectedSlaves;
+use dkc_kv::{Read, Reply};
 use dkc_platform::retry::backoff;
 use dkc_platform::worker;
 use dkc_raft::Group;
@@ -37,9 +35,6 @@ use record::Stored;
 use tokio::sync::Notify;
 
 use crate::feed::Feed;
-
-/// The first wire version that supports twins.
-pub const WIRE_VERSION: u8 = Capability::LargeElements.wire_version();
 
 /// The interval at which a server looks for a running change in its own replica of the record.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,23 +50,8 @@ pub trait Partner: Send + Sync {
 pub struct Layouts {
     feed: Arc<Feed>,
     partner: Arc<dyn Partner>,
-    slaves: ConnectedSlaves,
     router: OnceLock<Router>,
     has_order: Notify,
-}
-
-/// Fails unless all servers of this cluster can store twins.
-pub fn check_servers(feed: &Feed) -> Result<(), String> {
-    let is_ready = feed.transport.all_speak(WIRE_VERSION)
-        && feed.transport.may_start_format(Capability::LargeElements.state_format());
-    if is_ready { Ok(()) } else { Err(NEEDS_UPGRADE.into()) }
-}
-
-/// Returns whether a replica of this server knows linked twins.
-pub async fn has_twins(feed: &Feed) -> bool {
-    let Some(group) = feed.replicas.tablets().into_iter().next() else { return false };
-    let report = read_replica(&group, Report::read()).await.and_then(|reply| Report::of_reply(&reply));
-    report.is_some_and(|report| report.links.iter().any(|link| link.serving.is_some()))
 }
 
 /// Reads without Raft, so the tablet keeps hibernating and the reply may be stale.
@@ -86,8 +66,8 @@ async fn local_record(group: &Group) -> Option<LayoutRecord> {
 }
 
 impl Layouts {
-    pub(crate) fn new(feed: Arc<Feed>, partner: Arc<dyn Partner>, slaves: ConnectedSlaves) -> Layouts {
-        Layouts { feed, partner, slaves, router: OnceLock::new(), has_order: Notify::new() }
+    pub(crate) fn new(feed: Arc<Feed>, partner: Arc<dyn Partner>) -> Layouts {
+        Layouts { feed, partner, router: OnceLock::new(), has_order: Notify::new() }
     }
 
     fn replica_of(&self, slot: SlotId) -> Option<Arc<Group>> {

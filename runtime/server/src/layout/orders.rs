@@ -11,7 +11,7 @@ use dkc_router::{RouteError, Router};
 
 use super::record::{Stored, twins_of};
 use super::snapshots::Snapshots;
-use super::{Layouts, WIRE_VERSION, check, check_servers};
+use super::{Layouts, check};
 
 /// How long an order is retried if it conflicts with the driver's writes, and how long `Adopt` waits for its
 /// completion.
@@ -61,18 +61,8 @@ impl Layouts {
     }
 
     async fn check_start(&self, change: &LayoutChange, adopts: bool) -> Result<(), LayoutError> {
-        check_servers(&self.feed).map_err(LayoutError::Refused)?;
         self.partner.check_twins().await.map_err(LayoutError::Refused)?;
-        // The shell does not know the releases of joined slaves and sidecars.
         let twins = twins_of(&change.from, &change.to);
-        if !adopts
-            && let Some(host) = self.slaves.older_than(WIRE_VERSION, &twins.family(Serving::of(&change.from)))
-        {
-            return Err(LayoutError::Refused(format!(
-                "a slave on {host} runs a release that cannot follow namespace {}; upgrade it",
-                change.from
-            )));
-        }
         if !change.is_first {
             return Ok(());
         }

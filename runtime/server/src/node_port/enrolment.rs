@@ -11,7 +11,7 @@ use dkc_base::ids::NodeUuid;
 use dkc_cluster::meta::{MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::Node;
 use dkc_cluster::token::SecretHash;
-use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Enrolment, WIRE_VERSION_PAGES};
+use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Enrolment};
 use dkc_net::certificates::FirstCertificateRequest;
 use dkc_raft::ProposeError;
 use sha2::{Digest, Sha256};
@@ -54,7 +54,7 @@ impl Admission {
         let no_time = || EnrolAnswer::NotNow("this server has not compared clocks with another yet".into());
         let (id, slave, now_ms) =
             (request.token, first_request.node, self.meta.agreed_now_ms().ok_or_else(no_time)?);
-        let command = if state.wants_pages() && self.meta.all_speak(WIRE_VERSION_PAGES) {
+        let command = if state.wants_pages() {
             MetaCommand::RedeemTokenToPage { id, hash, slave, now_ms }
         } else {
             MetaCommand::RedeemToken { id, hash, slave, now_ms }
@@ -90,8 +90,7 @@ impl Admission {
         let nodes = state.ring().map(|ring| ring.nodes.as_slice()).unwrap_or_default();
         let servers = nodes.iter().filter(|node| node.stays()).cloned().collect();
         let cluster = self.local.config().cluster.clone();
-        let mut parameters = self.local.parameters().for_joining_slave();
-        parameters.push_str(&self.local.in_use().added().for_joining_slave());
+        let parameters = self.local.parameters().for_joining_slave();
         Ok(Enrolment { cluster, node: first_request.node, slave, namespaces, chain, servers, parameters })
     }
 }

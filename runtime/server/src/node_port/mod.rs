@@ -32,8 +32,8 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire;
 use dkc_cluster::wire::{CertifyOutcome, Frame, Kind};
+use dkc_kv::Read;
 use dkc_kv::codec::{pack, unpack};
-use dkc_kv::{Capability, Read};
 use dkc_net::certificates::{Certificates, chain_until_s};
 use dkc_net::{Alpn, ConnectedSlaves, Connection, LargeFrames, Peer, Sender, refusal_words};
 use dkc_platform::concurrent::join_all;
@@ -146,11 +146,8 @@ async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
     {
         dkc_platform::task::spawn(on_reconnect(port.clone(), node));
     }
-    // Raft appends never wait, because two leaders could wait for each other. Nor do slaves before 0.4.0,
-    // whose requests would time out meanwhile.
-    if connection.alpn != Alpn::Peer
-        && connection.sender.wire_version() >= Capability::LargeElements.wire_version()
-    {
+    // Raft appends never wait, because two leaders could wait for each other.
+    if connection.alpn != Alpn::Peer {
         connection.frames.take_turns(port.large_frames.clone());
     }
     let mut work: FuturesUnordered<Work> = FuturesUnordered::new();
@@ -237,16 +234,16 @@ fn dispatch_frames(
         match frame.kind {
             Kind::Request | Kind::Reads if gets.take(&frame, witnessed_term).is_some() => {}
             Kind::Request => port.requests.take(frame, witnessed_term, connection, &mut reads),
-            Kind::Reads if connection.sender.wire_version() >= wire::WIRE_VERSION_READS => {
+            Kind::Reads => {
                 port.requests.take_reads(frame, witnessed_term, connection, &mut reads);
             }
-            Kind::Run if connection.sender.wire_version() >= wire::WIRE_VERSION_RUNS => {
+            Kind::Run => {
                 port.requests.take_run(frame, connection);
             }
-            Kind::Relay if connection.sender.wire_version() >= wire::WIRE_VERSION_RELAY => {
+            Kind::Relay => {
                 poll_or_queue(work, port.relays.clone().take(frame, connection));
             }
-            Kind::ReadAny if connection.sender.wire_version() >= wire::WIRE_VERSION_READ_ANY => {
+            Kind::ReadAny => {
                 if let Some((group, read, staleness_max)) = port.requests.take_any(frame, connection) {
                     match group.answer_while_stopped() {
                         Some(answer) => read.respond.send(answer),
@@ -254,10 +251,10 @@ fn dispatch_frames(
                     }
                 }
             }
-            Kind::ProgressQuery if connection.sender.wire_version() >= wire::WIRE_VERSION_PROGRESS => {
+            Kind::ProgressQuery => {
                 port.requests.report_progress(frame.group, connection);
             }
-            Kind::Feed if connection.sender.wire_version() >= wire::WIRE_VERSION_FEED => {
+            Kind::Feed => {
                 poll_or_queue(
                     work,
                     handle_feed(port.clone(), connection.peer.clone(), frame, connection.sender.clone()),
@@ -426,14 +423,14 @@ async fn handle_ring_watch(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     };
     // Reply with the current ring map, whether a newer one has arrived or the wait has timed out.
     let _ = tokio::time::timeout(RING_WATCH_MAX, ring.wait_for(is_newer)).await;
-    match port.ring.answer(newer_than, sender.wire_version()) {
+    match port.ring.answer(newer_than) {
         Some((kind, body)) => send(&sender, kind, frame.id, frame.group, &body),
         None => send(&sender, Kind::PeerAnswer, frame.id, frame.group, &[]),
     }
 }
 
 async fn handle_feed(port: Arc<NodePort>, peer: Peer, frame: Frame, sender: Sender) {
-    let reply = port.standby.serve_frame(&peer, sender.wire_version(), &frame.body).await;
+    let reply = port.standby.serve_frame(&peer, &frame.body).await;
     send(&sender, Kind::PeerAnswer, frame.id, frame.group, &pack(&reply));
 }
 

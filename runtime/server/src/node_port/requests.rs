@@ -57,10 +57,10 @@ fn track_read_keys(group: &Group, connection: &Connection, commands: &[Command])
     group.machine.tracking.track(&connection.sender, keys);
 }
 
-/// Returns whether the peer's writes may skip the log if they change nothing. A server may be relaying them
-/// for a slave of any release.
+/// Returns whether the peer's writes may skip the log if they change nothing. A server may be relaying them,
+/// or using the late reply itself.
 fn accepts_no_entry(connection: &Connection) -> bool {
-    connection.alpn == Alpn::Slave && connection.sender.wire_version() >= wire::WIRE_VERSION_NO_EFFECT
+    connection.alpn == Alpn::Slave
 }
 
 /// Returns the deadline of a request, which is the sender's `timeout_ms` from now, but at most `TIMEOUT_MAX`.
@@ -211,9 +211,6 @@ impl Requests {
         let queued = |(item, respond)| QueuedWrite { item, epoch, until, reply_is_bounded: false, respond };
         if let Some((_, group)) = target {
             let run = items.into_iter().zip(responds).map(queued);
-            if self.coordinator.pauses.has_any() {
-                return self.coordinator.pauses.write_after_pauses(group, run.collect());
-            }
             group.write_run(run);
         }
     }
@@ -304,7 +301,7 @@ impl Requests {
             track_read_keys(&group, connection, std::slice::from_ref(&request.command));
         }
         let until = request_deadline(request.timeout_ms);
-        if spans_slots(&request.command) && !self.coordinator.leaves_to_tablet(&request.command) {
+        if spans_slots(&request.command) {
             return self.coordinate(group, request, until, respond);
         }
         match request.command {
@@ -332,9 +329,6 @@ impl Requests {
                 let item = Item { session, sequence, answered_below, is_retry, write };
                 let respond = respond.accepting_no_entry(accepts_no_entry(connection));
                 let write = QueuedWrite { item, epoch, until, reply_is_bounded, respond };
-                if self.coordinator.pauses.has_any() {
-                    return self.coordinator.pauses.write_after_pauses(group, vec![write]);
-                }
                 group.write(write);
             }
         }

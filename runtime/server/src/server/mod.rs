@@ -188,7 +188,7 @@ impl Server {
             transport: transport.clone(),
         };
         let value_max_bytes = local.config().parameters.value_max_bytes as usize;
-        let coordinator = Coordinator::new(transport.clone(), replicas.clone(), value_max_bytes);
+        let coordinator = Coordinator::new(replicas.clone(), value_max_bytes);
         let requests =
             Requests::new(local.clone(), ring.clone(), replicas.clone(), disk.clone(), coordinator);
         let relays = Relays::new(ring.clone(), replicas.clone(), transport.clone());
@@ -213,7 +213,7 @@ impl Server {
         });
         let standby =
             Arc::new(Standby::new(local.config().cluster.clone(), feed.clone(), certificates.clone()));
-        let layouts = Arc::new(Layouts::new(feed.clone(), standby.clone(), listener.connected_slaves()));
+        let layouts = Arc::new(Layouts::new(feed.clone(), standby.clone()));
         let loads = Arc::new(ServerLoads::new(local.id(), transport.clone(), liveness.clone()));
         let gossip = Arc::new(Gossip::new(local.id(), liveness.clone(), loads.clone(), transport.clone()));
         let program = Arc::new(OwnProgram::new(meta.clone(), &directory));
@@ -508,7 +508,7 @@ fn new_peer_transport(local: &Arc<LocalNode>, ring: &Arc<KnownRing>, tls: Arc<Tl
     let relays = Peers::new(tls.clone(), Alpn::Peer, hello.clone());
     let transport = Transport::new(messages, Peers::new(tls, Alpn::Snapshot, hello), relays, sending);
     transport.set_moved(&local.config().moved);
-    transport.set_format_hold(local.in_use().added().format_hold());
+    transport.set_format_hold(local.in_use().config().parameters.format_hold());
     transport.set_targets(targets(local.config(), None, local.id()));
     Arc::new(transport)
 }

@@ -23,7 +23,8 @@ impl Server {
         {
             return answer;
         }
-        if let Some(answer) = self.coordinator().pauses.answer(body).or_else(|| self.liveness.answer(body)) {
+        if let Some(answer) = crate::transactions::decline_pause(body).or_else(|| self.liveness.answer(body))
+        {
             return answer;
         }
         if let Some(answer) = self.snapshots.answer(body).await {

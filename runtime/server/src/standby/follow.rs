@@ -7,8 +7,6 @@ use dkc_cluster::feed::{
     ChangesRequest, ConsumerKind, ConsumerReport, FeedPosition, FeedReply, FeedRequest, Marker,
     marker_interval,
 };
-use dkc_cluster::versions::STATE_FORMAT_SWAPS;
-use dkc_cluster::wire::WIRE_VERSION_SWAPS;
 use dkc_kv::change::{Change, ChangeForm};
 use dkc_platform::retry::Retry;
 use tokio::sync::Notify;
@@ -87,15 +85,7 @@ impl Session<'_> {
         }
         loop {
             let entries;
-            // Every server of this cluster must be able to apply a swap, which starts a state format.
-            let transport = &self.context.feed.transport;
-            let page = if transport.all_speak(WIRE_VERSION_SWAPS)
-                && transport.may_start_format(STATE_FORMAT_SWAPS)
-            {
-                FeedRequest::ChangesIn(ChangeForm::Compact, request.clone())
-            } else {
-                FeedRequest::Changes(request.clone())
-            };
+            let page = FeedRequest::ChangesIn(ChangeForm::Compact, request.clone());
             (entries, request.cursor) = match with_retries(|| self.ask_partner(&page)).await? {
                 FeedReply::Changes(entries, next) => (entries, next),
                 FeedReply::Gap => return Ok(FetchOutcome::Gap(None)),

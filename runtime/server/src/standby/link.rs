@@ -10,7 +10,7 @@ use std::time::Duration;
 use dkc_base::ids::{GroupId, NodeAddress, NodeId, RingVersion};
 use dkc_cluster::feed::{FeedReply, FeedRequest};
 use dkc_cluster::token::JoinToken;
-use dkc_cluster::wire::{Kind, WIRE_VERSION_FEED, WIRE_VERSION_SWAPS};
+use dkc_cluster::wire::Kind;
 use dkc_kv::codec::{pack, unpack};
 use dkc_net::{Alpn, Client, Identity, NodeRole, Target, Tls};
 use parking_lot::Mutex;
@@ -49,11 +49,10 @@ impl Link {
     /// connection, and the next request connects to the partner's next server.
     pub async fn request(&self, token: &JoinToken, request: &FeedRequest) -> Result<FeedReply, String> {
         let client = self.client(token).await?;
-        let earlier = request.for_earlier_release().filter(|_| client.wire_version() < WIRE_VERSION_SWAPS);
-        self.send(&client, &pack(earlier.as_ref().unwrap_or(request))).await
+        self.send(&client, &pack(request)).await
     }
 
-    /// Asks whether the partner can store twins. Release 0.3.0 refuses the question as unreadable.
+    /// Asks whether the partner can store twins.
     pub async fn ask_about_twins(&self, token: &JoinToken) -> Result<FeedReply, String> {
         let client = self.client(token).await?;
         self.send(&client, TWINS_QUESTION).await
@@ -118,10 +117,7 @@ async fn connect(token: &JoinToken, address: &NodeAddress) -> Result<(Client, Jo
     let hello = tls.identity().hello(NodeId(0), RingVersion(0));
     let target = Target { address: address.clone(), node: None };
     let client = Client::connect(&tls, Alpn::Slave, &target, &hello).await;
-    match client.map_err(|error| format!("{address}: {error}"))? {
-        client if client.wire_version() >= WIRE_VERSION_FEED => Ok((client, refreshed)),
-        _ => Err(format!("{address} runs a release without the change feed")),
-    }
+    Ok((client.map_err(|error| format!("{address}: {error}"))?, refreshed))
 }
 
 #[cfg(not(feature = "simulation"))]

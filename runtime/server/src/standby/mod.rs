@@ -34,8 +34,7 @@ use dkc_cluster::feed::{
     ClusterRole, FeedReply, FeedRequest, LinkState, Order, Pairing, PartnerCertificate, RoleView,
     StandbyStatus, is_link,
 };
-use dkc_cluster::promotion::{OpenOrder, OrderStage, WIRE_VERSION_BOUNDED_PROMOTION};
-use dkc_kv::NOT_EVERYWHERE;
+use dkc_cluster::promotion::{OpenOrder, OrderStage};
 use dkc_kv::codec::{pack, unpack};
 use dkc_kv::standby::{FENCED, Mode, Settings, StandbyState, staging};
 use dkc_net::Peer;
@@ -150,12 +149,6 @@ impl Standby {
                 self.promotions.record_heartbeat(number, Instant::now());
                 FeedReply::Done
             }
-            // Any server may become the driver, and one of release 0.2.0 would ignore these orders.
-            FeedRequest::Order(_, Order::Pause(_) | Order::Cancel)
-                if !self.context.feed.transport.all_speak(WIRE_VERSION_BOUNDED_PROMOTION) =>
-            {
-                FeedReply::Refused(NOT_EVERYWHERE.into())
-            }
             FeedRequest::Order(number, order) => self.order(number, order).await,
             // A continuous backup must keep trying, because writes resume here if the promotion fails.
             FeedRequest::Mark(_) if self.settings().is_some_and(|item| is_paused(&item)) => {
@@ -170,19 +163,12 @@ impl Standby {
         }
     }
 
-    /// Decodes and answers a request at the node port, from a peer with this wire version.
-    pub(crate) async fn serve_frame(&self, peer: &Peer, wire_version: u8, body: &[u8]) -> FeedReply {
-        let feed = &self.context.feed;
-        if body == link::TWINS_QUESTION && wire_version >= layout::WIRE_VERSION {
-            return layout::check_servers(feed).map_or_else(FeedReply::Refused, |()| FeedReply::Done);
+    /// Decodes and answers a request at the node port.
+    pub(crate) async fn serve_frame(&self, peer: &Peer, body: &[u8]) -> FeedReply {
+        if body == link::TWINS_QUESTION {
+            return FeedReply::Done;
         }
         match unpack(body, "request for the change feed") {
-            // A standby of 0.3.0 would serve the empty twin after a promotion.
-            Ok(FeedRequest::Mark(_))
-                if wire_version < layout::WIRE_VERSION && layout::has_twins(feed).await =>
-            {
-                FeedReply::Refused("a namespace has changed its layout; upgrade the standby".into())
-            }
             Ok(request) => self.serve_peer(peer, request).await,
             Err(bad) => FeedReply::Refused(bad.to_string()),
         }
@@ -312,7 +298,7 @@ impl layout::Partner for Standby {
             let Some(Pairing { name, token, .. }) = self.pairing() else { return Ok(()) };
             match self.context.link.ask_about_twins(&token).await {
                 Ok(FeedReply::Done) => Ok(()),
-                Ok(_) => Err(format!("the standby {name} cannot follow: {}", dkc_kv::layout::NEEDS_UPGRADE)),
+                Ok(other) => Err(format!("the standby {name} cannot follow: {}", other.into_error())),
                 Err(why) => Err(format!("the standby {name} does not answer ({why}); start or remove it")),
             }
         })

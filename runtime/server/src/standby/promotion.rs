@@ -14,7 +14,6 @@ use std::time::Duration;
 use dkc_base::mutant::{self, Mutant};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, RoleView};
 use dkc_cluster::promotion::{PAUSE_MAX, PROMOTION_MAX};
-use dkc_kv::Refusal;
 use dkc_kv::standby::Mode;
 use dkc_platform::random;
 use dkc_platform::retry::Retry;
@@ -72,7 +71,8 @@ impl Session<'_> {
             self.context.report_problem(None);
             let pausing = tokio::time::timeout(PAUSE_MAX, self.apply_during_pause()).await;
             let too_slow = |_| format!("the last changes took more than {} s", PAUSE_MAX.as_secs());
-            has_all_changes = pausing.map_err(too_slow)??;
+            pausing.map_err(too_slow)??;
+            has_all_changes = true;
             self.note.is_promoting = true;
             self.save().await?;
         }
@@ -104,25 +104,19 @@ impl Session<'_> {
         ))
     }
 
-    /// Pauses the primary and applies its last changes. Returns false, with nothing done, if a server of the
-    /// primary runs release 0.2.0. Such a primary can only be fenced permanently. The caller limits the time.
-    async fn apply_during_pause(&mut self) -> Result<bool, String> {
+    /// Pauses the primary and applies its last changes. The caller limits the time.
+    async fn apply_during_pause(&mut self) -> Result<(), String> {
         if !mutant::is_active(Mutant::TwoPrimaries) {
             let request = FeedRequest::Order(random::unique_u64(), Order::Pause(self.note.generation));
             match with_retries(|| self.ask_partner(&request)).await? {
                 FeedReply::Done => {}
-                FeedReply::Refused(reason)
-                    if let Refusal::NotEverywhere | Refusal::UnknownRequest = Refusal::of(&reason) =>
-                {
-                    return Ok(false);
-                }
                 other => return Err(other.into_error()),
             }
         }
         let mut retry = Retry::unlimited(ATTEMPT_PAUSE);
         loop {
             match self.follow_once().await {
-                Ok(Some(_)) => return Ok(true),
+                Ok(Some(_)) => return Ok(()),
                 Ok(None) => return Err(MUST_COMPARE.into()),
                 Err(_) if self.is_clean => retry.sleep().await,
                 Err(reason) => return Err(reason),

@@ -65,8 +65,8 @@ impl KnownRing {
     }
 
     /// Encodes the reply to a ring watch (a long poll for a newer map) from a peer that has map version
-    /// `known` and speaks wire version `wire`. See [`RingAnswers::answer`].
-    pub fn answer(&self, known: RingVersion, wire: u8) -> Option<(Kind, Bytes)> {
-        self.answers.lock().answer(known, wire)
+    /// `known`. See [`RingAnswers::answer`].
+    pub fn answer(&self, known: RingVersion) -> Option<(Kind, Bytes)> {
+        self.answers.lock().answer(known)
     }
 }

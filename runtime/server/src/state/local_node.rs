@@ -29,7 +29,7 @@ impl LocalNode {
     pub fn new(directory: &Path, config: NodeConfig, role: ServerRole) -> LocalNode {
         let in_use = ActiveConfig::new(directory, config.clone());
         let tuning = Tuning::of(&config.parameters, memory::queue_bytes(&config.parameters));
-        tuning.set_memcached_value_max_bytes(in_use.added().memcached_value_max_bytes(&config.parameters));
+        tuning.set_memcached_value_max_bytes(in_use.config().parameters.memcached_value_max_bytes());
         LocalNode { in_use, tuning, write_latency: Arc::default(), config, role, started: Instant::now() }
     }
 

@@ -12,9 +12,8 @@ use dkc_cluster::meta::{
     META_STATE_NEWEST, MemberChange, MergePlan, MetaCommand, MetaRefusal, MetaReply, MetaState,
 };
 use dkc_cluster::ring::{ALL_SLOTS, RingMap, TabletPlace};
-use dkc_cluster::wire::{Kind, WIRE_VERSION_PLANS};
+use dkc_cluster::wire::Kind;
 use dkc_log::SharedLog;
-use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 use dkc_raft::{Group, GroupContext, Machine, ProposeError, TabletBounds, Transport};
 use dkc_storage::Storage;
@@ -34,9 +33,6 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The timeout for proposing a command that another server has forwarded.
 const FORWARDED_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest wait for a first connection to a server whose wire version is still unknown. After it,
-/// [`MetaGroup::all_are_known_to_speak`] treats that server as too old.
-const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct MetaGroup {
     node: NodeId,
@@ -101,24 +97,6 @@ impl MetaGroup {
         own.1.clone()
     }
 
-    /// Returns whether every server supports at least this wire version, and so can apply its commands. A
-    /// server whose version is unknown is assumed to support it.
-    pub fn all_speak(&self, version: u8) -> bool {
-        self.transport.all_speak(version)
-    }
-
-    /// Like [`Self::all_speak`], but first tries to connect to each member whose version is unknown, and
-    /// returns false if a version stays unknown.
-    pub async fn all_are_known_to_speak(&self, version: u8) -> bool {
-        let state = self.state();
-        let members = state.ring().into_iter().flat_map(|ring| &ring.nodes).map(|node| node.node_id);
-        let others = members.filter(|node| *node != self.node);
-        let queried: Vec<_> = others
-            .map(|node| self.transport.is_known_to_speak(node, version, FIRST_CONNECT_TIMEOUT))
-            .collect();
-        join_all(queried).await.into_iter().all(|can| can)
-    }
-
     /// Returns the error for a command that would raise the meta format above the held one.
     pub(crate) fn hold_refusal(&self, command: &MetaCommand) -> Option<String> {
         let hold = self.transport.format_hold().filter(|hold| !hold.allows_meta(META_STATE_NEWEST.into()))?;
@@ -178,7 +156,7 @@ impl MetaGroup {
         };
         let until = Instant::now() + timeout;
         loop {
-            let planned = self.plan().await.map(|plan| MetaCommand::PlannedMerge { operation, plan });
+            let planned = self.plan().map(|plan| MetaCommand::PlannedMerge { operation, plan });
             let left = until.saturating_duration_since(Instant::now());
             match self.group.propose_meta(planned.as_ref().unwrap_or(command), left).await? {
                 MetaReply::Refused(MetaRefusal::PlanOutdated) if left.is_zero() => {
@@ -191,17 +169,15 @@ impl MetaGroup {
     }
 
     /// Computes the placement of replicas for the next merge, if this server leads the meta group. Returns
-    /// `None` if each server should compute it when it applies the command. That is the case unless every
-    /// server is known to be able to read a `MergePlan`. It is also the case if the ring map is not large,
-    /// because the computation is then cheap and a log without plans keeps a downgrade possible.
-    async fn plan(&self) -> Option<MergePlan> {
+    /// `None` if each server should compute it when it applies the command. That is the case if the ring map is
+    /// not large, because the computation is then cheap.
+    fn plan(&self) -> Option<MergePlan> {
         let state = self.state();
         let ring = state.ring().filter(|ring| is_large_map(ring))?;
         if !self.group.is_leader() {
             return None;
         }
-        let can_all_read = self.all_are_known_to_speak(WIRE_VERSION_PLANS).await;
-        can_all_read.then(|| dkc_platform::blocking::in_place(|| MergePlan::of(ring)))
+        Some(dkc_platform::blocking::in_place(|| MergePlan::of(ring)))
     }
 
     /// Forwards a meta command to `node`, which proposes it if it leads the meta group. After a reply, this

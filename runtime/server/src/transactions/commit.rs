@@ -21,9 +21,8 @@ use dkc_platform::{random, task};
 use dkc_raft::respond::WriteClaim;
 use dkc_raft::{Group, QueuedWrite, ReplySender};
 use dkc_router::{Placement, Router};
-use dkc_tablet::evaluation::LOGGED_MAX_BYTES;
 use dkc_tablet::transactions::{Transactions, claims_of_operations, merge_answers};
-use dkc_tablet::{Item, KEPT_VALUE_MAX_BYTES, abort_text};
+use dkc_tablet::{Item, abort_text};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -180,11 +179,10 @@ impl Transaction {
     pub async fn open(&self) -> Option<Answer> {
         let machine = &self.group.machine;
         // This step finds the reply for a retry, and the refusal of a cluster that is not a primary. It also
-        // records the feature before the tablet's first decision, on which markers rely, and starts a new
-        // session, without which the outcome of a retry would be unknown.
+        // starts a new session, without which the outcome of a retry would be unknown.
         let Ticket { session, answered_below, is_retry, .. } = self.ticket;
         let is_new_session = session != 0 && answered_below <= 1;
-        if is_retry || is_new_session || machine.mode() != Mode::Primary || !machine.uses_transactions() {
+        if is_retry || is_new_session || machine.mode() != Mode::Primary {
             return Some(self.conclude(None).await).filter(|answer| *answer != Answer::Reply(RESTART));
         }
         None
@@ -322,16 +320,12 @@ impl Transaction {
     ) -> Answer {
         let Preparation { locked, answers, timing, .. } = preparation;
         let (other_bytes, others) = (answers.bytes, answers.in_order());
-        // The session can keep the reply only if the entry has the answers of the other tablets.
-        let logs_others = other_bytes <= KEPT_VALUE_MAX_BYTES
-            || other_bytes + own.operations.payload_bytes() <= LOGGED_MAX_BYTES
-            || self.group.machine.has_large_elements();
         let decision = Decision {
             id,
             holds_locks: !locked.is_empty(),
             writers,
             positions: own.positions.clone(),
-            other_answers: logs_others.then(|| encode(&Value::Array(others.clone()))),
+            other_answers: Some(encode(&Value::Array(others.clone()))),
             other_bytes: other_bytes as u64,
         };
         let step = TransactionStep::Decide(decision);

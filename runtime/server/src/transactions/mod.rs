@@ -14,7 +14,6 @@ mod answer_room;
 mod commit;
 mod evaluated;
 mod parts;
-mod pauses;
 mod preparation;
 mod read_only;
 mod recovery;
@@ -25,23 +24,19 @@ mod tests;
 use std::sync::{Arc, OnceLock};
 
 use answer_room::{AnswerMemory, LARGE_ANSWERS_MAX_BYTES};
-use commit::{PendingDeletions, RunningAttempts, Ticket, Transaction, encode, overtime_for, queued};
+use commit::{PendingDeletions, RunningAttempts, Ticket, Transaction, overtime_for};
 use dkc_cluster::control::LockedKeys;
 use dkc_cluster::wire::{Answer, Request};
 use dkc_kv::operation::Act;
-use dkc_kv::operation::terms::NO_ATOMIC_FLUSH;
 use dkc_kv::operation::transaction::TransactionStep;
-use dkc_kv::standby::Mode;
-use dkc_kv::{Capability, Command, Fault, NOT_EVERYWHERE, Read, Refusal, Reply, Value, Write};
+use dkc_kv::{Command, Read, Write};
 use dkc_platform::blocking::run_off_runtime_if_large;
 use dkc_raft::respond::limit_answer_size;
-use dkc_raft::{Group, QueuedWrite, ReplySender, Transport};
+use dkc_raft::{Group, ReplySender};
 use dkc_router::Router;
 use dkc_tablet::answer_max_bytes;
-use dkc_tablet::transactions::is_in_one_slot;
 use evaluated::Evaluations;
 use parking_lot::Mutex;
-use pauses::WritePauses;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -54,13 +49,14 @@ const RUNNING_MAX_BYTES: usize = 16 * 1024 * 1024;
 const COUNTED_MAX_BYTES: usize = RUNNING_MAX_BYTES / 4 * 3;
 /// The bytes that each transaction counts in addition to its commands, which limits their number.
 const TRANSACTION_BYTES: usize = 8 * 1024;
-/// The reply to a request that the cluster's releases or formats do not allow across slots.
-const CROSS_SLOT: Value = Value::Fault(Fault::CrossSlot);
+
+/// Answers a coordinator of 0.5.0 that asks for a pause of the writes. The reply lets it take locks instead.
+pub fn decline_pause(body: &[u8]) -> Option<bytes::Bytes> {
+    body.starts_with(b"\x01pause").then(|| bytes::Bytes::from_static(b"\x01started"))
+}
 
 /// The coordinator of all transactions whose deciding tablet this server leads.
 pub struct Coordinator {
-    transport: Arc<Transport>,
-    pub pauses: Arc<WritePauses>,
     /// It is set after the node port has opened.
     router: OnceLock<Router>,
     evaluations: Arc<Evaluations>,
@@ -73,14 +69,11 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    pub fn new(transport: Arc<Transport>, replicas: Arc<Replicas>, value_max_bytes: usize) -> Coordinator {
+    pub fn new(replicas: Arc<Replicas>, value_max_bytes: usize) -> Coordinator {
         let (router, running, locked_keys) = Default::default();
         let memory = Arc::new(Semaphore::new(RUNNING_MAX_BYTES));
         let large_answers = Arc::new(Semaphore::new(LARGE_ANSWERS_MAX_BYTES));
-        let pauses = Arc::new(WritePauses::new(transport.clone(), replicas.clone()));
         Coordinator {
-            transport,
-            pauses,
             router,
             evaluations: Arc::new(Evaluations::new(replicas)),
             memory,
@@ -109,17 +102,6 @@ impl Coordinator {
         self.running.lock().get(&id.whole()).is_some_and(|until| Instant::now() < *until)
     }
 
-    /// Returns whether only the patterns of a `SORT` span slots, and the cluster cannot evaluate it yet.
-    pub fn leaves_to_tablet(&self, command: &Command) -> bool {
-        command.operations().is_some_and(|all| all.step().is_none() && is_in_one_slot(all))
-            && !self.supports_format_12()
-    }
-
-    fn supports_format_12(&self) -> bool {
-        self.transport.all_speak(Capability::LargeElements.wire_version())
-            && self.transport.may_start_format(Capability::LargeElements.state_format())
-    }
-
     /// Runs a transaction across slots in a task of its own.
     pub fn begin(&self, group: Arc<Group>, request: Request, until: Instant, respond: ReplySender) {
         let Request { session, sequence, answered_below, is_retry, epoch, reply_is_bounded, command, .. } =
@@ -132,43 +114,15 @@ impl Coordinator {
         };
         parts::remove_flush_mark(&mut operations);
         let ticket = Ticket { session, sequence, answered_below, is_retry: is_retry && is_write };
-        let (has_flush, has_step) = (operations.has(Act::is_flush), operations.step().is_some());
         let is_evaluated = operations.watched.is_none() || !parts::is_divisible(&operations);
-        let has_transactions = self.transport.oldest_wire() >= Capability::Transactions.wire_version();
-        let hold = self.transport.hold_against(Capability::Transactions.state_format());
-        // Another leader may have committed the first attempt of a retry. Only the session can rule that out,
-        // and so let the slave use the method of earlier releases.
-        let retry = (ticket.is_retry && has_transactions && hold.is_none())
-            .then(|| (group.clone(), operations.key.clone()));
-        let decline = move |respond: ReplySender| match retry {
-            Some((group, key)) => {
-                let step = TransactionStep::Conclude(Some(encode(&CROSS_SLOT))).at(key);
-                group.write(QueuedWrite { reply_is_bounded, ..queued(step, ticket, epoch, until, respond) });
-            }
-            None if has_flush => respond.send(Answer::Refused(NO_ATOMIC_FLUSH.into())),
-            None if ticket.is_retry || (!has_transactions && has_step) => {
-                respond.send(Answer::Refused(NOT_EVERYWHERE.into()));
-            }
-            None => respond.send(Answer::Reply(Reply::Value(CROSS_SLOT))),
-        };
-        if !has_transactions
-            || (has_flush && !is_write)
-            || ((has_flush || is_evaluated) && !self.supports_format_12())
-        {
-            return decline(respond);
+        if !is_write && operations.has(Act::is_flush) {
+            return respond.send(Answer::Refused("a flush must be sent as a write".into()));
         }
         if operations.has(|act| matches!(act, Act::Script(_))) && group.tuning.script_timeout().is_zero() {
             return respond.send(Answer::Refused("scripts are switched off: script_timeout_ms is 0".into()));
         }
-        // A transaction that changes no data is still a write if it watches keys or needs the log's clock.
-        let machine = &group.machine;
-        let avoids_locks = !is_write
-            || (!machine.uses_transactions()
-                && machine.mode() == Mode::Primary
-                && !operations.has(Act::changes_data));
-        if !avoids_locks && let Some(hold) = hold {
-            return respond.send(Answer::Refused(hold.refusal()));
-        }
+        let avoids_locks =
+            !is_write && operations.watched.as_ref().is_some_and(Vec::is_empty) && !is_evaluated;
         let payload_bytes = operations.payload_bytes();
         let overtime = overtime_for(payload_bytes);
         let bytes = COUNTED_MAX_BYTES.min(TRANSACTION_BYTES + payload_bytes);
@@ -190,24 +144,15 @@ impl Coordinator {
             running: self.running.clone(),
             deletions: self.deletions.clone(),
         };
-        let (pauses, evaluations) = (self.pauses.clone(), self.evaluations.clone());
+        let evaluations = self.evaluations.clone();
         dkc_platform::task::spawn(run_off_runtime_if_large(payload_bytes, move || async move {
-            let read =
-                if avoids_locks && !is_evaluated { Box::pin(transaction.read(&pauses)).await } else { None };
-            let answer = match (read, hold) {
-                (Some(answer), _) => answer,
-                (None, Some(hold)) => Answer::Refused(hold.refusal()),
-                (None, None) if is_evaluated => Box::pin(evaluations.run(transaction)).await,
-                (None, None) => transaction.commit().await,
+            let read = if avoids_locks { Box::pin(transaction.read()).await } else { None };
+            let answer = match read {
+                Some(answer) => answer,
+                None if is_evaluated => Box::pin(evaluations.run(transaction)).await,
+                None => transaction.commit().await,
             };
-            match answer {
-                Answer::Refused(reason)
-                    if let Refusal::NoEvaluation | Refusal::NoAtomicFlush = Refusal::of(&reason) =>
-                {
-                    decline(respond)
-                }
-                answer => respond.send(limit_answer_size(answer, reply_is_bounded)),
-            }
+            respond.send(limit_answer_size(answer, reply_is_bounded));
             drop(memory);
         }));
     }

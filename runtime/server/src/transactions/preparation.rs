@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use dkc_kv::codec::unpack;
-use dkc_kv::operation::evaluated::{CHECKED, NO_EVALUATION};
-use dkc_kv::operation::terms::{NO_ATOMIC_FLUSH, OUTDATED, Timing};
+use dkc_kv::operation::evaluated::CHECKED;
+use dkc_kv::operation::terms::{OUTDATED, Timing};
 use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
 use dkc_kv::{Key, Reply, Value};
 use dkc_router::{Outcome, RouteError, Router};
@@ -16,6 +16,9 @@ use tokio::time::{Instant, timeout_at};
 use super::answer_room::AnswerMemory;
 use super::parts::{Answers, Part};
 use super::steps::resolve;
+
+/// The error for a part that a leader of 0.5.0 has prepared by the rules of an old state format.
+const OLD_TABLET: &str = "a server of the cluster still holds old disk formats; finish the upgrade";
 
 /// The reason why an attempt cannot commit.
 pub enum Obstacle {
@@ -116,7 +119,7 @@ impl Preparation {
 
     fn accept(&mut self, positions: &[u32], mut answers: Vec<Value>) -> Result<(), Obstacle> {
         if self.is_evaluated && answers.first() != Some(&CHECKED) {
-            return Err(Obstacle::Refused(NO_EVALUATION.into()));
+            return Err(Obstacle::Refused(OLD_TABLET.into()));
         }
         if let Some(Value::Text(packed)) = answers.get(positions.len() + usize::from(self.is_evaluated)) {
             let found: Timing =
@@ -124,7 +127,7 @@ impl Preparation {
             self.timing.include(found.latest_ms, found.first_expiry_ms);
         } else if self.has_flush {
             // The tablet has ignored the terms, and so has not locked the namespace.
-            return Err(Obstacle::Refused(NO_ATOMIC_FLUSH.into()));
+            return Err(Obstacle::Refused(OLD_TABLET.into()));
         }
         answers.truncate(positions.len());
         self.answers.add(positions, answers);

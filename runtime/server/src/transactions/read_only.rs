@@ -1,61 +1,31 @@
 //! Runs a read-only transaction without locks. It reads all parts, and then confirms that none has changed.
 //! The answers then show the state at a moment between the two rounds (N1).
-//!
-//! Locks start state format 11, which ends the rollback to 0.2.0. Until a write has started that format, a
-//! transaction whose keys keep changing pauses their writers instead (`pauses.rs`).
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use dkc_cluster::ring::slot_of;
 use dkc_cluster::wire::Answer;
 use dkc_kv::codec::unpack;
 use dkc_kv::operation::transaction::{ReadStamp, TransactionStep};
-use dkc_kv::operation::{Act, CompoundAct, StreamAct};
 use dkc_kv::standby::Mode;
-use dkc_kv::{Command, Key, Operations, Reply, Value, Write};
+use dkc_kv::{Operations, Reply, Value};
 use dkc_router::{RouteError, Router};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 
 use super::answer_room::AnswerMemory;
-use super::commit::{LOCK_HOLD_TIMEOUT, Transaction};
+use super::commit::Transaction;
 use super::parts::{Answers, Part};
-use super::pauses::WritePauses;
 
-/// The attempts before a transaction pauses writes or takes locks.
+/// The attempts before a transaction takes locks.
 const UNLOCKED_READS_MAX: u32 = 2;
 
 impl Transaction {
     /// Runs a transaction that changes no data. Returns `None` if it needs locks.
-    pub async fn read(&self, pauses: &Arc<WritePauses>) -> Option<Answer> {
-        let answer = self.read_commands(pauses).await?;
-        let is_watching = self.operations.watched.as_ref().is_some_and(|keys| !keys.is_empty());
-        if !is_watching || !matches!(answer, Answer::Reply(_)) {
-            return Some(answer);
-        }
-        Some(timeout_at(self.until, self.check_watched(answer)).await.unwrap_or(Answer::Busy))
-    }
-
-    async fn read_commands(&self, pauses: &Arc<WritePauses>) -> Option<Answer> {
-        let (machine, started) = (&self.group.machine, Instant::now());
+    pub async fn read(&self) -> Option<Answer> {
         for _ in 0..UNLOCKED_READS_MAX {
             if let Some(answer) = self.try_read().await {
                 return Some(answer);
             }
         }
         // A standby takes no locks, so the slave must try again.
-        if machine.mode() != Mode::Primary {
-            return Some(Answer::Busy);
-        }
-        if machine.uses_transactions() {
-            return None;
-        }
-        let ring = self.router.ring().borrow().clone();
-        let Some((ring, (own, others))) = ring.zip(self.parts().await) else { return Some(Answer::Busy) };
-        let reading = others.iter().chain([&own]).filter(|part| !part.positions.is_empty());
-        let places: Vec<_> = reading.map(|part| ring.route(&part.operations.key)).collect();
-        let length = LOCK_HOLD_TIMEOUT + started.elapsed();
-        pauses.request(&places, length).read(|| self.try_read()).await
+        (self.group.machine.mode() != Mode::Primary).then_some(Answer::Busy)
     }
 
     /// Returns `None` if the transaction needs another attempt.
@@ -63,7 +33,6 @@ impl Transaction {
         let Some((own, mut parts)) = self.parts().await else { return Some(Answer::Busy) };
         parts.retain(|part| !part.positions.is_empty());
         parts.push(own);
-        parts.iter_mut().for_each(|part| self.turn_into_read(&mut part.operations));
         let count = parts.len();
         Some(match timeout_at(self.until, read_twice(&self.router, &self.room, parts)).await {
             Ok(Ok(None)) => return None,
@@ -78,40 +47,6 @@ impl Transaction {
             Ok(Err(RouteError::Refused(reason))) => Answer::Refused(reason),
             Ok(Err(_)) | Err(_) => Answer::Busy,
         })
-    }
-
-    /// Removes the watched keys, and gives the time to commands that otherwise take it from the log.
-    fn turn_into_read(&self, part: &mut Operations) {
-        part.watched = Some(Vec::new());
-        for command in part.all.iter_mut().filter(|command| command.act.is_write()) {
-            if let Act::Stream(StreamAct::Group { group, act }) = command.act.clone() {
-                command.act =
-                    CompoundAct::InspectGroup { group, act, now_ms: self.group.clock.now_ms() }.into();
-            }
-        }
-    }
-
-    /// Checks the watched keys with an empty transaction in each of their slots, and returns `answer` if all
-    /// commit. A key that is unchanged after the reads was also unchanged at their moment.
-    async fn check_watched(&self, answer: Answer) -> Answer {
-        let (namespace, mut by_slot) = (&self.operations.key.namespace, BTreeMap::<_, Vec<_>>::new());
-        for watched in self.operations.watched.iter().flatten() {
-            by_slot.entry(slot_of(namespace, &watched.0)).or_default().push(watched.clone());
-        }
-        let checks = by_slot.into_values().map(|watched| {
-            let key = Key { namespace: namespace.clone(), bytes: watched[0].0.clone() };
-            let check = Operations { key, watched: Some(watched), all: Vec::new() };
-            Command::Write(Write::Operations(Box::new(check))).into()
-        });
-        for outcome in self.router.execute_all(checks.collect()).await {
-            match outcome {
-                Ok(Reply::Value(Value::Array(_))) => {}
-                Ok(reply) => return Answer::Reply(reply),
-                Err(RouteError::Refused(reason)) => return Answer::Refused(reason),
-                Err(_) => return Answer::Busy,
-            }
-        }
-        answer
     }
 }
 

@@ -11,7 +11,7 @@ use dkc_kv::channels::{Wait, WaitReply};
 use dkc_kv::kind::ActKind;
 use dkc_kv::operation::stream::StreamId;
 use dkc_kv::operation::{Act, CompoundAct, KeyAct, ListAct, StreamAct};
-use dkc_kv::{Capability, Key, Operation, Operations, Reply, Value};
+use dkc_kv::{Key, Operation, Operations, Reply, Value};
 use dkc_platform::clock;
 use dkc_resp::{BlockingCommand, write_error};
 use dkc_router::RouteError;
@@ -230,10 +230,7 @@ impl Resp {
         }
         let key = Key { namespace: self.namespace.clone(), bytes: pop.key.clone() };
         let mut all = checks.to_vec();
-        if let Act::Stream(StreamAct::ReadGroup { reader, .. }) = &pop.act
-            && let Some(placement) = self.service.router.placement()
-            && placement.leader_supports_wire_version(&key, Capability::Transactions.wire_version())
-        {
+        if let Act::Stream(StreamAct::ReadGroup { reader, .. }) = &pop.act {
             let (group, consumer) = (**reader).clone();
             let since_ms = clock::of_servers::now_ms().saturating_sub(CONSUMER_REFRESH_MS);
             let act = Act::from(CompoundAct::IsConsumerUnseen { group, consumer, since_ms });

@@ -18,14 +18,12 @@ mod inbox;
 mod introspection;
 mod key_events;
 mod leader_queues;
-mod optimistic;
 mod pubsub;
 mod repeats;
 mod saved;
 mod scan;
 mod scripting;
 mod settings;
-mod sort;
 mod tracking;
 mod transaction;
 mod unbatched;
@@ -64,7 +62,6 @@ use saved::SavedSharedState;
 use scan::positions::ScanPositions;
 use scripting::scripts::Scripts;
 use settings::Settings;
-use sort::SortStore;
 use tracking::Tracking;
 use tracking::broadcast::Broadcasts;
 use transaction::Transaction;
@@ -209,7 +206,6 @@ pub(super) enum Alone {
     Blocking(BlockingCommand),
     Server(dkc_resp::Request),
     FlushAll,
-    SortStore(Box<SortStore>),
     /// Prepares the command in `Resp::held`: waits for the end of `CLIENT PAUSE`, reloads outdated ACL users
     /// and function libraries, and registers the given keys for `CLIENT TRACKING`.
     Prepare(Vec<Bytes>),
@@ -777,9 +773,6 @@ impl Resp {
             // `PUBLISH`, so `as_barrier` later turns it into a barrier, which keeps its order with all other
             // commands.
             return ParseOutcome::Alone(Alone::Operation(operation));
-        }
-        if let Some(sort) = SortStore::of(&operation) {
-            return ParseOutcome::Alone(Alone::SortStore(Box::new(sort)));
         }
         let Some((operations, gather)) = operation.split() else {
             return ParseOutcome::Alone(Alone::Operation(operation));

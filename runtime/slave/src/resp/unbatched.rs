@@ -36,7 +36,6 @@ impl Resp {
             }
             Alone::Server(request) => self.serve(request, share).await,
             Alone::FlushAll => Box::pin(self.flush_all()).await,
-            Alone::SortStore(sort) => Box::pin(self.sort_store(&sort, share)).await,
             Alone::Prepare(keys) => return self.prepare(keys, wait_state, output).await,
             Alone::Watch { keys } => return self.watch(keys, output).await,
             Alone::DeferredWatch(preamble) => return self.run_deferred_watch(preamble, output).await,
@@ -65,7 +64,7 @@ impl Resp {
         share: &Arc<MemoryShare>,
     ) -> Result<Value, RouteError> {
         if let Some(transfer) = KeyTransfer::of(&request) {
-            return Box::pin(self.transfer(transfer, share)).await;
+            return Box::pin(self.transfer(transfer)).await;
         }
         match request {
             Request::Channels(question) => inquire(&self.service.router, &self.namespace, question).await,

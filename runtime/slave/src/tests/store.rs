@@ -19,7 +19,7 @@ use dkc_tablet::across::{self, Call, DraftChanges, Drafts};
 use dkc_tablet::evaluation::{Evaluation, Host, Leader, ScriptAbort, Shortage};
 use dkc_tablet::rows::{KIND_EXPIRY, NAMESPACE_PREFIX};
 use dkc_tablet::transactions::spans_slots;
-use dkc_tablet::{Batch, Changes, EntryTerms, Item, Layout, Need, Outcome, Rows, Tablet};
+use dkc_tablet::{Batch, Changes, EntryTerms, Item, Outcome, Rows, Tablet};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
@@ -42,7 +42,6 @@ pub(super) struct Store {
     /// The number of tablets in the ring. Only transactions across slots need it.
     tablet_count: u16,
     pub shortage: Mutex<Option<Shortage>>,
-    postponed_for: Mutex<Option<Need>>,
 }
 
 #[derive(Default)]
@@ -73,7 +72,6 @@ impl Store {
             is_at_time_of_day: false,
             tablet_count: 1,
             shortage: Mutex::default(),
-            postponed_for: Mutex::default(),
         }
     }
 
@@ -134,10 +132,6 @@ impl Store {
             return Act::Answer(Answer::Refused(over.to_string()));
         }
         let outcome = match request.command.operations().filter(|_| spans_slots(&request.command)) {
-            // Without `with_tablets`, the store cannot find all tablets. It then answers as 0.3.0 does.
-            Some(transaction) if transaction.flushes_across_tablets() && self.tablet_count == 1 => {
-                Outcome::Reply(Reply::Value(Value::Fault(dkc_kv::Fault::CrossSlot)))
-            }
             Some(transaction) => {
                 assert_eq!(self.tablet_of(&transaction.key), tablet, "this test needs `with_tablets`");
                 Outcome::Reply(Reply::Value(self.run_across_slots(transaction)))
@@ -215,7 +209,12 @@ impl Store {
         let state = &mut *self.state.lock();
         let (tablet, rows) = state.tablets.entry(tablet).or_insert_with(|| {
             let rows = self.storage.tablet(tablet).unwrap();
-            (self.open(&rows), rows)
+            let mut tablet = self.open(&rows);
+            tablet.start_with_next_batch(dkc_kv::Capability::BASELINE);
+            let start = Batch { now_ms: self.now_ms(), ..Batch::default() };
+            state.entries += 1;
+            self.commit(&rows, tablet.apply(&rows, &start).unwrap().1, state.entries);
+            (tablet, rows)
         });
         let (counted, mut ignored) = (CountedRows::new(rows), Cost::default());
         let is_on_settings = request.command.key().is_some_and(|key| key.namespace.is_settings());
@@ -231,18 +230,7 @@ impl Store {
                 let item = Item { session, sequence, answered_below, is_retry, write: write.clone() };
                 let batch = Batch { now_ms: self.now_ms(), epoch: 1, items: vec![item] };
                 let unlogged = tablet.outcomes_without_effect(&*rows, &batch).unwrap();
-                let (outcome, changes, needs_entry) = loop {
-                    let postponed_for = self.postponed_for.lock().take();
-                    if let Some(need) = tablet.needs_before(&batch).pop().max(postponed_for) {
-                        tablet.start_with_next_batch(need.capability);
-                        let empty = Batch { items: Vec::new(), ..batch };
-                        state.entries += 1;
-                        self.commit(rows, tablet.apply(&*rows, &empty).unwrap().1, state.entries);
-                    }
-                    if let Some(applied) = self.apply(tablet, &counted, batch.clone()) {
-                        break applied;
-                    }
-                };
+                let (outcome, changes, needs_entry) = self.apply(tablet, &counted, batch);
                 // Every test of the slave checks that a write which a leader would not log changes nothing.
                 if let Some(outcomes) = &unlogged {
                     assert_eq!((&outcomes[0], changes_data(rows, &changes)), (&outcome, false), "{write:?}");
@@ -262,30 +250,31 @@ impl Store {
         }
     }
 
-    /// Applies a batch of one write, and also returns false if its evaluation needs no log entry. Returns
-    /// `None` if the evaluation has postponed it.
+    /// Applies a batch of one write, and also returns false if its evaluation needs no log entry.
     fn apply(
         &self,
         tablet: &mut Tablet,
         rows: &CountedRows<'_>,
         mut batch: Batch,
-    ) -> Option<(Outcome, Changes, bool)> {
+    ) -> (Outcome, Changes, bool) {
         let (needs_evaluation, mut large_answer) = (batch.items[0].needs_evaluation(), None);
-        let (value_max_bytes, starts) =
-            (self.value_max_bytes, Layout::newest(|layout| tablet.needs(layout, &batch)));
-        tablet.set_terms(EntryTerms { value_max_bytes, has_budget: true, starts });
+        tablet.set_terms(EntryTerms {
+            value_max_bytes: self.value_max_bytes,
+            has_budget: true,
+            starts: None,
+        });
         let mut needs_entry = true;
         if needs_evaluation {
             let mut evaluated = Evaluation::new(tablet, &batch, 0).run(rows, &batch, self).unwrap();
             needs_entry = evaluated.unlogged.is_none();
-            (batch, large_answer) = (evaluated.batch, evaluated.large_answers.pop()?);
+            (batch, large_answer) = (evaluated.batch, evaluated.large_answers.pop().unwrap());
         }
         let (mut outcomes, changes) = tablet.apply(rows, &batch).unwrap();
-        Some((
+        (
             large_answer.map_or(outcomes.remove(0), |answer| Outcome::Reply(Reply::Value(answer))),
             changes,
             needs_entry,
-        ))
+        )
     }
 
     fn commit(&self, rows: &TabletStore, changes: Changes, index: u64) {
@@ -337,10 +326,6 @@ impl Leader for Store {
         let source =
             self.sources.lock().entry(script.digest.clone()).or_insert(script.source.clone()).clone();
         self.interpreter.lock().run(&Script { source, ..script.clone() }, LIMIT, host)
-    }
-
-    fn postpone_for(&self, need: Need) -> bool {
-        self.postponed_for.lock().replace(need).is_none()
     }
 
     fn receivers(&self, _: &Namespace, _: &Message) -> u64 {

@@ -3,16 +3,15 @@
 use bytes::Bytes;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::operation::{Act, BULK_OPERATIONS_MAX, KeyAct, Script};
-use dkc_kv::{Key, NOT_EVERYWHERE, OPERATIONS_MAX_BYTES, Operation, Operations, Value};
+use dkc_kv::{Key, OPERATIONS_MAX_BYTES, Operation, Operations, Value};
 
 use super::host::{Executor, ScriptResult, check_growth, run_script};
 use super::unlogged::{EvaluationFacts, sees_expiry};
 use super::{Leader, ScriptAbort};
 use crate::apply::ApplyContext;
-use crate::capabilities::{need_of_act, refusal_of_act};
 use crate::operations::compound_writes::{self, SimpleActs};
 use crate::operations::{Step, abort_text};
-use crate::{KEPT_VALUE_MAX_BYTES, Need, Rows};
+use crate::{KEPT_VALUE_MAX_BYTES, Rows};
 
 /// Consecutive deletions are recorded as one `DEL` of at most this many keys.
 const DELETED_TOGETHER_MAX: usize = 1024;
@@ -71,9 +70,9 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     }
 
     /// Returns false if the mark for `Script::needs_one_slot` would make a small answer large, and so cause a
-    /// log entry or a new format.
+    /// log entry.
     fn is_mark_free(&self, answer: &Value) -> bool {
-        (!self.written.is_empty() && self.context.tablet.has_large_elements())
+        !self.written.is_empty()
             || KEPT_VALUE_MAX_BYTES
                 .checked_sub(answer.size_bytes())
                 .is_none_or(|room| room >= size_of::<Value>())
@@ -109,48 +108,13 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     pub fn admit_double_answer(&mut self, bytes: usize) -> Result<(), ScriptAbort> {
         if self.command.all.len() == 1
             && bytes <= crate::double_answer_max_bytes(self.context.tablet.value_max_bytes)
-            && self.leader.delivers_double_answers()
         {
-            if self.context.tablet.meets(Need::DOUBLE_ANSWER) {
-                return Ok(());
-            }
-            self.postpone_for(Need::DOUBLE_ANSWER)?;
+            return Ok(());
         }
         Err(ScriptAbort::because("has too large an answer"))
     }
 
-    /// Aborts the script if the leader will meet the need and then run it again.
-    fn postpone_for(&mut self, need: Need) -> Result<(), ScriptAbort> {
-        self.usage.is_postponed = self.leader.postpone_for(need);
-        if self.usage.is_postponed {
-            Err(ScriptAbort::because("must wait for a new storage format"))
-        } else {
-            Ok(())
-        }
-    }
-
     fn step(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
-        if !self.context.tablet.has_large_elements()
-            && let Some(refusal) = refusal_of_act(&operation.act, self.written.len())
-            && operation.act.is_write()
-        {
-            self.postpone_for(Need::REQUIRED)?;
-            return Err(ScriptAbort(abort_text(self.command, &Value::error(format!("ERR {refusal}")))));
-        }
-        if let Some(need) = need_of_act(&operation.act).filter(|need| !self.context.tablet.meets(*need)) {
-            self.postpone_for(need)?;
-        }
-        // A capability implies all earlier ones, so replicas could apply the effects by other rules.
-        let capability = operation.act.capability();
-        if capability.is_added() && capability > self.context.tablet.capability {
-            self.postpone_for(Need { capability, is_required: true })?;
-            if !self.leader.supports(capability) {
-                return Err(ScriptAbort(abort_text(
-                    self.command,
-                    &Value::error(format!("ERR {NOT_EVERYWHERE}")),
-                )));
-            }
-        }
         let before = self.context.change_count();
         if self.written.is_empty() && !self.usage.saw_expiry {
             let sees = sees_expiry(self.context, &self.command.key.namespace, &operation);

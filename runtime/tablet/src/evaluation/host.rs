@@ -8,9 +8,7 @@ use dkc_kv::channels::{self, LeaderQueryKind, Message};
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, DatabaseRequest, Script};
 use dkc_kv::quota::{is_use, may_grow};
-use dkc_kv::{
-    Capability, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, Operation, Operations, VALUE_MAX_BYTES_LIMIT, Value,
-};
+use dkc_kv::{KEY_MAX_BYTES, Key, Operation, Operations, VALUE_MAX_BYTES_LIMIT, Value};
 use dkc_resp::acl::{MissingPermission, User};
 use dkc_resp::{KeyTransfer, NO_SWAP, Request};
 
@@ -316,9 +314,7 @@ impl<E: Executor> RunningScript<'_, E> {
             _ if operation.keys().any(|key| key.len() > KEY_MAX_BYTES) => {
                 self.refuse(format!("ERR a key has at most {KEY_MAX_BYTES} bytes"))
             }
-            _ if needed > Capability::Scripts && !self.leader.supports(needed) => {
-                self.refuse(format!("ERR {NOT_EVERYWHERE}"))
-            }
+            _ if let Some(refusal) = self.leader.refusal_of(needed) => self.refuse(format!("ERR {refusal}")),
             act if self.script.caller.has_upstream
                 && (act.has_patterns() || operation.keys().any(|key| !self.script.keys.contains(key))) =>
             {

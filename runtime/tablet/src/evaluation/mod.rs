@@ -43,16 +43,11 @@ use unlogged::EvaluationFacts;
 pub use unlogged::is_final_for_all_attempts;
 
 use crate::apply::ApplyContext;
-use crate::capabilities::adds_large_elements;
 use crate::erased_rows::{AnyRows, RowError, with_any_rows};
 use crate::operations::{abort_text, join_answers};
 use crate::sessions::{KEPT_VALUE_MAX_BYTES, Verdict};
 use crate::watches::is_token;
-use crate::{Batch, Item, Need, Outcome, Rows, Tablet};
-
-/// The largest size of a write's effects and answer together before state format 12. A larger answer then
-/// stays out of the log entry, which would not fit into the frames of earlier releases.
-pub const LOGGED_MAX_BYTES: usize = dkc_kv::VALUE_MAX_BYTES_LIMIT;
+use crate::{Batch, Item, Outcome, Rows, Tablet};
 
 /// The error that the client of an aborted script receives. The script cannot catch it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,18 +76,9 @@ pub trait Host {
 pub trait Leader {
     /// Runs a script to its end.
     fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort>;
-    /// Whether every replica can apply writes that need this capability.
-    fn supports(&self, _capability: Capability) -> bool {
-        true
-    }
-    /// Asks the leader to start a capability, and to run the current write again afterwards. Returns false
-    /// if the leader cannot start it.
-    fn postpone_for(&self, _need: Need) -> bool {
-        false
-    }
-    /// Whether all senders of the batch can receive an answer of [`crate::double_answer_max_bytes`].
-    fn delivers_double_answers(&self) -> bool {
-        false
+    /// Returns the error for a write that needs this capability, if the leader must not log one yet.
+    fn refusal_of(&self, _capability: Capability) -> Option<String> {
+        None
     }
     /// Returns the number of clients that will receive a message.
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64;
@@ -102,10 +88,6 @@ pub trait Leader {
     }
     /// Whether the log entry has room and time left for another item after `items`.
     fn takes_more(&self, items: &[Item]) -> bool;
-    /// Whether the log entry will be proposed with a memory budget (`EntryTerms::has_budget`).
-    fn has_budget(&self) -> bool {
-        true
-    }
     /// Returns the reason why the namespace accepts no more data, if there is one.
     fn shortage(&self, _namespace: &Namespace) -> Option<Shortage> {
         None
@@ -131,7 +113,7 @@ pub struct EvaluatedBatch {
     pub first: usize,
     /// The items from `first` onwards, with effects in place of scripts. Later items may be left out.
     pub batch: Batch,
-    /// For each item, its answer if that is too large for the log. The leader may send it only after the
+    /// For each item, its answer if that is large and the item only reads. The leader may send it only after the
     /// entry has been applied.
     pub large_answers: Vec<Option<Value>>,
     /// Present if the items may be answered without a log entry.
@@ -254,7 +236,7 @@ impl Evaluation {
         leader: &dyn Leader,
     ) -> Result<EvaluatedBatch, RowError> {
         let own = self.tablet.own(rows);
-        self.tablet.has_budget = leader.has_budget();
+        self.tablet.has_budget = true;
         let mut context = ApplyContext::new(&mut self.tablet, &own);
         context.move_clock(batch.now_ms);
         context.begin_due_flushes();
@@ -293,17 +275,6 @@ impl Evaluation {
             context.keep_outcome(item, &Outcome::Unknown);
             let changes_before = context.change_count();
             let (performed, usage) = evaluate_command(&mut context, operations, leader)?;
-            let is_postponed = |(written, answer): &(Vec<Operation>, Value)| {
-                !context.tablet.has_large_elements()
-                    && !written.is_empty()
-                    && (answer.size_bytes() > KEPT_VALUE_MAX_BYTES || written.iter().any(adds_large_elements))
-                    && leader.postpone_for(Need::LARGE_DATA)
-            };
-            if usage.is_postponed || performed.as_ref().is_ok_and(is_postponed) {
-                (is_reusable, needs_entry) = (false, true);
-                large_answers.pop();
-                break;
-            }
             // A read removes the expired keys that it finds, which the effects omit. They also merge
             // deletions, which can change the order of key events.
             is_reusable &= performed.is_ok()
@@ -317,15 +288,13 @@ impl Evaluation {
             match performed {
                 Ok((written, answer)) if answer.size_bytes() > KEPT_VALUE_MAX_BYTES => {
                     context.answer_bytes += answer.size_bytes();
-                    let mut logged = effects(written, Some(answer));
-                    let is_logged = usage.may_write
-                        && (context.tablet.has_large_elements()
-                            || logged.write.payload_bytes() <= LOGGED_MAX_BYTES);
-                    let Write::Effects(effects) = &mut logged.write else { unreachable!("it has effects") };
-                    large_answers[place] = effects.answer.take_if(|_| !is_logged);
-                    outcomes[place] =
-                        effects.answer.clone().map(Reply::Value).map_or(Outcome::Unknown, Outcome::Reply);
-                    items.push(logged);
+                    if usage.may_write {
+                        outcomes[place] = Outcome::Reply(Reply::Value(answer.clone()));
+                        items.push(effects(written, Some(answer)));
+                    } else {
+                        large_answers[place] = Some(answer);
+                        items.push(effects(written, None));
+                    }
                 }
                 Ok((written, answer)) => {
                     outcomes[place] = Outcome::Reply(Reply::Value(answer.clone()));

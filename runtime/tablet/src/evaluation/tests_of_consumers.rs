@@ -39,15 +39,12 @@ impl Replica {
         }
     }
 
-    /// Applies the entry that the leader proposes before this command, if it proposes one.
-    fn prepare_for(&mut self, line: &str) {
-        let (mut tablet, batch) = (self.tablet(), Batch { now_ms: 0, epoch: 1, items: vec![plain(1, line)] });
-        if let Some(need) = tablet.needs_before(&batch).pop() {
-            let entry = need.entry(&batch);
-            Batch::starts_capability(&entry).into_iter().for_each(|it| tablet.start_with_next_batch(it));
-            let (_, changes) = tablet.apply(&self.0, &Batch::decode(&entry).unwrap()).unwrap();
-            write_changes(&mut self.0, changes);
-        }
+    /// Applies the first entry of a leader, which ends the rules of old logs.
+    fn start_baseline(&mut self) {
+        let mut tablet = self.tablet();
+        tablet.start_with_next_batch(Capability::BASELINE);
+        let (_, changes) = tablet.apply(&self.0, &Batch::default()).unwrap();
+        write_changes(&mut self.0, changes);
     }
 
     /// Returns the version of a key in the namespace that the commands use.
@@ -101,11 +98,11 @@ fn xinfo_consumers_after_a_write_in_a_script_does_not_enable_consumer_time_track
 }
 
 #[test]
-fn empty_reads_reset_a_consumers_idle_time_once_a_write_has_started_the_tracking() {
+fn empty_reads_reset_a_consumers_idle_time_unless_an_old_log_is_replayed() {
     let mut replica = Replica::with_consumer();
     assert_eq!(replica.run(4000, CONSUMERS), [1, 3000, 3000]);
     assert!(replica.tablet().capability() < Capability::Transactions);
-    replica.prepare_for("xreadgroup group g a streams n >");
+    replica.start_baseline();
     replica.run(5000, "xreadgroup group g a streams n >; xreadgroup group g b streams n >");
     replica.run(5500, "xreadgroup group g b streams n >; xautoclaim n g c 99999 0");
     assert_eq!(replica.run(6000, CONSUMERS), [1, 1000, 5000, 0, 1000, -1, 0, 500, -1]);
@@ -119,7 +116,7 @@ fn trimmed_entries_do_not_count_as_lag() {
     replica.run(4000, "xadd n 2 f v; xadd n 3 f v; xadd n 4 f v; xtrim n maxlen 2");
     // The numbers are `consumers`, `pending`, `entries-read` and `lag`.
     assert_eq!(replica.run(4000, "xinfo groups n"), [1, 1, 1, 2]);
-    replica.prepare_for("xreadgroup group g a streams n >");
+    replica.start_baseline();
     assert_eq!(replica.run(4000, "xreadgroup group g a streams n >; xinfo groups n"), [1, 3, 4, 0]);
 }
 
@@ -135,7 +132,7 @@ fn a_read_only_script_may_list_pending_entries_and_consumers() {
 }
 
 #[test]
-fn a_write_that_changes_nothing_keeps_the_version_once_the_leader_has_started_the_capability() {
+fn a_write_that_changes_nothing_keeps_the_version_unless_an_old_log_is_replayed() {
     let unchanged = [
         "setbit k 1 1",
         "bitfield k set u8 0 97 get u8 64",
@@ -156,7 +153,7 @@ fn a_write_that_changes_nothing_keeps_the_version_once_the_leader_has_started_th
             data(replica) != before
         };
         assert!(has_changed(&mut Replica(replica.0.clone())), "{line}, as in earlier releases");
-        replica.prepare_for(line);
+        replica.start_baseline();
         assert_eq!(has_changed(&mut replica), is_change, "{line}");
     }
 }

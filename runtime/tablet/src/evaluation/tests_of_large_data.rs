@@ -1,6 +1,4 @@
-//! Tests long members, large replies and refusals, with a leader that starts capabilities when it should.
-
-use std::cell::Cell;
+//! Tests long members, large replies and refusals.
 
 use dkc_cluster::ring::{ALL_SLOTS, SlotId, slot_of};
 use dkc_kv::{Capability, KEY_MAX_BYTES, VALUE_MAX_BYTES_DEFAULT};
@@ -15,20 +13,14 @@ use crate::{LARGE_REPLIES_MAX_BYTES, Split};
 #[derive(Default)]
 struct Replica {
     rows: BTreeMap<Vec<u8>, Bytes>,
-    /// Whether another replica runs release 0.3.0.
-    has_old_peer: bool,
+    /// Whether the entries are those of a log from before state format 12.
+    has_old_log: bool,
     now_ms: u64,
-    postponed_for: Cell<Option<Need>>,
 }
 
 impl Leader for Replica {
     fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
         Lines.run(namespace, script, host)
-    }
-
-    fn postpone_for(&self, need: Need) -> bool {
-        self.postponed_for.set(Some(need).filter(|_| !self.has_old_peer));
-        !self.has_old_peer
     }
 
     fn receivers(&self, _: &Namespace, _: &Message) -> u64 {
@@ -56,14 +48,13 @@ impl Replica {
     /// Does what a leader does with a write, and returns the outcome that a follower computes.
     fn write(&mut self, item: Item) -> Outcome {
         let mut batch = Batch { now_ms: self.now_ms, epoch: 1, items: vec![item.clone()] };
-        let need = self.tablet().needs_before(&batch).pop().max(self.postponed_for.take());
-        if let Some(need) = need.filter(|_| !self.has_old_peer) {
-            self.apply_entry(&need.entry(&batch));
+        if !self.has_old_log && self.tablet().capability() < Capability::BASELINE {
+            self.apply_entry(&Batch::encode_start(self.now_ms));
         }
         if item.needs_evaluation() {
             batch = Evaluation::new(&self.tablet(), &batch, 0).run(&self.rows, &batch, self).unwrap().batch;
         }
-        if batch.items.is_empty() { self.write(item) } else { self.apply_entry(&batch.encode()).remove(0) }
+        self.apply_entry(&batch.encode()).remove(0)
     }
 
     fn answer(&mut self, item: Item) -> Value {
@@ -143,13 +134,9 @@ fn a_long_field_can_expire() {
 }
 
 #[test]
-fn a_script_with_a_long_member_runs_once_or_changes_nothing() {
+fn a_script_with_a_long_member_runs_once() {
     let lines = format!("incr n; zadd z 1 {}", "j".repeat(KEY_MAX_BYTES + 1));
-    let mut replica = Replica { has_old_peer: true, ..Replica::default() };
-    assert!(replica.answer(script(1, &lines, false)).error_text().is_some());
-    assert_eq!(replica.command("get n"), Value::Nil);
-    assert!(replica.tablet().capability() < Capability::LargeElements);
-    replica.has_old_peer = false;
+    let mut replica = Replica::default();
     assert_eq!(replica.answer(script(2, &lines, false)), Value::Integer(1));
     assert_eq!(replica.command("get n"), text("1"));
 }
@@ -190,47 +177,12 @@ fn the_first_large_answer_of_a_script_is_kept() {
 fn the_first_pop_of_several_small_jobs_or_of_a_scripts_large_job_is_kept() {
     let mut replica = Replica::default();
     (0..9).for_each(|_| drop(replica.command(&format!("rpush n {}", "j".repeat(200)))));
-    assert!(replica.tablet().capability() < Capability::LargeElements, "small jobs allow a rollback");
     assert_eq!(replica.answer(plain(1, "lpop n 9")), replica.answer(retry(plain(1, "lpop n 9"))));
 
     let (mut replica, job) = (Replica::default(), "j".repeat(KEPT_VALUE_MAX_BYTES + 1));
     replica.answer(script(1, &format!("rpush n {job}"), false));
     assert_eq!(replica.answer(plain(2, "lpop n")), text(&job));
     assert_eq!(replica.answer(retry(plain(2, "lpop n"))), text(&job));
-}
-
-#[test]
-fn a_read_starts_no_capability() {
-    let mut replica = Replica { has_old_peer: true, ..Replica::default() };
-    let value = "v".repeat(KEY_MAX_BYTES + 1);
-    for line in [&format!("xadd n 1 f {value}"), "xgroup create n g 0", "xreadgroup group g a streams n >"] {
-        replica.command(line);
-    }
-    replica.has_old_peer = false;
-    let (mut tablet, before) = (replica.tablet(), replica.tablet().capability());
-    let reads =
-        ["xinfo consumers n g", "xpending n g - + 9", "xinfo stream n full", "xrange n - +", "dump n"];
-    for (sequence, line) in (1..).step_by(2).zip(reads) {
-        for item in [plain(sequence, line), script(sequence + 1, line, false)] {
-            let batch = Batch { now_ms: 1, epoch: 1, items: vec![item] };
-            let logged =
-                Evaluation::new(&tablet, &batch, 0).run(&replica.rows, &batch, &replica).unwrap().batch;
-            let (_, changes) = tablet.apply(&replica.rows, &logged).unwrap();
-            write_changes(&mut replica.rows, changes);
-            assert_eq!((tablet.needs_before(&batch), replica.postponed_for.get()), (vec![], None), "{line}");
-            assert_eq!(tablet.capability(), before, "{line}");
-        }
-    }
-}
-
-#[test]
-fn a_script_that_uses_a_consumer_starts_the_tracking_first() {
-    let mut replica = Replica::default();
-    replica.command("xadd n 1 f v");
-    replica.command("xgroup create n g 0");
-    let read = script(1, "xreadgroup group g a streams n >; xlen n", false);
-    assert_eq!(replica.answer(read), Value::Integer(1));
-    assert_eq!(replica.tablet().capability(), Capability::Transactions);
 }
 
 #[test]
@@ -280,24 +232,17 @@ fn a_script_or_transaction_that_meets_a_limit_keeps_its_job() {
 }
 
 #[test]
-fn a_bulk_call_with_more_commands_than_0_3_0_allows_waits_for_the_format() {
-    let lines = vec!["incr n"; dkc_kv::operation::OPERATIONS_MAX + 1];
-    let mut replica = Replica { has_old_peer: true, ..Replica::default() };
+fn a_script_may_call_more_than_65536_commands() {
+    let lines = vec!["incr n"; (1 << 16) + 1];
     let bulk = script(1, &lines.join("; "), false);
-    assert!(replica.answer(bulk.clone()).error_text().is_some_and(|text| text.contains("more than 65536")));
-    replica.has_old_peer = false;
-    assert_eq!(replica.answer(Item { sequence: 2, ..bulk }), Value::Integer(lines.len() as i64));
-
-    let [fits, too_long] = [&lines[1..], &lines].map(|lines| transaction(lines).write);
-    assert_eq!(crate::refusal_before_large_elements(&fits), None);
-    assert!(crate::refusal_before_large_elements(&too_long).is_some());
+    assert_eq!(Replica::default().answer(bulk), Value::Integer(lines.len() as i64));
 }
 
 #[test]
-fn before_the_new_format_a_follower_keeps_a_popped_job_in_memory_but_not_in_its_rows() {
+fn in_an_old_log_a_follower_keeps_a_popped_job_in_memory_but_not_in_its_rows() {
     let job = "j".repeat(KEPT_VALUE_MAX_BYTES + 1);
     for pop in [plain(1, "lpop n"), script(1, "lpop n", false)] {
-        let mut leader = Replica { has_old_peer: true, ..Replica::default() };
+        let mut leader = Replica { has_old_log: true, ..Replica::default() };
         leader.command(&format!("rpush n {job} next"));
         let (mut follower, mut rows) = (leader.tablet(), leader.rows.clone());
         // The leader restarts after every entry, and the follower keeps running.
@@ -323,7 +268,7 @@ fn before_the_new_format_a_follower_keeps_a_popped_job_in_memory_but_not_in_its_
 fn a_reply_is_kept_although_it_exceeds_a_value_together_with_the_writes_of_its_script() {
     let (mut replica, value) = (Replica::default(), "v".repeat(VALUE_MAX_BYTES_DEFAULT));
     replica.command(&format!("hset h f {value}"));
-    let (writes, reads) = (LOGGED_MAX_BYTES / value.len() - 30, 31);
+    let (writes, reads) = (dkc_kv::VALUE_MAX_BYTES_LIMIT / value.len() - 30, 31);
     let lines = format!("{}hmget h{}", format!("set s {value}; ").repeat(writes), " f".repeat(reads));
     let (item, want) = (script(1, &lines, false), Value::Array(vec![text(&value); reads]));
     assert!(replica.answer(item.clone()) == want);

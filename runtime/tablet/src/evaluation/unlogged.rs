@@ -37,8 +37,6 @@ pub struct EvaluationFacts {
     pub saw_expiry: bool,
     /// Whether the write is a retry, or its answer is too large for the session to keep.
     pub is_retry_or_large: bool,
-    /// Whether the write must be left out, and run again once the leader has started a capability.
-    pub is_postponed: bool,
 }
 
 impl EvaluationFacts {

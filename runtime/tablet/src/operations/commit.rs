@@ -24,10 +24,10 @@ use super::key_of;
 use super::transaction::CommitMode;
 use crate::apply::ApplyContext;
 use crate::budget::Meter;
-use crate::sessions::is_large;
+use crate::migrate::OldRule;
 use crate::transactions::{PreparedPart, claims_of_operations, locks_of, merge_answers};
 use crate::watches::AbsentWatches;
-use crate::{Item, Need, Outcome, Rows};
+use crate::{Item, Outcome, Rows};
 
 /// No transaction commits for this long before a delayed flush. Each tablet counts the delay from its own
 /// clock, so another part's tablet may already have flushed.
@@ -75,8 +75,6 @@ impl<R: Rows> ApplyContext<'_, R> {
         let (is_final, outcome) = (reply != RESTART && reply != OUTDATED, Outcome::Reply(reply));
         if is_final {
             self.keep_outcome(item, if is_partial { &Outcome::Unknown } else { &outcome });
-            self.tablet.has_missed_large_data |=
-                (is_partial || is_large(&outcome)) && part.has(Act::changes_data);
         }
         Ok(outcome)
     }
@@ -99,7 +97,8 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
         }
         let tablet = &*self.tablet;
-        let (terms, own_ms) = (part.terms().filter(|_| tablet.has_large_elements()), tablet.clock_ms());
+        let (terms, own_ms) =
+            (part.terms().filter(|_| !tablet.replays(OldRule::UncheckedParts)), tablet.clock_ms());
         let is_free = locks_of(&part.key.namespace, part.named_keys())
             .all(|lock| tablet.slots.contains(&lock.slot) && !tablet.transactions.is_held(lock));
         let may_flush = terms.and_then(|terms| terms.slots).is_none_or(|slots| {
@@ -130,7 +129,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Returns the time before which a transaction must commit, so that a delayed flush erases all its parts.
     fn commit_before_ms(&self, namespace: &Namespace) -> u64 {
-        let is_known = self.tablet.meets(Need::DELAYED_FLUSH);
+        let is_known = !self.tablet.replays(OldRule::IgnoresDelayedFlush);
         let flush_at_ms = self.tablet.flush_at_ms(namespace).filter(|_| is_known);
         flush_at_ms.map_or(u64::MAX, |at_ms| at_ms.saturating_sub(FLUSH_MARGIN_MS))
     }
@@ -207,7 +206,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Like its terms, the check of a part is ignored before state format 12 (R1).
     fn check_of(&self, part: &Operations) -> Option<Check> {
-        part.check().filter(|_| self.tablet.has_large_elements())
+        part.check().filter(|_| !self.tablet.replays(OldRule::UncheckedParts))
     }
 
     fn prepare_part(&mut self, part: &Operations, id: AttemptId, decider: &Key) -> Result<Reply, R::Error> {

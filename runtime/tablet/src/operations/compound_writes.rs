@@ -22,7 +22,7 @@ pub trait SimpleActs {
     fn run(&mut self, operation: Operation) -> Answer<Self>;
     /// Runs an operation, and aborts the command if it returns an error.
     fn must_run(&mut self, operation: Operation) -> Answer<Self>;
-    /// Whether the answer must be that of release 0.4.0, because its replicas may compute it too (R1).
+    /// Whether an old entry is replayed, whose answer a session has stored (R1).
     fn needs_old_answers(&self) -> bool {
         false
     }

@@ -39,7 +39,7 @@ use dkc_kv::codec::unpack;
 use dkc_kv::kind::ActKind;
 use dkc_kv::operation::transaction::RESTART;
 use dkc_kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, NamespaceAct, Operation, Operations};
-use dkc_kv::{Capability, Fault, Key, Read, Reply, Value};
+use dkc_kv::{Fault, Key, Read, Reply, Value};
 pub use key::{PatternTarget, pattern_target};
 pub use stream::READ_GROUP_SUFFIX;
 pub use transaction::{Step, abort_text, reports_limit};
@@ -47,6 +47,7 @@ pub use transaction::{Step, abort_text, reports_limit};
 use crate::apply::ApplyContext;
 use crate::budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, Meter, answer_max_bytes};
 use crate::erased_rows::{AnyRows, RowError, with_any_rows};
+use crate::migrate::OldRule;
 use crate::overlay::Overlay;
 use crate::stop::{ActResult, EarlyExit};
 use crate::transactions::is_in_one_slot;
@@ -209,7 +210,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// fields.
     pub fn settle(&mut self, namespace: &Namespace, key: &Bytes) -> Result<(), R::Error> {
         let now_ms = self.tablet.clock_ms();
-        if self.tablet.capability < Capability::Settings
+        if self.tablet.replays(OldRule::NoKeyEvents)
             || self.tablet.expiry_not_before_ms.is_none_or(|at_ms| at_ms > now_ms)
         {
             return Ok(());
@@ -277,17 +278,15 @@ impl<R: Rows> ApplyContext<'_, R> {
 }
 
 impl<R: Rows> View<'_, R> {
-    /// Returns the limit on the answer of `DUMP`, `SORT` or a read of stream entries. In a log entry, release
-    /// 0.3.0 ignores `value_max_bytes` for these (R1).
+    /// Returns the limit on the answer of `DUMP`, `SORT` or a read of stream entries.
     fn collected_max_bytes(&self) -> usize {
-        let is_raised = self.cursors.is_some() || self.tablet.has_large_elements();
+        let is_raised = self.cursors.is_some() || !self.tablet.replays(OldRule::FixedAnswerLimit);
         if is_raised { answer_max_bytes(self.tablet.value_max_bytes) } else { ANSWER_MAX_BYTES }
     }
 
-    /// Whether `DUMP` and `XINFO` must reply as release 0.2.0 does. That release may apply the same entry,
-    /// and sessions store the reply (R1). Only its leaders log these commands without an evaluation.
+    /// Whether `DUMP` and `XINFO` must give the replies that a session has stored for an old entry (R1).
     fn needs_old_replies(&self) -> bool {
-        !self.is_leaders_answer() && self.tablet.capability < Capability::Transactions
+        !self.is_leaders_answer() && self.tablet.replays(OldRule::RepliesOfRedis7_0)
     }
 
     /// Whether only this replica computes the answer. Otherwise all replicas do, and must agree (R1).

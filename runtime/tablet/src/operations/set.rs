@@ -12,6 +12,7 @@ use super::{ActResult, key_of, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
+use crate::migrate::OldRule;
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
@@ -193,8 +194,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         self.close(source);
         let mut target = self.open_or_new(to, CollectionKind::Set)?;
-        // Release 0.3.0 also rewrites a target that has the member, which publishes an event (R1).
-        if !self.tablet.has_large_elements() || self.view().element(&target, member)?.is_none() {
+        if self.tablet.replays(OldRule::MoveRewritesTarget) || self.view().element(&target, member)?.is_none()
+        {
             self.put_element(&mut target, member, &[])?;
             self.close(target);
         }

@@ -15,6 +15,7 @@ use super::compound_writes::{self, SimpleActs};
 use super::{join_answers, key_of};
 use crate::apply::ApplyContext;
 use crate::budget::{Meter, work_limit_error};
+use crate::migrate::OldRule;
 use crate::recount::Recount;
 use crate::rows::NamespaceState;
 use crate::sessions::KEPT_VALUE_MAX_BYTES;
@@ -63,7 +64,7 @@ impl<R: Rows> SimpleActs for DirectActs<'_, '_, R> {
     }
 
     fn needs_old_answers(&self) -> bool {
-        !self.context.tablet.capability.is_added()
+        self.context.tablet.replays(OldRule::RepeatedFieldsAnswered)
     }
 }
 
@@ -229,15 +230,14 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.meter.is_exceeded() || reports_limit(answer)
     }
 
-    fn rolls_back_for(&mut self, operations: &Operations, answer: &Value) -> bool {
+    fn rolls_back_for(&self, operations: &Operations, answer: &Value) -> bool {
         if !self.is_over_limit(answer) {
             return false;
         }
         // A part of a transaction does not know the commands of the other tablets.
         let (is_part, writes) = (operations.step().is_some(), operations.has(Act::changes_data));
         let is_partial = is_part || (writes && operations.commands().len() > 1);
-        self.tablet.has_missed_large_data |= is_partial && writes;
-        is_partial && self.tablet.has_large_elements()
+        is_partial && !self.tablet.replays(OldRule::LimitsKeepWrites)
     }
 
     /// Like `step`, but also carries out a compound action.

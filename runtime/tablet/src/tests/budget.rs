@@ -8,8 +8,8 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::ring::ALL_SLOTS;
 use dkc_kv::channels::Message;
 use dkc_kv::codec::BadBytes;
-use dkc_kv::operation::{Act, Content, KeyAct, Script};
-use dkc_kv::{Expiry, Fault, Operation, Operations, Read, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
+use dkc_kv::operation::Script;
+use dkc_kv::{Fault, Operation, Operations, Read, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
 use dkc_resp::request;
 
 use crate::evaluation::{Evaluation, Host, Leader, ScriptAbort};
@@ -254,19 +254,6 @@ impl Rows for ProgressCounter {
 
     fn note_progress(&self) {
         self.0.set(self.0.get() + 1);
-    }
-}
-
-#[test]
-fn a_new_tablet_switches_to_trees_before_it_restores_a_collection() {
-    let tablet = Tablet::open(&ProgressCounter(Cell::new(0)), MB, ALL_SLOTS).unwrap();
-    for (content, switches) in [(Content::List(vec!["a".into()]), true), (Content::String("a".into()), false)]
-    {
-        let act = Act::Key(KeyAct::Restore { content, expiry: Expiry::Never, replaces: false });
-        let write =
-            Write::Operations(Box::new(Operations::one(namespace(), Operation { key: "k".into(), act })));
-        let items = vec![Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write }];
-        assert_eq!(tablet.needs(crate::Layout::Trees, &Batch { now_ms: 1, epoch: 1, items }), switches);
     }
 }
 

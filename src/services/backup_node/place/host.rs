@@ -56,7 +56,6 @@ pub(super) async fn prepare(
     node: &NodeName,
     login: &str,
     path: &Path,
-    has_gate: bool,
     secrets: &mut Secrets,
 ) -> Result<String, CommandError> {
     let refusal = |cause: String, advice: &str| {
@@ -117,8 +116,8 @@ pub(super) async fn prepare(
     };
     // A node on another host gets a new key, because the former host may still have the old one.
     // So does another gate, because a key can have only one entry.
-    let gate = if has_gate { format!(" in {}", path.display()) } else { String::new() };
-    let purpose = Some(format!("{user}@{target}:{port} from {address} for {}{gate}", cluster.id));
+    let purpose =
+        Some(format!("{user}@{target}:{port} from {address} for {} in {}", cluster.id, path.display()));
     if secrets.prepared_for != purpose {
         let pair = run_here(session, inventory, NEW_KEY, &comment(cluster.id)).await?;
         let (public, private) =
@@ -133,9 +132,10 @@ pub(super) async fn prepare(
     secrets.environment.clear();
     secrets.files.insert(SSH_KNOWN_HOSTS_VARIABLE.to_owned(), known_hosts.concat());
     secrets.files.insert(SSH_CONFIG_VARIABLE.to_owned(), ssh_config(user, target, port));
-    secrets.environment.extend(has_gate.then(|| (SSH_GATE_VARIABLE.to_owned(), path.display().to_string())));
-    let right = if has_gate { "can reach only the backups of" } else { "can run commands as" };
-    Ok(format!("the backup node gets its own SSH key, with which it {right} {user} on {target}"))
+    secrets.environment.insert(SSH_GATE_VARIABLE.to_owned(), path.display().to_string());
+    Ok(format!(
+        "the backup node gets its own SSH key, with which it can reach only the backups of {user} on {target}"
+    ))
 }
 
 /// Returns the reason why a host cannot be the place. `own_machine` is the id of the admin machine.

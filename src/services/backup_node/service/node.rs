@@ -9,7 +9,7 @@ use dkc_base::saved_text;
 use dkc_cluster::backup_node::{
     INPUT_FILES, REPORT_FILE, SECRETS_FILE, SETTINGS_FILE, STATE_DIR, Secrets, Settings, inputs_digest,
 };
-use dkc_cluster::config::{NodeFile, Role, layout};
+use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_platform::durable_file;
 
 use super::state::State;
@@ -43,8 +43,8 @@ fn read(dir: &Path, file: &str) -> io::Result<Vec<u8>> {
 impl Node {
     pub fn load(dir: PathBuf, ui: Ui) -> io::Result<Node> {
         let text = String::from_utf8_lossy(&read(&dir, layout::CONFIG)?).into_owned();
-        let file = NodeFile::parse(&text, layout::CONFIG);
-        let config = file.map_err(|error| io::Error::other(error.to_string()))?.config;
+        let file = NodeConfig::parse(&text, layout::CONFIG);
+        let config = file.map_err(|error| io::Error::other(error.to_string()))?;
         let Role::Slave(role) = config.role else { return Err(io::Error::other("this node is no slave")) };
         let [settings, secrets, mark] = INPUT_FILES.map(|file| read(&dir, file));
         let inputs = [settings?, secrets?, mark?];

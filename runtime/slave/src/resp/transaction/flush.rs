@@ -12,8 +12,8 @@ use super::{QueuedCommand, Transaction};
 use crate::protocol::flush_operation;
 
 pub(super) const MISPLACED_FLUSH: &str = "EXECABORT Transaction discarded because its flush cannot be atomic \
-    with a script, a SORT pattern, a command such as RENAME across slots, a WATCH in another database, \
-    servers older than dkc 0.4.0, or hold_formats. Send the flush before MULTI or after all commands on keys.";
+    with a script, a SORT pattern, a command such as RENAME across slots, or a WATCH in another database. \
+    Send the flush before MULTI or after all commands on keys.";
 
 /// Returns whether a command of the slave must keep its place relative to the commands on keys.
 pub(super) fn is_ordered(request: &Request) -> bool {

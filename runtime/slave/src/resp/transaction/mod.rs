@@ -45,7 +45,7 @@ use super::flush::FLUSH_ALL;
 use super::{Alone, NO_ROOM, Resp, fixed_reply};
 use crate::memory::{Memory, MemoryShare};
 use crate::output::Output;
-use crate::protocol::{ParseOutcome, lacks_atomic_flush, partly_done};
+use crate::protocol::{ParseOutcome, partly_done};
 
 pub(super) const QUEUED: Value = Value::Word(Bytes::from_static(b"QUEUED"));
 /// A transaction may queue this many bytes without reserving memory.
@@ -548,14 +548,7 @@ impl Resp {
             }
             let mut selected = transaction.selected(&self.namespace);
             let result = if let Some(joined) = selected.take_if(|_| is_joined) {
-                let outcome =
-                    self.execute_with_reply_memory(joined.on_all_tablets().into_command(), share).await;
-                if lacks_atomic_flush(&outcome) {
-                    transaction.separate_flushes();
-                    is_joined = false;
-                    continue;
-                }
-                value_of(outcome)
+                value_of(self.execute_with_reply_memory(joined.on_all_tablets().into_command(), share).await)
             } else {
                 self.run_with_checks(selected, transaction.watched_elsewhere.clone(), share).await
             };

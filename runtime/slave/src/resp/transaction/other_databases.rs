@@ -53,7 +53,7 @@ impl Resp {
             }
             Some(selected) if self.service.upstream.is_none() && can_commit_together(&selected, &checks) => {
                 let both = Operations { all: selected.all, ..checks[0].clone() };
-                let answer = self.commit_across_databases(both, &selected.key, false).await?;
+                let answer = self.commit_across_databases(both, &selected.key).await?;
                 if answer.error_text().is_none_or(|text| text.starts_with("EXECABORT")) {
                     return Ok(answer);
                 }

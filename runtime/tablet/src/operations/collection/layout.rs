@@ -13,6 +13,7 @@ use bytes::Bytes;
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::{CollectionKind, Head, PREFIX_BYTES, element_prefix, marks, slot_of_row};
+use crate::migrate::OldRule;
 use crate::operations::ActResult;
 use crate::page::Page;
 use crate::tree::{Target, Tree};
@@ -240,7 +241,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             let view = self.view();
             let pages = view.pages(&open.prefix);
             match value {
-                Some(value) if view.tablet.has_large_elements() => {
+                Some(value) if !view.tablet.replays(OldRule::SmallElements) => {
                     contents.tree.put_apart(&pages, key, value)
                 }
                 Some(value) => contents.tree.put(&pages, Target::Key(key), value),

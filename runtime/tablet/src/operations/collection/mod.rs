@@ -15,6 +15,7 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::ELEMENT;
 use crate::head::{CollectionKind, Contents, Head, LIST_MIDDLE, element_prefix, slot_of_row};
+use crate::migrate::OldRule;
 use crate::view::{KeyRow, View};
 use layout::{OpenCollection, entry_key};
 
@@ -147,7 +148,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     pub fn check_element(&self, name: &[u8], value: &[u8]) -> ActResult<(), R> {
         let is_long = name.len() > KEY_MAX_BYTES;
-        if is_long && !self.tablet.has_large_elements() {
+        if is_long && self.tablet.replays(OldRule::SmallElements) {
             return fault(Fault::ElementTooLong);
         }
         let bytes = if is_long { name.len().max(value.len()) } else { value.len() };
@@ -181,8 +182,6 @@ impl<R: Rows> ApplyContext<'_, R> {
             if open.complete_tree().is_none() {
                 return fault(Fault::ElementTooLong);
             }
-            // A standby accepts the elements of its primary with any capability.
-            self.tablet.has_missed_large_data = true;
         }
         let old = self.swap_entry(open, &entry_key(ELEMENT, name), value)?;
         open.head.count(name.len(), old.as_deref(), value);

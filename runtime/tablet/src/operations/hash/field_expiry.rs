@@ -17,6 +17,7 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_TIME, FIELD_TIME};
 use crate::head::{CollectionKind, NO_FIELD_EXPIRES};
+use crate::migrate::OldRule;
 use crate::operations::collection::layout::{OpenCollection, entry_key};
 use crate::operations::{ActResult, misrouted_error};
 use crate::rows::RecordHeader;
@@ -38,7 +39,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     fn has_field(&self, open: &OpenCollection, field: &[u8]) -> ActResult<bool, R> {
-        let may_exist = field.len() <= KEY_MAX_BYTES || self.tablet.has_large_elements();
+        let may_exist = field.len() <= KEY_MAX_BYTES || !self.tablet.replays(OldRule::SmallElements);
         Ok(may_exist && self.element(open, field)?.is_some())
     }
 

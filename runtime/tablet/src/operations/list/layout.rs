@@ -10,6 +10,7 @@ use dkc_kv::operation::End;
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::ELEMENT;
+use crate::migrate::OldRule;
 use crate::operations::ActResult;
 use crate::operations::collection::layout::{OpenCollection, entry_key};
 use crate::tree::{Target, Tree};
@@ -147,7 +148,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             let view = self.view();
             let pages = view.pages(prefix);
             match change {
-                Change::Insert(element) if view.tablet.has_large_elements() => {
+                Change::Insert(element) if !view.tablet.replays(OldRule::SmallElements) => {
                     tree.insert_apart(&pages, index, element)
                 }
                 Change::Insert(element) => tree.insert(&pages, index, element),

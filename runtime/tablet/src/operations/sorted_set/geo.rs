@@ -13,6 +13,7 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::BY_SCORE;
 use crate::head::{CollectionKind, encode_score};
+use crate::migrate::OldRule;
 use crate::operations::collection::check_count;
 use crate::operations::collection::layout::OpenCollection;
 use crate::operations::{ActResult, ELEMENTS_MAX, key_of, refuse};
@@ -111,11 +112,12 @@ impl<R: Rows> View<'_, R> {
         let count = options.count.map_or(usize::MAX, |count| count as usize);
         let (mut all, mut seen) = (Vec::new(), 0);
         let mut cells = centre.surroundings(east_m.abs(), north_m.abs());
-        // Release 0.3.0 may apply the same log entry, and reads the cells in ascending order (R1). A search
-        // that stores its result reaches the log even from a script.
+        // A search that stores its result reaches the log even from a script.
         let is_unlogged = into.is_none() && self.is_leaders_answer();
         let is_unsorted_reply = into.is_none() && options.is_descending.is_none() && options.count.is_none();
-        if (is_unsorted_reply || options.takes_any) && (is_unlogged || self.tablet.has_large_elements()) {
+        if (is_unsorted_reply || options.takes_any)
+            && (is_unlogged || !self.tablet.replays(OldRule::OrderOfRows))
+        {
             cells = in_redis_order(&cells, centre, *shape);
         }
         for ascending in cells.chunk_by(|one, next| one.end <= next.start) {

@@ -9,13 +9,14 @@ use dkc_kv::operation::{Aggregate, Combination, Merge};
 use dkc_kv::{Key, Value};
 
 use super::score_of;
+use crate::Rows;
 use crate::head::CollectionKind;
 use crate::head::marks::ELEMENT;
+use crate::migrate::OldRule;
 use crate::operations::collection::check_count;
 use crate::operations::collection::layout::OpenCollection;
 use crate::operations::{ActResult, EarlyExit, key_of};
 use crate::view::View;
-use crate::{Need, Rows};
 
 type Elements = Vec<(Bytes, f64)>;
 
@@ -32,7 +33,7 @@ impl<R: Rows> View<'_, R> {
         // Redis aggregates from the smallest source to the largest, and keeps the NaN of a later source in an
         // intersection. A log entry does so only once every replica does (R1).
         let is_like_redis = merge.combination != Combination::Difference
-            && (self.cursors.is_some() || self.tablet.meets(Need::MERGE_ORDER));
+            && (self.cursors.is_some() || !self.tablet.replays(OldRule::MergesInArgumentOrder));
         if is_like_redis {
             numbered
                 .order_by_key(|(number, open)| (open.as_ref().map_or(0, |open| open.head.elements), *number));

@@ -16,6 +16,7 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::BY_SCORE;
 use crate::head::{CollectionKind, encode_score};
+use crate::migrate::OldRule;
 use crate::view::View;
 
 /// `ZSCAN` returns a sorted set of at most this many members in its order, as Redis does. Redisson's
@@ -88,8 +89,7 @@ impl<R: Rows> View<'_, R> {
             }
             SortedSetAct::Scan { after, count } => {
                 let (mut found, next) = self.scan_elements(open.as_ref(), *after, *count)?;
-                // Release 0.3.0 may apply the same log entry, and orders by member (R1).
-                let may_sort = self.is_leaders_answer() || self.tablet.has_large_elements();
+                let may_sort = self.is_leaders_answer() || !self.tablet.replays(OldRule::OrderOfRows);
                 if may_sort && open.is_some_and(|open| open.head.elements <= ORDERED_SCAN_MAX) {
                     found.sort_by_key(|(_, score)| encode_score(score_of(score)));
                 }

@@ -5,14 +5,15 @@
 //! rules until it has `Capability::Transactions` (R1). From then on it *tracks* consumers as Redis 7.4 does.
 
 use bytes::Bytes;
+use dkc_kv::Key;
 use dkc_kv::operation::Content;
 use dkc_kv::operation::stream::StreamPart;
-use dkc_kv::{Capability, Key};
 use serde::{Deserialize, Serialize};
 
 use super::rows::{Activity, Consumer, Stream, check_name, key_in};
 use crate::apply::ApplyContext;
 use crate::head::marks::CONSUMER;
+use crate::migrate::OldRule;
 use crate::operations::ActResult;
 use crate::view::View;
 use crate::{Rows, Tablet};
@@ -31,7 +32,7 @@ pub struct ConsumerActivity {
 
 impl Tablet {
     pub(crate) fn tracks_consumers(&self) -> bool {
-        self.capability >= Capability::Transactions
+        !self.replays(OldRule::RepliesOfRedis7_0)
     }
 }
 

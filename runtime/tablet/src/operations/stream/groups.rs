@@ -10,11 +10,12 @@ use super::rows::{
     Group, PendingEntry, Stream, answer_bytes, check_name, entry_value, entry_values, id_value, key_in,
     keyed_answer, name_of,
 };
+use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, GROUP, PENDING};
+use crate::migrate::OldRule;
 use crate::operations::collection::layout::entry_key;
 use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, misrouted_error, refuse};
-use crate::{Need, Rows};
 
 const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
                       option to create an empty stream automatically.";
@@ -74,7 +75,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                     self.view().entry_value(&stream.open, &key_in(CONSUMER, name, consumer))?.is_some();
                 let own =
                     self.view().pending_entries(&stream, name, Some(consumer), IdRange::ALL, &|_| true)?;
-                if !is_known && own.is_empty() && self.tablet.meets(Need::KEPT_VERSIONS) {
+                if !is_known && own.is_empty() && !self.tablet.replays(OldRule::RewritesUnchanged) {
                     return Ok(Value::Integer(0));
                 }
                 for (id, _) in &own {
@@ -88,7 +89,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 for id in ids {
                     count += usize::from(self.set_pending(&mut stream, name, *id, None)?);
                 }
-                if count == 0 && self.tablet.meets(Need::KEPT_VERSIONS) {
+                if count == 0 && !self.tablet.replays(OldRule::RewritesUnchanged) {
                     return Ok(Value::Integer(0));
                 }
                 Value::count(count)

@@ -12,11 +12,12 @@ use dkc_kv::operation::{BitFieldAct, BitOperator, Condition, SetAnswer, StringAc
 use dkc_kv::{Expiry, Fault, Key, Recache, Record, Value, decimal, number};
 
 use super::{ActResult, EarlyExit, fault, misrouted_error};
+use crate::Rows;
 use crate::apply::ApplyContext;
+use crate::migrate::OldRule;
 use crate::paged_string::{Edit, Text};
 use crate::rows::{RecordHeader, encode_record};
 use crate::view::{KeyRow, View};
-use crate::{Need, Rows};
 
 /// The limit on the product of the two lengths in `LCS`. That many comparisons take about 20 ms.
 const COMPARISONS_MAX: usize = 16 * 1024 * 1024;
@@ -151,7 +152,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let is_persistent = key_row.live().is_some_and(|record| record.expires_at_ms.is_none());
                 let is_unchanged = is_persistent && *expiry == Some(Expiry::Never);
                 if let Some(expiry) = expiry
-                    && !(is_unchanged && self.tablet.meets(Need::KEPT_VERSIONS))
+                    && !(is_unchanged && !self.tablet.replays(OldRule::RewritesUnchanged))
                 {
                     self.expire(key_row, self.resolve(*expiry));
                 }
@@ -280,7 +281,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Ends an edit of bits. One that has changed nothing keeps the key's version.
     fn finish_bit_edit(&mut self, edit: Edit) {
-        if edit.has_changes() || !self.tablet.meets(Need::KEPT_VERSIONS) {
+        if edit.has_changes() || self.tablet.replays(OldRule::RewritesUnchanged) {
             self.finish_edit(edit);
         }
     }

@@ -241,7 +241,7 @@ fn compare_with_models(seed: u64, steps: u64) -> usize {
                 Vec::from_iter(edit.into_iter().chain([other_command(&mut dice, name, version)]))
             }
         };
-        let starts = Layout::newest(|layout| now_ms > 30 && paged.tablet.needs(layout, &Batch::default()));
+        let starts = (now_ms > 30).then_some(Layout::PagedStrings);
         reopened.reopen();
         let outcomes = paged.apply_starting(starts, now_ms, &writes);
         assert!(
@@ -275,25 +275,24 @@ fn paged_strings_behave_like_a_byte_vector_and_like_unpaged_strings() {
 }
 
 #[test]
-fn editing_a_large_string_requests_paging_and_only_a_log_entry_enables_it() {
+fn only_a_log_entry_enables_the_paging_of_edited_strings() {
     let mut replica = Replica::new();
-    let mut check = |starts, write: Write, want: (bool, usize, Capability)| {
+    let mut check = |starts, write: Write, want: (usize, Capability)| {
         let bytes =
             Batch::default().encode_with_terms(EntryTerms { value_max_bytes: 1, has_budget: true, starts });
         assert_eq!(Batch::decode(&bytes), Ok(Batch::default()));
         replica.apply_starting(Batch::starts(&bytes), 1, &[write]);
-        let needs = replica.tablet.needs(Layout::PagedStrings, &Batch::default());
         replica.reopen();
-        assert_eq!((needs, replica.check_pages(), replica.tablet.capability()), want);
+        assert_eq!((replica.check_pages(), replica.tablet.capability()), want);
     };
     let (large, append) = (vec![1; 2 * ROW_MAX_BYTES], || command("append edited x", None));
-    check(None, command("set whole", Some(&large)), (false, 0, Capability::Basic));
-    check(None, command("append edited", Some(&large[..ROW_MAX_BYTES])), (false, 0, Capability::Basic));
-    check(None, append(), (true, 0, Capability::Basic));
-    check(Some(Layout::Trees), append(), (true, 0, Capability::Trees));
-    check(Some(Layout::PagedStrings), append(), (false, 1, Capability::PagedStrings));
-    check(Some(Layout::Trees), command("set other", Some(&large)), (false, 1, Capability::PagedStrings));
-    check(None, command("set edited", Some(&large)), (false, 0, Capability::PagedStrings));
+    check(None, command("set whole", Some(&large)), (0, Capability::Basic));
+    check(None, command("append edited", Some(&large[..ROW_MAX_BYTES])), (0, Capability::Basic));
+    check(None, append(), (0, Capability::Basic));
+    check(Some(Layout::Trees), append(), (0, Capability::Trees));
+    check(Some(Layout::PagedStrings), append(), (1, Capability::PagedStrings));
+    check(Some(Layout::Trees), command("set other", Some(&large)), (1, Capability::PagedStrings));
+    check(None, command("set edited", Some(&large)), (0, Capability::PagedStrings));
 }
 
 #[test]

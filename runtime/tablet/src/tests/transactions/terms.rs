@@ -109,10 +109,7 @@ fn a_delayed_flush_erases_all_parts_of_a_transaction_or_none() {
     let [mut early, mut late] = [3_000, 3_500].map(|after_ms| {
         let mut group = upgraded("");
         group.write(flush(after_ms));
-        let items = vec![item(0, 0, 0, false, prepare_with(at(1000), transaction("incr a")))];
-        let needs = group.tablet.needs_before(&Batch { now_ms: 1000, epoch: 1, items });
-        assert_eq!(needs, [crate::Need::DELAYED_FLUSH]);
-        start(&mut group, needs[0].capability);
+        start(&mut group, Capability::BASELINE);
         group
     });
     let answers = answers_in(late.write(prepare_with(at(1000), transaction("incr a"))));

@@ -16,7 +16,7 @@ use dkc_kv::standby::{Mode, Settings, StandbyAction, StandbyWrite};
 
 use super::*;
 use crate::data_rows::DataRows;
-use crate::{EXPIRE_PER_BATCH_MAX, Need, Split};
+use crate::{EXPIRE_PER_BATCH_MAX, Split};
 
 const DONE: LayoutReply = LayoutReply::Done(Vec::new());
 
@@ -147,7 +147,6 @@ fn the_feed_carries_copied_changes() {
     let (mut group, change) = (Group::hidden(), string(k("a"), Some(1)));
     let items = vec![item(0, 0, 0, false, order(Apply(vec![change.clone()])).to_write())];
     let batch = Batch { now_ms: 1000, epoch: 1, items };
-    assert_eq!(Group::unused().tablet.needs_before(&batch), [Need::REQUIRED]);
     let (_, changes) = group.tablet.apply(&group.rows, &batch).unwrap();
     let capture = group.tablet.capture(&group.rows, &changes).unwrap();
     write_changes(&mut group.rows, changes);
