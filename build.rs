@@ -19,8 +19,8 @@ fn main() {
     fold_identical_functions();
 }
 
-/// Lets the linker merge functions with identical machine code, which are a tenth of the program. GNU's linker
-/// lacks this option, so an empty program is linked first as a test.
+/// Lets the linker merge functions with identical machine code, which are a tenth of the program. GNU's
+/// linker lacks this option, so an empty program is linked first as a test.
 fn fold_identical_functions() {
     const OPTION: &str = "-Wl,--icf=all";
     let source = format!("{}/empty.rs", variable("OUT_DIR"));

@@ -45,7 +45,7 @@ use crate::errors::{CommandError, codes, remedy};
 use crate::execution::operation::loss::ShownBackups;
 use crate::execution::session::Session;
 use crate::ui::{Format, Listing, numbers};
-use crate::words::behaviour::{Behaviour, DryRun, Read, Remote};
+use crate::words::behaviour::{Behaviour, DryRun, Local, Read, Remote};
 use crate::words::syntax::{Clues, Context, Implied, Mark, Shape, Syntax};
 use dkc_archive::owners::Owners;
 use dkc_archive::{self as archive, ArchiveError, Backup, BackupLocation, Chunk, Manifest, continuous};
@@ -102,6 +102,8 @@ pub enum Args {
     /// Make a key that reads encrypted backups
     #[command(add = Syntax::new().mark(Mark::NotOnPage))]
     Key(KeyArgs),
+    Test(trial::TestArgs),
+    Forget(forget::Args),
 }
 
 fn schedule_syntax() -> Syntax {
@@ -219,7 +221,10 @@ impl Args {
         match self {
             Args::Schedule(args) => args.behaviour(),
             Args::List { .. } | Args::Show(_) | Args::Verify(_) | Args::Key(_) => Read(DryRun),
-            Args::Create(_) | Args::Follow(_) | Args::Delete(_) | Args::Prune(_) => Remote(DryRun),
+            Args::Create(_) | Args::Follow(_) | Args::Delete(_) | Args::Prune(_) | Args::Forget(_) => {
+                Remote(DryRun)
+            }
+            Args::Test(_) => Local(DryRun),
         }
     }
 }
@@ -230,7 +235,12 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Show(existing) | Args::Delete(existing) => existing.at.from.as_ref(),
         Args::Verify(args) => args.existing.at.from.as_ref(),
         Args::Prune(args) => args.at.from.as_ref(),
-        Args::Follow(_) | Args::List { .. } | Args::Schedule(_) | Args::Key(_) => None,
+        Args::Follow(_)
+        | Args::List { .. }
+        | Args::Schedule(_)
+        | Args::Key(_)
+        | Args::Test(_)
+        | Args::Forget(_) => None,
     };
     let from = format_from_option(session, place)?;
     Box::pin(run_subcommand(session, args)).await.map_err(|error| remedy::with_backup_location(error, &from))
@@ -239,6 +249,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 async fn run_subcommand(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
         Args::Create(args) => create::run(session, args).await,
+        Args::Test(args) => Box::pin(trial::run(session, args)).await,
+        Args::Forget(args) => Box::pin(forget::run(session, args)).await,
         Args::Follow(args) => follow::run(session, &args).await,
         Args::List { at } => list(session, &at),
         Args::Show(existing) => show(session, &existing.resolved(session)?),

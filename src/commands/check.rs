@@ -24,7 +24,7 @@ use crate::hosts::observe::{self, Scope};
 use crate::hosts::world::names;
 use crate::local::authority;
 use crate::ui::{Format, Listing, numbers};
-use crate::words::arguments::{Added, ClusterNameFilter, Noun};
+use crate::words::arguments::{ClusterNameFilter, Noun};
 use crate::words::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::words::shared_forms;
 use crate::words::syntax::{Mark, Syntax};
@@ -56,8 +56,6 @@ use crate::words::target::{Resolver, SelectorMatches};
     after_help = "EXAMPLES\n  check\n  check host 10.0.0.10 @rack1\n  check cluster -n c0\n  check cluster -n c0 --data\n  check --production\n  check --fix --dry-run\n  check host 10.0.0.10 --fix"
 )]
 #[command(add = syntax())]
-#[command(args = Added::arguments::<production::Args>())]
-#[command(args = Added::arguments::<NewHostArgs>(), args = Added::arguments::<HostsFileArgs>())]
 pub struct Args {
     /// What to check: host, cluster or slave (default: everything registered)
     #[arg(value_name = "NOUN")]
@@ -76,6 +74,13 @@ pub struct Args {
     /// Also compare the replicas of every tablet
     #[arg(long)]
     pub data: bool,
+    /// Also check backups, the authority's copy, alerts, zones, start at boot, sizes and open ports
+    #[arg(long)]
+    pub production: bool,
+    #[command(flatten)]
+    pub new_hosts: NewHostArgs,
+    #[command(flatten)]
+    pub listed: HostsFileArgs,
 }
 
 fn syntax() -> Syntax {
@@ -110,20 +115,20 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, mut args: Args, added: &Added) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
     let (inventory, mut new) = (session.inventory()?, UnregisteredHosts::none(session));
-    let listed = added.get::<HostsFileArgs>()?.hosts()?;
+    let listed = args.listed.hosts()?;
     if args.fix {
         args.selectors.extend(listed.iter().map(|host| host.name.to_string()));
     } else if args.noun == Some(Noun::Host) || !listed.is_empty() {
-        args.selectors = new.take(session, &args.selectors, listed, &added.get()?).await?;
+        args.selectors = new.take(session, &args.selectors, listed, &args.new_hosts).await?;
     }
     let has_new = !new.addresses().is_empty();
     let mut hosts = hosts_to_check(&inventory, &args, has_new)?;
     if hosts.is_empty() && !has_new {
         return Err(session.nothing_to_check("check", args.noun.map_or("host", Noun::word)));
     }
-    let is_production = added.get::<production::Args>()?.production;
+    let is_production = args.production;
     let for_production =
         if is_production { clusters_to_check(&inventory, &hosts, &args) } else { Vec::new() };
     if is_production && for_production.is_empty() {

@@ -16,7 +16,7 @@ use crate::execution::session::Session;
 use crate::hosts::observe::{self, DOWN_TIMEOUT, Scope};
 use crate::hosts::world::builds;
 use crate::local::authority;
-use crate::words::arguments::{Added, CLUSTER, ClusterNameFilter};
+use crate::words::arguments::{CLUSTER, ClusterNameFilter};
 use crate::words::syntax::Syntax;
 use crate::words::target::{Resolver, SelectorMatches};
 
@@ -34,7 +34,6 @@ const FAILURE_DETECTION_DELAY: std::time::Duration = std::time::Duration::from_s
     after_help = "EXAMPLES\n  deploy\n  deploy --dry-run\n  deploy -n c0 --config-only\n  deploy 10.0.0.10 @rack1\n  deploy 10.0.0.10 --data-dir /mnt/fast/dkc"
 )]
 #[command(add = Syntax::new().verbs("install").implied_options("all a A").search("move disk volume"))]
-#[command(args = Added::arguments::<MoveArgs>())]
 pub struct Args {
     /// Only the hosts of these: hosts, groups, clusters, servers or slaves (default: every host of a cluster
     /// or slave)
@@ -48,19 +47,15 @@ pub struct Args {
     /// Only configuration and certificates, not the program
     #[arg(long)]
     pub config_only: bool,
-}
-
-#[derive(Debug, clap::Args)]
-struct MoveArgs {
     /// Move the nodes of the named hosts to this directory, one host at a time, and deploy nothing else
     #[arg(long, value_name = "DIR", conflicts_with = "config_only")]
-    data_dir: Option<String>,
+    pub data_dir: Option<String>,
 }
 
-pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let selection = selection(&inventory, &args)?;
-    let Some(dir) = added.get::<MoveArgs>()?.data_dir else {
+    let Some(dir) = args.data_dir else {
         return run_selection(session, selection, args.config_only).await;
     };
     if selection == Selection::default() {

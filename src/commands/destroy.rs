@@ -10,7 +10,7 @@ use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
 use crate::local::authority::save_revocations;
 use crate::services::backup_node::place;
-use crate::words::arguments::{Added, NamedCluster};
+use crate::words::arguments::NamedCluster;
 use crate::words::spellings::REMOVE_VERBS;
 use crate::words::syntax::{Mark, Syntax};
 use crate::words::target::Kind;
@@ -30,7 +30,6 @@ pub enum Args {
     /// Remove all servers of a cluster; all its data is lost
     #[command(alias = "css")]
     #[command(add = Syntax::new().phrase("del delete drop", "cluster"))]
-    #[command(args = Added::arguments::<ClusterOptions>())]
     Cluster {
         #[command(flatten)]
         of: NamedCluster,
@@ -40,6 +39,9 @@ pub enum Args {
         /// Also remove the program from hosts where no other node is left
         #[arg(long)]
         with_programs: bool,
+        /// Leave out hosts that do not answer; their nodes stay installed
+        #[arg(long)]
+        allow_silent: bool,
     },
     /// Remove a slave; local applications lose their listener, no data is lost
     #[command(alias = "memcache")]
@@ -54,13 +56,6 @@ pub enum Args {
     },
 }
 
-#[derive(Debug, clap::Args)]
-struct ClusterOptions {
-    /// Leave out hosts that do not answer; their nodes stay installed
-    #[arg(long)]
-    allow_silent: bool,
-}
-
 fn syntax() -> Syntax {
     Syntax::new()
         .by_default("cluster")
@@ -69,10 +64,10 @@ fn syntax() -> Syntax {
         .search("uninstall teardown purge wipe")
 }
 
-pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
-    let allow_silent = matches!(args, Args::Cluster { .. }) && added.get::<ClusterOptions>()?.allow_silent;
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let allow_silent = matches!(args, Args::Cluster { allow_silent: true, .. });
     let (target, with_roots) = match args {
-        Args::Cluster { of: NamedCluster { name }, with_slaves, with_programs } => {
+        Args::Cluster { of: NamedCluster { name }, with_slaves, with_programs, .. } => {
             (DestroyTarget::Cluster { name, with_slaves }, with_programs)
         }
         Args::Slave { id, with_programs } => (DestroyTarget::Slave { id }, with_programs),

@@ -18,7 +18,7 @@ use crate::execution::new_hosts::{Destination, Network, NewHosts, key_path};
 use crate::execution::operation::{self, host_record};
 use crate::execution::session::Session;
 use crate::ui::{Format, Listing, numbers};
-use crate::words::arguments::{Added, ClusterNameFilter};
+use crate::words::arguments::ClusterNameFilter;
 use crate::words::syntax::{Mark, Syntax};
 
 /// Adopt other operators' changes, or rebuild the inventory from hosts
@@ -41,11 +41,10 @@ use crate::words::syntax::{Mark, Syntax};
     after_help = "EXAMPLES\n  fetch -n c0 --dry-run\n  fetch -n c0\n  fetch 10.0.0.10 10.0.0.11 10.0.0.12\n  fetch --follow --accept-new 10.0.0.10\n  fetch --dry-run 10.0.0.10"
 )]
 #[command(add = Syntax::new().mark(Mark::AnyHosts).search("discover"))]
-#[command(args = Added::arguments::<KeyArgs>())]
 pub struct Args {
     /// Hosts with nodes, as HOST, USER@HOST or SSH aliases (default: all hosts of the registered clusters)
     #[arg(value_name = "HOST", value_parser = host_name, add = crate::words::complete::hosts())]
-    pub hosts: Vec<HostAddress>,
+    pub hosts: Vec<Destination>,
     #[command(flatten)]
     pub of: ClusterNameFilter,
     /// Login user (default: the user that ssh would use, or dkc)
@@ -66,22 +65,18 @@ pub struct Args {
     /// Also ask the hosts of all servers and connected slaves that are found
     #[arg(long)]
     pub follow: bool,
-}
-
-#[derive(clap::Args)]
-struct KeyArgs {
     /// Private key for new hosts, as for ssh -i
     #[arg(short = 'i', long, value_name = "FILE", value_parser = key_path, conflicts_with = "local")]
-    ssh_key: Option<PathBuf>,
+    pub ssh_key: Option<PathBuf>,
 }
 
-fn host_name(word: &str) -> Result<HostAddress, String> {
+fn host_name(word: &str) -> Result<Destination, String> {
     let host: Destination = word.parse()?;
-    if host.node_port.is_some() { Err("give the SSH port with --port".into()) } else { Ok(host.name) }
+    if host.node_port.is_some() { Err("give the SSH port with --port".into()) } else { Ok(host) }
 }
 
-pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
-    let NamedHosts { inventory, addresses: named } = named_hosts(session, &args, added).await?;
+pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let NamedHosts { inventory, addresses: named } = named_hosts(session, &args).await?;
     let also = if named.is_empty() { registered_hosts(&inventory, &args)? } else { BTreeSet::new() };
     let follow = (args.follow || named.is_empty())
         .then(|| with_login_options(&args, default_login(&inventory, named.iter().chain(&also))));
@@ -106,20 +101,18 @@ pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(),
 }
 
 /// Logs in to the named hosts, and finds their nodes.
-async fn named_hosts(session: &mut Session, args: &Args, added: &Added) -> Result<NamedHosts, CommandError> {
+async fn named_hosts(session: &mut Session, args: &Args) -> Result<NamedHosts, CommandError> {
     let saved = session.inventory()?;
     if args.local || args.hosts.is_empty() {
-        let addresses = args.hosts.iter().cloned().gather();
+        let addresses = args.hosts.iter().map(|host| host.name.clone()).gather();
         return Ok(NamedHosts { inventory: with_hosts(&saved, args, &addresses)?, addresses });
     }
-    let KeyArgs { ssh_key } = added.get()?;
     let (mut new, mut hosts) = (NewHosts::new(&saved, Vec::new(), Network::Named), Vec::new());
-    for word in added.words("hosts") {
-        let mut host = word.parse::<Destination>().map_err(CommandError::usage)?;
+    for mut host in args.hosts.iter().cloned() {
         let settings = &mut host.settings;
         settings.user = settings.user.take().or_else(|| args.user.clone());
         settings.ssh_port = settings.ssh_port.or(args.port);
-        (settings.ssh_key, settings.data_dir) = (ssh_key.clone(), args.data_dir.clone());
+        (settings.ssh_key, settings.data_dir) = (args.ssh_key.clone(), args.data_dir.clone());
         settings.accept_new = args.accept_new;
         settings.may_have_nodes = true;
         hosts.push(host);
@@ -132,7 +125,9 @@ async fn named_hosts(session: &mut Session, args: &Args, added: &Added) -> Resul
         args.of.name.as_ref().map(|name| format!(" -n {name}")),
         args.follow.then(|| " --follow".into()),
         args.accept_new.then(|| " --accept-new".into()),
-        ssh_key.map(|file| format!(" --ssh-key {}", crate::ui::word(&file.display().to_string()))),
+        args.ssh_key
+            .as_ref()
+            .map(|file| format!(" --ssh-key {}", crate::ui::word(&file.display().to_string()))),
     ];
     named.locate(session, &format!("fetch{}", String::from_iter(options.into_iter().flatten()))).await?;
     Ok(named)

@@ -1,14 +1,13 @@
 //! `grow` adds servers to a running cluster. All of them join in one merge, so data moves only once.
 
-use dkc_base::ids::NodeAddress;
 use dkc_base::ordering::Gather;
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
-use super::launch::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs, server_address, typed_servers};
+use super::launch::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs};
 use crate::errors::{CommandError, codes, remedy};
 use crate::execution::new_hosts::Destination;
 use crate::execution::session::Session;
-use crate::words::arguments::{Added, OptionalCluster};
+use crate::words::arguments::OptionalCluster;
 use crate::words::spellings::ADD_VERBS;
 use crate::words::syntax::{Context, Outline, Syntax};
 use crate::words::target::{Entity, Kind};
@@ -23,16 +22,19 @@ use crate::words::target::{Entity, Kind};
     after_help = "EXAMPLES\n  grow -n c0 10.77.0.14:8020\n  grow -n c0 10.77.0.14 10.77.0.15 --dry-run\n  grow -n c0 10.77.0.14 --stage"
 )]
 #[command(add = syntax())]
-#[command(args = Added::arguments::<NewHostArgs>(), args = Added::arguments::<HostsFileArgs>())]
 pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
     /// New servers (default port: 8020). A host may be USER@HOST, an alias, an ssh:// URL or a range
-    #[arg(required = true, value_name = "HOST:PORT", value_parser = server_address, conflicts_with = HOSTS_FILE,
+    #[arg(required = true, value_name = "HOST:PORT", conflicts_with = HOSTS_FILE,
         add = crate::words::complete::hosts())]
-    pub servers: Vec<NodeAddress>,
+    pub servers: Vec<Destination>,
     #[command(flatten)]
     pub how: MemberChangeArgs,
+    #[command(flatten)]
+    pub new_hosts: NewHostArgs,
+    #[command(flatten)]
+    pub listed: HostsFileArgs,
 }
 
 fn syntax() -> Syntax {
@@ -58,8 +60,8 @@ fn syntax() -> Syntax {
         .idiom("grow CLUSTER? to|--to NUMBER #server?", "CLUSTER --total NUMBER")
 }
 
-pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
-    let (inventory, mut joining) = (session.inventory()?, typed_servers(added, "servers")?);
+pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let (inventory, mut joining) = (session.inventory()?, args.servers);
     // Other verbs take a noun, so `grow cluster HOST` does not mean a host named "cluster".
     let is_noun = |first: &Destination| {
         ["cluster", "css"].contains(&first.name.as_str()) && !inventory.hosts.contains_key(&first.name)
@@ -67,13 +69,13 @@ pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(),
     if joining.first().is_some_and(is_noun) {
         joining.remove(0);
     }
-    joining.extend(added.get::<HostsFileArgs>()?.hosts()?);
+    joining.extend(args.listed.hosts()?);
     if joining.is_empty() {
         let advice = remedy::on_spare_host("grow HOST:PORT");
         return Err(CommandError::usage("grow: no server is given").next(advice));
     }
     let cluster = session.cluster_name(args.of.name.as_ref())?;
-    let options = added.get::<NewHostArgs>()?;
+    let options = args.new_hosts;
     let wanted = MemberChanges {
         joining: options.applied_to_all(joining),
         network: options.network(),

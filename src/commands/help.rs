@@ -454,9 +454,9 @@ mod tests {
         for example in examples {
             let words = shlex::split(&example).unwrap();
             assert!(
-                crate::line::cli::parse_any_line(&words).is_ok(),
+                crate::line::cli::parse_line(&words).is_ok(),
                 "{example}: {:?}",
-                crate::line::cli::parse_any_line(&words).err()
+                crate::line::cli::parse_line(&words).err()
             );
         }
     }

@@ -14,7 +14,7 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::{self, LaunchRequest, Operation};
 use uuid::Uuid;
 
-use self::hosts::{HOSTS_FILE, HostsFileArgs, LoginArgs, NewHostArgs, SiteArgs};
+use self::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs};
 use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, at, find};
 use super::register::{one_slot, parse_config};
 use super::{change_members, deploy, start, status};
@@ -24,7 +24,7 @@ use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::preflight::fit_new_cluster;
 use crate::execution::session::Session;
 use crate::hosts::observe::Scope;
-use crate::words::arguments::{Added, NewCluster, NewClusterSettings};
+use crate::words::arguments::{NewCluster, NewClusterSettings};
 use crate::words::moment::{self, Moment};
 use crate::words::spellings::ADD_VERBS;
 use crate::words::syntax::{Mark, Shape, Syntax};
@@ -71,8 +71,7 @@ fn syntax() -> Syntax {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(args = Added::arguments::<SiteArgs>(), args = Added::arguments::<HostsFileArgs>())]
-#[command(args = Added::arguments::<MomentArgs>(), group = clap::ArgGroup::new("records").args(["backup", "at"]))]
+#[command(group = clap::ArgGroup::new("records").args(["backup", "at"]))]
 pub struct ClusterArgs {
     #[command(flatten)]
     pub of: NewCluster,
@@ -115,30 +114,29 @@ pub struct ClusterArgs {
     #[command(flatten)]
     pub shape: NewClusterSettings,
     #[command(flatten)]
-    pub login: LoginArgs,
-}
-
-#[derive(Debug, clap::Args)]
-struct MomentArgs {
+    pub new_hosts: NewHostArgs,
+    #[command(flatten)]
+    pub listed: HostsFileArgs,
     /// Restore this moment of a continuous backup: latest, '10 minutes ago', 14:30 or an RFC 3339 time
     #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
-    at: Option<Moment>,
+    pub at: Option<Moment>,
     /// The name or id of the cluster whose continuous backup --at uses, if the place has several
     #[arg(long = "of", value_name = "CLUSTER", requires = "at")]
-    source: Option<ClusterName>,
+    pub source: Option<ClusterName>,
 }
 
-pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
-    let (Args::Cluster(mut args), MomentArgs { at, source }) = (args, added.get()?);
-    let Some(moment) = at else {
+pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let Args::Cluster(mut args) = args;
+    let source = args.source.take();
+    let Some(moment) = args.at else {
         if let Some(backup) = &mut args.backup {
             (*backup, args.backup_from) =
                 find(session, backup, args.backup_from.as_ref(), Whose::ToFill(&args.of.name))?;
         }
-        let hosts = LaunchHosts::checked(session, &args, added)?;
+        let hosts = LaunchHosts::checked(session, &args)?;
         return Box::pin(launch(session, args, hosts)).await;
     };
-    let hosts = LaunchHosts::checked(session, &args, added)?;
+    let hosts = LaunchHosts::checked(session, &args)?;
     let wanted = at::Wanted {
         into: &args.of.name,
         is_live: false,
@@ -311,15 +309,15 @@ struct LaunchHosts {
 
 impl LaunchHosts {
     /// Returns the hosts, and reports a mistake in the request before any login or replay of a backup.
-    fn checked(session: &Session, args: &ClusterArgs, added: &Added) -> Result<LaunchHosts, CommandError> {
-        let hosts = LaunchHosts::of(session, args, added)?;
+    fn checked(session: &Session, args: &ClusterArgs) -> Result<LaunchHosts, CommandError> {
+        let hosts = LaunchHosts::of(session, args)?;
         edit_inventory(session, args, &hosts)?;
         Ok(hosts)
     }
 
-    fn of(session: &Session, args: &ClusterArgs, added: &Added) -> Result<LaunchHosts, CommandError> {
-        let (inventory, options) = (session.inventory()?, added.get::<NewHostArgs>()?);
-        let listed = added.get::<HostsFileArgs>()?.hosts()?;
+    fn of(session: &Session, args: &ClusterArgs) -> Result<LaunchHosts, CommandError> {
+        let (inventory, options) = (session.inventory()?, &args.new_hosts);
+        let listed = args.listed.hosts()?;
         let are_named = !args.hosts.is_empty() || !listed.is_empty();
         let has_choice =
             listed.is_empty() && args.hosts.iter().all(|word| word.starts_with('@') || word == "all");

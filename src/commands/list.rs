@@ -6,7 +6,7 @@ use dkc_inventory::show;
 use super::show::Args as What;
 use crate::errors::CommandError;
 use crate::execution::session::Session;
-use crate::words::arguments::{Added, ConfigTarget};
+use crate::words::arguments::ConfigTarget;
 use crate::words::syntax::Syntax;
 
 /// List registered names, one per line
@@ -20,9 +20,9 @@ pub struct Args {
     pub what: What,
 }
 
-pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
-    if super::show::has_parameters(&args.what, added)? || super::show::is_by_application(&args.what, added)? {
-        return super::show::run(session, args.what, added).await;
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    if super::show::has_parameters(&args.what) || super::show::is_by_application(&args.what) {
+        return super::show::run(session, args.what).await;
     }
     if let What::Cluster(cluster_args) = &args.what
         && cluster_args.spec
@@ -30,7 +30,7 @@ pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Res
         return super::show::describe(session, cluster_args);
     }
     if let Some(format) = session.settings.output {
-        let listing = super::show::listing(session, &args.what, added).await?;
+        let listing = super::show::listing(session, &args.what).await?;
         session.ui.show(format, &listing);
         return Ok(());
     }
@@ -41,7 +41,7 @@ pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Res
         What::Slave(cluster_args) => show::list_slaves(&inventory, &cluster_args.filter())?,
         What::Pair(cluster_args) => show::list_pairs(&inventory, &cluster_args.filter())?,
         // A bare name would not answer the question that leads here, which is where the keys are.
-        What::Namespace(_) => return super::show::run(session, args.what, added).await,
+        What::Namespace(_) => return super::show::run(session, args.what).await,
         What::Instance(cluster_args) => {
             let nodes = super::show::nodes(&inventory, cluster_args)?;
             nodes.iter().map(ToString::to_string).collect()

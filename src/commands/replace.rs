@@ -3,10 +3,11 @@
 use dkc_base::ids::{MemberNo, NodeAddress};
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
-use super::launch::hosts::{NewHostArgs, server_address, typed_servers};
+use super::launch::hosts::NewHostArgs;
 use crate::errors::CommandError;
+use crate::execution::new_hosts::Destination;
 use crate::execution::session::Session;
-use crate::words::arguments::{Added, OptionalCluster};
+use crate::words::arguments::OptionalCluster;
 use crate::words::syntax::{Context, Outline, Shape, Syntax, slots};
 
 /// Replace a server with a new one
@@ -17,7 +18,7 @@ use crate::words::syntax::{Context, Outline, Shape, Syntax, slots};
 #[command(
     after_help = "EXAMPLES\n  replace -n c0 --no 2 --address 10.77.0.14:8020\n  replace -n c0 --no 2 --address 10.77.0.14 --dry-run"
 )]
-#[command(add = syntax(), args = Added::arguments::<NewHostArgs>())]
+#[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
     pub of: OptionalCluster,
@@ -25,10 +26,12 @@ pub struct Args {
     #[arg(short = 'N', long = "no", value_name = "NO", add = crate::words::complete::members())]
     pub no: MemberNo,
     /// New server (default port: 8020). Its host may be USER@HOST, an alias or an ssh:// URL
-    #[arg(short = 'a', long, value_name = "HOST:PORT", value_parser = server_address, add = crate::words::complete::hosts())]
-    pub address: NodeAddress,
+    #[arg(short = 'a', long, value_name = "HOST:PORT", add = crate::words::complete::hosts())]
+    pub address: Destination,
     #[command(flatten)]
     pub how: MemberChangeArgs,
+    #[command(flatten)]
+    pub new_hosts: NewHostArgs,
 }
 
 fn syntax() -> Syntax {
@@ -41,11 +44,11 @@ fn syntax() -> Syntax {
         .idiom("move|migrate #server NUMBER to HOST", "server NUMBER HOST")
 }
 
-pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
-    let options = added.get::<NewHostArgs>()?;
+    let options = args.new_hosts;
     let wanted = MemberChanges {
-        joining: options.applied_to_all(typed_servers(added, "address")?),
+        joining: options.applied_to_all(vec![args.address]),
         network: options.network(),
         ..MemberChanges::new(cluster, Vec::new(), vec![args.no], args.how.allow_no_tolerance)
     };

@@ -5,7 +5,7 @@ mod live;
 
 use dkc_archive::twins::Moves;
 use dkc_archive::{self as archive, BackupLocation, Selection};
-use dkc_base::ids::{ClusterName, Namespace, NodeAddress};
+use dkc_base::ids::{ClusterName, Namespace};
 use dkc_inventory::edit::{self, RegisterCluster};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
@@ -16,13 +16,14 @@ use uuid::Uuid;
 use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, at, find, format_from_option};
 use super::data::Server;
 use super::launch;
-use super::launch::hosts::{NewHostArgs, server_address, typed_servers};
+use super::launch::hosts::NewHostArgs;
 use super::register::parse_config;
 use crate::errors::{CommandError, codes, remedy};
+use crate::execution::new_hosts::Destination;
 use crate::execution::new_hosts::NewHosts;
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
-use crate::words::arguments::{Added, NamedCluster, NewClusterSettings};
+use crate::words::arguments::{NamedCluster, NewClusterSettings};
 use crate::words::moment::{self, Moment};
 use crate::words::syntax::{Mark, Shape, Syntax};
 use crate::words::target::Kind;
@@ -65,14 +66,14 @@ const NO_BACKUP: &str = "none";
                   restore -n c0 --into-live --at '10 minutes ago' --namespace app --as-namespace app-before\n  \
                   restore -n c1 --at '2026-12-24 14:30' --of c0 10.0.0.14:8020"
 )]
-#[command(add = syntax(), args = Added::arguments::<NewHostArgs>())]
+#[command(add = syntax())]
 pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,
     /// Create a new cluster on these servers (default port: 8020); omit them to restore into an existing
     /// cluster
-    #[arg(value_name = "HOST:PORT", value_parser = server_address, add = crate::words::complete::hosts())]
-    pub servers: Vec<NodeAddress>,
+    #[arg(value_name = "HOST:PORT", add = crate::words::complete::hosts())]
+    pub servers: Vec<Destination>,
     /// The backup's name, or latest for the newest one
     #[arg(long, value_name = "BACKUP", value_parser = archive::check_name, required_unless_present = "at",
         default_value = NO_BACKUP, hide_default_value = true)]
@@ -103,6 +104,8 @@ pub struct Args {
     pub key: IdentityArgs,
     #[command(flatten)]
     pub shape: NewClusterSettings,
+    #[command(flatten)]
+    pub new_hosts: NewHostArgs,
 }
 
 fn syntax() -> Syntax {
@@ -128,14 +131,14 @@ fn syntax() -> Syntax {
         .idiom("restore CLUSTER --latest", "CLUSTER --backup latest")
 }
 
-pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let from = format_from_option(session, args.from.as_ref())?;
-    Box::pin(find_and_restore(session, args, added))
+    Box::pin(find_and_restore(session, args))
         .await
         .map_err(|error| remedy::with_backup_location(error, &from))
 }
 
-async fn find_and_restore(session: &mut Session, mut args: Args, added: &Added) -> Result<(), CommandError> {
+async fn find_and_restore(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
     if args.servers.is_empty() && !session.inventory()?.clusters.contains_key(&args.of.name) {
         // The usual suggestion of a similar name would point at a cluster that is in use.
         let what = format!("restore: cluster {} is not registered", args.of.name);
@@ -150,7 +153,7 @@ async fn find_and_restore(session: &mut Session, mut args: Args, added: &Added) 
     let Some(moment) = args.at else {
         let whose = if args.live.into_live { Whose::Own } else { Whose::ToFill };
         (args.backup, args.from) = find(session, &args.backup, args.from.as_ref(), whose(&args.of.name))?;
-        return restore(session, args, added, moves).await;
+        return restore(session, args, moves).await;
     };
     let wanted = at::Wanted {
         into: &args.of.name,
@@ -165,7 +168,7 @@ async fn find_and_restore(session: &mut Session, mut args: Args, added: &Added) 
     };
     let computed = at::compute(session, &wanted, moment, &moves)?;
     (args.backup, args.from) = (computed.name.clone(), None);
-    let outcome = restore(session, args, added, moves).await;
+    let outcome = restore(session, args, moves).await;
     computed.discard(session, outcome.is_ok());
     outcome
 }
@@ -190,11 +193,13 @@ async fn moves_of_target(session: &Session, args: &Args) -> Result<Moves, Comman
     Ok(moves.or(session.inventory()?.moved_namespaces(cluster)))
 }
 
-async fn restore(session: &mut Session, args: Args, added: &Added, moves: Moves) -> Result<(), CommandError> {
+async fn restore(session: &mut Session, args: Args, moves: Moves) -> Result<(), CommandError> {
     if args.live.into_live {
         return live::run(session, &args, moves).await;
     }
-    let Args { of, servers, backup, from, namespace, database, prefix, key, shape, .. } = args;
+    let Args {
+        of, servers, backup, from, namespace, database, prefix, key, shape, new_hosts: options, ..
+    } = args;
     let selection = Selection { namespace: namespace.as_ref(), prefixes: &prefix };
     let source = Source { backup: &backup, from: from.as_ref(), key: &key, selection }
         .open_following(session, moves)?;
@@ -205,10 +210,16 @@ async fn restore(session: &mut Session, args: Args, added: &Added, moves: Moves)
     if !servers.is_empty() {
         let (config, parameters) = parse_config(&shape.config, &session.context().inventory)?;
         let NewClusterSettings { replicas, tablets, .. } = shape;
-        let request =
-            RegisterCluster { name: cluster.clone(), servers, replicas, tablets, config, parameters };
-        let options = added.get::<NewHostArgs>()?;
-        let servers = options.applied_to_all(typed_servers(added, "servers")?);
+        let addresses = servers.iter().map(Destination::server).collect();
+        let request = RegisterCluster {
+            name: cluster.clone(),
+            servers: addresses,
+            replicas,
+            tablets,
+            config,
+            parameters,
+        };
+        let servers = options.applied_to_all(servers);
         let register = |inventory: &Inventory, servers| -> Result<_, CommandError> {
             let request = RegisterCluster { servers, ..request.clone() };
             Ok(edit::with_initial_limits(edit::register_cluster(inventory, &request, &mut Uuid::new_v4)?))

@@ -5,7 +5,7 @@ use dkc_inventory::names::{is_one_edit, nearest};
 use crate::errors::CommandError;
 use crate::execution::session::Session;
 use crate::ui::Listing;
-use crate::words::arguments::{Added, parse_switch};
+use crate::words::arguments::parse_switch;
 use crate::words::spellings::{self, has};
 use crate::words::syntax::{Context, Owner, Syntax, is_parameter};
 use serde::Serialize;
@@ -16,7 +16,7 @@ use serde::Serialize;
     after_help = "EXAMPLES\n  set\n  set output json\n  set output default\n  set timeout 10s\n  set strict on\n  set dry-run on"
 )]
 #[command(add = Syntax::new().shares("set", owner))]
-struct Change {
+pub struct Args {
     /// Setting (default: show all)
     #[arg(requires = "value", ignore_case = true)]
     key: Option<Name>,
@@ -37,58 +37,14 @@ enum Name {
     DryRun,
 }
 
-/// The released form of the arguments. It is empty for a setting that [`Key`] lacks.
-#[derive(Debug)]
-pub struct Args {
-    pub key: Option<Key>,
-    pub value: Option<String>,
-}
-
-impl clap::Args for Args {
-    fn augment_args(command: clap::Command) -> clap::Command {
-        Change::augment_args(command)
-    }
-
-    fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        Change::augment_args_for_update(command)
-    }
-}
-
-impl clap::FromArgMatches for Args {
-    fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Args, clap::Error> {
-        let Change { key, value } = Change::from_arg_matches(matches)?;
-        Ok(match key {
-            Some(Name::Output) => Args { key: Some(Key::Output), value },
-            Some(Name::Timeout) => Args { key: Some(Key::Timeout), value },
-            Some(Name::Strict | Name::DryRun) | None => Args { key: None, value: None },
-        })
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &clap::ArgMatches) -> Result<(), clap::Error> {
-        let newer = Args::from_arg_matches(matches)?;
-        if newer.key.is_some() {
-            *self = newer;
-        }
-        Ok(())
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Key {
-    /// Output format: table, yaml, json, jsonl
-    Output,
-    /// Timeout per host reply
-    Timeout,
-}
-
 #[derive(Serialize)]
 struct Setting {
     setting: &'static str,
     value: String,
 }
 
-pub(crate) async fn run(session: &mut Session, _: Args, added: &Added) -> Result<(), CommandError> {
-    let Change { key: Some(key), value: Some(value) } = added.get()? else {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let Args { key: Some(key), value: Some(value) } = args else {
         show(session);
         return Ok(());
     };
@@ -114,8 +70,8 @@ pub(crate) async fn run(session: &mut Session, _: Args, added: &Added) -> Result
 }
 
 /// Refuses a safety switch as the program's only command, because it would protect no later command.
-pub(crate) fn check_lasts(added: &Added) -> Result<(), CommandError> {
-    let option = match added.get::<Change>()?.key {
+pub(crate) fn check_lasts(args: &Args) -> Result<(), CommandError> {
+    let option = match args.key {
         Some(Name::Strict) => "--strict",
         Some(Name::DryRun) => "--dry-run",
         Some(Name::Output | Name::Timeout) | None => return Ok(()),

@@ -19,9 +19,7 @@ use crate::execution::operation;
 use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
 use crate::words::applications::{self, Row};
-use crate::words::arguments::{
-    Added, CLUSTER, ClusterNameFilter, ConfigOrCluster, ConfigTarget, OptionalCluster,
-};
+use crate::words::arguments::{CLUSTER, ClusterNameFilter, ConfigOrCluster, ConfigTarget, OptionalCluster};
 use crate::words::spellings::{self, has};
 use crate::words::syntax::{Context, Mark, Outline, Owner, Syntax, is_parameter, slots};
 use crate::words::target::{Resolver, SelectorMatches};
@@ -163,14 +161,6 @@ pub struct SlaveFilterArgs {
 }
 
 #[derive(Debug, clap::Args)]
-struct ByApplication {
-    /// Show one row for each application instead
-    #[arg(long, conflicts_with_all = ["id", "listen"])]
-    apps: bool,
-}
-
-#[derive(Debug, clap::Args)]
-#[command(args = Added::arguments::<ByApplication>())]
 pub struct PairFilterArgs {
     /// Only pairs of this slave
     #[arg(long, value_name = "ID", add = crate::words::complete::slaves())]
@@ -181,6 +171,9 @@ pub struct PairFilterArgs {
     /// Only pairs that serve this namespace
     #[arg(long, value_name = "NS")]
     pub namespace: Option<Namespace>,
+    /// Show one row for each application instead
+    #[arg(long, conflicts_with_all = ["id", "listen"])]
+    pub apps: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -193,17 +186,12 @@ pub struct InstanceFilterArgs {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(args = Added::arguments::<ParameterFilter>())]
 pub struct ShowConfigArgs {
     #[command(flatten)]
     pub of: ConfigOrCluster,
-}
-
-#[derive(Debug, clap::Args)]
-struct ParameterFilter {
     /// Only these parameters
     #[arg(value_name = "KEY", value_parser = known_parameter)]
-    keys: Vec<&'static str>,
+    pub keys: Vec<&'static str>,
 }
 
 fn known_parameter(word: &str) -> Result<&'static str, String> {
@@ -214,22 +202,21 @@ fn known_parameter(word: &str) -> Result<&'static str, String> {
     Parameter::named(word).map(|parameter| parameter.name).ok_or_else(unknown)
 }
 
-/// Returns whether the line names single parameters.
-pub(super) fn has_parameters(args: &Args, added: &Added) -> Result<bool, CommandError> {
-    Ok(matches!(args, Args::Config(_)) && !added.get::<ParameterFilter>()?.keys.is_empty())
+pub(super) fn has_parameters(args: &Args) -> bool {
+    matches!(args, Args::Config(args) if !args.keys.is_empty())
 }
 
-pub(super) fn is_by_application(args: &Args, added: &Added) -> Result<bool, CommandError> {
-    Ok(matches!(args, Args::Pair(_)) && added.get::<ByApplication>()?.apps)
+pub(super) fn is_by_application(args: &Args) -> bool {
+    matches!(args, Args::Pair(args) if args.apps)
 }
 
-pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     if let Args::Cluster(arguments @ ClusterFilterArgs { spec: true, .. }) = &args {
         return describe(session, arguments);
     }
-    let is_table = matches!(args, Args::Instance(_) | Args::Namespace(_)) || is_by_application(&args, added)?;
+    let is_table = matches!(args, Args::Instance(_) | Args::Namespace(_)) || is_by_application(&args);
     let mut default_format = if is_table { Format::Table } else { Format::Yaml };
-    let mut listing = listing(session, &args, added).await?;
+    let mut listing = listing(session, &args).await?;
     match (&args, session.brief_screen()) {
         (Args::Config(_), Some(_)) => {
             default_format = Format::Table;
@@ -278,11 +265,7 @@ pub fn with_unit(parameter: &str, value: &str) -> String {
 }
 
 /// Returns the selected entries, as documents and as table rows.
-pub(super) async fn listing(
-    session: &mut Session,
-    show_args: &Args,
-    added: &Added,
-) -> Result<Listing, CommandError> {
+pub(super) async fn listing(session: &mut Session, show_args: &Args) -> Result<Listing, CommandError> {
     let inventory = &session.inventory()?;
     Ok(match show_args {
         Args::Instance(args) => instance_listing(session, args).await?,
@@ -298,7 +281,7 @@ pub(super) async fn listing(
         }
         Args::Cluster(args) => show::show_clusters(inventory, &args.filter())?.into(),
         Args::Slave(args) => show::show_slaves(inventory, &args.filter())?.into(),
-        Args::Pair(args) if is_by_application(show_args, added)? => {
+        Args::Pair(args) if args.apps => {
             let mut rows = applications::rows(inventory);
             let serving = |row: &Row, name| inventory.serving_namespace(&row.cluster, name) == row.namespace;
             rows.retain(|row| args.namespace.as_ref().is_none_or(|name| serving(row, name)));
@@ -310,7 +293,7 @@ pub(super) async fn listing(
             listing
         }
         Args::Pair(args) => show::show_pairs(inventory, &args.filter())?.into(),
-        Args::Config(args) => parameter_listing(inventory, &session.config_target(&args.of)?, added.get()?)?,
+        Args::Config(args) => parameter_listing(inventory, &session.config_target(&args.of)?, &args.keys)?,
     })
 }
 
@@ -408,7 +391,7 @@ async fn instance_listing(session: &mut Session, args: &InstanceFilterArgs) -> R
 fn parameter_listing(
     inventory: &Inventory,
     target: &ConfigTarget,
-    only: ParameterFilter,
+    keys: &[&str],
 ) -> Result<Listing, CommandError> {
     let resolved = match target {
         ConfigTarget::Config(name) => {
@@ -422,7 +405,7 @@ fn parameter_listing(
     };
     let mut listing = Listing::new(&["parameter", "value", "origin", "unit", "allowed", "change", "meaning"]);
     for ResolvedParameter { parameter, value, origin } in resolved {
-        if !only.keys.is_empty() && !only.keys.contains(&parameter.name) {
+        if !keys.is_empty() && !keys.contains(&parameter.name) {
             continue;
         }
         let document = serde_json::json!({

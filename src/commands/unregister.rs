@@ -12,7 +12,8 @@ use super::register::{config_target, edit_pair, edit_parameters};
 use super::tls;
 use crate::errors::CommandError;
 use crate::execution::session::Session;
-use crate::words::arguments::{Added, ConfigTarget, NamedCluster, NamedConfig};
+use crate::words::arguments::{ConfigTarget, NamedCluster, NamedConfig};
+use crate::words::behaviour::{Behaviour, DryRun, Local, Remote};
 use crate::words::spellings::{self, REMOVE_VERBS};
 use crate::words::syntax::{Context, Owner, Shape, Syntax};
 use crate::words::target::Kind;
@@ -34,13 +35,18 @@ pub enum Args {
     /// Unregister a cluster
     #[command(alias = "css")]
     #[command(add = Syntax::new().phrase("remove rm", "cluster"))]
-    #[command(args = Added::arguments::<ClusterOptions>())]
     Cluster {
         #[command(flatten)]
         of: NamedCluster,
         /// Unregister it although it is installed on hosts; you clean up there
         #[arg(long)]
         forget: bool,
+        /// Also unregister its slaves, and revoke their identities if the cluster is installed
+        #[arg(long)]
+        with_slaves: bool,
+        /// Do not revoke those slaves, for example because the cluster is gone
+        #[arg(long, requires = "with_slaves")]
+        keep_serving: bool,
     },
     /// Unregister a slave, and revoke its identity in the cluster
     ///
@@ -77,16 +83,7 @@ pub enum Args {
         #[arg(value_name = "KEY", add = crate::words::complete::parameters())]
         parameters: Vec<String>,
     },
-}
-
-#[derive(Debug, clap::Args)]
-struct ClusterOptions {
-    /// Also unregister its slaves, and revoke their identities if the cluster is installed
-    #[arg(long)]
-    with_slaves: bool,
-    /// Do not revoke those slaves, for example because the cluster is gone
-    #[arg(long, requires = "with_slaves")]
-    keep_serving: bool,
+    App(super::app::unregister::Args),
 }
 
 fn syntax() -> Syntax {
@@ -96,12 +93,18 @@ fn syntax() -> Syntax {
         .instead(&[Kind::Server, Kind::Host], "remove {}")
 }
 
-pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
+impl Args {
+    pub(crate) fn behaviour(&self) -> Behaviour {
+        if matches!(self, Args::App(_)) { Remote(DryRun) } else { Local(DryRun) }
+    }
+}
+
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
+        Args::App(args) => Box::pin(super::app::unregister::run(session, args)).await,
         Args::Host { hosts } => session.edit(|inventory| edit::unregister_hosts(inventory, &hosts)),
-        Args::Cluster { of: NamedCluster { name }, forget } => {
+        Args::Cluster { of: NamedCluster { name }, forget, with_slaves, keep_serving } => {
             let request = UnregisterCluster { name, forget };
-            let ClusterOptions { with_slaves, keep_serving } = added.get()?;
             let remove = |inventory: &Inventory| -> Result<_, edit::EditError> {
                 let ids = if with_slaves { inventory.slaves_of(&request.name) } else { Vec::new() };
                 let mut edited = EditOutcome::nothing(inventory);

@@ -312,8 +312,8 @@ codes! {
         "The restored records would take a namespace past a quota that refuses writes, so the restore would stop before its end. Raise the quota with the command in the message, or restore fewer keys.",
         "リストアするレコードによって、書き込みを拒否するクォータを名前空間が超えるため、リストアは途中で止まります。メッセージにあるコマンドでクォータを引き上げるか、リストアするキーを減らしてください。";
     LAYOUT = inventory, Refused,
-        "The namespace cannot change its layout now, and the error says why. Its new name must be unused, all its nodes must run 0.4.0 or later, and a cluster moves one namespace at a time.",
-        "名前空間のレイアウトを今は変更できません。理由はエラーに示されます。新しい名前は未使用で、すべてのノードが 0.4.0 以降である必要があります。クラスタが同時に移動できる名前空間は 1 つです。";
+        "The namespace cannot change its layout now, and the error says why. Its new name must be unused, and a cluster moves one namespace at a time.",
+        "名前空間のレイアウトを今は変更できません。理由はエラーに示されます。新しい名前は未使用である必要があります。クラスタが同時に移動できる名前空間は 1 つです。";
     FAILING_COMMANDS = inventory, Refused,
         "Nodes have seen commands that would fail in a spread namespace, such as scripts with undeclared keys. Keep the namespace in one slot, or change the application. The counts last until the slaves and servers restart, so then add --allow-failing-commands.",
         "宣言していないキーを使うスクリプトなど、分散した名前空間では失敗するコマンドをノードが検出しました。名前空間を 1 スロットのままにするか、アプリケーションを変更してください。計数はスレーブとサーバを再起動するまで残るため、変更後は --allow-failing-commands を付けてください。";

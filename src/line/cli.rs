@@ -4,7 +4,7 @@
 //! The table in `verbs` lists the verbs. The arguments and the help text of each verb are in its own file
 //! under `commands/`. Completions, man pages and `help` are generated from those definitions.
 
-mod added;
+mod joined;
 mod serve;
 mod verbs;
 
@@ -13,12 +13,11 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
 
-pub(crate) use self::added::AnyCommand;
 pub(crate) use self::serve::{is_in_image, own_options_first};
 pub use self::verbs::Command;
 use crate::commands::help;
 use crate::ui::Format;
-use crate::words::arguments::{Added, GLOBAL_OPTIONS_HEADING, Settings};
+use crate::words::arguments::{GLOBAL_OPTIONS_HEADING, Mentions, Settings};
 use crate::words::complete::with_stored_names;
 
 /// Admin shell for an elastic, replicated key-value ring on plain hosts.
@@ -44,6 +43,8 @@ pub struct CommandLine {
     pub settings: Settings,
     #[command(subcommand)]
     pub command: Option<Command>,
+    #[arg(skip)]
+    pub mentions: Mentions,
 }
 
 /// One line of the prompt or of a batch: a verb and its words, without the program's name.
@@ -54,33 +55,18 @@ pub struct Line {
     pub settings: Settings,
     #[command(subcommand)]
     pub command: Command,
-}
-
-/// Like [`Line`], with the commands and arguments that the released types cannot hold.
-#[derive(Debug)]
-pub(crate) struct AnyLine {
-    pub settings: Settings,
-    pub command: AnyCommand,
-    pub added: Added,
-}
-
-/// Like [`CommandLine`], with the commands and arguments that the released types cannot hold.
-#[derive(Debug)]
-pub(crate) struct Invocation {
-    /// The program's own options. Its `command` is always `None`.
-    pub options: CommandLine,
-    pub command: Option<AnyCommand>,
-    pub added: Added,
+    #[arg(skip)]
+    pub mentions: Mentions,
 }
 
 /// Returns the parser for the program's arguments, including the sections that every help page has.
 pub fn program() -> clap::Command {
-    help::with_tasks(help::with_sections(with_stored_names(program_without_help()), added::exit_statuses_of))
+    help::with_tasks(help::with_sections(with_stored_names(program_without_help()), verbs::exit_statuses_of))
 }
 
 /// Like [`program`], without those sections and the completions, which a valid command does not need.
 pub(crate) fn program_without_help() -> clap::Command {
-    serve::with_secrets(without_empty_variables(added::with_subcommands(CommandLine::command())))
+    serve::with_secrets(without_empty_variables(CommandLine::command()))
 }
 
 /// Returns the value of an argument's environment variable. An empty one counts as not set, because Compose
@@ -120,8 +106,8 @@ fn with_variable(mut error: clap::Error) -> clap::Error {
 
 /// Returns the parser for one line of the prompt or of a batch.
 pub fn line() -> clap::Command {
-    let parser = added::with_subcommands(Line::command());
-    help::with_sections(with_stored_names(serve::with_secrets(parser)), added::exit_statuses_of)
+    let parser = Line::command();
+    help::with_sections(with_stored_names(serve::with_secrets(parser)), verbs::exit_statuses_of)
 }
 
 /// Returns one shared copy of that parser, in which the global options have reached every command.
@@ -140,32 +126,19 @@ pub(crate) fn with_line_parser<T>(action: impl FnOnce(&mut clap::Command) -> T) 
     PARSER.with_borrow_mut(action)
 }
 
-/// Parses the words of one line. It refuses the commands that release 0.3.0 lacks.
+/// Parses the words of one line.
 pub fn parse_line(words: &[String]) -> Result<Line, clap::Error> {
-    Line::from_arg_matches_mut(&mut with_line_parser(|parser| parser.try_get_matches_from_mut(words))?)
-}
-
-/// Like [`parse_line`], for every command.
-pub(crate) fn parse_any_line(words: &[String]) -> Result<AnyLine, clap::Error> {
     let mut matches = with_line_parser(|parser| parser.try_get_matches_from_mut(words))?;
-    let (added, command) = (Added::of_line(&matches), AnyCommand::take(&mut matches)?);
-    Ok(AnyLine { settings: Settings::from_arg_matches_mut(&mut matches)?, command, added })
+    Ok(Line { mentions: Mentions::of(&matches), ..Line::from_arg_matches_mut(&mut matches)? })
 }
 
 /// Parses the program's arguments. The first argument is the program's name.
-pub fn parse_program(arguments: Vec<std::ffi::OsString>) -> Result<CommandLine, clap::Error> {
-    CommandLine::from_arg_matches_mut(&mut program().try_get_matches_from(arguments).map_err(with_variable)?)
-}
-
-/// Like [`parse_program`], for every command, and with a parser that the caller keeps.
-pub(crate) fn parse_program_with(
+pub(crate) fn parse_program(
     parser: &mut clap::Command,
     arguments: Vec<std::ffi::OsString>,
-) -> Result<Invocation, clap::Error> {
+) -> Result<CommandLine, clap::Error> {
     let mut matches = parser.try_get_matches_from_mut(arguments).map_err(with_variable)?;
-    let added = Added::of_line(&matches);
-    let command = matches.subcommand_name().is_some().then(|| AnyCommand::take(&mut matches)).transpose()?;
-    Ok(Invocation { options: CommandLine::from_arg_matches_mut(&mut matches)?, command, added })
+    Ok(CommandLine { mentions: Mentions::of(&matches), ..CommandLine::from_arg_matches_mut(&mut matches)? })
 }
 
 /// Returns the values given for an option, without using the parser. It also works on an invalid line.
@@ -207,12 +180,6 @@ pub(crate) fn is_strict_by_variable() -> bool {
 /// Returns the directory given with `--inventory`, even if the line is invalid.
 pub fn asked_inventory(words: &[String]) -> Option<&str> {
     option_values(words, "--inventory", None).pop()
-}
-
-/// Parses the program's arguments, given without the program's name, and returns only the command.
-pub fn parse_command(words: &[String]) -> Option<Command> {
-    let arguments = std::iter::once("dkc").chain(words.iter().map(String::as_str));
-    parse_program(arguments.map(Into::into).collect()).ok()?.command
 }
 
 #[cfg(test)]

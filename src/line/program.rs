@@ -6,7 +6,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::process::ExitCode;
 
-use super::cli::{self, AnyCommand, Command, CommandLine, Invocation};
+use super::cli::{self, Command, CommandLine};
 use super::grammar::{self, Words};
 use super::{batch, environment, repl, runner, shell_completion};
 use crate::commands;
@@ -79,10 +79,10 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         }
     };
     let mut later = Vec::new();
-    let mut parsed = cli::parse_program_with(&mut parser, arguments.clone());
+    let mut parsed = cli::parse_program(&mut parser, arguments.clone());
     if parsed.is_err() {
         // The error may be a help page.
-        parsed = cli::parse_program_with(&mut cli::program(), arguments.clone());
+        parsed = cli::parse_program(&mut cli::program(), arguments.clone());
     }
     ui.set_strict(cli::asks_for_strict(&args) || cli::is_strict_by_variable());
     let is_final = !ui.is_strict() && grammar::is_final(&mut parser, &arguments);
@@ -92,7 +92,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(None) => {}
         Ok(Some((first, others))) => {
             (args, later) = (first, others);
-            parsed = cli::parse_program_with(&mut cli::program(), program_arguments(&args));
+            parsed = cli::parse_program(&mut cli::program(), program_arguments(&args));
         }
         Err(error) => {
             ui.print_error(&error, output);
@@ -106,10 +106,10 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     let line = runner::redact::redact_words(args, &mut parser);
     drop(parser);
     // These need no inventory, and a container may have no place for one.
-    let dry_run = program.options.settings.dry_run;
+    let dry_run = program.settings.dry_run;
     match program.command {
-        Some(AnyCommand::Released(Command::Serve(args))) if !dry_run => return dkcd::container::serve(args),
-        Some(AnyCommand::Released(Command::Sidecar(args))) if !dry_run => {
+        Some(Command::Serve(args)) if !dry_run => return dkcd::container::serve(args),
+        Some(Command::Sidecar(args)) if !dry_run => {
             return dkcd::container::sidecar(args);
         }
         _ => {}
@@ -129,7 +129,7 @@ fn program_arguments(args: &[String]) -> Vec<OsString> {
 /// commands, or `None` if the arguments stay as they are.
 fn rewrite_to_full_form(
     arguments: &[String],
-    parsed: &Result<Invocation, clap::Error>,
+    parsed: &Result<CommandLine, clap::Error>,
     ui: &Ui,
     access: Option<&NodeAccess>,
 ) -> Result<Option<(Words, Vec<Words>)>, CommandError> {
@@ -137,9 +137,7 @@ fn rewrite_to_full_form(
     let is_settled = match parsed {
         // Their variables may be the cause of an error, which only the program's parser can report.
         _ if line.iter().take(1).any(|verb| verb == "serve" || verb == "sidecar") => true,
-        Ok(Invocation { options, command, .. }) => {
-            command.is_none() || options.file.is_some() || options.commands.is_some()
-        }
+        Ok(options) => options.command.is_none() || options.file.is_some() || options.commands.is_some(),
         Err(error) => error.kind() == clap::error::ErrorKind::DisplayVersion || grammar::has_no_verb(&line),
     };
     if is_settled {
@@ -163,7 +161,7 @@ fn rewrite_to_full_form(
 
 /// `later` are the commands that follow the program's own, if it stands for several.
 fn start(
-    Invocation { options: program, command, added }: Invocation,
+    mut program: CommandLine,
     (line, later): (String, Vec<Words>),
     ui: Ui,
     interrupt: Interrupt,
@@ -177,9 +175,10 @@ fn start(
         Some(access) => access.store.clone(),
         None => Store::choose(program.inventory.clone())?,
     };
+    let command = program.command.take();
     let mode = Mode::from_command_line(&program, command.as_ref())?;
-    if matches!((&mode, &command), (Mode::Single, Some(AnyCommand::Released(Command::Set(_))))) {
-        commands::set::check_lasts(&added)?;
+    if let (Mode::Single, Some(Command::Set(args))) = (&mode, &command) {
+        commands::set::check_lasts(args)?;
     }
     let is_interactive = matches!(mode, Mode::Prompt | Mode::Single) && ui.is_terminal();
     ui.set_dry_run_only(program.settings.dry_run);
@@ -191,7 +190,7 @@ fn start(
         runner::listen_to_signals(session.interrupt.clone());
         let mut exit = match mode {
             Mode::Single => match command {
-                Some(command) => runner::run_command(&mut session, (command, added), line).await,
+                Some(command) => runner::run_command(&mut session, (command, program.mentions), line).await,
                 None => Exit::Done,
             },
             Mode::Prompt => repl::interact(&mut session).await,
@@ -231,7 +230,7 @@ enum Mode {
 }
 
 impl Mode {
-    fn from_command_line(program: &CommandLine, command: Option<&AnyCommand>) -> Result<Mode, CommandError> {
+    fn from_command_line(program: &CommandLine, command: Option<&Command>) -> Result<Mode, CommandError> {
         if let Some(commands) = &program.commands {
             return Ok(Mode::Batch(batch::Source::Text(commands.clone())));
         }

@@ -19,11 +19,11 @@ use parking_lot::Mutex;
 use crate::errors::{CommandError, Exit, changes, codes};
 use crate::execution::session::Session;
 use crate::interrupt::Interrupt;
-use crate::line::cli::{AnyCommand, Command};
+use crate::line::cli::Command;
 use crate::line::grammar::{self, Context};
 use crate::ui::{Format, Ui};
 use crate::words::applications;
-use crate::words::arguments::{Added, CLUSTER};
+use crate::words::arguments::Mentions;
 use crate::words::behaviour::Effect;
 
 /// After the second Ctrl-C a command has this long to report the state before it is abandoned.
@@ -47,19 +47,16 @@ pub async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit
             Ok(line) => line,
             Err(error) => return Some(print_parser_result(&session.ui, error, session.defaults.output)),
         };
-        if matches!(line.command, AnyCommand::Released(Command::Quit(_))) {
+        if matches!(line.command, Command::Quit(_)) {
             return None;
         }
         let kept = redact::line(full);
         // Commands on keys are typed too often for that.
-        if session.is_interactive
-            && *full != words
-            && !matches!(line.command, AnyCommand::Released(Command::Data(_)))
-        {
+        if session.is_interactive && *full != words && !matches!(line.command, Command::Data(_)) {
             session.ui.say(&format!("= {kept}"));
         }
         session.settings = session.defaults.overlaid(&line.settings);
-        let exit = run_command(session, (line.command, line.added), kept).await;
+        let exit = run_command(session, (line.command, line.mentions), kept).await;
         session.settings = session.defaults.clone();
         if exit != Exit::Done {
             return Some(exit);
@@ -85,11 +82,15 @@ pub fn first_invalid<'w>(
 }
 
 /// Runs one command, prints its error and records it in the audit log. `line` must already be redacted.
-pub async fn run_command(session: &mut Session, command: (AnyCommand, Added), line: String) -> Exit {
+pub async fn run_command(session: &mut Session, command: (Command, Mentions), line: String) -> Exit {
     changes::track_changes(run_and_report(session, command, line)).await
 }
 
-async fn run_and_report(session: &mut Session, (command, added): (AnyCommand, Added), line: String) -> Exit {
+async fn run_and_report(
+    session: &mut Session,
+    (command, mentions): (Command, Mentions),
+    line: String,
+) -> Exit {
     session.interrupt.reset();
     session.line = line.clone();
     session.ui.allow_questions();
@@ -98,12 +99,12 @@ async fn run_and_report(session: &mut Session, (command, added): (AnyCommand, Ad
     let is_recorded = kind != Effect::Read && !session.settings.dry_run;
     let before = if is_recorded { inventory_generation(session) } else { Generation::NONE };
     session.ui.take_change();
-    warn_of_missed_application(session, &added);
+    warn_of_missed_application(session, &mentions);
     let result = if session.settings.dry_run && !command.has_dry_run() {
         Err(no_dry_run(session))
     } else {
         // A command's future is large, and the box keeps its copies off the stack.
-        Box::pin(run_interruptible(session, kind, command, &added)).await
+        Box::pin(run_interruptible(session, kind, command)).await
     };
     session.ui.set_paging(false);
     crate::execution::operation::complete_inventory(session, result.is_ok());
@@ -128,20 +129,20 @@ async fn run_and_report(session: &mut Session, (command, added): (AnyCommand, Ad
 
 /// Points out a namespace that only looks like that of an application, such as `shop` for `{shop}`. A batch
 /// may have thousands of lines, so each namespace gets one warning.
-fn warn_of_missed_application(session: &Session, added: &Added) {
+fn warn_of_missed_application(session: &Session, mentions: &Mentions) {
     static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     // These commands choose between the two forms themselves.
     if ["register ", "modify "].iter().any(|verb| session.line.starts_with(verb)) {
         return;
     }
-    for word in added.words("namespace") {
+    for word in &mentions.namespaces {
         let is_new = WARNED.lock().insert(word.clone());
         let (true, Ok(namespace)) =
             (is_new || session.is_interactive && session.data_prompt.is_none(), word.parse())
         else {
             continue;
         };
-        let named = added.words(CLUSTER).first().and_then(|name| name.parse().ok());
+        let named = mentions.cluster.as_ref().and_then(|name| name.parse().ok());
         let Ok(cluster) = session.cluster_name(named.as_ref()) else { continue };
         if let Some(app) = applications::missed_by(&session.context().inventory, &cluster, &namespace) {
             let (name, own) = (applications::name_of(&app.namespace), &app.namespace);
@@ -176,12 +177,11 @@ fn no_dry_run(session: &Session) -> CommandError {
 async fn run_interruptible(
     session: &mut Session,
     kind: Effect,
-    command: AnyCommand,
-    added: &Added,
+    command: Command,
 ) -> Result<(), CommandError> {
     // A nested command handles Ctrl-C itself.
     if kind == Effect::Nested {
-        return command.run(session, added).await;
+        return command.run(session).await;
     }
     let interrupt = session.interrupt.clone();
     let presses = if kind == Effect::Read { 1 } else { 2 };
@@ -202,7 +202,7 @@ async fn run_interruptible(
     };
     tokio::select! {
         biased;
-        result = command.run(session, added) => result,
+        result = command.run(session) => result,
         () = abandon => Err(interrupted_error(kind)),
         () = notice => Ok(()),
     }

@@ -6,7 +6,6 @@ use clap::{Args, ValueEnum};
 use dkc_base::ids::{ClusterName, ConfigName, MemberNo, SlaveId};
 use dkc_base::units;
 
-use crate::errors::CommandError;
 use crate::ui::Format;
 use crate::words::target::Kind;
 
@@ -45,37 +44,26 @@ impl Secret {
     }
 }
 
-/// The values of the arguments that a command gained after its `Args` type was released. They have a type of
-/// their own, which the released one lists with `#[command(args = Added::arguments::<TYPE>())]`.
+/// The namespaces and the cluster that a line names, whichever command it has.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Added(clap::ArgMatches);
+pub struct Mentions {
+    pub namespaces: Vec<String>,
+    pub cluster: Option<String>,
+}
 
-impl Added {
-    pub fn arguments<T: Args>() -> Vec<clap::Arg> {
-        let command = T::augment_args(clap::Command::new("added"));
-        command.get_arguments().map(|argument| argument.clone().display_order(None)).collect()
-    }
-
-    /// Keeps the values of the line's last subcommand.
-    pub fn of_line(line: &clap::ArgMatches) -> Added {
-        line.subcommand().map_or_else(|| Added(line.clone()), |(_, below)| Added::of_line(below))
-    }
-
-    /// Returns the values of any argument of the running command, as they were typed. An argument that the
-    /// command lacks has none.
-    pub fn words(&self, argument: &str) -> Vec<String> {
-        self.0
-            .try_get_raw(argument)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|word| word.to_string_lossy().into())
-            .collect()
-    }
-
-    /// `T` must be a type that the running command lists.
-    pub fn get<T: Args>(&self) -> Result<T, CommandError> {
-        T::from_arg_matches(&self.0).map_err(|error| CommandError::bug(error.to_string()))
+impl Mentions {
+    pub fn of(line: &clap::ArgMatches) -> Mentions {
+        if let Some((_, below)) = line.subcommand() {
+            return Mentions::of(below);
+        }
+        let words = |argument| {
+            line.try_get_raw(argument)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|word| word.to_string_lossy().into())
+        };
+        Mentions { namespaces: words("namespace").collect(), cluster: words(CLUSTER).next() }
     }
 }
 

@@ -376,7 +376,8 @@ fn an_unreadable_replica_is_rebuilt_while_its_server_keeps_serving() {
 
     // The servers remember the damage, and a recovery saves every other key.
     let catalog = |number: usize| loopback.dir(&format!("c0-{number}")).join(STATE_DIR).join("catalog");
-    let is_marked = |number| std::fs::read_to_string(catalog(number)).unwrap().starts_with("dkcd state 10\n");
+    let is_marked =
+        |number| std::fs::read_to_string(catalog(number)).unwrap().contains(&format!("commits {}", u64::MAX));
     wait_for("the marks in the catalogs", LIMIT, || (0..3).all(is_marked).then_some(()));
     loopback.ok("stop slave --id 0 --yes");
     loopback.ok("stop cluster -n c0 --yes --confirm c0");

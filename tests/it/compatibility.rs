@@ -1,6 +1,6 @@
-//! Tests that operators' scripts keep working. A file in `tests/releases` lists the commands, flags and
-//! fields of each release, and the tests check them against the current program. After a release, write its
-//! file once with `RELEASE=COMMIT cargo test --workspace --test it -- --ignored
+//! Tests that operators' scripts keep working. The file in `tests/releases` lists the commands, flags and
+//! fields of the last release, and the tests check them against the current program. After a release, replace
+//! it with `RELEASE=COMMIT cargo test --workspace --test it -- --ignored
 //! write_the_compatibility_file_of_a_release`. The file is generated from that commit's manual pages, book
 //! and transcripts, and never changes afterwards.
 //!
@@ -9,8 +9,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::io::{BufRead, BufReader, Write as _};
-use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -37,7 +35,7 @@ fn releases() -> Vec<(PathBuf, String)> {
     let mut all: Vec<_> =
         files.map(|path| (path.clone(), std::fs::read_to_string(path).expect("text"))).collect();
     all.sort();
-    assert!(all.len() >= 2);
+    assert!(!all.is_empty());
     all
 }
 
@@ -79,7 +77,7 @@ fn parses(root: &clap::Command, line: &str) -> bool {
 }
 
 #[test]
-fn every_command_and_flag_of_earlier_releases_is_accepted() {
+fn every_command_and_flag_of_the_last_release_is_accepted() {
     let mut refused = String::new();
     let root = dkc::cli::line();
     // A short form needs the names of the manual's examples.
@@ -183,13 +181,11 @@ fn play(session: &str) -> String {
 }
 
 #[test]
-fn sessions_of_earlier_releases_keep_their_exit_statuses_and_output_fields() {
-    let (mut broken, mut known) = (String::new(), BTreeSet::new());
+fn sessions_of_the_last_release_keep_their_exit_statuses_and_output_fields() {
+    let mut broken = String::new();
     for (path, text) in releases() {
-        let mut sessions: Vec<&str> = text.split("\nsession ").skip(1).collect();
+        let sessions: Vec<&str> = text.split("\nsession ").skip(1).collect();
         assert!(!sessions.is_empty());
-        // Most sessions are the same in several releases.
-        sessions.retain(|session| known.insert(session.trim().to_owned()));
         let played: Vec<String> = std::thread::scope(|scope| {
             let halves = sessions.chunks(sessions.len().div_ceil(2).max(1));
             let running: Vec<_> = halves
@@ -351,61 +347,4 @@ fn write_the_compatibility_file_of_a_release() {
     }
     std::fs::create_dir_all(RELEASES).expect("a folder");
     std::fs::write(format!("{RELEASES}/{commit}"), out).expect("written");
-}
-
-/// Makes a server act like one of the first release. The real server answers all requests, except those that
-/// the first release did not know.
-fn answer_as_the_first_release(directory: &std::path::Path) {
-    let socket = directory.join("run/control.sock");
-    let own = socket.with_extension("own");
-    std::fs::rename(&socket, &own).expect("its socket");
-    let listener = UnixListener::bind(&socket).expect("a socket in its place");
-    std::thread::spawn(move || {
-        for incoming in listener.incoming().flatten() {
-            let (own, mut back) = (own.clone(), incoming.try_clone().expect("a handle"));
-            std::thread::spawn(move || {
-                let mut server = UnixStream::connect(own).expect("the server");
-                let mut answers = BufReader::new(server.try_clone().expect("a handle"));
-                for line in BufReader::new(incoming).lines().map_while(Result::ok) {
-                    let mut answer =
-                        "{\"error\":{\"message\":\"the request is not understood: unknown variant `run`\",\
-                                      \"is_outcome_unknown\":false}}\n"
-                            .to_owned();
-                    if !line.contains("\"run\"") {
-                        answer.clear();
-                        writeln!(server, "{line}").expect("sent");
-                        answers.read_line(&mut answer).expect("an answer");
-                    }
-                    if back.write_all(answer.as_bytes()).is_err() {
-                        return;
-                    }
-                }
-            });
-        }
-    });
-}
-
-#[test]
-fn data_commands_of_the_first_release_work_on_its_servers() {
-    let loopback = Loopback::running(1);
-    // The output has a list of digests, as in the first release, and reports the sizes separately.
-    let shown: Value = serde_json::from_str(&loopback.ok("status host -o json")).expect("JSON");
-    let facts = &shown[0]["facts"];
-    let digest = facts["programs"][0].as_str().expect("a digest");
-    assert!(facts["program_bytes"][digest].as_u64().is_some_and(|bytes| bytes > 0), "{facts}");
-
-    let server = std::path::PathBuf::from(loopback.data()).join("c0-0");
-    let socket = server.join("run/control.sock");
-    answer_as_the_first_release(&server);
-    loopback.ok("data set -n c0 k 1");
-    loopback.ok("data incr -n c0 k");
-    loopback.ok("data touch -n c0 k 1h");
-    assert!(loopback.ok("data print -n c0 k").contains("\"k\" => \"2\""));
-    assert!(loopback.ok("data keys -n c0").contains('k'));
-    let newer = loopback.exits("data attr -n c0 k", 4);
-    assert!(newer.contains("DKC-E0499") && newer.contains("upgrade -n c0"), "{newer}");
-    loopback.ok("data rm -n c0 k");
-    loopback.exits("data rm -n c0 k", 1);
-    loopback.ok("data count -n c0");
-    std::fs::rename(socket.with_extension("own"), socket).expect("back in its place");
 }

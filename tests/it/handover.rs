@@ -121,7 +121,7 @@ fn restart_with_signal(loopback: &Loopback, signal: &str) {
         &dir,
         &format!("[[ $4 = --trial ]] && exit; {relink}; kill -{signal} $$; exec {link:?} \"$@\""),
     );
-    loopback.run(&format!("daemon ctl --dir {} RESTART", dir.display()));
+    loopback.run(&format!("daemon ctl --dir {} '{}'", dir.display(), Call::Restart.to_line()));
     wait_for("the end of the old program", LIMIT, || {
         std::fs::read_link(&link).ok().filter(|it| *it == program)
     });

@@ -47,7 +47,7 @@ fn everything_fits(servers: usize) {
         let of_servers = &status[status.find("\n  0 ").unwrap() + 1..];
         assert_eq!((rows(of_servers), status.contains("SERVICE IN")), (servers, false));
         assert_eq!(rows(&instances), servers + 1);
-        assert_eq!(rows(&config), dkc_cluster::config::PARAMETERS.iter().count() + 1);
+        assert_eq!(rows(&config), dkc_cluster::config::PARAMETERS.len() + 1);
         assert!(config.find("log_level") < config.find(" default\n"));
     }
     assert_eq!(

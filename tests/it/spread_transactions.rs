@@ -12,7 +12,6 @@ use crate::clients::{PYTHON, runs};
 use crate::loopback::Loopback;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
-use crate::two_slots::Sources;
 
 /// Returns one key of the default namespace for each tablet of a new cluster.
 pub fn key_of_each_tablet<const TABLETS: usize>() -> [String; TABLETS] {
@@ -46,80 +45,25 @@ fn transactions_across_servers_work_with_other_commands_quotas_and_a_grow() {
     });
 }
 
-/// Runs transactions across tablets that only read, while other clients keep changing their keys.
-fn assert_reads_start_no_format(loopback: &Loopback, port: &str) {
-    let [one, other] = key_of_each_tablet::<2>();
-    let run = |lines: String| {
-        let lines = format!("{lines};quit;").replace(';', "\r\n");
-        crate::support::exchange(port.parse().expect("a port"), &lines)
-    };
-    // As one pipeline, these would be a transaction that writes.
-    for line in
-        [format!("set {one} 0"), format!("set {other} 0"), "xgroup create jobs workers 0 mkstream".into()]
-    {
-        run(line);
-    }
-    let read = format!("multi;get {one};get {other};xpending jobs workers - + 1;exec");
-    let unchanged = run(format!("watch {one} {other} absent;{read}"));
-    assert!(unchanged.contains("*3\r\n$1\r\n0\r\n$1\r\n0\r\n*0\r\n"), "{unchanged}");
-    for change in [format!("set {other} 0"), "set absent 1;del absent".into()] {
-        let aborted = run(format!("watch {one} {other} absent;{change};{read}"));
-        assert!(aborted.contains("*-1\r\n"), "{aborted}");
-    }
-    std::thread::scope(|scope| {
-        // The many commands make each attempt long enough to meet a write.
-        let long_read = format!("multi;{}exec", format!("get {one};get {other};").repeat(500));
-        let reader = scope.spawn(move || (0..10).map(|_| run(long_read.clone())).collect::<Vec<_>>());
-        while !reader.is_finished() {
-            for key in [&one, &other] {
-                assert!(run(format!("incr {key}")).starts_with(':'));
-            }
-        }
-        for reply in reader.join().expect("the replies") {
-            let values: Vec<u64> = reply.lines().filter_map(|line| line.parse().ok()).collect();
-            assert_eq!(values.len(), 1000, "{}", reply.replace("+QUEUED\r\n", ""));
-            assert!([values[1], values[1] + 1].contains(&values[0]), "{:?}", &values[..2]);
-        }
-    });
-    let disk = loopback.ask(0, r#"{"do":"status"}"#)["status"]["program"]["disk"].clone();
-    assert!(disk["state"].as_u64().expect("a format") <= 9, "{disk}");
-}
-
 #[test]
 #[ignore = "needs Redis"]
-fn held_formats_refuse_a_transaction_across_tablets_until_the_hold_ends() {
+fn a_hold_shows_in_the_status_and_ends_without_a_restart() {
     let loopback = Loopback::registered(1);
-    loopback.ok("modify config -n c0 hold_formats=0.2.0");
+    loopback.ok("modify config -n c0 hold_formats=0.5.0");
     let [port] = slaves(&loopback, [("c0", "default")]);
     let [one, other] = key_of_each_tablet::<2>();
     let transaction = format!("multi\r\nset {one} 1\r\nset {other} 2\r\nexec\r\nquit\r\n");
-    let run = || crate::support::exchange(port.parse().expect("a port"), &transaction);
-    let refused = run();
-    assert!(refused.contains("upgrade CLUSTER --finish"), "{refused}");
-    assert_eq!(ask(&port, &format!("exists {one}")), "0");
-    let exchange = |sent: &str| crate::support::exchange(port.parse().expect("a port"), sent);
-    let check_held = || Sources::create(&Namespace::default(), &exchange).check(&exchange, ["-CROSSSLOT"; 4]);
-    check_held();
-    assert_reads_start_no_format(&loopback, &port);
-    assert_eq!([ask(&port, "flushdb"), ask(&port, "dbsize")], ["OK", "0"], "a flush needs no new format");
-    assert!(loopback.ok("status").contains("the disk formats of 0.2.0 are held"));
+    let committed = crate::support::exchange(port.parse().expect("a port"), &transaction);
+    assert!(committed.contains("*2\r\n+OK\r\n+OK"), "{committed}");
+    loopback.dkc("status").ok().says("the disk formats of 0.5.0 are held");
     loopback.ok("status --drift --exit-code");
 
     let pid = loopback.pid(0);
-    loopback.dkc("upgrade -n c0 --finish --dry-run").ok().says("prevent a rollback to 0.2.0");
-    assert!(loopback.ok("show config -c c0 hold_formats -o json").contains(r#""value": "0.2.0""#));
-    loopback.dkc("upgrade -n c0 --finish --yes").ok().says("the next write can prevent a rollback to 0.2.0");
+    loopback.dkc("upgrade -n c0 --finish --dry-run").ok().says("reload, no restart: hold_formats");
+    assert!(loopback.ok("show config -c c0 hold_formats -o json").contains(r#""value": "0.5.0""#));
+    loopback.ok("upgrade -n c0 --finish --yes");
     assert_eq!(loopback.pid(0), pid, "a reload ends the hold");
-    assert_reads_start_no_format(&loopback, &port);
-    let committed = run();
-    assert!(committed.contains("*2\r\n+OK\r\n+OK"), "{committed}");
-
-    loopback.ok("modify config -n c0 hold_formats=0.2.0");
-    loopback.ok("apply config -c c0 --yes");
-    assert!(loopback.ok("status").contains("hold_formats is 0.2.0, but the data already has newer formats"));
-    loopback.ok("modify config -n c0 hold_formats=0.3.0");
-    loopback.ok("apply config -c c0 --yes");
-    check_held();
+    assert!(!loopback.ok("status").contains("are held"));
 }
 
 #[test]

@@ -205,6 +205,8 @@ fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
         "timeouts",
         "trial",
         "membership_abort",
+        "migrate",
+        "unverified",
         "upgrade_order",
         "value_limit",
         "waves",

@@ -219,10 +219,11 @@ fn a_script_registers_its_own_redis_pair_on_the_port_of_the_playground() {
         format!("register pair --id 0 --protocol redis --namespace {name} --listen 127.0.0.1:{port}")
     };
     run("(dkc) ", "data set --namespace filled k v");
+    run("(dkc) ", &(register("fresh", 6406) + " --one-slot"));
+    assert!(run("(dkc) ", "show pair").contains("{fresh}"));
     for (line, expected) in [
         (register("filled", 6401), "spreads its keys"),
         (register("plain", 6405), "spreads its keys"),
-        (register("fresh", 6406) + " --one-slot", "{fresh}"),
         (register("fresh", 6402), "one-slot namespace {fresh}"),
         (register("fresh", 6403) + " --spread", "the Redis pair for {fresh}"),
         (register("fresh", 6404), "both are in use"),

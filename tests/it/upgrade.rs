@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use dkc_cluster::versions::STATE_FORMAT_NEWEST;
-use dkc_cluster::wire::WIRE_VERSION;
+use dkc_cluster::wire::{WIRE_VERSION, WIRE_VERSION_OLDEST};
 
 use crate::kill_and_resume::kill_after_each_step;
 use crate::loopback::Loopback;
@@ -122,10 +122,13 @@ fn an_invalid_upgrade_is_refused_before_any_change() {
     // This program runs on this machine, but is not dkc.
     check(std::path::Path::new("/bin/sh"), &["DKC-E0496", "does not report its wire"]);
     let state = format!(r#""state":[1,{STATE_FORMAT_NEWEST}]"#);
-    let wire = format!(r#""wire":[1,{WIRE_VERSION}]"#);
+    let wire = format!(r#""wire":[{WIRE_VERSION_OLDEST},{WIRE_VERSION}]"#);
     let output = |name, change| variant(&loopback, name, change);
     check(&output("format", (state.as_str(), r#""state":[9, 9]"#)), &["DKC-E0492", "reads 9"]);
-    check(&output("wire", (wire.as_str(), r#""wire":[0, 0]"#)), &["DKC-E0493", "speaks wire version 0, and"]);
+    check(
+        &output("wire", (wire.as_str(), r#""wire":[ 0, 0]"#)),
+        &["DKC-E0493", "speaks wire version 0, and"],
+    );
     let output = loopback.exits("upgrade -n c0 --to 0123456789abcdef --yes", 4);
     assert!(output.contains("DKC-E0490"), "{output}");
     loopback.exits("upgrade -n c0 --rollback --yes", 4);
@@ -137,7 +140,11 @@ fn an_invalid_upgrade_is_refused_before_any_change() {
     let catalog = PathBuf::from(format!("{}/c0-0/data/state/catalog", loopback.data()));
     let text = std::fs::read_to_string(&catalog).expect("a catalog");
     let next = STATE_FORMAT_NEWEST + 1;
-    std::fs::write(&catalog, text.replace("dkcd state 2", &format!("dkcd state {next}"))).expect("written");
+    std::fs::write(
+        &catalog,
+        text.replace(&format!("dkcd state {STATE_FORMAT_NEWEST}"), &format!("dkcd state {next}")),
+    )
+    .expect("written");
     let (from, to) = newer();
     let newer = variant(&loopback, "newer", (from, &to));
     let output = loopback.exits(&format!("upgrade -n c0 --to {} --yes", newer.display()), 8);

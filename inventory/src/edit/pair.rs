@@ -71,7 +71,7 @@ pub struct ModifyPair {
 pub struct PairOptions {
     /// The kind of Redis deployment that the pair presents to its clients.
     pub emulate: Change<Emulation>,
-    /// Whether the pair is [atomic](Pair::is_atomic). `None` keeps the setting, which is off in a new pair.
+    /// Whether the pair is [atomic](Pair::atomic). `None` keeps the setting, which is off in a new pair.
     pub is_atomic: Option<bool>,
 }
 

@@ -325,9 +325,9 @@ pub(super) fn config_step(
     })
 }
 
-/// Returns the action that gives a node the hold and the parameters that its present program lacks, for a program
-/// with this vocabulary. It also sets `read=index` if the inventory has that value. It leaves the other settings
-/// as they are, because their changes need the checks of a deploy.
+/// Returns the action that gives a node the hold and the parameters that its present program lacks, for a
+/// program with this vocabulary. It also sets `read=index` if the inventory has that value. It leaves the
+/// other settings as they are, because their changes need the checks of a deploy.
 pub(super) fn new_parameters_step(
     inventory: &Inventory,
     place: &ObservedNode<'_>,

@@ -26,7 +26,7 @@ use crate::facts::ring_facts::{RingFacts, amount};
 use crate::wanted::model::{Inventory, NodeName};
 use crate::words::error_ids;
 
-/// The failures that the meta group survives in every release. Up to 0.2.0 it always had three voters.
+/// The failures that the meta group survives with three voters, which is the least that it has.
 const META_FAULT_TOLERANCE: u32 = 1;
 
 /// Plans `apply config`: the steps of [`super::apply()`], and then the changes of zones and replicas.
@@ -159,7 +159,7 @@ impl ReplicaChange<'_> {
         if after < wanted {
             line += &format!("; {wanted} replicas need more servers");
         }
-        line + "; after this, the servers cannot be rolled back to 0.1.0"
+        line
     }
 }
 

@@ -74,10 +74,8 @@ pub fn restart(
         steps_at_once(&observed_nodes, transfers_leadership)
     };
     if observed_nodes.iter().any(|place| !place.node.is_server() && is_up(&place.view())) {
-        plan.impact.push(
-            "slaves of 0.4.0 or later restart in place, so only TLS clients and subscribers must reconnect"
-                .into(),
-        );
+        plan.impact
+            .push("slaves restart in place, so only TLS clients and subscribers must reconnect".into());
     }
     let stopped = observed_nodes.iter().filter(|place| !is_up(&place.view()));
     plan.undo = match command_for_nodes(inventory, "stop", stopped.map(|place| &place.node)) {

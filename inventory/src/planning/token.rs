@@ -66,9 +66,6 @@ pub fn issue_token(
         ),
         "the token is printed once, at the end; the cluster keeps only its SHA-256".into(),
     ];
-    if token.is_reusable() {
-        plan.impact.push("from now on, the servers cannot be rolled back to 0.1.0".into());
-    }
     for (id, slave) in inventory.slaves.iter().filter(|(_, slave)| slave.cluster == *cluster) {
         let others = slave.pairs.iter().filter(|pair| !token.namespaces.contains(&pair.namespace));
         if let Some(shared) =

@@ -1,7 +1,7 @@
 //! Tests the plans that apply parameters to running nodes: which nodes reload or restart, which health check
 //! runs between two nodes, and what is refused.
 
-use dkc_cluster::control::{RoleStatus, RunningProgram};
+use dkc_cluster::control::RunningProgram;
 use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::config_drift;
 use dkc_inventory::edit::{self, RegisterPair, UnregisterPair};
@@ -140,7 +140,7 @@ fn other_changes_restart_one_node_at_a_time_and_stopped_nodes_only_get_their_fil
 
 #[test]
 fn changed_pairs_need_a_new_certificate_and_then_a_reload() {
-    let (inventory, mut observed) = running();
+    let (inventory, observed) = running();
     let namespace = Some("other".parse().unwrap());
     let new = RegisterPair { listen: Some("127.0.0.1:11212".into()), namespace, ..lab::pair_request(0) };
     let more = edit::register_pair(&inventory, &new).unwrap().inventory;
@@ -169,18 +169,6 @@ fn changed_pairs_need_a_new_certificate_and_then_a_reload() {
         assert_eq!(steps(&apply_config)[..4], [&written[..], &[reloaded]].concat());
         assert!(planned(changed, &apply(&observed, &apply_config)).unwrap().is_empty());
     }
-
-    // A program that reads its pairs only at start does not report that it can reload them.
-    let status = view_mut(&inventory, &mut observed, 3).status.as_mut().unwrap();
-    let RoleStatus::Slave(slave) = &mut status.role else { panic!("{status:?}") };
-    slave.reloads_pairs = false;
-    let deploy = planning::deploy(&more, &observed, &lab::deploy_request()).unwrap();
-    assert_eq!(steps(&deploy), written);
-    let restart = "restart needed (restart slave --id 0); until then the old version is used by c0-slave0";
-    assert_eq!(deploy.impact, [restart]);
-    let apply_config = planned(&more, &observed).unwrap();
-    assert_eq!(apply_config.impact, ["restart: pairs on c0-slave0"]);
-    assert!(steps(&apply_config)[3].starts_with("stop c0-slave0"), "{}", apply_config.text());
 }
 
 /// Like `running`, but each node has a systemd unit and the slave is stopped.
@@ -241,10 +229,9 @@ fn unit_parameters_reinstall_the_unit_even_after_an_interruption() {
 #[test]
 fn a_node_restarts_only_for_the_parameters_of_its_role() {
     let (inventory, mut observed) = running();
-    let mut check = |wire: u32, name: &str, value: u64, [server, slave]: [&str; 2]| {
+    let mut check = |name: &str, value: u64, [server, slave]: [&str; 2]| {
         for number in 0..4 {
-            let mut versions = ProgramVersions::own("0.4.0");
-            versions.wire.newest = wire;
+            let versions = ProgramVersions::own("0.6.0");
             let status = view_mut(&inventory, &mut observed, number).status.as_mut().unwrap();
             status.program = Some(RunningProgram { digest: None, versions, disk: None });
         }
@@ -256,17 +243,15 @@ fn a_node_restarts_only_for_the_parameters_of_its_role() {
         let actions: Vec<&str> = rows.iter().map(|row| row.takes).collect();
         assert_eq!(actions, [server, server, server, slave], "{name}");
     };
-    check(20, "heartbeat_ms", 60, ["restart", "reload"]);
-    check(20, "election_timeout_min_ms", 300, ["restart", "reload"]);
-    check(20, "election_timeout_max_ms", 500, ["restart", "reload"]);
-    check(20, "round_trip_ms", 50, ["restart", "reload"]);
-    check(20, "memory_bytes", 1 << 30, ["restart", "reload"]);
-    check(20, "worker_threads", 3, ["restart", "reload"]);
-    check(20, "slave_worker_threads", 3, ["reload", "restart"]);
-    check(20, "memcached_value_max_bytes", 2048, ["reload", "restart"]);
-    check(20, "value_max_bytes", 2 << 20, ["restart", "restart"]);
-    // A slave of 0.3.0 would refuse the reload.
-    check(19, "memory_bytes", 1 << 30, ["restart", "restart"]);
+    check("heartbeat_ms", 60, ["restart", "reload"]);
+    check("election_timeout_min_ms", 300, ["restart", "reload"]);
+    check("election_timeout_max_ms", 500, ["restart", "reload"]);
+    check("round_trip_ms", 50, ["restart", "reload"]);
+    check("memory_bytes", 1 << 30, ["restart", "reload"]);
+    check("worker_threads", 3, ["restart", "reload"]);
+    check("slave_worker_threads", 3, ["reload", "restart"]);
+    check("memcached_value_max_bytes", 2048, ["reload", "restart"]);
+    check("value_max_bytes", 2 << 20, ["restart", "restart"]);
 }
 
 #[test]

@@ -841,14 +841,14 @@ fn a_detached_server_gives_its_data_away_and_is_neither_stopped_nor_removed() {
 /// This is the state after `upgrade --without-slaves`. A slave that restarts must find the servers that exist
 /// at that time.
 #[test]
-fn a_slave_of_an_earlier_release_gets_new_servers_in_a_configuration_that_it_can_read() {
+fn a_slave_of_the_previous_release_gets_new_servers_in_a_configuration_that_it_can_read() {
     let mut stage = Stage::three();
     let slave = stage.inventory.node_names().pop().unwrap();
     let config = render::node_config(&stage.inventory, &slave).unwrap();
-    let text = render::config_text_for(&config, Vocabulary::UNREPORTED, None).unwrap();
+    let text = render::config_text_for(&config, Vocabulary::PREVIOUS, None).unwrap();
     let view = lab::facts_mut(&mut stage.observed, "10.77.0.21").nodes.get_mut(&slave).unwrap();
     view.files.insert("node.yaml".into(), render::digest(&text));
-    (view.config_text, view.reads) = (Some(text), Some(Vocabulary::UNREPORTED));
+    (view.config_text, view.reads) = (Some(text), Some(Vocabulary::PREVIOUS));
     let plan = stage.plan("10.77.0.14", &[]).unwrap();
     let written = plan.steps.iter().filter(|step| step.node.as_ref() == Some(&slave));
     let written = written.filter_map(|step| match step.action.on_host()? {
@@ -857,7 +857,7 @@ fn a_slave_of_an_earlier_release_gets_new_servers_in_a_configuration_that_it_can
     });
     let written: Vec<_> = written.collect();
     let [text] = written[..] else { panic!("{written:?}") };
-    assert!(Vocabulary::UNREPORTED.reads(text) && text.contains("10.77.0.14:8020"), "{text}");
+    assert!(Vocabulary::PREVIOUS.reads(text) && text.contains("10.77.0.14:8020"), "{text}");
 }
 
 /// Only the server that sends a replica reports the transfer's progress, and the shell gives up on a merge

@@ -164,16 +164,9 @@ fn a_revoked_slave_is_reported_and_fetch_drops_it_once_its_directory_is_gone() {
 }
 
 #[test]
-fn the_value_limit_is_never_lowered_and_not_raised_while_a_servers_release_is_unknown() {
+fn the_value_limit_is_never_lowered() {
     let mut stage = Stage::three();
-    let base = stage.inventory.clone();
-    // Like servers of the first release, these servers do not report their program version.
-    stage.inventory = with_parameters(&base, &[("value_max_bytes", 2 << 20)]);
-    assert!(
-        deploy_refusal(&stage).contains("cannot be raised while c0-0 is down or runs an earlier release")
-    );
     // An `undo` or an editor can lower the value without passing the check of `modify`.
-    stage.inventory = base;
     let parameters = &mut stage.inventory.clusters.get_mut(&c0()).unwrap().parameters;
     parameters.insert("value_max_bytes".into(), Setting::Number(4096));
     assert!(deploy_refusal(&stage).contains("cannot be lowered from 1MiB"));

@@ -1,15 +1,13 @@
-//! Tests this release's shell on a cluster that runs the first release. The nodes can read every file that
-//! the shell writes, and the shell warns before an irreversible change.
+//! Tests this release's shell on a cluster that runs the first release. It writes no file that
+//! the nodes cannot read, and warns before an irreversible change.
 
-use dkc_cluster::config::{NodeConfig, Vocabulary, layout};
+use dkc_cluster::config::{Vocabulary, layout};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState};
-use dkc_inventory::planning::{
-    DriftCause, DriftRequest, HostAction, Plan, UpgradeRequest, UpgradeTarget, deploy, drift, upgrade,
-};
-use dkc_inventory::{config_drift, edit, render};
+use dkc_inventory::planning::{HostAction, UpgradeRequest, UpgradeTarget, deploy, upgrade};
+use dkc_inventory::render;
 
-use crate::lab::{authorities, deploy_request, facts_mut, operation, with_parameters};
+use crate::lab::{deploy_request, facts_mut, operation, with_parameters};
 use crate::plans::deployed;
 
 /// The configuration that the first release wrote for slave 0 of these three servers. It includes a parameter
@@ -80,70 +78,13 @@ fn of_the_first_release() -> (Inventory, ObservedState) {
     (inventory, observed)
 }
 
-fn config_only(inventory: &Inventory, observed: &ObservedState) -> Plan {
-    deploy(inventory, observed, &changed!(deploy_request(), config_only: true)).unwrap()
-}
-
-/// Returns the configurations that a plan writes.
-fn written(plan: &Plan) -> Vec<(&NodeName, &str)> {
-    let written = plan.steps.iter().filter_map(|step| match step.action.on_host()? {
-        HostAction::WriteFile { path, text, .. } if path.ends_with(layout::CONFIG) => {
-            Some((step.node.as_ref()?, text.as_str()))
-        }
-        _ => None,
-    });
-    written.collect()
-}
-
 #[test]
-fn older_programs_get_no_configuration_that_they_cannot_read() {
+fn older_programs_get_no_configuration_until_they_are_upgraded() {
     let (inventory, observed) = of_the_first_release();
-    assert!(config_only(&inventory, &observed).is_empty());
-    let request = DriftRequest {
-        nodes: inventory.node_names(),
-        hosts: Vec::new(),
-        program: deploy_request().program,
-        authorities: authorities(),
-    };
-    for found in drift(&inventory, &observed, &request) {
-        assert_eq!(
-            (found.file.as_str(), found.cause),
-            (layout::PROGRAM_LINK, DriftCause::Differs),
-            "{found:?}"
-        );
-        assert_eq!(found.advice, "upgrade -n c0");
-    }
-
-    let inventory = with_parameters(&inventory, &[("heartbeat_ms", 60), ("memory_bytes", 1 << 30)]);
-    let plan = config_only(&inventory, &observed);
-    assert_eq!(written(&plan).len(), 4);
-    for (node, text) in written(&plan) {
-        assert!(Vocabulary::UNREPORTED.reads(text) && text.contains("heartbeat_ms: 60"), "{text}");
-        assert_eq!(text.contains("cache_bytes: 33554432"), !node.is_server(), "what was set there stays");
-        NodeConfig::parse(text, "").unwrap();
-    }
-}
-
-#[test]
-fn a_changed_default_is_no_drift_until_it_is_set_or_the_program_is_replaced() {
-    let (inventory, mut observed) = deployed();
-    let nodes = inventory.node_names();
-    for node in &nodes {
-        let mut config = render::node_config(&inventory, node).unwrap();
-        config.parameters.script_timeout_ms = 2_000;
-        let text = render::config_text_for(&config, Vocabulary::PREVIOUS, None).unwrap();
-        let view = view(&inventory, &mut observed, node);
-        view.files.insert(layout::CONFIG.into(), render::digest(&text));
-        (view.config_text, view.program, view.reads) =
-            (Some(text), Some(OLD.into()), Some(Vocabulary::PREVIOUS));
-    }
-    assert_eq!(config_drift::rows(&inventory, &observed, &nodes), []);
-    assert!(config_only(&inventory, &observed).is_empty());
-    let chosen = with_parameters(&inventory, &[("script_timeout_ms", 10_000)]);
-    for plan in [config_only(&chosen, &observed), deploy(&inventory, &observed, &deploy_request()).unwrap()] {
-        let is_raised = |(_, text): &&(&NodeName, &str)| text.contains("script_timeout_ms: 10000");
-        assert_eq!(written(&plan).iter().filter(is_raised).count(), 4);
-    }
+    let inventory = with_parameters(&inventory, &[("heartbeat_ms", 60)]);
+    let refusal = deploy(&inventory, &observed, &changed!(deploy_request(), config_only: true)).unwrap_err();
+    assert!(refusal.to_string().contains("does not support a configuration from this release"), "{refusal}");
+    assert!(refusal.problem("deploy").advice.contains(&"upgrade -n c0".to_owned()));
 }
 
 #[test]
@@ -161,26 +102,9 @@ fn node_files_are_readable_by_the_previous_release_and_omit_optional_defaults() 
 }
 
 #[test]
-fn a_deploy_does_not_rewrite_a_file_that_spells_out_default_parameters() {
-    let (mut inventory, mut observed) = deployed();
-    let node = inventory.slave_node(dkc_base::ids::SlaveId(0)).unwrap();
-    let config = render::node_config(&inventory, &node).unwrap();
-    let minimal = render::config_text(&config);
-    let body = dkc_inventory::document::Document::from(serde_yaml::to_value(&config).unwrap()).file_text();
-    let full = format!("{}\n{body}", minimal.lines().next().unwrap());
-    assert_ne!(full, minimal);
-    let digest = render::digest(&full);
-    inventory.slaves.values_mut().for_each(|slave| slave.deployed = Some(digest.clone()));
-    let view = view(&inventory, &mut observed, &node);
-    view.files.insert(layout::CONFIG.into(), digest);
-    view.config_text = Some(full);
-    assert!(config_only(&inventory, &observed).is_empty() && !inventory.undeployed().contains(&node));
-    assert!(!edit::record_deployed(&inventory, &[node]).is_changed);
-}
-
-#[test]
 fn a_deploy_replaces_the_program_before_it_writes_newer_configuration() {
     let (inventory, observed) = of_the_first_release();
+    let inventory = with_parameters(&inventory, &[("heartbeat_ms", 60)]);
     let plan = deploy(&inventory, &observed, &deploy_request()).unwrap();
     for node in inventory.node_names() {
         let steps = plan.steps.iter().filter(|step| step.node.as_ref() == Some(&node));

@@ -97,9 +97,6 @@ fn an_unsafe_move_is_refused_with_its_reason() {
     check("it has keys", |_, survey| survey.is_target_filled = true);
     check("11211 uses it", |stage, _| pairs(&mut stage.inventory)[0].namespace = "app-3".parse().unwrap());
     check("a quota of its own", |stage, _| set(&mut stage.inventory, "quotas", "app:1GiB:lru"));
-    check("holds the disk formats", |stage, _| set(&mut stage.inventory, "hold_formats", "0.3.0"));
-    // The formats of 0.4.0 allow a move, so only the next check objects.
-    check("not applied", |stage, _| set(&mut stage.inventory, "hold_formats", "0.4.0"));
     check("not applied", |stage, _| set(&mut stage.inventory, "log_level", "debug"));
     check("MiB free", |_, survey| survey.bytes = 1 << 50);
     check("MiB free", |_, survey| survey.keys = 1 << 45);

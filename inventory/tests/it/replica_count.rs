@@ -1,9 +1,6 @@
 //! Plans that change the number of replicas, and their refusals.
 
-use dkc_cluster::control::RunningProgram;
 use dkc_cluster::meta::{MemberChange, OperationId};
-use dkc_cluster::versions::ProgramVersions;
-use dkc_inventory::observed::HostView;
 use dkc_inventory::planning::{
     self, ApplyRequest, ClusterAction, Danger, Lock, Plan, PlanRefusals, RingSubcommand, Step,
 };
@@ -13,17 +10,6 @@ use crate::lab::{self, operation, refused};
 
 /// Plans `apply config` for servers that run this program.
 fn planned(mut stage: Stage, replicas: u32) -> Result<Plan, PlanRefusals> {
-    for host in stage.observed.hosts.values_mut() {
-        let HostView::Facts(facts) = host else { continue };
-        for status in facts.nodes.values_mut().filter_map(|view| view.status.as_mut()) {
-            status.program =
-                Some(RunningProgram { digest: None, versions: ProgramVersions::own("0.3.0"), disk: None });
-        }
-    }
-    planned_as_observed(stage, replicas)
-}
-
-fn planned_as_observed(mut stage: Stage, replicas: u32) -> Result<Plan, PlanRefusals> {
     stage.inventory.clusters.values_mut().for_each(|cluster| cluster.replicas = replicas);
     let request = ApplyRequest {
         operation: operation("apply config -c c0"),
@@ -52,10 +38,8 @@ fn only_a_plan_that_removes_replicas_needs_the_confirmation_word() {
 }
 
 #[test]
-fn a_server_that_is_down_or_old_or_another_operation_prevents_the_change() {
+fn a_server_that_is_down_or_another_operation_prevents_the_change() {
     assert!(refused(planned(Stage::three().with_server_down(2), 1)).contains("while No.2 accepts no writes"));
-    let old = refused(planned_as_observed(Stage::three(), 1));
-    assert!(old.contains("runs a release that cannot change the number of replicas"), "{old}");
     let mut stage = Stage::three();
     stage.begin("bob@admin2", "grow c0 by 10.77.0.14:8020");
     assert!(refused(planned(stage, 1)).contains("bob@admin2 is running"));

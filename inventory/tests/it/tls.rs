@@ -135,7 +135,7 @@ fn programs_that_would_not_find_their_new_key_get_no_certificate() {
         .for_each(|view| view.reads = Some(Vocabulary::UNREPORTED));
     for ca in [false, true] {
         let refusal = planning::rotate(&inventory, &observed, &rotate_request(ca)).unwrap_err();
-        let text = "a key stored in the certificate file";
+        let text = "certificates from this release";
         assert_eq!(
             refusal.to_string(),
             format!("10.77.0.13: the program of server 2 of c0 does not support {text}")

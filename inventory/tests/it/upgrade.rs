@@ -6,7 +6,7 @@ use dkc_cluster::control::RunningProgram;
 use dkc_cluster::lineage::BadLineage;
 use dkc_cluster::meta::BadBytes;
 use dkc_cluster::versions::{DiskFormats, ProgramVersions, VersionRange};
-use dkc_cluster::wire::WIRE_VERSION;
+use dkc_cluster::wire::{WIRE_VERSION, WIRE_VERSION_OLDEST};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState, RunState};
 use dkc_inventory::planning::{
@@ -419,7 +419,7 @@ fn incompatible_protocol_or_format_versions_are_refused_before_any_change() {
         }),
         &observed,
         &format!(
-            "would be unable to communicate: 0.2.0 speaks wire version {} to {}, and 0.1.0 speaks 1 to {WIRE_VERSION}",
+            "would be unable to communicate: 0.2.0 speaks wire version {} to {}, and 0.1.0 speaks {WIRE_VERSION_OLDEST} to {WIRE_VERSION}",
             WIRE_VERSION + 1,
             WIRE_VERSION + 2
         ),
@@ -678,28 +678,4 @@ fn a_rollback_ends_the_hold_of_a_group_only_for_its_own_cluster() {
         let holds = clusters.map(|it| edited.inventory.overrides_of(it).remove("hold_formats"));
         assert_eq!(holds.collect::<Vec<_>>(), [None, Some(hold)]);
     }
-}
-
-#[test]
-fn only_a_rollback_to_0_3_0_removes_the_limit_of_memcached() {
-    const LIMIT: &str = "memcached_value_max_bytes";
-    let (mut inventory, observed) = running();
-    let plan = planned(&inventory, &observed, new_program()).unwrap();
-    let mut observed = after(&inventory, &observed, &plan, plan.steps.len());
-    for cluster in inventory.clusters.values_mut() {
-        cluster.parameters.insert(LIMIT.to_owned(), dkc_cluster::config::Setting::Number(2048));
-    }
-    let keeps_limit = |observed: &ObservedState| {
-        let rollback = request(UpgradeTarget::Before);
-        let (_, edited) =
-            planning::upgrade_with_parameters(&inventory, observed, &rollback, planning::Holding::Never)
-                .unwrap();
-        edited.inventory.clusters.values().any(|cluster| cluster.parameters.contains_key(LIMIT))
-    };
-    assert!(keeps_limit(&observed));
-    for host in observed.hosts.values_mut() {
-        let dkc_inventory::observed::HostView::Facts(facts) = host else { panic!("silent") };
-        facts.program_versions.insert(PROGRAM.to_owned(), previous_versions());
-    }
-    assert!(!keeps_limit(&observed));
 }

@@ -3,7 +3,7 @@
 use dkc_base::ids::{ClusterName, NodeId};
 use dkc_cluster::control::RunningProgram;
 use dkc_cluster::meta::{MemberChange, OperationId};
-use dkc_cluster::versions::{ProgramVersions, VersionRange};
+use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::edit::{self, Fetch};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{Author, HostView};
@@ -126,14 +126,6 @@ fn an_edited_zone_is_reported_until_a_plan_sets_it_in_the_ring() {
         ring_steps(&plan),
         ["set the zones of c0", "move No.2 from no zone to zone b", "merge", "end"]
     );
-    assert!(!plan.text().contains("0.2.0"), "a cluster that was never upgraded has no rollback");
-    let mut upgraded = edited();
-    for host in upgraded.observed.hosts.values_mut() {
-        let HostView::Facts(facts) = host else { continue };
-        facts.nodes.values_mut().for_each(|view| view.program_before = Some("earlier".into()));
-    }
-    let text = planned(upgraded).unwrap().text();
-    assert!(text.contains("cannot be rolled back to 0.2.0"), "{text}");
 
     let mut applied = edited();
     [zone_command("b"), MemberChange::CompleteMerge].into_iter().for_each(|change| applied.change(change));
@@ -144,13 +136,9 @@ fn an_edited_zone_is_reported_until_a_plan_sets_it_in_the_ring() {
 }
 
 #[test]
-fn a_server_that_is_down_or_old_or_another_change_prevents_a_change_of_zones() {
+fn a_server_that_is_down_or_another_change_prevents_a_change_of_zones() {
     let down = refused(planned(edited().with_server_down(1)));
     assert!(down.contains("the zones of c0 cannot change while No.1 accepts no writes"), "{down}");
-    let old = ProgramVersions { wire: VersionRange::new(1, 15), ..ProgramVersions::own("0.2.0") };
-    let refusal = planned_for(edited(), &old).unwrap_err().reasons.remove(0);
-    assert_eq!(refusal.to_string(), "c0-0 runs a release that cannot change zones");
-    assert_eq!(refusal.advice(), ["upgrade -n c0", "or keep the zone: modify host --reset zone 10.77.0.13"]);
     let mut stage = edited();
     stage.begin("bob@admin2", "grow c0 by 10.77.0.14:8020");
     assert!(refused(planned(stage)).contains("bob@admin2 is running"));

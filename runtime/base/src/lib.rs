@@ -14,7 +14,7 @@
 //!
 //! untrusted bytes ── text ──▶ a message that is safe for a terminal
 //!
-//! simulation ── mutant::set_active ──▶ thread-local switch ◀── mutant::is_active ── product code
+//! simulation ── Mutant::set_active ──▶ thread-local switch ◀── Mutant::is_active ── product code
 //! ```
 //!
 //! # Invariants
@@ -24,8 +24,8 @@
 //!   these types is therefore well formed.
 //! - Sizes and times with units are for input and display only. Messages, JSON and the files that dkc writes
 //!   hold plain numbers, which earlier releases can read.
-//! - Without the `mutants` feature, [`mutant::is_active`] is a constant `false`. Deployed builds contain none
-//!   of the injected bugs.
+//! - Without the `mutants` feature, [`mutant::Mutant::is_active`] is a constant `false`. Deployed builds
+//!   contain none of the injected bugs.
 //!
 //! # Where to start reading
 //!

@@ -1,11 +1,23 @@
 //! Lists known bugs that a simulation can switch on, one at a time, to show that its checkers detect them.
-//! Without the `mutants` feature, [`is_active`] is a constant `false` and the compiler removes the bugs.
+//! Without the `mutants` feature, [`Mutant::is_active`] is a constant `false` and the compiler removes the
+//! bugs.
 
-/// A bug that dkc or another system once had. Each variant describes the faulty behaviour.
-///
-/// Programs for release 0.2.0 may match this enum exhaustively, so add new mutants to [`AnyMutant`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mutant {
+macro_rules! mutants {
+    ($($(#[$description:meta])* $name:ident,)*) => {
+        /// A bug that dkc or another system once had. Each variant describes the faulty behaviour.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Mutant {
+            $($(#[$description])* $name,)*
+        }
+
+        impl Mutant {
+            /// All mutants, for simulations that activate each of them in turn.
+            pub const ALL: &[Mutant] = &[$(Mutant::$name),*];
+        }
+    };
+}
+
+mutants! {
     /// An append is acknowledged before it is on disk.
     AckBeforeFsync,
     /// A vote is granted but never written to disk.
@@ -128,92 +140,6 @@ pub enum Mutant {
     TwoPrimaries,
     /// A standby serves reads while it is between two markers.
     StandbyReadsWhileApplying,
-}
-
-impl Mutant {
-    /// The mutants of release 0.2.0, for simulations that activate each of them in turn.
-    pub const ALL: [Mutant; 60] = [
-        Mutant::AckBeforeFsync,
-        Mutant::VoteNotPersisted,
-        Mutant::AppliedOutsideBatch,
-        Mutant::PurgeBeyondPersisted,
-        Mutant::ExpiryByLocalClock,
-        Mutant::RetryWithNewSequence,
-        Mutant::UnknownReportedAsFailed,
-        Mutant::ReadWithoutLease,
-        Mutant::LeaderRestore,
-        Mutant::RemoveBeforeCatchUp,
-        Mutant::SnapshotWithoutSessions,
-        Mutant::CasVersionIgnored,
-        Mutant::RemovedNodeAdmitted,
-        Mutant::NodeIdReused,
-        Mutant::EpochUnchecked,
-        Mutant::DropWithoutVoteFloor,
-        Mutant::FrozenNotRead,
-        Mutant::TombstoneLostAtFreezing,
-        Mutant::InstallUnderOldIncarnation,
-        Mutant::PositionNewerThanRows,
-        Mutant::LiveIncarnationsEnded,
-        Mutant::CachedRowOutlivesCommit,
-        Mutant::ChildWithoutSessions,
-        Mutant::ParentStillAnswers,
-        Mutant::ChildVersionRestarts,
-        Mutant::ChildAlone,
-        Mutant::BirthNotNamed,
-        Mutant::ReadWhileSplitting,
-        Mutant::ChildBornTwice,
-        Mutant::SplitDuringMove,
-        Mutant::ChildRowsNotKept,
-        Mutant::ShorterLogAdmitted,
-        Mutant::TakesPartUntold,
-        Mutant::OthersForgotten,
-        Mutant::LogEndToldUnsynced,
-        Mutant::OneClockDecides,
-        Mutant::TimeOfCandidate,
-        Mutant::TokensByOneClock,
-        Mutant::LeaseThroughStandstill,
-        Mutant::PromiseForgotten,
-        Mutant::LeaseWithoutVote,
-        Mutant::LeaseHeldThroughTransfer,
-        Mutant::PurgeBehindSnapshot,
-        Mutant::ValuesMovedOutOfTurn,
-        Mutant::EffectsAtAnyIndex,
-        Mutant::RehearsalSkipsWrites,
-        Mutant::SkippedSplitIgnored,
-        Mutant::HibernatesInTransfer,
-        Mutant::RingMapWaitsForDrops,
-        Mutant::RemovedLeaderLingers,
-        Mutant::DesertedLeaderStays,
-        Mutant::RestartWakesNoGroup,
-        Mutant::RetryWithoutSession,
-        Mutant::RunReordered,
-        Mutant::RunRepeated,
-        Mutant::FeedSkipsEntry,
-        Mutant::FeedReordered,
-        Mutant::MarkerTooEarly,
-        Mutant::TwoPrimaries,
-        Mutant::StandbyReadsWhileApplying,
-    ];
-}
-
-macro_rules! newer_mutants {
-    ($($(#[$description:meta])* $name:ident,)*) => {
-        /// A mutant of any release. Each variant after the first describes a faulty behaviour.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub enum AnyMutant {
-            /// A mutant of release 0.2.0.
-            Released(Mutant),
-            $($(#[$description])* $name,)*
-        }
-
-        impl AnyMutant {
-            /// The mutants since release 0.2.0.
-            pub const NEWER: &[AnyMutant] = &[$(AnyMutant::$name),*];
-        }
-    };
-}
-
-newer_mutants! {
     /// A prefetch caches the value of a row that was written while the prefetch ran.
     StalePrefetchCached,
     /// A leader that reuses its evaluation of a batch does not store the replies in the sessions.
@@ -270,58 +196,27 @@ newer_mutants! {
     WitnessesNotAwaited,
 }
 
-impl AnyMutant {
+#[cfg(feature = "mutants")]
+thread_local! {
+    static ACTIVE: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
+}
+
+impl Mutant {
+    /// Activates a mutant for all code that this thread runs from now on. `None` deactivates it.
+    #[cfg(feature = "mutants")]
+    pub fn set_active(mutant: Option<Mutant>) {
+        ACTIVE.set(mutant);
+    }
+
+    /// Returns whether the mutant is active in this thread.
+    #[cfg(feature = "mutants")]
+    pub fn is_active(self) -> bool {
+        ACTIVE.get() == Some(self)
+    }
+
     /// Returns whether the mutant is active, which is never the case in this build.
     #[cfg(not(feature = "mutants"))]
     pub const fn is_active(self) -> bool {
         false
     }
-}
-
-impl From<Mutant> for AnyMutant {
-    fn from(mutant: Mutant) -> AnyMutant {
-        AnyMutant::Released(mutant)
-    }
-}
-
-#[cfg(feature = "mutants")]
-mod active {
-    use std::cell::Cell;
-
-    use super::{AnyMutant, Mutant};
-
-    thread_local! {
-        static ACTIVE: Cell<Option<AnyMutant>> = const { Cell::new(None) };
-    }
-
-    impl AnyMutant {
-        /// Like [`set_active`], for a mutant of any release. Both set the same switch.
-        pub fn set_active(mutant: Option<AnyMutant>) {
-            ACTIVE.set(mutant);
-        }
-
-        /// Returns whether the mutant is active in this thread.
-        pub fn is_active(self) -> bool {
-            ACTIVE.get() == Some(self)
-        }
-    }
-
-    /// Activates a mutant for all code that this thread runs from now on. `None` deactivates it.
-    pub fn set_active(mutant: Option<Mutant>) {
-        AnyMutant::set_active(mutant.map(AnyMutant::Released));
-    }
-
-    /// Returns whether the mutant is active in this thread.
-    pub fn is_active(mutant: Mutant) -> bool {
-        AnyMutant::Released(mutant).is_active()
-    }
-}
-
-#[cfg(feature = "mutants")]
-pub use active::{is_active, set_active};
-
-/// Returns whether the mutant is active, which is never the case in this build.
-#[cfg(not(feature = "mutants"))]
-pub const fn is_active(_: Mutant) -> bool {
-    false
 }

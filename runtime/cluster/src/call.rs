@@ -1,7 +1,7 @@
 //! Defines the *calls* of the control socket, which are typed requests with typed replies.
 //!
-//! [`ControlRequest`](crate::control::ControlRequest) is released and cannot grow, so every new request is a
-//! [`Call`], and every new fact about a node is a field of [`Figures`]. Each message is one line of JSON:
+//! Every new request is a [`Call`], and every new fact about a node is a field of [`Figures`]. Each message
+//! is one line of JSON:
 //!
 //! ```text
 //! {"call":"first_start"}

@@ -85,8 +85,8 @@ capabilities! {
 }
 
 impl Capability {
-    /// The capability that every server has. A leader's first entry starts it, so the earlier ones matter only
-    /// for the replay of old logs.
+    /// The capability that every server has. A leader's first entry starts it, so the earlier ones matter
+    /// only for the replay of old logs.
     pub const BASELINE: Capability = Capability::ConditionalDeletes;
 }
 
@@ -107,6 +107,7 @@ mod tests {
             (Capability::Swaps, 16, 10, Some("swaps"), None),
             (Capability::Transactions, 19, 11, Some("transactions"), Some(b'x')),
             (Capability::LargeElements, 20, 12, Some("large-elements"), Some(b'l')),
+            (Capability::ConditionalDeletes, 21, 13, Some("conditional-deletes"), Some(b'd')),
         ];
         let row =
             |&it: &Capability| (it, it.wire_version(), it.state_format(), it.catalog_line(), it.marker());

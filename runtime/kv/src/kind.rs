@@ -1,14 +1,12 @@
-//! Defines what a write, a read, an action or a reply means. Match on these views to dispatch a command.
+//! Defines what a write, a read or a reply means. Match on these views to dispatch a command.
 //!
-//! [`Write`](crate::Write), [`Read`](crate::Read), [`Act`](crate::operation::Act) and
-//! [`Reply`](crate::Reply) are released and cannot gain variants, so they also hold some commands that have
-//! no variant of their own. Their method `kind` returns a view in which every such command has one.
+//! Some commands are stored in the form of another one (see `stored_forms`). The method `kind` returns a view
+//! in which each of them has a variant.
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 
 use crate::layout::Moved;
-pub use crate::operation::kind::{ActKind, PackedAct};
 use crate::standby::StandbyWrite;
 use crate::{Effects, Operations};
 

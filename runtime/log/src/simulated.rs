@@ -12,7 +12,7 @@ use dkc_base::ids::GroupId;
 use dkc_cluster::lineage::LogEnd;
 use dkc_platform::simulation::disk::{Disk, GroupImage, Record};
 use dkc_platform::simulation::process::Process;
-use dkc_platform::simulation::{Mutant, is_active, task, world};
+use dkc_platform::simulation::{Mutant, task, world};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -88,7 +88,7 @@ impl SharedLog {
 
     pub fn synced_end(&self) -> LogEnd {
         let disk = self.open.disk.lock();
-        let unsynced = if is_active(Mutant::LogEndToldUnsynced) { disk.log.written.len() as u64 } else { 0 };
+        let unsynced = if Mutant::LogEndToldUnsynced.is_active() { disk.log.written.len() as u64 } else { 0 };
         LogEnd(disk.log.synced_count + unsynced)
     }
 
@@ -161,8 +161,8 @@ impl OpenSimulatedLog {
             return;
         }
         let is_entry = matches!(records.first(), Some(Record::Entry(..)));
-        let is_early = is_entry && is_active(Mutant::AckBeforeFsync);
-        if matches!(records.first(), Some(Record::Vote(_))) && is_active(Mutant::VoteNotPersisted) {
+        let is_early = is_entry && Mutant::AckBeforeFsync.is_active();
+        if matches!(records.first(), Some(Record::Vote(_))) && Mutant::VoteNotPersisted.is_active() {
             return done(Ok(()));
         }
         let mut state = self.state.lock();

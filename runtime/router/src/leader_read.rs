@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 use dkc_base::ids::{GroupId, NodeId};
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Frame, Kind, WIRE_VERSION_WITNESSES, Witnessed};
 use dkc_kv::operation::Act;
 use dkc_kv::{Command, Read};
@@ -87,7 +87,7 @@ struct WitnessedRead<R> {
 
 impl<R: Receive + 'static> Receive for WitnessedRead<R> {
     fn receive(self: Box<Self>, answer: Result<Frame, NetError>) {
-        if answer.is_err() || AnyMutant::WitnessesNotAwaited.is_active() {
+        if answer.is_err() || Mutant::WitnessesNotAwaited.is_active() {
             return self.receiver.receive(answer);
         }
         self.round.clone().after_verdict(move |is_confirmed| {

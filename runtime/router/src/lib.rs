@@ -99,7 +99,7 @@ pub use batch::{AdmitValue, Outcome};
 pub use cached_reads::CachedReads;
 use continuity::ConnectedPeriod;
 use dkc_base::ids::{MemberNo, NodeId, RingVersion, TabletId};
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::config::ServerEntry;
 use dkc_cluster::control::ServerLink;
 use dkc_cluster::ring::{RingMap, slot_of};
@@ -340,7 +340,7 @@ impl Router {
 
     /// Executes one command that has a key.
     pub async fn execute(&self, command: Command) -> Result<Reply, RouteError> {
-        if AnyMutant::TransactionReadInParts.is_active()
+        if Mutant::TransactionReadInParts.is_active()
             && let Command::Read(dkc_kv::Read::Operations(operations)) = &command
             && operations.watched.is_some()
         {

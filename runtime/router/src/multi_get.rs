@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use dkc_base::ids::{Namespace, NodeId};
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::wire::gets::{encode_gets, take_answer};
 use dkc_cluster::wire::{Frame, Kind, UNORDERED_READS_MAX};
@@ -107,7 +107,7 @@ impl MultiGetAnswers {
             let is_small =
                 |found: &Option<RecordRef<'_>>| found.is_none_or(|record| record.value.len() < large_bytes);
             records.push(match take_answer(&mut bodies[*frame as usize]) {
-                None if AnyMutant::FailedGetReadAsAbsent.is_active() => None,
+                None if Mutant::FailedGetReadAsAbsent.is_active() => None,
                 answer => answer.filter(is_small)?,
             });
         }

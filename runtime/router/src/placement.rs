@@ -17,8 +17,8 @@ impl Placement {
         self.0.of_key(key).place.tablet
     }
 
-    /// Returns true if the presumed leader of the key's tablet is connected. It may start a connection to that
-    /// server.
+    /// Returns true if the presumed leader of the key's tablet is connected. It may start a connection to
+    /// that server.
     pub fn takes_runs(&self, key: &Key) -> bool {
         leader_of(&self.0, &self.0.of_key(key)).is_some()
     }

@@ -1,5 +1,6 @@
 //! Builds a server's replies to ring watches, which are the slaves' long polls for a newer ring map. A reply
-//! is the difference from the watcher's map if the server still has that map. Otherwise it is the whole map. Each reply is encoded once and shared by all watchers.
+//! is the difference from the watcher's map if the server still has that map. Otherwise it is the whole map.
+//! Each reply is encoded once and shared by all watchers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use dkc_base::ids::{GroupId, NodeId};
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Frame, Kind};
 use dkc_net::{Client, NetError, NextWrite, Receive};
 use parking_lot::Mutex;
@@ -104,7 +104,7 @@ impl Round {
         let mut tally = self.tally.lock();
         let (agreed, count) = tally.agreed.get_or_insert((self.expected.unwrap_or(term), 0));
         *count += 1;
-        let is_right = term != 0 && (term == *agreed || AnyMutant::WitnessTermIgnored.is_active());
+        let is_right = term != 0 && (term == *agreed || Mutant::WitnessTermIgnored.is_active());
         let (agreed, is_last) = (*agreed, *count == self.witnesses.len());
         drop(tally);
         if !is_right || (self.expected.is_none() && self.started.elapsed() > PATIENCE) {

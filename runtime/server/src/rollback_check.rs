@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::{NodeId, NodeUuid};
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_base::ordering::Gather;
 use dkc_cluster::lineage::{LineageReport, LogEnd, RunMark};
@@ -116,7 +115,7 @@ impl RollbackCheck {
     }
 
     async fn check_and_report(&self) {
-        if !mutant::is_active(Mutant::TakesPartUntold) {
+        if !Mutant::TakesPartUntold.is_active() {
             self.query_all().await;
         }
         self.takes_part.send_replace(true);

@@ -17,7 +17,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dkc_base::ids::TabletId;
-use dkc_base::mutant::{self, Mutant};
+use dkc_base::mutant::Mutant;
 use dkc_kv::OPERATIONS_MAX_BYTES;
 use dkc_kv::change::{ChangeForm, Slots};
 use dkc_platform::blocking::free;
@@ -246,7 +246,7 @@ impl ReplicaFeed {
     /// `None` if they are not known. In that case all recorded changes are dropped, and consumers that are
     /// behind this position get a gap.
     pub fn advance(self: &Arc<Self>, applied: ReplicaPosition, changes: Option<CapturedChanges>) {
-        let is_skipped = mutant::is_active(Mutant::FeedSkipsEntry) && applied.index.is_multiple_of(16);
+        let is_skipped = Mutant::FeedSkipsEntry.is_active() && applied.index.is_multiple_of(16);
         let mut state = self.state.lock();
         state.applied = applied;
         let Some(changes) = changes else { return state.forget_through(applied.index) };

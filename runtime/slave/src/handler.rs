@@ -26,14 +26,13 @@ impl Handler for Slave {
     fn call(&self, call: Call) -> BoxFuture<'_, CallReply> {
         Box::pin(async move {
             match call {
-                Call::Figures => {
-                    let mut figures = Figures::default();
-                    figures.unreadable_host_facts = dkc_platform::host::unreadable();
-                    figures.refusals = self.shared.traffic.refusals.by_reason();
-                    figures.old_password_connections = self.pairs.old_password_use().0;
-                    figures.backup_findings = self.backup_service.findings().await.map(Box::new);
-                    CallReply::Figures(figures)
-                }
+                Call::Figures => CallReply::Figures(Figures {
+                    unreadable_host_facts: dkc_platform::host::unreadable(),
+                    refusals: self.shared.traffic.refusals.by_reason(),
+                    old_password_connections: self.pairs.old_password_use().0,
+                    backup_findings: self.backup_service.findings().await.map(Box::new),
+                    ..Figures::default()
+                }),
                 Call::Crossings => CallReply::Crossings(self.pairs.crossings()),
                 Call::Restart => {
                     self.shared.handover.request();

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use dkc_kv::kind::ActKind;
 use dkc_kv::operation::{Act, CompoundAct, KeyAct, SetAnswer, StringAct};
 use dkc_kv::{Command, Key, Read, StoreMode, Write};
 use dkc_tablet::transactions::spans_slots;
@@ -74,6 +73,7 @@ fn overwrites(act: &Act) -> bool {
         }
         Act::String(StringAct::SetMany { only_if_none, .. }) => !only_if_none,
         Act::Key(KeyAct::Restore { replaces, .. }) => *replaces,
-        _ => matches!(act.kind(), ActKind::Compound(CompoundAct::RestoreExpiringHash { replaces: true, .. })),
+        Act::Compound(act) => matches!(**act, CompoundAct::RestoreExpiringHash { replaces: true, .. }),
+        _ => false,
     }
 }

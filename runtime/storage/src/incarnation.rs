@@ -11,7 +11,6 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::SlotId;
 use dkc_tablet::slot_in;
@@ -88,7 +87,7 @@ impl Incarnations {
 
     /// Protects one part of incarnation `number` from removal by compaction.
     pub fn keep_part(self: &Arc<Self>, number: u64, part: Part) -> Arc<Incarnation> {
-        if !mutant::is_active(Mutant::LiveIncarnationsEnded) {
+        if !Mutant::LiveIncarnationsEnded.is_active() {
             self.inner.lock().kept.entry(number).or_default().push(part.clone());
         }
         Arc::new(Incarnation { number, part, is_forgotten: AtomicBool::new(false), all: self.clone() })

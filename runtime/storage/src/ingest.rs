@@ -14,7 +14,6 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_base::ordering::Order;
 
@@ -105,7 +104,7 @@ impl Storage {
         // because the durable position stays as it was.
         let Ok(started) = beginning.await else { return Ok(()) };
         let Some(mut ingesting) = started? else { return Ok(()) };
-        if is_new && mutant::is_active(Mutant::PurgeBeyondPersisted) {
+        if is_new && Mutant::PurgeBeyondPersisted.is_active() {
             return Ok(());
         }
         let (since, tablets) = (tokio::time::Instant::now(), ingesting.generation.tablets.len());
@@ -160,7 +159,7 @@ impl Storage {
             work(self.free_bytes()?.saturating_sub(self.room_for_ingestion()));
         }
         let Some(generation) = generation else { return Ok(None) };
-        if mutant::is_active(Mutant::AppliedOutsideBatch) {
+        if Mutant::AppliedOutsideBatch.is_active() {
             let mut ingestion = self.shared.engine.begin()?;
             let mut frozen: Vec<_> = generation.tablets.iter().map(|(_, frozen)| frozen).collect();
             frozen.order_by_key(|frozen| frozen.location.number());
@@ -182,7 +181,7 @@ impl Storage {
         for store in stores.values().cloned() {
             let Some((frozen, frozen_bytes)) = store.freeze() else { continue };
             bytes += frozen_bytes;
-            if mutant::is_active(Mutant::PurgeBeyondPersisted) {
+            if Mutant::PurgeBeyondPersisted.is_active() {
                 store.durable(&frozen);
             }
             tablets.push((store, frozen));
@@ -247,10 +246,10 @@ impl IngestionJob {
 
     fn position_of(&self, tablet: usize) -> Vec<IngestedRow> {
         let (store, frozen) = &self.generation.tablets[tablet];
-        if mutant::is_active(Mutant::AppliedOutsideBatch) {
+        if Mutant::AppliedOutsideBatch.is_active() {
             return Vec::new();
         }
-        if mutant::is_active(Mutant::PositionNewerThanRows) {
+        if Mutant::PositionNewerThanRows.is_active() {
             frozen.location.position_rows(&store.position())
         } else {
             frozen.location.position_rows(&frozen.position)
@@ -261,7 +260,7 @@ impl IngestionJob {
     /// From then on the parent does not replay the split, so a restart finds the new tablets only through the
     /// catalog.
     fn catalog_new_tablets(&self) -> Result<(), StorageError> {
-        if mutant::is_active(Mutant::BirthNotNamed) {
+        if Mutant::BirthNotNamed.is_active() {
             return Ok(());
         }
         self.storage.shared.change_catalog(|catalog| {
@@ -290,7 +289,7 @@ impl IngestionJob {
                     }
                 }
             }
-            for new_tablet in self.new_tablets().filter(|_| !mutant::is_active(Mutant::BirthNotNamed)) {
+            for new_tablet in self.new_tablets().filter(|_| !Mutant::BirthNotNamed.is_active()) {
                 catalog
                     .groups
                     .insert(new_tablet.group, new_tablet.catalog_entry(new_tablet.position.commits));

@@ -6,7 +6,6 @@
 //! removes them.
 
 use bytes::Bytes;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 
 use crate::StorageError;
@@ -37,7 +36,7 @@ impl Install {
     /// Starts to install a Raft snapshot from another replica.
     pub fn begin(store: TabletStore) -> Result<Install, StorageError> {
         let old = store.location()?;
-        let location = if mutant::is_active(Mutant::InstallUnderOldIncarnation) {
+        let location = if Mutant::InstallUnderOldIncarnation.is_active() {
             old
         } else {
             RowLocation::unshared(store.shared().new_incarnation()?)

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_base::ids::GroupId;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::SlotId;
 use dkc_tablet::Changes;
@@ -53,7 +52,7 @@ impl PendingTablet {
         {
             let catalog = shared.catalog.lock();
             let is_known = catalog.groups.contains_key(&group) || catalog.vote_floors.contains_key(&group);
-            if (is_known && !mutant::is_active(Mutant::ChildBornTwice))
+            if (is_known && !Mutant::ChildBornTwice.is_active())
                 || !shared.pending_tablets.lock().insert(group)
             {
                 return Ok(None);
@@ -61,7 +60,7 @@ impl PendingTablet {
         }
         let own = shared.new_incarnation()?;
         let data = shared.incarnations.keep_part(parent.slots_number(), Part::Slots(slots));
-        if mutant::is_active(Mutant::ChildRowsNotKept) {
+        if Mutant::ChildRowsNotKept.is_active() {
             shared.incarnations.let_go_of(&data);
         }
         let position = Position { commits: 1, applied: Some(applied), membership: Some(membership) };

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use dkc_base::ids::GroupId;
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::SlotId;
 use dkc_kv::{Capability, Key};
 use dkc_platform::blocking::LongRwLock;
@@ -539,7 +539,7 @@ impl TabletStore {
     pub(super) fn cache_lookup(&self, miss: &CacheMiss, value: Option<&[u8]>) {
         let (state, row) = (self.read(), HashedRow::new(&miss.key[PREFIX_BYTES..]));
         let is_current = state.memtable_drops == miss.memtable_drops && state.memtable.get(row).is_none();
-        if is_current || AnyMutant::StalePrefetchCached.is_active() {
+        if is_current || Mutant::StalePrefetchCached.is_active() {
             state.cache.keep(row, value);
         }
     }

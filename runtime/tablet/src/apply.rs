@@ -6,8 +6,7 @@
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use dkc_base::mutant;
-use dkc_base::mutant::{AnyMutant, Mutant};
+use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::ring::upstream_marks::is_mark;
 use dkc_kv::kind::WriteKind;
@@ -104,7 +103,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     pub fn is_of_this_epoch(&mut self, epoch: u32) -> bool {
         let state = &mut self.tablet.state;
         state.epoch = state.epoch.max(epoch);
-        state.epoch == epoch || mutant::is_active(Mutant::EpochUnchecked)
+        state.epoch == epoch || Mutant::EpochUnchecked.is_active()
     }
 
     fn belongs_to_tablet(&self, write: &Write) -> bool {
@@ -127,7 +126,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         {
             self.answer_bytes += reply.value_bytes();
         }
-        if AnyMutant::MovedCheckedBeforeSession.is_active()
+        if Mutant::MovedCheckedBeforeSession.is_active()
             && item.write.needs_primary()
             && let Some(moved) = self.tablet.moved(item.write.namespace())
         {
@@ -725,7 +724,7 @@ fn unmet_condition_reply(mode: StoreMode, key_row: &KeyRow) -> Option<Reply> {
         }
         (Cas(_) | CasOrStale(_), None) => Some(Reply::NotFound),
         (Cas(version) | AppendIf(version) | PrependIf(version), Some(record))
-            if record.version != version && !mutant::is_active(Mutant::CasVersionIgnored) =>
+            if record.version != version && !Mutant::CasVersionIgnored.is_active() =>
         {
             Some(Reply::Exists)
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_kv::codec::{BadBytes, pack, unpack};
 use dkc_kv::layout::{Link, Moved, NamespaceSettings, Report, Serving, Twins};
 use dkc_kv::operation::transaction::RESTART;
@@ -119,7 +119,7 @@ impl Tablet {
     /// that backups and drivers can read both twins.
     #[inline]
     pub fn refusal_of_read(&self, read: &Read) -> Option<Reply> {
-        let links = self.links.as_ref().filter(|_| !AnyMutant::MovedTwinServesReads.is_active())?;
+        let links = self.links.as_ref().filter(|_| !Mutant::MovedTwinServesReads.is_active())?;
         let namespace = match read {
             Read::Scan { namespace, .. }
             | Read::Count { namespace }

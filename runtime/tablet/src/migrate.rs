@@ -3,8 +3,8 @@
 //! A leader's first entry starts that format, so these rules matter only for the replay of an old log. The
 //! tablet's stored capability says which of them still hold at each entry.
 //!
-//! *Invariant (R1):* a rule never changes. Replaying an entry by other rules could lose an acknowledged write,
-//! for example because a logged `cas` would then fail.
+//! *Invariant (R1):* a rule never changes. Replaying an entry by other rules could lose an acknowledged
+//! write, for example because a logged `cas` would then fail.
 
 use dkc_kv::Capability;
 

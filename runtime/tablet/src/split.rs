@@ -17,7 +17,6 @@ use std::ops::RangeInclusive;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dkc_base::ids::{NodeId, TabletId};
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::{REPLICAS_MAX, SlotId};
 use dkc_kv::Capability;
@@ -137,7 +136,7 @@ impl Tablet {
         let recount = Recount { is_changed: false, ..Recount::begin() };
         changes.insert(RECOUNT_ROW.to_vec(), Some(recount.encode()));
         self.recount = Some(recount);
-        if !mutant::is_active(Mutant::ParentStillAnswers) {
+        if !Mutant::ParentStillAnswers.is_active() {
             self.slots = lower.clone();
         }
         self.since_epoch = since_epoch;
@@ -153,7 +152,7 @@ impl Tablet {
 
     fn rows_of_child(&self, slots: &RangeInclusive<SlotId>, since_epoch: u32) -> Changes {
         let mut rows = Changes::new();
-        let version = if mutant::is_active(Mutant::ChildVersionRestarts) { 0 } else { self.state.version };
+        let version = if Mutant::ChildVersionRestarts.is_active() { 0 } else { self.state.version };
         let state = State { epoch: since_epoch, version, ..self.state };
         rows.insert(STATE_ROW.to_vec(), Some(state.encode()));
         rows.insert(RANGE_ROW.to_vec(), Some(Range { slots: slots.clone(), since_epoch }.encode()));
@@ -176,7 +175,7 @@ impl Tablet {
         if self.sweep_from.is_some() {
             rows.insert(SWEEP_ROW.to_vec(), Some(encode_sweep(&[KIND_DATA])));
         }
-        if !mutant::is_active(Mutant::ChildWithoutSessions) {
+        if !Mutant::ChildWithoutSessions.is_active() {
             self.sessions.copy(&mut rows);
         }
         rows

@@ -65,7 +65,7 @@ struct NamedApp {
     after_help = "EXAMPLES\n  register app shop --on 10.0.0.21 10.0.0.22 --password\n  register app shop --on admin@app3\n  register app pages --on @web --spread --dry-run\n  register app api --on 10.0.0.21 --tls --listen 0.0.0.0:6390"
 )]
 #[command(add = register_syntax())]
-pub(crate) struct RegisterArgs {
+pub struct RegisterArgs {
     #[command(flatten)]
     named: NamedApp,
     /// The application's hosts: HOST, USER@HOST, an alias of ~/.ssh/config, a range such as web[1-3], or
@@ -96,7 +96,7 @@ pub(crate) struct RegisterArgs {
     after_help = "EXAMPLES\n  modify app shop --password --keep-old-password\n  modify app shop --reset old-password\n  modify app shop --password\n  modify app shop --quota 2GiB:lru"
 )]
 #[command(add = modify_syntax())]
-pub(crate) struct ModifyArgs {
+pub struct ModifyArgs {
     #[command(flatten)]
     named: NamedApp,
     /// Make a new password and print it once. Connections with the old password are closed

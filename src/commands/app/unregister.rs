@@ -18,7 +18,7 @@ const VERB: &str = "unregister app";
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  unregister app shop\n  unregister app shop --dry-run")]
 #[command(add = syntax().mark(Mark::YieldsToName).idiom("#remove|deregister|forget app|application NAME", "NAME"))]
-pub(crate) struct Args {
+pub struct Args {
     #[command(flatten)]
     named: NamedApp,
 }

@@ -15,7 +15,7 @@ use crate::words::syntax::{Mark, Syntax};
 /// read. This command deletes no file.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  backup forget --from /mnt/old-disk", add = Syntax::new().mark(Mark::YieldsToCluster))]
-pub(crate) struct Args {
+pub struct Args {
     /// The place: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX
     #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse)]
     from: BackupLocation,

@@ -39,7 +39,7 @@ use dkc_archive::{self as archive, Backup, Pieces, Selection};
     after_help = "EXAMPLES\n  backup test\n  backup test -n c0 --identity key.txt\n  backup test nightly --from /mnt/backups"
 )]
 #[command(add = syntax())]
-pub(crate) struct TestArgs {
+pub struct TestArgs {
     /// The backup's name (default: the cluster's newest backup)
     #[arg(value_name = "BACKUP", value_parser = archive::check_name)]
     backup: Option<String>,

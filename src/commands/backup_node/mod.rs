@@ -56,7 +56,7 @@ const TRIED_HOSTS_MAX: usize = 8;
     after_help = "EXAMPLES\n  backup enable -n c0 --to s3://backups/c0 --on 10.0.0.21\n  backup enable -n c0 --to /mnt/backups --every 6h --keep-daily 14\n  backup enable -n c0 --webhook https://hooks.example.com/T0/B0\n  backup enable -n c0 --on 10.0.0.22"
 )]
 #[command(add = syntax().main("to", Shape::Path).search("webhook slack"))]
-pub(crate) struct EnableArgs {
+pub struct EnableArgs {
     #[command(flatten)]
     of: OptionalCluster,
     /// Where the backups go: s3://BUCKET/PREFIX, ssh://HOST/DIR, or a directory on the node's host
@@ -117,7 +117,7 @@ pub(crate) struct EnableArgs {
 /// The node's certificate is revoked, so its host need not answer. The node's alerts end too.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  backup disable -n c0", add = syntax())]
-pub(crate) struct DisableArgs {
+pub struct DisableArgs {
     #[command(flatten)]
     of: OptionalCluster,
 }
@@ -314,7 +314,6 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
         access: crate::services::backup_node::place::Access {
             is_renewed: args.to.is_some() || args.instance_role.is_some(),
             role_url: args.instance_role.as_ref().map(|url| url.to_string()),
-            ..Default::default()
         },
         inherited: None,
     };

@@ -4,8 +4,6 @@
 //! keys share a companion.
 
 use bytes::Bytes;
-use dkc_cluster::control::DataRequest;
-use dkc_kv::{Command, Reply, Write};
 
 use super::server::Server;
 use super::{reply_integer, resp_args};
@@ -32,14 +30,7 @@ fn companion_key(key: &str, kind: &str) -> Result<Bytes, CommandError> {
 /// Removes a key and its companions in one log entry. Returns false if none of them existed.
 pub async fn remove_key(server: &mut Server, key: &str) -> Result<bool, CommandError> {
     let line = [resp_args(&["DEL"]), with_companions(key)].concat();
-    match server.run(line).await {
-        // Servers of the first release do not support this request, and have no companion keys either.
-        Err(error) if error.code.number == codes::PROGRAM_TOO_OLD.number => {
-            let delete = Command::Write(Write::Delete { key: server.key(key), version: None });
-            Ok(server.request(DataRequest::Command(delete)).await? == Reply::Deleted)
-        }
-        answered => Ok(reply_integer(key, answered?)? > 0),
-    }
+    Ok(reply_integer(key, server.run(line).await?)? > 0)
 }
 
 /// Returns the names of the key and its companions.

@@ -2,19 +2,15 @@
 
 use std::path::PathBuf;
 
-use dkc_base::ids::NodeAddress;
-
 use crate::errors::CommandError;
 use crate::execution::new_hosts::{Destination, Network, key_path, read_hosts_file};
-use crate::words::arguments::Added;
 
 const HEADING: &str = "Options for new hosts";
 /// The name of the argument `--hosts-file`.
 pub const HOSTS_FILE: &str = "hosts_file";
 
-// The login on hosts that are not registered yet.
 #[derive(Debug, Default, clap::Args)]
-pub struct LoginArgs {
+pub struct NewHostArgs {
     /// Login user on new hosts (default: the cluster's user, ssh's user or dkc, whichever works)
     #[arg(short = 'u', long, value_name = "USER", help_heading = HEADING)]
     pub user: Option<String>,
@@ -24,11 +20,6 @@ pub struct LoginArgs {
     /// Ask for the sudo password when a step needs root on a new host
     #[arg(long, help_heading = HEADING)]
     pub sudo_password: bool,
-}
-
-// The options for new hosts that the released `LoginArgs` lacks.
-#[derive(Debug, Default, clap::Args)]
-pub struct SiteArgs {
     /// Private key for the login, as for ssh -i
     #[arg(short = 'i', long, value_name = "FILE", value_parser = key_path, help_heading = HEADING)]
     ssh_key: Option<PathBuf>,
@@ -45,14 +36,6 @@ pub struct SiteArgs {
     /// or auto (the default), which prefers private addresses
     #[arg(long, value_name = "NETWORK", help_heading = HEADING)]
     network: Option<Network>,
-}
-
-#[derive(Debug, Default, clap::Args)]
-pub struct NewHostArgs {
-    #[command(flatten)]
-    pub login: LoginArgs,
-    #[command(flatten)]
-    site: SiteArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -75,32 +58,22 @@ impl HostsFileArgs {
 
 impl NewHostArgs {
     pub fn network(&self) -> Network {
-        self.site.network.unwrap_or_default()
+        self.network.unwrap_or_default()
     }
 
     /// Fills in the settings that a host does not have of its own. `index` is its place among the hosts.
     pub fn applied_to(&self, mut host: Destination, index: usize) -> Destination {
-        let (NewHostArgs { login, site }, own) = (self, &mut host.settings);
-        own.user = own.user.take().or(login.user.clone());
-        own.ssh_key = own.ssh_key.take().or(site.ssh_key.clone());
-        own.ssh_port = own.ssh_port.or(site.ssh_port);
-        own.zone = own.zone.take().or(site.zone.iter().cycle().nth(index).cloned());
-        own.data_dir = own.data_dir.take().or(site.data_dir.clone());
-        (own.accept_new, own.sudo_password) = (login.accept_new, login.sudo_password);
+        let own = &mut host.settings;
+        own.user = own.user.take().or(self.user.clone());
+        own.ssh_key = own.ssh_key.take().or(self.ssh_key.clone());
+        own.ssh_port = own.ssh_port.or(self.ssh_port);
+        own.zone = own.zone.take().or(self.zone.iter().cycle().nth(index).cloned());
+        own.data_dir = own.data_dir.take().or(self.data_dir.clone());
+        (own.accept_new, own.sudo_password) = (self.accept_new, self.sudo_password);
         host
     }
 
     pub fn applied_to_all(&self, hosts: Vec<Destination>) -> Vec<Destination> {
         hosts.into_iter().enumerate().map(|(index, host)| self.applied_to(host, index)).collect()
     }
-}
-
-/// Parses a server for a released field, which has no place for its login. [`typed_servers`] has the rest.
-pub fn server_address(word: &str) -> Result<NodeAddress, String> {
-    word.parse().map(|host: Destination| host.server())
-}
-
-/// Returns the values of an argument that [`server_address`] has parsed.
-pub fn typed_servers(added: &Added, argument: &str) -> Result<Vec<Destination>, CommandError> {
-    added.words(argument).iter().map(|word| word.parse().map_err(CommandError::usage)).collect()
 }

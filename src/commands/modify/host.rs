@@ -9,10 +9,8 @@ use super::field_change;
 use crate::errors::CommandError;
 use crate::execution::new_hosts::key_path;
 use crate::execution::session::Session;
-use crate::words::arguments::Added;
 
 #[derive(Debug, clap::Args)]
-#[command(args = Added::arguments::<SshArgs>())]
 pub struct Args {
     /// Hosts to change
     #[arg(required = true, value_name = "HOST", add = crate::words::complete::hosts())]
@@ -50,6 +48,12 @@ pub struct Args {
     /// Reset a field to its default; repeatable
     #[arg(long, value_name = "FIELD")]
     pub reset: Vec<Field>,
+    /// Where SSH connects, if the host's peers use another address
+    #[arg(long, value_name = "ADDRESS")]
+    pub ssh_address: Option<HostAddress>,
+    /// Private key for the login, as for ssh -i
+    #[arg(short = 'i', long, value_name = "FILE", value_parser = key_path)]
+    pub ssh_key: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -62,18 +66,8 @@ pub enum Field {
     Zone,
 }
 
-#[derive(Debug, clap::Args)]
-pub struct SshArgs {
-    /// Where SSH connects, if the host's peers use another address
-    #[arg(long, value_name = "ADDRESS")]
-    ssh_address: Option<HostAddress>,
-    /// Private key for the login, as for ssh -i
-    #[arg(short = 'i', long, value_name = "FILE", value_parser = key_path)]
-    ssh_key: Option<PathBuf>,
-}
-
-pub fn run(session: &mut Session, args: Args, ssh: SshArgs) -> Result<(), CommandError> {
-    if ssh.ssh_address.is_some() && args.hosts.len() > 1 {
+pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    if args.ssh_address.is_some() && args.hosts.len() > 1 {
         return Err(CommandError::usage("--ssh-address is for one host").next("modify each host separately"));
     }
     let saved = session.store.host_details()?;
@@ -103,8 +97,8 @@ pub fn run(session: &mut Session, args: Args, ssh: SshArgs) -> Result<(), Comman
             let Some(host) = named.inventory.hosts.get_mut(address) else { continue };
             let before = saved.get(old).cloned().unwrap_or_default().valid_for(host);
             let mut details = before.clone();
-            details.identity_file = ssh.ssh_key.clone().or(details.identity_file);
-            if let Some(ssh_address) = &ssh.ssh_address {
+            details.identity_file = args.ssh_key.clone().or(details.identity_file);
+            if let Some(ssh_address) = &args.ssh_address {
                 // An earlier public address may lead to another host now, so it must not stay as the name.
                 host.ssh_alias.take_if(|name| name.ip().is_some());
                 details.ssh_address = Some(ssh_address.clone()).filter(|item| item != address);

@@ -11,7 +11,7 @@ use dkc_inventory::edit::Change;
 
 use crate::errors::CommandError;
 use crate::execution::session::Session;
-use crate::words::arguments::Added;
+use crate::words::behaviour::{Behaviour, DryRun, Local, Remote};
 use crate::words::shared_forms;
 use crate::words::syntax::{Mark, Shape, Syntax};
 use crate::words::target::Kind;
@@ -43,6 +43,8 @@ pub enum Args {
     /// Change the parameters of a configuration group, or of one cluster
     #[command(add = config_syntax())]
     Config(config::Args),
+    App(super::app::ModifyArgs),
+    Namespace(super::namespace::Args),
 }
 
 fn host_syntax() -> Syntax {
@@ -121,13 +123,21 @@ fn syntax() -> Syntax {
         )
 }
 
-pub async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
+impl Args {
+    pub(crate) fn behaviour(&self) -> Behaviour {
+        if matches!(self, Args::App(_) | Args::Namespace(_)) { Remote(DryRun) } else { Local(DryRun) }
+    }
+}
+
+pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
-        Args::Host(args) => host::run(session, args, added.get()?),
+        Args::Host(args) => host::run(session, args),
         Args::Cluster(args) => cluster::run(session, args),
         Args::Slave(args) => slave::run(session, args),
         Args::Pair(args) => pair::run(session, args),
         Args::Config(args) => config::run(session, args),
+        Args::App(args) => Box::pin(super::app::modify(session, args)).await,
+        Args::Namespace(args) => Box::pin(super::namespace::run(session, args)).await,
     }
 }
 

@@ -38,7 +38,7 @@ use crate::words::arguments::OptionalCluster;
     after_help = "EXAMPLES\n  modify namespace shop --spread --dry-run\n  modify namespace shop --spread\n  modify namespace '{default}' --spread --as main\n  modify namespace shop --abort\n  modify namespace shop --one-slot"
 )]
 #[command(add = app::syntax().told_by("spread one-slot abort").search("layout outgrow convert"))]
-pub(crate) struct Args {
+pub struct Args {
     /// The namespace, with or without its braces
     #[arg(value_name = "NS")]
     namespace: Namespace,

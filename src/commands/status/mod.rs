@@ -36,7 +36,7 @@ use crate::execution::session::Session;
 use crate::hosts::observe::{DOWN_TIMEOUT, OnView, Scope};
 use crate::services::backup_node::access::NodeAccess;
 use crate::ui::{Format, Listing, numbers};
-use crate::words::arguments::{Added, ClusterNameFilter, Noun, OptionalCluster};
+use crate::words::arguments::{ClusterNameFilter, Noun, OptionalCluster};
 use crate::words::shared_forms;
 use crate::words::syntax::{Context, Mark, Owner, Syntax};
 use crate::words::target::{Resolver, SelectorMatches};
@@ -65,7 +65,6 @@ const LEADERS_SPREAD_MAX: Duration = Duration::from_secs(20);
     after_help = "EXAMPLES\n  status\n  status cluster --short\n  status cluster -n c0 --long\n  status slave --id 0\n  status cluster -n c0 --watch=2s\n  status --short --watch=10s\n  status --short --wait=2m\n  status --since 3h\n  status --drift\n  status cluster -n c0 --drift --exit-code"
 )]
 #[command(add = syntax())]
-#[command(args = Added::arguments::<wait::Args>())]
 pub struct Args {
     /// host, cluster or slave (default: clusters and slaves)
     #[arg(value_name = "NOUN")]
@@ -101,6 +100,12 @@ pub struct Args {
     #[arg(long, value_name = "TIME", value_parser = crate::words::arguments::parse_duration, num_args = 0..=1,
         default_missing_value = "2s", require_equals = true)]
     pub watch: Option<Duration>,
+    /// First wait up to TIME (default: --timeout, or 5m) until all is healthy; exit as with --quiet
+    #[arg(long, value_name = "TIME", value_parser = crate::words::arguments::parse_duration, num_args = 0..=1, require_equals = true,
+        conflicts_with_all = ["drift", "since", "watch"])]
+    pub wait: Option<Option<std::time::Duration>>,
+    #[arg(from_global)]
+    pub timeout: Option<std::time::Duration>,
 }
 
 fn syntax() -> Syntax {
@@ -210,7 +215,7 @@ impl StatusScope {
     }
 }
 
-pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let StatusScope { clusters, slaves, joined, hosts, .. } = requested_scope(&session.inventory()?, &args)?;
     let is_unfiltered = args.selectors.is_empty() && args.of.name.is_none();
     if clusters.is_empty()
@@ -222,8 +227,8 @@ pub(crate) async fn run(session: &mut Session, args: Args, added: &Added) -> Res
         let noun = if is_unfiltered { args.noun.map_or("cluster", Noun::word) } else { "such node" };
         return Err(session.nothing_to_check("status", noun));
     }
-    if let Some(limit) = added.get::<wait::Args>()?.wait {
-        return wait::run(session, args, limit, added).await;
+    if let Some(limit) = args.wait {
+        return wait::run(session, args, limit).await;
     }
     if args.drift {
         return drift::run(session, &args).await;

@@ -5,20 +5,12 @@ use std::time::{Duration, Instant};
 use super::report_once;
 use crate::errors::CommandError;
 use crate::execution::session::Session;
-use crate::words::arguments::{Added, Settings, parse_duration};
+use crate::words::arguments::parse_duration;
 use crate::words::spellings::has;
 use crate::words::syntax::{Context, Outline};
 
 const LIMIT_DEFAULT: Duration = Duration::from_secs(5 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    /// First wait up to TIME (default: --timeout, or 5m) until all is healthy; exit as with --quiet
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, num_args = 0..=1, require_equals = true,
-        conflicts_with_all = ["drift", "since", "watch"])]
-    pub wait: Option<Option<Duration>>,
-}
 
 /// Reads `wait c0 healthy 2m` and `status --wait 2m`.
 pub fn with_time(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
@@ -48,10 +40,9 @@ pub async fn run(
     session: &mut Session,
     mut args: super::Args,
     mut limit: Option<Duration>,
-    added: &Added,
 ) -> Result<(), CommandError> {
     // Other tools call the limit of a wait its timeout. A session's own timeout is meant for hosts.
-    if limit.is_none() && added.get::<Settings>()?.timeout.is_some() {
+    if limit.is_none() && args.timeout.is_some() {
         limit = session.settings.timeout.take();
     }
     let limit = limit.unwrap_or(LIMIT_DEFAULT);

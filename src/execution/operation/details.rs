@@ -34,9 +34,8 @@ pub(crate) async fn details(
         NodeName::Server(..) => None,
     };
     let backup_nodes = Vec::from_iter(nodes.iter().filter(|node| backup_node_id(node).is_some()).cloned());
-    let mut details = Details::default();
-    details.backup_reports =
-        backup_nodes.iter().filter_map(|node| Some((backup_node_id(node)?, None))).gather();
+    let backup_reports = backup_nodes.iter().filter_map(|node| Some((backup_node_id(node)?, None))).gather();
+    let mut details = Details { backup_reports, ..Details::default() };
     let keepers = clusters.iter().flat_map(|name| layout_keepers(inventory, observed, name)).collect();
     let layout_call = Call::Layout(LayoutRequest::LocalStatus);
     let (figures, layouts, reports) = tokio::join!(

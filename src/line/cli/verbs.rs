@@ -1,12 +1,11 @@
 //! Lists every verb in one table. A row has the verb's arguments, the function that runs it, its
-//! [`Behaviour`], and its exit statuses other than 0, 1 and 2. With `+ added`, the function also receives the
-//! [`Added`] arguments.
+//! [`Behaviour`], and its exit statuses other than 0, 1 and 2.
 
+use super::joined;
 use crate::commands::*;
 use crate::errors::CommandError;
 use crate::errors::Exit::{self, *};
 use crate::execution::session::Session;
-use crate::words::arguments::Added;
 use crate::words::behaviour::{Behaviour, DryRun, Effect, Local, Nested, NoDryRun, Paged, Read, Remote};
 
 /// The exit statuses of a verb that edits the inventory.
@@ -18,11 +17,11 @@ const ON_HOSTS: &[Exit] = &[Unknown, NotConfirmed, Unreachable, Interrupted];
 /// The exit statuses of a verb that updates local files from hosts.
 const SYNC: &[Exit] = &[Unknown, Refused, Busy, Unreachable, Pending, Interrupted];
 /// The exit statuses of a verb that carries out a plan.
-pub(super) const PLAN: &[Exit] =
+const PLAN: &[Exit] =
     &[Unknown, Refused, NotConfirmed, Busy, Unreachable, PartlyApplied, OutcomeUnknown, Pending, Interrupted];
 
 macro_rules! verbs {
-    ($($(#[$attribute:meta])* $verb:ident($args:ty) $(+ $added:ident)? => $run:path, $behaviour:expr, $exits:expr;)*) => {
+    ($($(#[$attribute:meta])* $verb:ident($args:ty) => $run:path, $behaviour:expr, $exits:expr;)*) => {
         /// Every verb.
         #[derive(Debug, clap::Subcommand)]
         pub enum Command {
@@ -30,16 +29,15 @@ macro_rules! verbs {
         }
 
         impl Command {
-            pub(super) async fn run(self, session: &mut Session, added: &Added) -> Result<(), CommandError> {
+            pub async fn run(self, session: &mut Session) -> Result<(), CommandError> {
+                session.store.forget_noted_hosts();
+                crate::execution::new_hosts::offer_logins_to_backups(session.store.clone());
                 match self {
-                    $(Command::$verb(args) => {
-                        $(let $added = added;)?
-                        $run(session, args $(, $added)?).await
-                    })*
+                    $(Command::$verb(args) => Box::pin($run(session, args)).await,)*
                 }
             }
 
-            pub(super) fn behaviour(&self) -> Behaviour {
+            fn behaviour(&self) -> Behaviour {
                 match self {
                     $(Command::$verb(args) => {
                         let behaviour_of: fn(&$args) -> Behaviour = $behaviour;
@@ -55,23 +53,23 @@ macro_rules! verbs {
 
 verbs! {
     #[command(subcommand)]
-    Register(register::Args) => register::run, |_| Local(DryRun), EDIT;
+    Register(joined::Register) => joined::register, joined::Register::behaviour, EDIT;
     #[command(subcommand)]
-    Unregister(unregister::Args) + added => unregister::run, |_| Local(DryRun), EDIT;
+    Unregister(unregister::Args) => unregister::run, unregister::Args::behaviour, EDIT;
     #[command(subcommand)]
-    Modify(modify::Args) + added => modify::run, |_| Local(DryRun), EDIT;
+    Modify(modify::Args) => modify::run, modify::Args::behaviour, EDIT;
     #[command(subcommand)]
-    Show(show::Args) + added => show::run, |_| Paged, QUERY;
-    List(list::Args) + added => list::run, |_| Paged, QUERY;
+    Show(show::Args) => show::run, |_| Paged, QUERY;
+    List(list::Args) => list::run, |_| Paged, QUERY;
     History(history::Args) => history::run, |_| Paged, &[Unknown];
     Undo(undo::Args) => undo::run, |_| Local(DryRun), EDIT;
-    Check(check::Args) + added => check::run, check::Args::behaviour, PLAN;
+    Check(check::Args) => check::run, check::Args::behaviour, PLAN;
     #[command(subcommand)]
     Diff(diff::Args) => diff::run, |_| Paged, &[Unknown, Unreachable, Pending, Interrupted];
     Apply(apply::Args) => apply::run, |_| Remote(DryRun), PLAN;
-    Deploy(deploy::Args) + added => deploy::run, |_| Remote(DryRun), PLAN;
+    Deploy(deploy::Args) => deploy::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
-    Launch(launch::Args) + added => launch::run, |_| Remote(DryRun), PLAN;
+    Launch(launch::Args) => launch::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
     Start(start::Args) => start::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
@@ -81,9 +79,9 @@ verbs! {
     #[command(subcommand)]
     Maintenance(maintenance::Args) => maintenance::run, |_| Remote(DryRun), PLAN;
     Upgrade(upgrade::Args) => upgrade::run, |_| Remote(DryRun), PLAN;
-    Grow(grow::Args) + added => grow::run, |_| Remote(DryRun), PLAN;
+    Grow(grow::Args) => grow::run, |_| Remote(DryRun), PLAN;
     Shrink(shrink::Args) => shrink::run, |_| Remote(DryRun), PLAN;
-    Replace(replace::Args) + added => replace::run, |_| Remote(DryRun), PLAN;
+    Replace(replace::Args) => replace::run, |_| Remote(DryRun), PLAN;
     Rescue(rescue::Args) => rescue::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
     Repair(repair::Args) => repair::run, |_| Remote(DryRun), PLAN;
@@ -93,8 +91,8 @@ verbs! {
     #[command(subcommand)]
     Plan(plan::Args) => plan::run, plan::Args::behaviour, PLAN;
     #[command(subcommand)]
-    Destroy(destroy::Args) + added => destroy::run, |_| Remote(DryRun), PLAN;
-    Status(status::Args) + added => status::run, |_| Read(DryRun),
+    Destroy(destroy::Args) => destroy::run, |_| Remote(DryRun), PLAN;
+    Status(status::Args) => status::run, |_| Read(DryRun),
         &[Unknown, Unreachable, Pending, Degraded, NotServing, StatusUnknown, Interrupted];
     Top(top::Args) => top::run, |_| Read(DryRun), &[];
     #[command(visible_alias = "dashboard")]
@@ -105,8 +103,8 @@ verbs! {
     Data(data::Args) => data::run, data::Args::behaviour,
         &[Unknown, Refused, NotConfirmed, Unreachable, OutcomeUnknown, Interrupted];
     #[command(subcommand)]
-    Backup(backup::Args) => backup::run, backup::Args::behaviour, PLAN;
-    Restore(restore::Args) + added => restore::run, |_| Remote(DryRun), PLAN;
+    Backup(joined::Backup) => joined::backup, joined::Backup::behaviour, PLAN;
+    Restore(restore::Args) => restore::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
     Standby(standby::Args) => standby::run, standby::Args::behaviour, PLAN;
     Recover(recover::Args) => recover::run, |_| Remote(DryRun), PLAN;
@@ -134,11 +132,11 @@ verbs! {
     Join(join::Args) => join::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
     Adopt(adopt::Args) => adopt::run, |_| Local(DryRun), &[Unknown, Refused, Busy, Unreachable];
-    Fetch(fetch::Args) + added => fetch::run, |_| Local(DryRun), SYNC;
+    Fetch(fetch::Args) => fetch::run, |_| Local(DryRun), SYNC;
     Resume(resume::Args) => resume::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
     Use(r#use::Args) => r#use::run, |_| Read(DryRun), &[Unknown];
-    Set(set::Args) + added => set::run, |_| Read(DryRun), &[];
+    Set(set::Args) => set::run, |_| Read(DryRun), &[];
     #[command(subcommand)]
     Audit(audit::Args) => audit::run, |_| Paged, &[];
     #[command(subcommand)]
@@ -171,9 +169,22 @@ impl Command {
     }
 }
 
-/// Returns the exit statuses in a verb's row. The program itself has no row, and has all statuses.
-pub(super) fn exit_statuses_of(verb: &str) -> &'static [Exit] {
-    let verb = verb.replace('-', "");
+/// The subcommands whose exit statuses differ from those of their verb.
+const OWN_EXITS: &[(&str, &[Exit])] = &[
+    ("backup test", &[Unknown, Refused, Pending, Interrupted]),
+    ("backup forget", &[Unknown, Refused]),
+    ("register app", PLAN),
+    ("modify app", PLAN),
+    ("unregister app", PLAN),
+    ("modify namespace", PLAN),
+];
+
+/// Returns the exit statuses of a command such as `stop cluster`. The program itself has all statuses.
+pub(super) fn exit_statuses_of(command: &str) -> &'static [Exit] {
+    if let Some((_, exits)) = OWN_EXITS.iter().find(|(name, _)| *name == command) {
+        return exits;
+    }
+    let verb = command.split_once(' ').map_or(command, |(verb, _)| verb).replace('-', "");
     let row = EXITS.iter().find(|(variant, _)| variant.eq_ignore_ascii_case(&verb));
     row.map_or(&Exit::ALL[..], |(_, exits)| *exits)
 }
@@ -247,7 +258,7 @@ mod tests {
         let mut missing = leaves(&cli::line(), "");
         for (list, has_dry_run) in [(SHOW, true), (REFUSE, false), (READ, true)] {
             for words in lines(list) {
-                let parsed = cli::parse_any_line(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
+                let parsed = cli::parse_line(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
                 assert_eq!(parsed.command.has_dry_run(), has_dry_run, "{words:?}");
                 assert!(list != READ || parsed.command.kind() == Effect::Read, "{words:?}");
                 assert!(list != SHOW || parsed.command.kind() != Effect::Read, "{words:?} is not audited");

@@ -14,7 +14,7 @@ use dkc_inventory::remedy::{Advice, Remedy};
 use super::guess::{as_dry_run, is_dangerous, spare_host};
 use super::{Context, Words, join_words, read_suggested_line, tree};
 use crate::errors::{CommandError, codes, remedy};
-use crate::line::cli::parse_any_line;
+use crate::line::cli::parse_line;
 
 /// Like [`complete_advice`], for a redacted line in full form, which may begin with options of the program.
 pub fn complete_advice_for_line(error: CommandError, line: &str, context: &Context) -> CommandError {
@@ -129,5 +129,5 @@ fn apply(remedy: &Remedy, line: &[String], context: &Context) -> Option<String> 
         Remedy::Replace(..) | Remedy::OnSpareHost | Remedy::InBackupLocation => return None,
     }
     changed.extend_from_slice(rest);
-    parse_any_line(&changed).is_ok().then(|| join_words(&changed))
+    parse_line(&changed).is_ok().then(|| join_words(&changed))
 }

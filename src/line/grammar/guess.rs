@@ -6,7 +6,7 @@ use dkc_base::ids::HostAddress;
 use dkc_inventory::model::Inventory;
 
 use super::{Context, Words, join_words, read_suggested_line, tree};
-use crate::line::cli::parse_any_line;
+use crate::line::cli::parse_line;
 use crate::words::spellings::{DANGEROUS_OPTIONS, has};
 use crate::words::syntax::{Mark, Syntax};
 
@@ -59,7 +59,7 @@ pub fn as_dry_run(mut line: Words, context: &Context) -> Option<String> {
     let full = read_suggested_line(&line, context)?;
     if !full.iter().all(|words| tree::only_reads(words)) && !line.iter().any(|word| word == "--dry-run") {
         full.iter()
-            .all(|words| parse_any_line(words).is_ok_and(|item| item.command.has_dry_run()))
+            .all(|words| parse_line(words).is_ok_and(|item| item.command.has_dry_run()))
             .then_some(())?;
         let end = line.iter().position(|word| word == "--").unwrap_or(line.len());
         line.insert(end, "--dry-run".into());

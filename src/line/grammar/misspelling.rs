@@ -11,7 +11,7 @@ use super::tree::{self, message};
 use super::{Context, Words, join_words, read_suggested_line, split};
 use crate::commands::help;
 use crate::errors::{CommandError, codes};
-use crate::line::cli::parse_any_line;
+use crate::line::cli::parse_line;
 use crate::words::spellings::{self, FILLERS, OTHER_TOOLS, QUESTION_WORDS, has};
 use crate::words::syntax::{Mark, Syntax};
 use crate::words::target::Kind;
@@ -36,7 +36,7 @@ fn corrections(line: &[String], at: usize, candidates: &[String], above: &str, c
 }
 
 pub fn no_command(line: &[String]) -> CommandError {
-    let text = match parse_any_line(line) {
+    let text = match parse_line(line) {
         Err(error) if !line.is_empty() && error.kind() != ErrorKind::MissingSubcommand => message(&error),
         _ => "a command is missing".into(),
     };

@@ -41,7 +41,7 @@ pub use self::fill::is_final;
 pub use self::tree::root;
 use crate::commands::help;
 use crate::errors::{CommandError, codes};
-use crate::line::cli::{AnyLine, parse_any_line, with_line_parser};
+use crate::line::cli::{Line, parse_line, with_line_parser};
 use crate::words::spellings::has;
 pub use crate::words::syntax::{Context, Words};
 use crate::words::syntax::{Mark, Outline, Owner};
@@ -64,8 +64,8 @@ impl From<Words> for Reading {
 
 impl Reading {
     /// Returns the typed commands, each with its full form. An error is a request for a help page.
-    pub fn commands(&self) -> impl Iterator<Item = (&Words, Result<AnyLine, clap::Error>)> {
-        self.lines.iter().map(|words| (words, parse_any_line(words)))
+    pub fn commands(&self) -> impl Iterator<Item = (&Words, Result<Line, clap::Error>)> {
+        self.lines.iter().map(|words| (words, parse_line(words)))
     }
 }
 
@@ -151,7 +151,7 @@ pub fn only_reads(words: &[String], context: &Context) -> bool {
 
 /// Returns whether the words are a valid line in full form.
 pub fn is_full_form(words: &[String]) -> bool {
-    parse_any_line(words).is_ok()
+    parse_line(words).is_ok()
 }
 
 /// Reads a line that an error wants to offer. The errors of such a line offer nothing in turn, because that
@@ -170,7 +170,7 @@ fn rewrite(words: &[String], context: &Context) -> Result<Reading, CommandError>
 
 /// Reads a line that is in the words of dkc or Redis.
 fn read_literally(words: &[String], context: &Context) -> Result<Reading, CommandError> {
-    let parsed = parse_any_line(words).map(drop);
+    let parsed = parse_line(words).map(drop);
     let call = (parsed.is_err() || context.is_in_transaction).then(|| redis::Call::parse(words)).flatten();
     let Some(call) = call else { return read_own_command(words, &parsed, context) };
     let owner = call.owner(parsed.is_ok(), context);
@@ -239,7 +239,7 @@ fn full_form_lines(outline: Outline, words: &[String], context: &Context) -> Res
         }
         let filled = fill::fill(outline, context)?;
         let line = filled.to_words();
-        parse_any_line(&line).map_err(|error| mistake::parser_error(&error, &filled, context))?;
+        parse_line(&line).map_err(|error| mistake::parser_error(&error, &filled, context))?;
         reading.lines.push(line);
         reading.notes.extend(filled.notes);
     }

@@ -12,7 +12,7 @@ use clap::Command;
 use super::{Context, Words, join_words, path, split, tree};
 use crate::commands::data;
 use crate::errors::{CommandError, codes};
-use crate::line::cli::parse_any_line;
+use crate::line::cli::parse_line;
 use crate::words::spellings::{self, has};
 use crate::words::syntax::flag::Flag;
 use crate::words::syntax::{Mark, Owner, Syntax, slots};
@@ -154,7 +154,7 @@ impl Call {
         let (sender, _) = tree::marked(Mark::TakesRedisCommand);
         let separator = self.words.iter().any(|word| word.starts_with('-')).then(|| "--".to_owned());
         let line = [split(sender), self.options, separator.into_iter().collect(), self.words].concat();
-        match parse_any_line(&line) {
+        match parse_line(&line) {
             Err(error) if error.use_stderr() => {
                 Err(super::usage_error(&error).next(format!("help {sender}")))
             }

@@ -7,7 +7,7 @@ use clap::Arg;
 
 use super::{Context, Reading, Words, guess, join_words, path, tree};
 use crate::errors::{CommandError, codes};
-use crate::line::cli::{asks_for_strict, parse_any_line};
+use crate::line::cli::{asks_for_strict, parse_line};
 use crate::words::arguments::CONFIG;
 use crate::words::behaviour::Effect;
 use crate::words::spellings::has;
@@ -19,7 +19,7 @@ use crate::words::target::{Entity, Kind};
 pub fn check(reading: Reading, typed: &[String], context: &Context) -> Result<Reading, CommandError> {
     let is_strict = context.is_strict || asks_for_strict(typed);
     let skips_question = |line: &[String]| {
-        let settings = parse_any_line(line).map(|line| line.settings).unwrap_or_default();
+        let settings = parse_line(line).map(|line| line.settings).unwrap_or_default();
         (context.is_script || context.is_confirmed || settings.yes)
             && !settings.dry_run
             && !context.is_dry_run
@@ -27,7 +27,7 @@ pub fn check(reading: Reading, typed: &[String], context: &Context) -> Result<Re
     let has_clusters = !context.inventory.clusters.is_empty();
     let is_checked = |line: &&Words| is_strict || has_clusters && is_disruptive(line) && skips_question(line);
     let is_change = |line: &&Words| {
-        parse_any_line(line).is_ok_and(|line| matches!(line.command.kind(), Effect::Local | Effect::Remote))
+        parse_line(line).is_ok_and(|line| matches!(line.command.kind(), Effect::Local | Effect::Remote))
     };
     let changes = reading.lines.iter().filter(is_checked).filter(is_change);
     let changes: Vec<Outline> = changes.filter_map(|line| path::recognise(line, context)).collect();

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use clap::Command;
 
-use crate::line::cli::parse_any_line;
+use crate::line::cli::parse_line;
 use crate::words::behaviour::Effect;
 use crate::words::spellings::has;
 use crate::words::syntax::{self, Form, Mark, Slots, Syntax};
@@ -15,7 +15,7 @@ pub fn root() -> &'static Command {
 
 /// Returns whether the line is valid and changes nothing.
 pub fn only_reads(words: &[String]) -> bool {
-    parse_any_line(words).is_ok_and(|line| matches!(line.command.kind(), Effect::Read | Effect::Nested))
+    parse_line(words).is_ok_and(|line| matches!(line.command.kind(), Effect::Read | Effect::Nested))
 }
 
 /// Returns every command with its full name.

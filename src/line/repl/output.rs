@@ -52,8 +52,7 @@ impl Output {
         let mut full = grammar::read(&words, &session.context()).into_iter().flatten();
         let result = match self {
             _ if full.any(|item| {
-                crate::line::cli::parse_any_line(&item)
-                    .is_ok_and(|item| item.command.kind() == Effect::Nested)
+                crate::line::cli::parse_line(&item).is_ok_and(|item| item.command.kind() == Effect::Nested)
             }) =>
             {
                 Err(io::Error::other("this command opens a prompt"))

@@ -53,7 +53,7 @@ pub fn line(words: &[String]) -> String {
 
 /// Returns whether a line of the prompt contains words to redact, or `None` if it does not parse.
 pub fn needs_redaction(words: &[String]) -> Option<bool> {
-    crate::line::cli::parse_any_line(words).ok()?;
+    crate::line::cli::parse_line(words).ok()?;
     Some(line(words) != join_words(words))
 }
 

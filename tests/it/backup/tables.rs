@@ -42,12 +42,9 @@ fn a_restore_loads_tables_that_survive_a_crash_of_all_servers() {
     let loopback = Loopback::bare(3);
     let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", loopback.port(number))).join(" ");
     loopback.ok(&format!("register cluster -n c0 {PACE} --tablets 3 {members}"));
-    for cluster in ["source", "held --config hold_formats=0.3.0"] {
-        loopback
-            .ok(&format!("register cluster -n {cluster} --replicas 1 --tablets 2 127.0.0.1:{}", free_port()));
-    }
+    loopback.ok(&format!("register cluster -n source --replicas 1 --tablets 2 127.0.0.1:{}", free_port()));
     loopback.deploy();
-    for cluster in ["c0", "source", "held"] {
+    for cluster in ["c0", "source"] {
         loopback.ok(&format!("start cluster -n {cluster} --yes"));
     }
     let file = loopback.stage.state().join("records.jsonl");
@@ -61,11 +58,6 @@ fn a_restore_loads_tables_that_survive_a_crash_of_all_servers() {
     let writes: u64 = (0..3).map(|server| writes_of(&loopback, server)).sum();
     assert!((1..KEYS / 10).contains(&writes), "{writes} writes");
     (0..3).for_each(|server| loopback.crash(&format!("c0-{server}")));
-
-    loopback.ok("restore -n held --backup one --yes");
-    assert!(exported(&loopback, "held") == wanted);
-    let catalog = std::fs::read_to_string(loopback.dir("held-0").join("data/state/catalog")).unwrap();
-    assert!(!catalog.contains("large-elements"), "{catalog}");
 
     loopback.wait_until_running();
     assert!(exported(&loopback, "c0") == wanted);

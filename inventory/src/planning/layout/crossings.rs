@@ -56,7 +56,7 @@ pub(super) fn judge(
         let line = format!("cannot ask slave {} ({reason})", join(slaves, ", "));
         if is_serving && !survey.allow_silent {
             let refusal = Refusal::new(error_ids::LAYOUT, line.clone())
-                .because("a slave of 0.3.0 would stop working, and so would scripts with undeclared keys");
+                .because("its scripts with undeclared keys would stop working");
             refusals.push(refusal.advise([format!("check them yourself, then: {command} --allow-silent")]));
         }
         lines.push(line);

@@ -264,9 +264,6 @@ impl NamespaceMove<'_> {
         if !pairs.is_empty() {
             lines.push("their slaves get new certificates, and the earlier ones are revoked".into());
         }
-        if self.record.links.is_empty() {
-            lines.push("prevents a rollback to 0.3.0".into());
-        }
         if !spreads {
             return lines;
         }

@@ -123,14 +123,6 @@ impl ReplicaChange<'_> {
             let message = format!("move {}", zones::summary(&differences));
             actions.extend(change_actions(id, wanted_zones(&differences), message));
             plan.impact.push(self.zone_impact(&facts, &differences, replicas));
-            if inventory
-                .servers_of(name)
-                .iter()
-                .filter_map(|it| observed.node(it))
-                .any(|it| it.program_before.is_some())
-            {
-                plan.impact.push(format!("after this, the servers of {name} cannot be rolled back to 0.2.0"));
-            }
         }
         actions.extend([wait_healthy(copies), ClusterAction::EndOperation { id }]);
         plan.steps = merge_steps(inventory, observed, &self.remaining(inventory), actions);

@@ -24,7 +24,7 @@ pub(super) fn all_refusals(
     refusals
 }
 
-/// Refuses to switch programs while a node runs that could not communicate with the new one.
+/// Refuses to switch programs while a node runs a release that is too old to communicate with the new one.
 fn running_old_release(
     inventory: &Inventory,
     observed: &ObservedState,
@@ -34,12 +34,10 @@ fn running_old_release(
     let (name, target) = (&request.cluster, upgrades.iter().find_map(|it| it.target.versions.as_ref())?);
     let conflict = |node: &NodeName| {
         let view = observed.node(node).filter(|view| view.is_running())?;
-        match view.running_program() {
-            Some(program) => program.versions.cannot_speak_with(target),
-            None => ProgramVersions::first()
-                .cannot_speak_with(target)
-                .filter(|_| !view.vocabulary().is_supported()),
-        }
+        let first = ProgramVersions::first();
+        let running = view.running_program().map(|program| &program.versions);
+        let running = running.or((!view.is_supported()).then_some(&first))?;
+        running.cannot_speak_with(target).filter(|_| !running.vocabulary.is_supported())
     };
     let cause = inventory.nodes_of(name).iter().find_map(conflict)?;
     let message = format!("{name} cannot switch to {} while it runs: {cause}", target.release);

@@ -25,7 +25,7 @@ pub enum Severity {
     Notice,
 }
 
-/// A [`Problem`] without its kind and id, as the released reports hold it.
+/// A [`Problem`] without its kind and id, as the reports hold it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct HealthProblem {
     /// The problem's effect on applications.
@@ -119,7 +119,7 @@ impl From<Problem> for HealthProblem {
     }
 }
 
-/// Converts problems to the form that the released reports hold.
+/// Converts problems to the form that the reports hold.
 pub(crate) fn without_kinds(problems: impl IntoIterator<Item = Problem>) -> Vec<HealthProblem> {
     problems.into_iter().map(HealthProblem::from).collect()
 }

@@ -132,8 +132,6 @@ impl World {
 
     /// Returns whether a continuous backup can follow the cluster.
     pub fn is_followed(&self) -> bool {
-        self.has_follower
-            && self.meta.ring().is_some()
-            && self.running.values().all(|it| versions(it).wire.newest >= 15)
+        self.has_follower && self.meta.ring().is_some()
     }
 }

@@ -22,13 +22,13 @@ pub const MIB: u64 = 1 << 20;
 pub const PROGRAM_BYTES: u64 = 30 * MIB;
 pub const LARGE_DISK: u64 = 100_000 * MIB;
 const LOG_BYTES: u64 = 64 * MIB;
-/// The digests of three consecutive releases. The oldest has no change feed.
+/// The digests of three consecutive releases.
 pub const RELEASES: [&str; 3] = ["aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb", "cccccccccccccccc"];
 
 pub fn versions(digest: &str) -> ProgramVersions {
     let index = RELEASES.iter().position(|known| *known == digest).expect("a release") as u32;
     let own = ProgramVersions::own(&format!("1.{index}.0"));
-    let wire = if index == 0 { 14 } else { own.wire.newest + index };
+    let wire = own.wire.newest + index;
     ProgramVersions { wire: VersionRange::new(1, wire), state: VersionRange::new(1, 20 + index), ..own }
 }
 
@@ -338,11 +338,9 @@ impl World {
                 && node.action != dkc_cluster::ring::MemberAction::Add;
             has_joined && (present.contains(&node.node_id) || up.contains(&node.node_id))
         };
-        let is_new = self.running.values().all(|digest| digest != RELEASES[0]);
-        let replicas = if is_new { ring.replicas } else { 3 };
         let wanted = spread_voters_of_meta(
             &Vec::from_iter(ring.nodes.iter().filter(may_vote)),
-            replicas,
+            ring.replicas,
             &present,
             &up,
         );

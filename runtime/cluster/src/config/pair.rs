@@ -382,7 +382,9 @@ mod tests {
         assert_eq!(serde_yaml::to_string(&pair).unwrap(), format!("{PLAIN}atomic: true\n"));
         assert_eq!(serde_yaml::to_string(&read("atomic: false").unwrap()).unwrap(), PLAIN);
         assert!(Pair { protocol: Protocol::Memcache, ..pair }.fault().is_some());
-        assert!(read("staleness_max_ms: 0").is_err() && read("staleness_max_ms: 2s\natomic: true").is_err());
+        for fields in ["staleness_max_ms: 0", "staleness_max_ms: 2s\natomic: true"] {
+            assert!(read(fields).unwrap().fault().is_some(), "{fields}");
+        }
     }
 
     /// Older daemons refuse a configuration with a field that they do not know.

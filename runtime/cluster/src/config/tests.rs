@@ -50,7 +50,6 @@ parameters:
   tablet_queue_max: 16384
   log_segment_bytes: 67108864
   memory_bytes: 268435456
-  feed_buffer_bytes: 67108864
   persist_interval_ms: 60000
   automerge: on
   serviceout_after_ms: 0
@@ -60,9 +59,6 @@ parameters:
   split_after_ms: 60000
   metrics_port: 0
   slave_metrics_port: 0
-  metrics_address: 127.0.0.1
-  metrics_protection: on
-  metrics_token_sha256: none
   before_start_units: none
   before_start_pid_file: none
   before_start_pid_file_pause_s: 0
@@ -420,10 +416,13 @@ fn a_bad_size_or_time_in_a_file_is_refused_with_its_position() {
 
 #[test]
 fn the_table_names_every_parameter_and_its_default_is_allowed() {
-    let in_table: Vec<&str> = PARAMETERS.iter().map(|parameter| parameter.name).collect();
-    let yaml = serde_yaml::to_string(&Parameters::default()).unwrap();
-    let in_struct: Vec<&str> = yaml.lines().filter_map(|line| line.split(':').next()).collect();
-    assert_eq!(in_table, in_struct);
+    let all =
+        std::collections::BTreeMap::from_iter(PARAMETERS.iter().map(|row| (row.name, row.default_value())));
+    assert_eq!(all.len(), PARAMETERS.len());
+    assert_eq!(
+        serde_yaml::from_value::<Parameters>(serde_yaml::to_value(all).unwrap()).unwrap(),
+        Parameters::default()
+    );
     assert_eq!(Parameters::default().check(), Ok(()));
     for parameter in PARAMETERS {
         assert_eq!(parameter.check(&parameter.default_value()), Ok(()));
@@ -481,13 +480,11 @@ fn configuration_changes_are_classified_as_reload_or_restart() {
     check("tablets: 12", "tablets: 13", &[], &["role"]);
     check("address: 10.77.0.12:8020", "address: 10.77.0.12:8021", &[], &["servers"]);
     check(
-        "memory_bytes: 268435456\n  feed_buffer_bytes: 67108864\n  persist_interval_ms: 60000",
-        "memory_bytes: 368435456\n  feed_buffer_bytes: 67108864\n  persist_interval_ms: 500",
+        "memory_bytes: 268435456\n  persist_interval_ms: 60000",
+        "memory_bytes: 368435456\n  persist_interval_ms: 500",
         &["persist_interval_ms"],
         &["memory_bytes"],
     );
-    // Only a node of an earlier release uses `cache_bytes`, and it cannot reload this release's file.
-    check("heartbeat_ms: 75", "heartbeat_ms: 75\n  cache_bytes: 16777216", &[], &["cache_bytes"]);
 }
 
 /// A slave uses its list of servers only at start. Afterwards it follows the ring map.

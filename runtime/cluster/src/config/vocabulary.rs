@@ -16,8 +16,8 @@ use super::{FormatHold, NodeConfig, PARAMETERS, Parameter, Parameters, Setting};
 #[serde(transparent)]
 pub struct Vocabulary(pub u32);
 
-/// The parameters that every file has. Any other one is written only while it differs from its default, so that
-/// a new parameter changes no file.
+/// The parameters that every file has. Any other one is written only while it differs from its default, so
+/// that a new parameter changes no file.
 const ALWAYS_WRITTEN: &[&str] = &[
     "heartbeat_ms",
     "election_timeout_min_ms",
@@ -140,8 +140,8 @@ impl Vocabulary {
         fields
     }
 
-    /// Returns whether a program with this vocabulary is known to read the parameters and the pairs in the YAML
-    /// text `file`. Other fields are not checked.
+    /// Returns whether a program with this vocabulary is known to read the parameters and the pairs in the
+    /// YAML text `file`. Other fields are not checked.
     pub fn reads(self, file: &str) -> bool {
         let Ok(file) = serde_yaml::from_str::<Value>(file) else { return false };
         let mut parameters = file["parameters"].as_mapping().into_iter().flatten();

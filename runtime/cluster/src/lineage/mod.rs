@@ -27,7 +27,6 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::NodeUuid;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use serde::{Deserialize, Serialize};
 
@@ -131,7 +130,7 @@ fn check_history(runs: &[ServerRun], end: LogEnd, mark: &RunMark) -> Result<(), 
         };
     };
     let run_end = runs.get(at + 1).map_or(end, |next| next.begins);
-    if run_end >= mark.end || mutant::is_active(Mutant::ShorterLogAdmitted) {
+    if run_end >= mark.end || Mutant::ShorterLogAdmitted.is_active() {
         Ok(())
     } else {
         Err(RollbackEvidence::Shorter { number: mark.number, end: mark.end.0, here: run_end.0 })

@@ -3,7 +3,6 @@
 //! These commands only change a member's entry in the ring map. Data moves with MERGE (see `merge.rs`).
 
 use dkc_base::ids::{MemberNo, NodeAddress, NodeId, NodeUuid};
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 
 use super::apply::{Outcome, refuse_in_state};
@@ -36,7 +35,7 @@ impl MetaState {
                 if node.number == number { format!("No.{number}") } else { format!("address {address}") };
             return Err(MetaRefusal::Taken { what, number: node.number });
         }
-        if node_id < next_node_id && !mutant::is_active(Mutant::NodeIdReused) {
+        if node_id < next_node_id && !Mutant::NodeIdReused.is_active() {
             return Err(MetaRefusal::NodeIdUsed { node_id, next: next_node_id });
         }
         if ring.nodes.len() >= SERVERS_MAX {

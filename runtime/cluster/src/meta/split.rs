@@ -13,7 +13,6 @@
 use std::sync::Arc;
 
 use dkc_base::ids::{NodeId, TabletId};
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use serde::{Deserialize, Serialize};
 
@@ -85,7 +84,7 @@ impl MetaState {
         if child != next {
             return refused(format!("tablet id {child} is not the next one, {next}"), "retry with that id");
         }
-        if let Some(merge) = self.merge().filter(|_| !mutant::is_active(Mutant::SplitDuringMove)) {
+        if let Some(merge) = self.merge().filter(|_| !Mutant::SplitDuringMove.is_active()) {
             return refused(merge.describe(), "wait until the merge has ended, or ABORTMERGE");
         }
         if let Some(one) = self.splits.pending.iter().find(|one| one.tablet == tablet) {

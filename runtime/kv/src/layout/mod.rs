@@ -14,7 +14,20 @@ use dkc_base::ids::Namespace;
 pub use twins::{Moved, Serving, Twins};
 pub use write::{LayoutAction, LayoutReply, LayoutWrite, Link, NamespaceSettings, Report};
 
-pub use crate::released::format_12::{SINCE_SWITCH, twin_query};
+use crate::Key;
+use crate::channels::{LeaderQuery, LeaderQueryKind};
+
+/// The value of [`Listen::after`](crate::channels::Listen::after) that asks for all messages since the
+/// namespace took over from its twin.
+pub const SINCE_SWITCH: u64 = u64::MAX;
+/// The key that turns the query for a quota into [`twin_query`].
+pub(crate) const TWIN_KEY: &[u8] = b"twin";
+
+/// Returns the query whose reply is `OK` if the namespace has a twin. Otherwise the reply is the quota.
+pub fn twin_query(namespace: &Namespace) -> LeaderQuery {
+    let key = Key { namespace: namespace.clone(), bytes: TWIN_KEY.into() };
+    LeaderQuery { key, question: LeaderQueryKind::Quota }
+}
 
 /// The name of the namespace with the records of layout changes. Only servers write to it.
 pub const RECORDS: &str = "dkc-layouts.settings";

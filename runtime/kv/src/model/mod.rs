@@ -26,7 +26,6 @@ pub use write::{ELEMENT_REST_BYTES, WRITE_BYTES, expire_fields};
 use crate::VALUE_MAX_BYTES_LIMIT;
 use crate::operation::Content;
 use crate::operation::stream::{NAME_MAX_BYTES, StreamId, StreamPart};
-pub use crate::released::format_12::GENERIC_READ;
 
 /// The expiring fields of a hash, each with its expiry in milliseconds since the Unix epoch.
 pub type FieldExpiries = Vec<(Bytes, u64)>;

@@ -59,7 +59,7 @@ impl PartReader {
             Some(Kind::Set) => Act::Set(SetAct::Scan { after, count }),
             Some(Kind::SortedSet) => Act::SortedSet(SortedSetAct::Scan { after, count }),
             Some(Kind::Stream) => Act::Stream(StreamAct::Export { from: from.row.clone() }),
-            _ => Act::read_part(&from.row),
+            _ => Act::ReadPart(from.row.clone()),
         }
     }
 

@@ -147,7 +147,6 @@ impl CompoundAct {
     pub(super) fn usage(&self) -> Usage<'_> {
         use CompoundAct::*;
         match self {
-            _ if let Some(usage) = self.usage_of_other_kind() => usage,
             SetIfEqual { .. } => Usage::grow(Capability::Scripts),
             SetMany { others, .. } => Usage::grow(Capability::Scripts).with_keys_and_values(others),
             SetFields { .. } | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } => {

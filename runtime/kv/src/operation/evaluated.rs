@@ -7,7 +7,9 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::transaction::{AttemptId, ReadStamp};
 use crate::Value;
-pub use crate::released::format_12::CHECKED;
+
+/// The first answer to a `Prepare` with a check. No command has this answer.
+pub const CHECKED: crate::Value = crate::Value::Boolean(true);
 
 /// A hash of one answer or of a sequence of answers. It is stored in logs, so the function never changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

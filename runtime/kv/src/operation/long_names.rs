@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 
-use super::kind::ActKind;
 use super::{Act, CompoundAct, Content, HashAct, KeyAct, SetAct, SortedSetAct};
 use crate::KEY_MAX_BYTES;
 
@@ -31,7 +30,7 @@ impl Act {
             }
             Act::SortedSet(SortedSetAct::IncrementBy { member, .. }) => is_long(member),
             Act::Key(KeyAct::Restore { content, .. }) => has_long_name(content),
-            _ if let ActKind::Compound(act) = self.kind() => match act {
+            Act::Compound(act) => match &**act {
                 CompoundAct::SetFields { pairs, .. } | CompoundAct::SetFieldsIfKey { pairs, .. } => {
                     pairs.iter().any(|(field, _)| is_long(field))
                 }

@@ -10,13 +10,12 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-mod added;
 mod compound;
+mod encoding;
 pub mod evaluated;
 pub mod geo;
 mod hash;
 mod key;
-pub(crate) mod kind;
 mod list;
 mod long_names;
 mod namespace;
@@ -32,14 +31,12 @@ pub mod terms;
 pub mod transaction;
 pub(crate) mod usage;
 
-pub use added::{AddedAct, References};
 use bytes::{Bytes, BytesMut};
 pub use compound::{CompoundAct, StreamStart};
 use dkc_base::ids::Namespace;
 pub use geo::GeoAct;
 pub use hash::{FieldAct, HashAct};
 pub use key::{Content, ExpireCondition, KeyAct};
-use kind::ActKind;
 pub use list::{End, ListAct};
 pub use namespace::NamespaceAct;
 pub use per_key::{ReplyAggregation, gathered};
@@ -50,6 +47,7 @@ pub use set::SetAct;
 pub use sort::Sort;
 pub use sorted_set::{AddHow, Aggregate, LexBound, Merge, Part, ScoreBound, SortedSetAct, SortedSetRange};
 pub use stream::StreamAct;
+pub use stream::{EntryDeletion, References};
 pub use string::{BitField, BitFieldAct, BitOperator, HyperLogLogAct, Overflow, SetAnswer, StringAct};
 use usage::Usage;
 
@@ -87,7 +85,7 @@ pub struct Operation {
 }
 
 /// An action, grouped by the data type that it works on. If the key holds another type, the reply is
-/// [`crate::Fault::WrongType`]. It also holds the actions of [`AddedAct`], which [`Act::kind`] returns.
+/// [`crate::Fault::WrongType`]. `encoding.rs` has the stored form of each variant.
 #[derive(Debug, Clone, PartialEq, Eq, derive_more::From)]
 pub enum Act {
     /// An action on a string. memcached's records are strings too.
@@ -127,9 +125,35 @@ pub enum Act {
     Fields(Vec<Bytes>, FieldAct),
     /// An action on all of the namespace's keys in one tablet. The operation's key only selects the tablet.
     Namespace(NamespaceAct),
-    /// An action that is composed of the others. Inspect it only through [`Act::kind`].
+    /// An action that is composed of the others.
     #[from(CompoundAct)]
     Compound(Box<CompoundAct>),
+    /// Reads one part of a collection of any type, from this cursor. The reply is a packed [`Content`] and
+    /// the next cursor.
+    ReadPart(Bytes),
+    /// Reads a value for a command across slots. The bytes are a packed `WholeRead` of `dkc-tablet`.
+    ReadWhole(Bytes),
+    /// Replaces or removes a key for a command across slots.
+    WriteWhole {
+        /// A packed `WholeWrite` of `dkc-tablet`.
+        packed: Bytes,
+        /// Whether a quota may refuse the write. A key must be able to leave a full namespace.
+        adds_data: bool,
+    },
+    /// `DELIFEQ`, with the value that the key must have.
+    DeleteIfEqual(Bytes),
+    /// `DELEX` with a condition.
+    DeleteIf {
+        /// The value, or its digest in hexadecimal.
+        expected: Bytes,
+        /// Whether `expected` is the XXH3 digest of the value.
+        is_digest: bool,
+        /// Whether the key is deleted if it matches, or if it differs.
+        must_match: bool,
+    },
+    /// `XDELEX` and `XACKDEL`.
+    #[from(EntryDeletion)]
+    DeleteEntries(Box<EntryDeletion>),
 }
 
 /// The requirement that a key or member is absent, or present, for a write to happen.
@@ -209,16 +233,18 @@ impl Act {
         if usage.is_composed { Capability::Scripts } else { usage.capability }
     }
 
-    /// Returns whether this is a list, hash, set, sorted set or stream action.
-    pub fn is_for_collection(&self) -> bool {
-        matches!(self, Act::List(_) | Act::Hash(_) | Act::Set(_) | Act::SortedSet(_) | Act::Stream(_))
+    /// Returns the action if it is a compound one.
+    pub fn as_compound(&self) -> Option<&CompoundAct> {
+        if let Act::Compound(act) = self { Some(act) } else { None }
     }
 
     /// Returns whether a tablet carries out the action as a sequence of simple ones.
     #[inline]
     pub fn is_composed(&self) -> bool {
-        matches!(self, Act::Compound(_))
-            && (!matches!(self.kind(), ActKind::Added(_)) || self.usage().is_composed)
+        matches!(
+            self,
+            Act::Compound(_) | Act::WriteWhole { .. } | Act::DeleteIfEqual(_) | Act::DeleteIf { .. }
+        )
     }
 
     /// Returns whether the leader must evaluate a write that contains this action. Releases differ in their
@@ -245,6 +271,12 @@ impl Act {
             Act::Fields(_, act) => act.usage(),
             Act::Namespace(act) => act.usage(),
             Act::Compound(act) => act.usage(),
+            Act::ReadPart(_) | Act::ReadWhole(_) => Usage::read(Capability::Scripts),
+            Act::WriteWhole { adds_data: true, .. } => Usage::grow(Capability::Settings),
+            Act::WriteWhole { adds_data: false, .. } => Usage::write(Capability::Settings),
+            Act::DeleteIfEqual(_) => Usage::write(Capability::Scripts),
+            Act::DeleteIf { .. } => Usage::write(Capability::ConditionalDeletes).composed(),
+            Act::DeleteEntries(_) => Usage::write(Capability::ConditionalDeletes),
             Act::Publish(_) => Usage::write(Capability::Scripts),
             Act::Script(script) => {
                 let usage = if script.is_read_only { Usage::write } else { Usage::grow };
@@ -284,8 +316,8 @@ impl Operation {
 
     /// Returns the size of the value that a `RESTORE` carries, or 0 for any other operation.
     pub fn restored_bytes(&self) -> usize {
-        if let ActKind::Compound(CompoundAct::RestoreExpiringHash { .. }) | ActKind::WriteWhole(_) =
-            self.act.kind()
+        if matches!(self.act, Act::WriteWhole { .. })
+            || matches!(&self.act, Act::Compound(act) if matches!(**act, CompoundAct::RestoreExpiringHash { .. }))
         {
             // The size leaves out the byte that selects the variant.
             return self.act.encoded_bytes() - 1;

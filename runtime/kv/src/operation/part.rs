@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 
-use super::kind::ActKind;
 use super::transaction::TransactionStep;
 use super::{Act, CompoundAct, Operation, Operations};
 use crate::{Key, Write};
@@ -63,14 +62,16 @@ impl Act {
         match self {
             Act::Script(_) | Act::Publish(_) | Act::Namespace(_) => false,
             Act::Sort(_) => !self.has_patterns(),
-            _ if let ActKind::Compound(act) = self.kind() => match act {
+            Act::Compound(act) => match &**act {
                 Transaction(_) | TrackConsumers | IsConsumerUnseen { .. } => false,
                 SetIfEqual { .. } | SetMany { .. } | TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. }
                 | SetFieldsIfKey { .. } | RestoreExpiringHash { .. }
                 | RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } => true,
             },
             Act::String(_) | Act::Key(_) | Act::List(_) | Act::Hash(_) | Act::Set(_) | Act::SortedSet(_)
-            | Act::Stream(_) | Act::Geo(_) | Act::HyperLogLog(_) | Act::Fields(..) | Act::Compound(_) => true,
+            | Act::Stream(_) | Act::Geo(_) | Act::HyperLogLog(_) | Act::Fields(..)
+            | Act::ReadPart(_) | Act::ReadWhole(_) | Act::WriteWhole { .. } | Act::DeleteIfEqual(_)
+            | Act::DeleteIf { .. } | Act::DeleteEntries(_) => true,
         }
     }
 }

@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 
-use super::kind::ActKind;
 use crate::operation::{Act, CompoundAct, KeyAct, Operation, SetAnswer, StringAct};
 use crate::{Expiry, Fault, Value};
 
@@ -44,7 +43,7 @@ impl Operation {
             Act::String(StringAct::SetMany { value, others, only_if_none: false }) => {
                 Some((self.set_each(value, others, Some(Expiry::Never)), ReplyAggregation::Okay))
             }
-            _ if let ActKind::Compound(act) = self.act.kind() => match act {
+            Act::Compound(act) => match &**act {
                 CompoundAct::SetMany { value, others, condition: None, expiry } => {
                     Some((self.set_each(value, others, *expiry), ReplyAggregation::One))
                 }
@@ -66,7 +65,9 @@ impl Operation {
             )
             | Act::List(..) | Act::Hash(..) | Act::Set(..) | Act::SortedSet(..) | Act::Stream(..)
             | Act::Publish(..) | Act::Script(..) | Act::Geo(..) | Act::HyperLogLog(..) | Act::Sort(..)
-            | Act::Fields(..) | Act::Namespace(..) | Act::Compound(..) => None,
+            | Act::Fields(..) | Act::Namespace(..)
+            | Act::ReadPart(_) | Act::ReadWhole(_) | Act::WriteWhole { .. } | Act::DeleteIfEqual(_)
+            | Act::DeleteIf { .. } | Act::DeleteEntries(_) => None,
         }
     }
 

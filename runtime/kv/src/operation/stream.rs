@@ -300,3 +300,25 @@ impl<B> StreamPart<B> {
 pub fn entry_value_bytes(lengths: impl Iterator<Item = usize>) -> usize {
     lengths.map(|length| length + 1).sum::<usize>().saturating_sub(OPERATIONS_ROOM_BYTES / 4)
 }
+
+/// The arguments of `XDELEX` and `XACKDEL`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EntryDeletion {
+    /// The consumer group that acknowledges the entries first.
+    pub group: Option<Bytes>,
+    /// The treatment of entries that groups still need.
+    pub references: References,
+    /// The entries.
+    pub ids: Vec<StreamId>,
+}
+
+/// The treatment of a stream's entry that consumer groups still need.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum References {
+    /// `KEEPREF` deletes the entry, and leaves it pending in the groups.
+    Keep,
+    /// `DELREF` deletes the entry, and removes it from the pending entries of all groups.
+    Delete,
+    /// `ACKED` keeps the entry until all groups have read and acknowledged it.
+    Wait,
+}

@@ -5,10 +5,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::kind::ActKind;
 use super::{Act, CompoundAct, FieldAct, KeyAct, NamespaceAct, StringAct};
 use crate::Expiry;
-pub use crate::released::format_12::OUTDATED;
+
+/// The reply to a step that has had no effect, because the transaction needs an attempt with a later time.
+pub const OUTDATED: crate::Reply = crate::Reply::Touched;
 
 /// The conditions under which a tablet runs its part. They are stored in logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,14 +63,13 @@ impl Act {
     pub fn stores_time(&self) -> bool {
         use CompoundAct::*;
         let expiry = match self {
-            Act::Stream(_) => return self.changes_data(),
-            _ if let ActKind::Added(_) = self.kind() => return self.changes_data(),
+            Act::Stream(_) | Act::DeleteIf { .. } | Act::DeleteEntries(_) => return self.changes_data(),
             Act::String(StringAct::Set { expiry, .. } | StringAct::GetAndExpire { expiry, .. }) => *expiry,
             Act::Key(KeyAct::Expire { expiry, .. } | KeyAct::Restore { expiry, .. })
             | Act::Fields(_, FieldAct::Expire(expiry, _)) => Some(*expiry),
             // Tablets have always given the time of its transaction to a `DELIFEQ` (R1).
-            _ if let ActKind::DeleteIfEqual(_) = self.kind() => return true,
-            _ if let ActKind::Compound(act) = self.kind() => match *act {
+            Act::DeleteIfEqual(_) => return true,
+            Act::Compound(act) => match **act {
                 SetIfEqual { expiry, .. }
                 | SetMany { expiry, .. }
                 | SetFields { expiry, .. }
@@ -97,7 +97,9 @@ impl Act {
             | Act::Sort(_)
             | Act::Fields(..)
             | Act::Namespace(_)
-            | Act::Compound(_) => None,
+            | Act::ReadPart(_)
+            | Act::ReadWhole(_)
+            | Act::WriteWhole { .. } => None,
         };
         expiry.is_some_and(|expiry| expiry != Expiry::Never)
     }

@@ -10,8 +10,16 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use serde::{Deserialize, Serialize};
 
-use crate::Key;
-pub use crate::released::format_12::{ABORTED, COMMITTED, RESTART, UNDECIDED};
+use crate::{Key, Reply};
+
+/// The reply to a step that has had no effect, after which the transaction needs a new attempt.
+pub const RESTART: Reply = Reply::Exists;
+/// The reply to [`TransactionStep::Inquire`] if the attempt has committed.
+pub const COMMITTED: Reply = Reply::Done;
+/// The reply to [`TransactionStep::Inquire`] if the attempt can never commit.
+pub const ABORTED: Reply = Reply::NotFound;
+/// The reply to [`TransactionStep::Inquire`] while the attempt's coordinator is still working on it.
+pub const UNDECIDED: Reply = Reply::NotStored;
 
 /// Identifies one attempt to commit a transaction. The attempts of older transactions sort first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -13,7 +13,7 @@ pub(crate) struct Usage<'a> {
     pub may_grow: bool,
     /// The capability that every server must support before the action is sent.
     pub capability: Capability,
-    /// Whether an added action is a sequence of simple ones (see [`Usage::composed`]).
+    /// Whether the action is a sequence of simple ones (see [`Usage::composed`]).
     pub is_composed: bool,
     keys: &'a [Bytes],
     keys_with_values: &'a [(Bytes, Bytes)],
@@ -46,7 +46,7 @@ impl<'a> Usage<'a> {
         Usage { is_write: stores, may_grow: stores, ..Usage::read(capability) }
     }
 
-    /// Marks a write that is a sequence of actions of release 0.4.0. The leader logs only those, so the write
+    /// Marks a write that is a sequence of older actions. The leader logs only those, so the write
     /// needs its capability only in a transaction across slots, whose parts are logged as they are.
     pub fn composed(self) -> Self {
         Usage { is_composed: true, ..self }

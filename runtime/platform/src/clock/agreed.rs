@@ -17,7 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use dkc_base::ids::NodeId;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -207,7 +206,7 @@ impl AgreedClock {
         let own_ms = now_ms();
         let agreed_ms = (self.agreed_ms.load(Ordering::Relaxed) + self.passed_ms()).max(0) as u64;
         let is_near = own_ms.abs_diff(agreed_ms) <= OFFSET_MAX_MS;
-        if is_near || mutant::is_active(Mutant::OneClockDecides) { own_ms } else { agreed_ms }
+        if is_near || Mutant::OneClockDecides.is_active() { own_ms } else { agreed_ms }
     }
 
     /// Returns how far this host's clock is ahead of the agreed time.

@@ -7,7 +7,7 @@
 //! Each time of day here is the value that its clock had at an *origin*, and each moment is counted from that
 //! origin. A clock that does not jump is therefore a constant.
 
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 
 /// How long a jump is held back. A jump that is corrected within ten minutes has a margin.
 pub const HOLD_MS: i64 = 610_000;
@@ -66,7 +66,7 @@ impl SteadyClock {
         let overtakes_logs = !self.is_settled(passed_ms)
             && self.time_ms + passed_ms + BEHIND_LOGS_MIN_MS < logged_ms
             && own_ms + passed_ms >= logged_ms;
-        let is_jump = jump_ms > STEP_MAX_MS && !AnyMutant::ClockJumpFollowedAtOnce.is_active();
+        let is_jump = jump_ms > STEP_MAX_MS && !Mutant::ClockJumpFollowedAtOnce.is_active();
         self.way_back.take_if(|back| passed_ms - back.noticed_at_ms > RETURN_MAX_MS);
         if is_jump && self.way_back.take_if(|back| is_reached(&back.to_ms)).is_none() && !overtakes_logs {
             let held = self.jump.filter(|jump| jump.to_ms.abs_diff(own_ms) <= STEP_MAX_MS);

@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use disk::Disk;
-pub use dkc_base::mutant::{Mutant, is_active, set_active};
+pub use dkc_base::mutant::Mutant;
 use network::Network;
 use parking_lot::Mutex;
 use process::Process;

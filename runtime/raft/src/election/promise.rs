@@ -12,7 +12,6 @@ use std::io;
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_log::GroupLog;
 use tokio::time::Instant;
@@ -33,7 +32,7 @@ impl Promise {
         let Some(vote) = log.state().vote else { return Ok(None) };
         let vote = codec::decode_vote(vote).map_err(io::Error::other)?;
         let to = NodeId(vote.leader_id.voted_for);
-        let is_bound = vote.committed && to != node && !mutant::is_active(Mutant::PromiseForgotten);
+        let is_bound = vote.committed && to != node && !Mutant::PromiseForgotten.is_active();
         Ok(is_bound.then_some(Promise { to, until }))
     }
 

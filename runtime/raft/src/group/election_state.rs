@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_log::GroupLog;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -127,7 +126,7 @@ async fn restore_vote_limits(
     log: &GroupLog,
     vote_floor: Option<VoteFloor>,
 ) -> Result<(Option<Promise>, Option<LogId>), std::io::Error> {
-    let vote_floor = vote_floor.filter(|_| !mutant::is_active(Mutant::DropWithoutVoteFloor));
+    let vote_floor = vote_floor.filter(|_| !Mutant::DropWithoutVoteFloor.is_active());
     // A dropped replica may have acknowledged a leader until just now, so its promise counts from now and not
     // from the start of the process.
     let since = if vote_floor.is_some() { Instant::now() } else { context.began };

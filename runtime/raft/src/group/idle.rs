@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use dkc_base::ids::NodeId;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 
 use super::Group;
@@ -27,7 +26,7 @@ impl Group {
             && !members.is_joint
             && progress.applied_index == progress.last_index
             && (progress.term != self.transferred_in.load(Ordering::Relaxed)
-                || mutant::is_active(Mutant::HibernatesInTransfer))
+                || Mutant::HibernatesInTransfer.is_active())
             && others.into_iter().all(|node| caught_up.contains(node));
         self.machine.applied().filter(|_| is_settled).map(|last| (progress.term, last))
     }

@@ -32,7 +32,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::{GroupId, Namespace, NodeId};
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::config::Parameters;
 use dkc_cluster::meta::{MetaCommand, MetaReply};
@@ -414,7 +413,7 @@ impl Group {
         let answered = self.metrics.borrow_watched().last_quorum_acked;
         self.hibernation.hibernating_under().is_none()
             && answered.is_none_or(|at| *at + self.read_lease * ISOLATED_LEASES < Types::now())
-            && !mutant::is_active(Mutant::DesertedLeaderStays)
+            && !Mutant::DesertedLeaderStays.is_active()
     }
 
     /// Makes the leader replicate to a follower that is reachable again, without waiting out the pause that
@@ -428,7 +427,7 @@ impl Group {
     pub async fn transfer_leader(&self, to: NodeId) {
         self.hibernation.touch();
         self.transferred_in.store(self.progress().term, Ordering::Relaxed);
-        let _ending = (!mutant::is_active(Mutant::LeaseHeldThroughTransfer)).then(|| self.held_lease.end());
+        let _ending = (!Mutant::LeaseHeldThroughTransfer.is_active()).then(|| self.held_lease.end());
         if let Err(error) = self.raft.trigger().transfer_leader(to.0).await {
             tracing::warn!(group = %self.id, %to, %error, "leadership transfer failed");
         }

@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -95,7 +94,7 @@ impl Group {
         // A follower that needs purged entries gets a snapshot anyway, so keeping more would not help it.
         let min_index =
             followers.iter().map(|follower| follower.index).filter(|has| *has >= purged && fits(has)).min();
-        min_index.filter(|_| !mutant::is_active(Mutant::PurgeBehindSnapshot))
+        min_index.filter(|_| !Mutant::PurgeBehindSnapshot.is_active())
     }
 
     /// Purges the log if it was never purged and is not short, so that a new replica receives a snapshot and

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_platform::retry::Retry;
 use dkc_tablet::Split;
@@ -34,7 +33,7 @@ impl Group {
         }
         let members = self.membership();
         let are_voters = members.voters.iter().eq(split.voters.iter()) && members.nodes == members.voters;
-        if (members.is_joint || !are_voters) && !mutant::is_active(Mutant::SplitDuringMove) {
+        if (members.is_joint || !are_voters) && !Mutant::SplitDuringMove.is_active() {
             return Err(failed(format!("its members are {members:?}")));
         }
         // After a failed proposal, reads wait for the next one, even if the tablet then refuses to split.

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::Answer;
 use dkc_kv::layout::Serving;
@@ -77,7 +76,7 @@ impl Group {
                 }
             }
         }
-        if mutant::is_active(Mutant::RunReordered)
+        if Mutant::RunReordered.is_active()
             && let [.., before, last] = &mut run[..]
         {
             std::mem::swap(before, last);

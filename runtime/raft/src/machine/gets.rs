@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::BytesMut;
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::SlotId;
 use dkc_cluster::wire::gets::put_answer;
 use dkc_kv::borrowed::RecordRef;
@@ -47,7 +47,7 @@ impl Machine {
         let mut offsets = Vec::with_capacity(rows.count() + 1);
         let answer = |value: Option<Option<&[u8]>>| {
             offsets.push(bytes.len());
-            let value = value.or(AnyMutant::ColdKeyReadAsAbsent.is_active().then_some(None));
+            let value = value.or(Mutant::ColdKeyReadAsAbsent.is_active().then_some(None));
             if let Some(found) = value.and_then(|value| reader.record_in(value))
                 && found.is_none_or(|RecordRef { value, .. }| value.len() <= VALUE_MAX_BYTES)
                 && bytes.len() < ANSWERS_MAX_BYTES

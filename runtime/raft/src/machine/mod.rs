@@ -32,8 +32,7 @@ use std::sync::{Arc, OnceLock};
 pub use applier::Applier;
 use bytes::Bytes;
 use dkc_base::ids::{GroupId, Namespace, NodeId};
-use dkc_base::mutant;
-use dkc_base::mutant::{AnyMutant, Mutant};
+use dkc_base::mutant::Mutant;
 use dkc_base::ordering::Gather;
 use dkc_cluster::meta::{META_ROW, MemberChange, MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::{SlotId, slot_of};
@@ -490,7 +489,7 @@ impl Machine {
             if locks != Locks::Ignore
                 && tablet.transactions().delays(read)
                 && (locks == Locks::Check || tablet.has_expired_locked_key(&rows)?)
-                && !AnyMutant::ReadIgnoresLock.is_active()
+                && !Mutant::ReadIgnoresLock.is_active()
             {
                 return Ok(Some(LOCKED));
             }
@@ -764,7 +763,7 @@ impl Machine {
         let Kind::Tablet(tablet) = kind else { panic!("group {} is not a tablet", self.group) };
         dkc_platform::blocking::leave_runtime_if_large(proposal.len());
         let (mut batch, terms) = self.proposed.decode(proposal).map_err(StorageError::from)?;
-        if mutant::is_active(Mutant::ExpiryByLocalClock) {
+        if Mutant::ExpiryByLocalClock.is_active() {
             batch.now_ms = dkc_platform::clock::now_ms();
         }
         let starts = Batch::starts(proposal);
@@ -820,7 +819,7 @@ impl Machine {
         // The child does not know which keys the slaves have cached, so all of them are invalidated.
         self.tracking.changed_all();
         let mut voters: BTreeSet<u64> = split.voters.iter().map(|voter| voter.0).gather();
-        if mutant::is_active(Mutant::ChildAlone) {
+        if Mutant::ChildAlone.is_active() {
             voters = [self.bounds.node.0].into();
         }
         let nodes: BTreeMap<u64, EmptyNode> = voters.iter().map(|voter| (*voter, EmptyNode {})).gather();

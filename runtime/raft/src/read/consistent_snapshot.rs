@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_base::ordering::Gather;
 use dkc_cluster::feed::{CopyCursor, CopyPage, CopyScope, TabletPosition, feed_slots};
 use dkc_cluster::ring::SlotId;
@@ -67,7 +67,7 @@ impl Group {
             return Ok(None);
         }
         let prepared = |all: &Transactions| all.parts().map(|(id, _)| id).gather();
-        if !AnyMutant::FenceIgnoresPreparedParts.is_active()
+        if !Mutant::FenceIgnoresPreparedParts.is_active()
             && !self.machine.await_parts(prepared, Instant::now() + HOLD_MAX).await
         {
             return Ok(None);

@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::config::ReadPolicy;
 use dkc_cluster::wire::Witnessed;
@@ -93,7 +92,7 @@ impl Group {
         // that it also sees a suspension during the lease check. If the lease is in doubt, a quorum must
         // confirm the leadership.
         let is_doubtful = self.standstill.is_possible_within(self.read_lease);
-        if (is_doubtful && !mutant::is_active(Mutant::LeaseThroughStandstill)) || self.is_leaving() {
+        if (is_doubtful && !Mutant::LeaseThroughStandstill.is_active()) || self.is_leaving() {
             return self.confirm(Policy::ReadIndex.into()).await;
         }
         Ok(term)
@@ -123,8 +122,7 @@ impl Group {
     fn is_leaving(&self) -> bool {
         let metrics = self.metrics.borrow_watched();
         let next = metrics.membership_config.membership().get_joint_config().last();
-        next.is_some_and(|voters| !voters.contains(&self.node.0))
-            && !mutant::is_active(Mutant::LeaseWithoutVote)
+        next.is_some_and(|voters| !voters.contains(&self.node.0)) && !Mutant::LeaseWithoutVote.is_active()
     }
 
     async fn confirm(&self, option: LinearizerOption) -> Result<u64, ReadRefusal> {

@@ -33,7 +33,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::config::ReadPolicy;
 use dkc_cluster::ring::{SlotId, slot_of};
@@ -231,9 +230,7 @@ impl Group {
                         (_, Mode::Fenced) => Answer::Refused(FENCED.into()),
                         // A standby is between two consistent states. `Busy` makes the sender retry, so that
                         // other reads of this connection need not wait here.
-                        (_, Mode::Applying) if !mutant::is_active(Mutant::StandbyReadsWhileApplying) => {
-                            Answer::Busy
-                        }
+                        (_, Mode::Applying) if !Mutant::StandbyReadsWhileApplying.is_active() => Answer::Busy,
                         (Some(reply), _) => limit_answer_size(answer_with(reply), read.reply_is_bounded),
                     };
                 Ok(replies.into_iter().zip(reads).map(answer).collect())
@@ -255,7 +252,7 @@ impl Group {
         if let Some(term) = witnessed.filter(|term| applied.is_some_and(|it| it.leader_id.term == *term)) {
             return Ok(term);
         }
-        if mutant::is_active(Mutant::ReadWithoutLease) {
+        if Mutant::ReadWithoutLease.is_active() {
             return Ok(applied.map_or(0, |applied| applied.leader_id.term));
         }
         self.check_leadership().await
@@ -268,7 +265,7 @@ impl Group {
         let Some(first_slot) = *self.proposer.splitting.first_slot.lock() else { return false };
         last_slot >= first_slot
             && reads.iter().any(|queued| may_read_child(&queued.read, first_slot))
-            && !mutant::is_active(Mutant::ReadWhileSplitting)
+            && !Mutant::ReadWhileSplitting.is_active()
     }
 
     /// Returns whether a proposed split has yet to be applied to a state whose slots end at `last_slot`.

@@ -6,7 +6,7 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use dkc_base::mutant::{self, Mutant};
+use dkc_base::mutant::Mutant;
 use dkc_log::GroupLog;
 use dkc_net::LARGE_FRAME_BYTES;
 use dkc_platform::blocking::leave_runtime;
@@ -111,7 +111,7 @@ impl RaftLogReader<Types> for LogStore {
             self.0.state().vote.map(|bytes| codec::decode_vote(bytes).map_err(damaged_error)).transpose()?;
         self.1.raise_term(vote.map_or(0, |vote| vote.leader_id.term));
         // openraft also keeps the promise of a committed vote, so the mutant must hide it there too.
-        let is_forgotten = mutant::is_active(Mutant::PromiseForgotten);
+        let is_forgotten = Mutant::PromiseForgotten.is_active();
         Ok(vote.map(|vote| Vote { committed: vote.committed && !is_forgotten, ..vote }))
     }
 }

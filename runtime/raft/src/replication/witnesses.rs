@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use dkc_base::ids::{GroupId, NodeId};
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Frame, Kind, WIRE_VERSION_WITNESSES};
 use dkc_net::{Link, NetError, Receive};
 use parking_lot::Mutex;
@@ -171,7 +171,7 @@ impl Receive for Query {
         }
         for Question { term, tally, .. } in questions {
             let Ok(found) = terms.try_get_u64() else { return };
-            if found == term || AnyMutant::WitnessTermIgnored.is_active() {
+            if found == term || Mutant::WitnessTermIgnored.is_active() {
                 tally.lock().count();
             }
         }

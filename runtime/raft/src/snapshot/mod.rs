@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use dkc_base::ids::{GroupId, NodeId};
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::SlotId;
 use dkc_cluster::wire::Kind;
@@ -114,7 +113,7 @@ pub(super) fn chunk_after(
     slots: Option<RangeInclusive<SlotId>>,
 ) -> Result<Option<(Bytes, Option<Bytes>)>, StorageError> {
     let mut chunk = state.chunk(after, CHUNK_BYTES, slots)?;
-    if mutant::is_active(Mutant::SnapshotWithoutSessions) {
+    if Mutant::SnapshotWithoutSessions.is_active() {
         chunk.rows.retain(|(row, _)| row.first() != Some(&KIND_SESSION));
     }
     if chunk.rows.is_empty() {

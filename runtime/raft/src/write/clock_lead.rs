@@ -1,6 +1,6 @@
 //! Decides when a leader sets its tablet's clock back, after the servers' clocks have jumped.
 
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_platform::clock::agreed::AgreedClock;
 use dkc_tablet::CLOCK_AHEAD_MAX_MS;
 
@@ -13,5 +13,5 @@ pub fn clock_ahead_ms(machine: &Machine, clock: &AgreedClock) -> Option<u64> {
 
 /// Returns whether the leader may set the tablet's clock back now.
 pub fn may_set_clock_back(clock: &AgreedClock) -> bool {
-    clock.overrules_logs() && !AnyMutant::TabletClockStaysAhead.is_active()
+    clock.overrules_logs() && !Mutant::TabletClockStaysAhead.is_active()
 }

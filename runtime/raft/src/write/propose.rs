@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::Answer;
 use dkc_kv::{Operations, Reply, Value, WATCH_LOST, Write};
 use dkc_platform::blocking::run_off_runtime_if_large;
@@ -140,7 +140,7 @@ impl Proposer {
                 (metrics.last_applied, metrics.state == ServerState::Leader && !is_established(&metrics))
             };
             let awaits_term =
-                is_new_leader && !waiting.is_empty() && !AnyMutant::WatchResolvedTooEarly.is_active();
+                is_new_leader && !waiting.is_empty() && !Mutant::WatchResolvedTooEarly.is_active();
             // Entries with evaluated writes can follow each other without a gap, and no other entry may start
             // beside them, so expired records would never be removed. The entry that removes them is
             // therefore proposed here, between two such entries.
@@ -336,7 +336,7 @@ impl Proposer {
         batch.now_ms = self.clock.now_ms();
         let result = self.machine.result_without_effect(batch)?;
         self.hibernation.touch();
-        if AnyMutant::NoEffectWithoutLease.is_active() {
+        if Mutant::NoEffectWithoutLease.is_active() {
             return Some(result.outcomes);
         }
         self.read_check.confirm(Some(result)).await
@@ -349,7 +349,7 @@ impl Proposer {
         base: Option<LogId>,
     ) -> usize {
         self.hibernation.touch();
-        let after = base.filter(|_| !AnyMutant::WatchResolvedTooEarly.is_active());
+        let after = base.filter(|_| !Mutant::WatchResolvedTooEarly.is_active());
         if base.is_none()
             || !self.clock.is_known()
             || self.set_clock_back(&batch, after).await.is_err()

@@ -2,7 +2,6 @@
 //! patterns are checked against this list.
 
 use bytes::Bytes;
-use dkc_kv::kind::ActKind;
 use dkc_kv::operation::{Act, CompoundAct, GeoAct, KeyAct, SetAnswer, SortedSetAct, StringAct};
 
 use super::row::{KeyFlags, READ, READ_UPDATE, REMOVE};
@@ -52,7 +51,7 @@ fn flags_from_options(act: &Act) -> Option<KeyFlags> {
             | GetBit { .. } | BitCount { .. } | BitPosition { .. } | BitOperation { .. }
             | LongestCommon { .. } | CommonRanges { .. } | StringAct::SetMany { .. } => None,
         },
-        _ if let ActKind::Compound(compound) = act.kind() => match compound {
+        Act::Compound(compound) => match &**compound {
             SetIfEqual { .. } => Some(READ_UPDATE),
             TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. } | RankWithScore { .. }
             | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } | Transaction(_)
@@ -62,6 +61,8 @@ fn flags_from_options(act: &Act) -> Option<KeyFlags> {
         Act::Key(KeyAct::Delete { .. }) => Some(REMOVE),
         Act::Key(..) | Act::List(..) | Act::Hash(..) | Act::Set(..) | Act::SortedSet(..) | Act::Stream(..)
         | Act::Publish(..) | Act::Script(..) | Act::Geo(..) | Act::HyperLogLog(..) | Act::Sort(..)
-        | Act::Fields(..) | Act::Namespace(..) | Act::Compound(..) => None,
+        | Act::Fields(..) | Act::Namespace(..)
+        | Act::ReadPart(_) | Act::ReadWhole(_) | Act::WriteWhole { .. } | Act::DeleteIfEqual(_)
+        | Act::DeleteIf { .. } | Act::DeleteEntries(_) => None,
     }
 }

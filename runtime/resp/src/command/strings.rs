@@ -3,9 +3,7 @@
 use bytes::Bytes;
 use dkc_kv::Expiry;
 use dkc_kv::operation::StringAct::*;
-use dkc_kv::operation::{
-    Act, AddedAct, CompoundAct, Condition, KeyAct, OPERATIONS_MAX, SetAnswer, StringAct,
-};
+use dkc_kv::operation::{Act, CompoundAct, Condition, KeyAct, OPERATIONS_MAX, SetAnswer, StringAct};
 
 use super::args::{Args, MILLISECONDS, SECONDS};
 use super::row::*;
@@ -21,7 +19,7 @@ pub const ROWS: &[CommandInfo] = &group("string", [
     row("decrby", 3, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST, decrement_by),
     row("delex", -2, Writes, Constant, ConditionalDeletes, one(DELETE), STRING | FAST, delete_if),
     row("delifeq", 3, Writes, Constant, Scripts, one(REMOVE), STRING | FAST,
-        |args| on_key(args.next()?, CompoundAct::delete_if_equal(args.next()?))),
+        |args| on_key(args.next()?, Act::DeleteIfEqual(args.next()?))),
     row("get", 2, Reads, Constant, Basic, one(READ), STRING | FAST, |args| on_key(args.next()?, Get)),
     row("getdel", 2, Writes, Constant, Basic, one(TAKE), STRING | FAST,
         |args| on_key(args.next()?, GetAndDelete)),
@@ -73,7 +71,7 @@ fn delete_if(args: &mut Args<'_>) -> Parse {
     ];
     let (is_digest, must_match) =
         args.takes_choice(conditions).ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?;
-    on_key(key, AddedAct::DeleteIf { expected: args.next()?, is_digest, must_match })
+    on_key(key, Act::DeleteIf { expected: args.next()?, is_digest, must_match })
 }
 
 fn decrement_by(args: &mut Args<'_>) -> Parse {

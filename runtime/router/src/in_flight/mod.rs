@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::{NodeId, NodeUuid, RingVersion, TabletId};
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, ReadAny, Relay, Request};
 use dkc_kv::standby::FENCED;
@@ -395,7 +394,7 @@ impl InFlightCommand {
                 }
             }
             Some(_) => {
-                if mutant::is_active(Mutant::RetryWithNewSequence) && self.session.is_some() {
+                if Mutant::RetryWithNewSequence.is_active() && self.session.is_some() {
                     self.request.session = dkc_platform::random::unique_u64().max(1);
                     self.request.is_retry = false;
                 }
@@ -613,8 +612,7 @@ impl InFlightCommand {
         let pause = backoff(BACKOFF_MIN, self.failures, BACKOFF_MAX);
         self.failures += 1;
         let due = Instant::now() + pause;
-        let is_final =
-            self.is_ambiguous && self.is_sent_once() && !mutant::is_active(Mutant::RetryWithoutSession);
+        let is_final = self.is_ambiguous && self.is_sent_once() && !Mutant::RetryWithoutSession.is_active();
         if due >= self.deadline {
             self.extend_deadline_of_write(due);
         }
@@ -643,7 +641,7 @@ impl InFlightCommand {
     }
 
     fn may_have_applied(&self) -> bool {
-        let reports_unknown = !mutant::is_active(Mutant::UnknownReportedAsFailed);
+        let reports_unknown = !Mutant::UnknownReportedAsFailed.is_active();
         reports_unknown && self.is_ambiguous && self.is_write()
     }
 

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use dkc_base::ids::NodeUuid;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::lineage::{
     BadLineage, Lineage, LineageReport, LogEnd, ReportOutcome, RollbackEvidence, RunMark,
@@ -115,7 +114,7 @@ impl LineageStore {
     /// process.
     pub async fn persist(&self) {
         let guard = self.write_lock.clone().lock_owned().await;
-        if !self.is_behind.swap(false, Ordering::Relaxed) || mutant::is_active(Mutant::OthersForgotten) {
+        if !self.is_behind.swap(false, Ordering::Relaxed) || Mutant::OthersForgotten.is_active() {
             return;
         }
         let (directory, text) = (self.directory.clone(), self.lineage.lock().render());

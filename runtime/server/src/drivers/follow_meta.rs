@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{NodeId, TabletId};
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_base::ordering::Gather;
 use dkc_cluster::config::NodeConfig;
@@ -66,7 +65,7 @@ impl MetaFollower {
     /// requests while its map has an old epoch for that tablet.
     pub async fn keep_ring_map(self: Arc<Self>) {
         let mut meta = self.meta.subscribe();
-        while !mutant::is_active(Mutant::RingMapWaitsForDrops) {
+        while !Mutant::RingMapWaitsForDrops.is_active() {
             let state = meta.borrow_and_update().clone();
             self.adopt_ring_map(&state);
             if worker::idle(meta.changed()).await.is_err() {
@@ -131,7 +130,7 @@ impl MetaFollower {
             let keeps_parent =
                 ring.place_of(split.tablet).is_some_and(|place| place.voters.contains(&self.local.id()));
             let is_past = keeps_parent
-                && !mutant::is_active(Mutant::SkippedSplitIgnored)
+                && !Mutant::SkippedSplitIgnored.is_active()
                 && self.replicas.is_past_split(split.tablet, split.first_slot);
             if self.replicas.is_on_disk(split.child) || is_past {
                 self.open_tablet(state, split.child, split.first_slot).await;

@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{NodeId, RingVersion, TabletId};
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::Switch;
@@ -235,7 +234,7 @@ impl MergeDriver {
         let lags = group.apply_lags(&candidates).await;
         if let Some(best) = lags.best(candidates)
             && self.apply_waits.lock().must_wait((tablet, best), lags.excess(best), Instant::now())
-            && !mutant::is_active(Mutant::RemoveBeforeCatchUp)
+            && !Mutant::RemoveBeforeCatchUp.is_active()
         {
             return Err(MergeStepError::Lagging(best));
         }
@@ -301,7 +300,7 @@ impl MergeDriver {
             self.report(&MetaCommand::ConfirmMove { merge, tablet }).await?;
             group.change_voters(voters, &members).await?;
             tracing::info!(%tablet, ?voters, "voters changed");
-            if !voters.contains(&self.local.id()) && !mutant::is_active(Mutant::RemovedLeaderLingers) {
+            if !voters.contains(&self.local.id()) && !Mutant::RemovedLeaderLingers.is_active() {
                 self.transfer_leadership(&group, tablet, &lags).await;
             }
         }
@@ -350,7 +349,7 @@ impl MergeDriver {
 /// Returns the servers in `nodes` whose log lags this leader's by more than `LAG_MAX_ENTRIES` entries, or
 /// that have acknowledged nothing yet.
 fn lagging_servers(group: &Group, nodes: &[NodeId]) -> Vec<NodeId> {
-    if mutant::is_active(Mutant::RemoveBeforeCatchUp) {
+    if Mutant::RemoveBeforeCatchUp.is_active() {
         return Vec::new();
     }
     let caught_up = group.caught_up(LAG_MAX_ENTRIES);

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dkc_base::ids::{Namespace, NodeId, TabletId};
-use dkc_base::mutant::{self, Mutant};
+use dkc_base::mutant::Mutant;
 use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::feed::{ChangeCursor, ChangesRequest, EntryChanges, FeedReply};
 use dkc_kv::change::{ChangeForm, packed_bytes};
@@ -189,7 +189,7 @@ fn decode(tablet: TabletId, form: ChangeForm, page: Page, namespace: Option<&Nam
             None => entries.push(EntryChanges { tablet, index, changes }),
         }
     }
-    if mutant::is_active(Mutant::FeedReordered) {
+    if Mutant::FeedReordered.is_active() {
         entries.reverse();
     }
     FeedReply::Changes(entries, page.next.map(|(index, offset)| ChangeCursor { tablet, index, offset }))

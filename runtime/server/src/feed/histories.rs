@@ -113,7 +113,8 @@ impl Feed {
     }
 }
 
-/// Judges the servers' replies to `FindHistory`. A majority is enough for a gap, because a dead server would otherwise hide it forever.
+/// Judges the servers' replies to `FindHistory`. A majority is enough for a gap, because a dead server would
+/// otherwise hide it forever.
 fn check_replies(replies: &[Result<PeerReply, AskError>]) -> Result<(), FeedReply> {
     if replies.iter().any(|reply| matches!(reply, Ok(PeerReply::Feed(FeedReply::Done)))) {
         return Ok(());

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_base::ids::{NodeId, TabletId};
-use dkc_base::mutant::{self, AnyMutant, Mutant};
+use dkc_base::mutant::Mutant;
 use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::feed::{ConsumerReport, FeedPosition, FeedReply, Marker, TabletPosition};
 use dkc_kv::NOT_EVERYWHERE;
@@ -90,7 +90,7 @@ impl Feed {
         let nodes: Vec<NodeId> = answered.into_iter().map(|(_, node)| node).collect();
         let limit = backoff((slowest * 2).max(PAUSE_MIN), attempt, PAUSE_MAX);
         let number = random::unique_u64();
-        if needs_drain && !AnyMutant::MarkerIgnoresCommit.is_active() {
+        if needs_drain && !Mutant::MarkerIgnoresCommit.is_active() {
             let limit = backoff((slowest * DRAIN_ROUND_TRIPS).max(DRAIN_MIN), attempt, DRAIN_MAX);
             self.round(&nodes, &PeerRequest::Drain(number, limit.as_millis() as u32), limit).await;
         }
@@ -99,7 +99,7 @@ impl Feed {
         let (time_ms, pause_ms) = (self.now_ms(), started.elapsed().as_millis() as u32);
         let second = self.round(&nodes, &PeerRequest::Open(number), PREPARE_TIMEOUT).await;
         let position =
-            position_of(&first, if mutant::is_active(Mutant::MarkerTooEarly) { &first } else { &second })?;
+            position_of(&first, if Mutant::MarkerTooEarly.is_active() { &first } else { &second })?;
         Ok(FeedReply::Marker(Marker { time_ms, position }, pause_ms))
     }
 
@@ -142,7 +142,7 @@ impl Feed {
             group.is_some_and(|group| !group.machine.is_resolved_at(report.index))
         };
         let unresolved: Vec<_> = reports.iter().filter(is_unresolved).map(|report| report.tablet).collect();
-        if unresolved.is_empty() || AnyMutant::MarkerIgnoresCommit.is_active() {
+        if unresolved.is_empty() || Mutant::MarkerIgnoresCommit.is_active() {
             PeerReply::Reports(reports)
         } else {
             PeerReply::Unresolved(reports, unresolved)

@@ -23,7 +23,7 @@ pub use changes::History;
 pub use consumers::Consumers;
 use consumers::safe;
 use dkc_base::ids::NodeId;
-use dkc_base::mutant::{self, Mutant};
+use dkc_base::mutant::Mutant;
 use dkc_cluster::feed::{ConsumerStatus, FeedReply, FeedRequest};
 use dkc_kv::change::ChangeForm;
 use dkc_kv::codec::{pack, unpack};
@@ -168,7 +168,7 @@ impl Feed {
                 FeedReply::Done
             }
             PeerRequest::Close(marker, limit_ms) => {
-                if !mutant::is_active(Mutant::MarkerTooEarly) {
+                if !Mutant::MarkerTooEarly.is_active() {
                     self.buffer
                         .gate
                         .close(marker, Duration::from_millis(limit_ms.into()).min(markers::PAUSE_MAX));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::feed::FeedRequest;
 use dkc_cluster::layout::{LayoutChange, Link, Phase, extra_pause};
 use dkc_kv::layout::{LayoutAction, NamespaceSettings, Serving};
@@ -329,7 +329,7 @@ impl Driver<'_> {
         started: Instant,
     ) -> Result<(), Stop> {
         let bounds = Bounds::new();
-        let mut is_complete = AnyMutant::LastCopyRoundSkipped.is_active();
+        let mut is_complete = Mutant::LastCopyRoundSkipped.is_active();
         while !is_complete {
             is_complete = copier.round(&self.snapshots, tablets, &bounds).await? && copier.flushed.is_empty();
         }

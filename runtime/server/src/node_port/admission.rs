@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dkc_base::ids::NodeUuid;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Hello, Refusal};
 use dkc_net::certificates::Certificates;
@@ -87,7 +86,7 @@ impl Admit for Admission {
     }
 
     fn admit(&self, peer: &Peer, _: Alpn, hello: &Hello) -> Result<Hello, Refusal> {
-        if mutant::is_active(Mutant::RemovedNodeAdmitted) {
+        if Mutant::RemovedNodeAdmitted.is_active() {
             return Ok(self.hello());
         }
         if let Some(refusal) = self.taken_back(peer) {

@@ -28,7 +28,6 @@ pub use backup_access::LateHandler;
 use bytes::Bytes;
 pub use connections::PortConnections;
 use dkc_base::ids::{GroupId, Namespace, NodeId, NodeUuid};
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire;
 use dkc_cluster::wire::{CertifyOutcome, Frame, Kind};
@@ -191,7 +190,7 @@ async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
 async fn on_reconnect(port: Arc<NodePort>, node: NodeId) {
     let includes_node = |group: &Arc<Group>| group.is_leader() && group.membership().nodes.contains(&node);
     let led = || port.replicas.all().into_iter().filter(includes_node);
-    if !mutant::is_active(Mutant::RestartWakesNoGroup) {
+    if !Mutant::RestartWakesNoGroup.is_active() {
         led().for_each(|group| group.hibernation.wake());
     }
     if port.liveness.has_come_back(node).await {

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::GroupId;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::meta::middle_of;
 use dkc_cluster::ring::{RingMap, TabletPlace, slot_of};
@@ -197,7 +196,7 @@ impl Requests {
             let Command::Write(write) = command else { unreachable!("it came from a write") };
             match checked {
                 Ok(()) => {
-                    let forgets = is_retry && !items.is_empty() && mutant::is_active(Mutant::RunRepeated);
+                    let forgets = is_retry && !items.is_empty() && Mutant::RunRepeated.is_active();
                     let session = if forgets { 0 } else { session };
                     items.push(Item { session, sequence, answered_below, is_retry, write });
                 }
@@ -405,7 +404,7 @@ impl Requests {
         commands: &[Command],
     ) -> Result<&'r TabletPlace, Answer> {
         ring.and_then(|ring| ring.place_of_with(id.tablet()?, commands.first().and_then(Command::key)))
-            .filter(|place| place.epoch == epoch || mutant::is_active(Mutant::EpochUnchecked))
+            .filter(|place| place.epoch == epoch || Mutant::EpochUnchecked.is_active())
             .ok_or_else(|| self.not_here())
     }
 

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use dkc_base::mutant::{self, Mutant};
+use dkc_base::mutant::Mutant;
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, RoleView};
 use dkc_cluster::promotion::{PAUSE_MAX, PROMOTION_MAX};
 use dkc_kv::standby::Mode;
@@ -76,7 +76,7 @@ impl Session<'_> {
             self.note.is_promoting = true;
             self.save().await?;
         }
-        if !mutant::is_active(Mutant::TwoPrimaries) {
+        if !Mutant::TwoPrimaries.is_active() {
             self.fence_partner().await?;
         }
         while !has_all_changes && self.follow_once().await?.is_none() {
@@ -106,7 +106,7 @@ impl Session<'_> {
 
     /// Pauses the primary and applies its last changes. The caller limits the time.
     async fn apply_during_pause(&mut self) -> Result<(), String> {
-        if !mutant::is_active(Mutant::TwoPrimaries) {
+        if !Mutant::TwoPrimaries.is_active() {
             let request = FeedRequest::Order(random::unique_u64(), Order::Pause(self.note.generation));
             match with_retries(|| self.ask_partner(&request)).await? {
                 FeedReply::Done => {}

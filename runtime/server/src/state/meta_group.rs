@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId, RingVersion};
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::meta::{
     META_STATE_NEWEST, MemberChange, MergePlan, MetaCommand, MetaRefusal, MetaReply, MetaState,
@@ -75,7 +74,7 @@ impl MetaGroup {
     /// as on a voter.
     pub fn agreed_now_ms(&self) -> Option<u64> {
         let is_agreed = self.group.clock.has_heard_majority(self.node, &self.group.voters());
-        (is_agreed || mutant::is_active(Mutant::TokensByOneClock)).then(|| self.group.clock.now_ms())
+        (is_agreed || Mutant::TokensByOneClock.is_active()).then(|| self.group.clock.now_ms())
     }
 
     pub fn state(&self) -> Arc<MetaState> {
@@ -169,8 +168,8 @@ impl MetaGroup {
     }
 
     /// Computes the placement of replicas for the next merge, if this server leads the meta group. Returns
-    /// `None` if each server should compute it when it applies the command. That is the case if the ring map is
-    /// not large, because the computation is then cheap.
+    /// `None` if each server should compute it when it applies the command. That is the case if the ring map
+    /// is not large, because the computation is then cheap.
     fn plan(&self) -> Option<MergePlan> {
         let state = self.state();
         let ring = state.ring().filter(|ring| is_large_map(ring))?;

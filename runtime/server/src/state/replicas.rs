@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeId, TabletId};
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_base::ordering::Gather;
 use dkc_cluster::control::StateSize;
@@ -126,7 +125,7 @@ impl Replicas {
                 && group.machine.applied().is_some()
                 && group.machine.slots().is_some_and(|slots| slots.contains(&first_slot))
         };
-        let is_covered = self.tablets().iter().any(covers) && !mutant::is_active(Mutant::ChildBornTwice);
+        let is_covered = self.tablets().iter().any(covers) && !Mutant::ChildBornTwice.is_active();
         is_covered || self.store.is_being_born(tablet)
     }
 

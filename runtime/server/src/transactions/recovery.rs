@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dkc_base::ids::TabletId;
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::control::{Blob, LockedKeys};
 use dkc_kv::Key;
 use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
@@ -125,11 +125,8 @@ impl Recovery {
 }
 
 async fn finish_part(router: Router, id: AttemptId, decider: Key, part: Key) -> Result<(), RouteError> {
-    let outcome = if AnyMutant::TimeoutUnlocks.is_active() {
-        Some(false)
-    } else {
-        inquire(&router, id, decider).await?
-    };
+    let outcome =
+        if Mutant::TimeoutUnlocks.is_active() { Some(false) } else { inquire(&router, id, decider).await? };
     match outcome {
         Some(is_committed) => resolve(&router, id, is_committed, vec![part]).await,
         None => Ok(()),

@@ -9,7 +9,7 @@ use dkc_cluster::meta::MemberChange;
 use dkc_kv::{Command, Expiry, StoreMode, Write};
 use dkc_platform::simulation;
 use dkc_platform::simulation::task::spawn_in;
-use dkc_platform::simulation::{Mutant, set_active, world};
+use dkc_platform::simulation::{Mutant, world};
 use tokio::time::Instant;
 
 use crate::clients::{Client, key};
@@ -88,9 +88,9 @@ async fn moves_during(cluster: Cluster, fault: impl AsyncFnOnce(&Cluster, &Cell<
 #[test]
 fn a_new_replica_catches_up_under_constant_writes() {
     assert!(simulation::run(1, moves));
-    set_active(Some(Mutant::PurgeBehindSnapshot));
+    Mutant::set_active(Some(Mutant::PurgeBehindSnapshot));
     let has_moved = simulation::run(1, moves);
-    set_active(None);
+    Mutant::set_active(None);
     assert!(!has_moved, "the test sees nothing");
 }
 

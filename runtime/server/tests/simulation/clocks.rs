@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use dkc_base::mutant::AnyMutant;
 use dkc_cluster::control::ControlReply;
 use dkc_cluster::meta::NewToken;
 use dkc_cluster::token::{SecretHash, TokenId};
@@ -10,7 +9,7 @@ use dkc_kv::{Command, Expiry, Read, Reply, StoreMode, Write};
 use dkc_platform::simulation;
 use dkc_platform::simulation::process::CrashKind;
 use dkc_platform::simulation::task::spawn_in;
-use dkc_platform::simulation::{Mutant, set_active, world};
+use dkc_platform::simulation::{Mutant, world};
 use uuid::Uuid;
 
 use crate::clients::{Client, key};
@@ -231,19 +230,19 @@ fn one_wrong_clock_neither_shortens_nor_extends_a_ttl() {
         check(&[error_ms, error_ms, error_ms]);
         check(&[error_ms]);
     }
-    set_active(Some(Mutant::OneClockDecides));
+    Mutant::set_active(Some(Mutant::OneClockDecides));
     let seen = [0, 1, 2].map(|wrong: usize| {
         let errors_ms = [0, 1, 2].map(|server| if server == wrong { CLOCK_ERROR_MS } else { 0 });
         simulation::run(1, async || count_unexpired_keys(&errors_ms).await)
     });
-    set_active(None);
+    Mutant::set_active(None);
     assert_ne!(seen, [(all, 0); 3], "the test sees nothing");
 }
 
-fn after_jump(mutant: Option<AnyMutant>, jumping: usize, jump_ms: i64, minutes: u32) -> [bool; 4] {
-    AnyMutant::set_active(mutant);
+fn after_jump(mutant: Option<Mutant>, jumping: usize, jump_ms: i64, minutes: u32) -> [bool; 4] {
+    Mutant::set_active(mutant);
     let found = simulation::run(1, async || keys_after_jump(jumping, jump_ms, minutes * MINUTE).await);
-    AnyMutant::set_active(None);
+    Mutant::set_active(None);
     found
 }
 
@@ -256,7 +255,7 @@ fn a_jump_of_most_clocks_that_is_corrected_within_ten_minutes_expires_no_key() {
             "{jumping} by {jump_ms}"
         );
     }
-    assert!(!after_jump(Some(AnyMutant::ClockJumpFollowedAtOnce), 2, JUMP_MS, 2)[0]);
+    assert!(!after_jump(Some(Mutant::ClockJumpFollowedAtOnce), 2, JUMP_MS, 2)[0]);
 }
 
 #[test]
@@ -265,7 +264,7 @@ fn expiry_is_right_after_a_long_jump_and_no_expired_key_returns() {
         assert_eq!(after_jump(None, jumping, JUMP_MS, 11), [false, false, true, false], "{jumping} clocks");
     }
     assert_eq!(after_jump(None, 3, -JUMP_MS, 11), [true, true, true, false]);
-    assert_eq!(after_jump(Some(AnyMutant::TabletClockStaysAhead), 3, JUMP_MS, 11)[2..], [false, true]);
+    assert_eq!(after_jump(Some(Mutant::TabletClockStaysAhead), 3, JUMP_MS, 11)[2..], [false, true]);
 }
 
 #[test]
@@ -279,7 +278,7 @@ fn clocks_that_are_wrong_one_after_the_other_expire_no_key() {
 
 #[test]
 fn a_new_leader_logs_no_timestamp_before_it_has_a_peers_clock_report() {
-    assert_eq!(seeds_with(None::<Mutant>, elected_before_clock_exchange), [0; 0]);
+    assert_eq!(seeds_with(None, elected_before_clock_exchange), [0; 0]);
 }
 
 #[test]

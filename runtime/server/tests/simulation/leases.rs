@@ -8,14 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::TabletId;
-use dkc_base::mutant::AnyMutant;
 use dkc_cluster::config::{Parameters, ReadPolicy};
 use dkc_cluster::wire::Answer;
 use dkc_kv::{Command, Expiry, Read, Reply, StoreMode, Write};
 use dkc_platform::simulation;
 use dkc_platform::simulation::process::{CrashKind, Process};
 use dkc_platform::simulation::task::spawn_in;
-use dkc_platform::simulation::{Mutant, set_active, world};
+use dkc_platform::simulation::{Mutant, world};
 use dkc_raft::{Group, QueuedRead, QueuedWrite, ReplySender};
 use dkc_tablet::Item;
 use tokio::time::Instant;
@@ -287,11 +286,8 @@ async fn deposed_behind_a_slave() -> bool {
 }
 
 /// Returns the seeds in which the scenario finds its fault. With a mutant, the first such seed is enough.
-pub fn seeds_with<F: Future<Output = bool>>(
-    mutant: Option<impl Into<AnyMutant> + Copy>,
-    play: impl Fn() -> F,
-) -> Vec<u64> {
-    AnyMutant::set_active(mutant.map(Into::into));
+pub fn seeds_with<F: Future<Output = bool>>(mutant: Option<Mutant>, play: impl Fn() -> F) -> Vec<u64> {
+    Mutant::set_active(mutant);
     let is_stale = |seed: &u64| {
         let found = Rc::new(Cell::new(false));
         simulation::run(*seed, || async { found.set(play().await) });
@@ -299,7 +295,7 @@ pub fn seeds_with<F: Future<Output = bool>>(
     };
     let wanted = if mutant.is_some() { 1 } else { usize::MAX };
     let stale = (1..=SEEDS).filter(is_stale).take(wanted).collect();
-    set_active(None);
+    Mutant::set_active(None);
     stale
 }
 
@@ -340,21 +336,21 @@ fn a_leader_that_transfers_leadership_drops_its_lease() {
 #[test]
 fn by_default_no_read_is_stale_although_all_clocks_of_the_leader_stood_still() {
     let [by_default, by_lease] = [Parameters::default().read, ReadPolicy::Lease]
-        .map(|policy| seeds_with(None::<Mutant>, || suspended_leader(policy, Process::resume_unaware)));
+        .map(|policy| seeds_with(None, || suspended_leader(policy, Process::resume_unaware)));
     assert!(by_default.is_empty() && !by_lease.is_empty(), "seeds {by_default:?}; by lease {by_lease:?}");
 }
 
 #[test]
 fn a_witness_in_a_later_term_confirms_no_read() {
     let [with_fix, without] =
-        [None, Some(AnyMutant::WitnessTermIgnored)].map(|m| seeds_with(m, deposed_unawares));
+        [None, Some(Mutant::WitnessTermIgnored)].map(|m| seeds_with(m, deposed_unawares));
     assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; in any term {without:?}");
 }
 
 #[test]
 fn a_slave_returns_no_answer_that_its_witnesses_have_not_confirmed() {
     let [with_fix, unawaited, in_any_term] =
-        [None, Some(AnyMutant::WitnessesNotAwaited), Some(AnyMutant::WitnessTermIgnored)]
+        [None, Some(Mutant::WitnessesNotAwaited), Some(Mutant::WitnessTermIgnored)]
             .map(|m| seeds_with(m, deposed_behind_a_slave));
     assert_eq!(with_fix, [0; 0]);
     assert!(!unawaited.is_empty() && !in_any_term.is_empty(), "{unawaited:?}, {in_any_term:?}");
@@ -362,13 +358,13 @@ fn a_slave_returns_no_answer_that_its_witnesses_have_not_confirmed() {
 
 #[test]
 fn witnesses_confirm_no_read_after_a_transfer_or_a_removal() {
-    assert_eq!(seeds_with(None::<Mutant>, || handed_over(ReadPolicy::Index)), [0; 0]);
-    assert_eq!(seeds_with(None::<Mutant>, || last_voter(ReadPolicy::Index)), [0; 0]);
+    assert_eq!(seeds_with(None, || handed_over(ReadPolicy::Index)), [0; 0]);
+    assert_eq!(seeds_with(None, || last_voter(ReadPolicy::Index)), [0; 0]);
 }
 
 #[test]
 fn by_default_no_write_without_effect_is_stale_although_all_clocks_stood_still() {
     let [with_fix, without] =
-        [None, Some(AnyMutant::NoEffectWithoutLease)].map(|m| seeds_with(m, write_without_effect_is_stale));
+        [None, Some(Mutant::NoEffectWithoutLease)].map(|m| seeds_with(m, write_without_effect_is_stale));
     assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; unconfirmed {without:?}");
 }

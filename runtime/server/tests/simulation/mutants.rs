@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use dkc_base::mutant::AnyMutant;
 use dkc_platform::simulation::Mutant;
 use parking_lot::Mutex;
 
@@ -41,8 +40,14 @@ const NOT_DETECTED_YET: [Mutant; 4] = [
 const IMPOSSIBLE: [Mutant; 2] = [Mutant::LeaderRestore, Mutant::TimeOfCandidate];
 
 /// The mutants that have a dedicated test for the scenario that exposes them. The tests are in `leases`,
-/// `clocks`, `catching_up`, `stalls`, `put_back`, `crowded`, `pauses` and `standby`.
-const PLAYED: [Mutant; 20] = [
+/// `clocks`, `catching_up`, `stalls`, `put_back`, `crowded`, `pauses`, `watches` and `standby`.
+const PLAYED: [Mutant; 26] = [
+    Mutant::ClockJumpFollowedAtOnce,
+    Mutant::TabletClockStaysAhead,
+    Mutant::NoEffectWithoutLease,
+    Mutant::WitnessTermIgnored,
+    Mutant::WitnessesNotAwaited,
+    Mutant::WatchResolvedTooEarly,
     Mutant::FeedSkipsEntry,
     Mutant::FeedReordered,
     Mutant::MarkerTooEarly,
@@ -65,42 +70,32 @@ const PLAYED: [Mutant; 20] = [
     Mutant::PurgeBehindSnapshot,
 ];
 
-/// The newer mutants that the tests in `clocks`, `leases` and `watches` detect.
-const NEWER_PLAYED: [AnyMutant; 6] = [
-    AnyMutant::ClockJumpFollowedAtOnce,
-    AnyMutant::TabletClockStaysAhead,
-    AnyMutant::NoEffectWithoutLease,
-    AnyMutant::WitnessTermIgnored,
-    AnyMutant::WitnessesNotAwaited,
-    AnyMutant::WatchResolvedTooEarly,
-];
-
 /// The mutants in the slave, which the simulation does not run. The tests of `dkc-slave` detect them.
-const IN_THE_SLAVE: [AnyMutant; 1] = [AnyMutant::RefusalFailsLaterStores];
+const IN_THE_SLAVE: [Mutant; 1] = [Mutant::RefusalFailsLaterStores];
 
 /// The mutants that the tests in `across_tablets::schedules` detect.
-const IN_THE_COMMIT_PROTOCOL: [AnyMutant; 8] = [
-    AnyMutant::ReadIgnoresLock,
-    AnyMutant::TimeoutUnlocks,
-    AnyMutant::WatchedKeyNotLocked,
-    AnyMutant::DecisionIgnoresAbort,
-    AnyMutant::MarkerIgnoresCommit,
-    AnyMutant::ResolveUsesCurrentClock,
-    AnyMutant::MovedCheckedBeforeSession,
-    AnyMutant::FenceIgnoresPreparedParts,
+const IN_THE_COMMIT_PROTOCOL: [Mutant; 8] = [
+    Mutant::ReadIgnoresLock,
+    Mutant::TimeoutUnlocks,
+    Mutant::WatchedKeyNotLocked,
+    Mutant::DecisionIgnoresAbort,
+    Mutant::MarkerIgnoresCommit,
+    Mutant::ResolveUsesCurrentClock,
+    Mutant::MovedCheckedBeforeSession,
+    Mutant::FenceIgnoresPreparedParts,
 ];
 
 /// The mutants that the two scenarios of `across_tablets::evaluated` detect.
-const IN_COMMANDS: [AnyMutant; 4] = [
-    AnyMutant::FlushLocksNoNamespace,
-    AnyMutant::AnswersNotCompared,
-    AnyMutant::DecisionIgnoresAnswers,
-    AnyMutant::EvaluatedReadNotConfirmed,
+const IN_COMMANDS: [Mutant; 4] = [
+    Mutant::FlushLocksNoNamespace,
+    Mutant::AnswersNotCompared,
+    Mutant::DecisionIgnoresAnswers,
+    Mutant::EvaluatedReadNotConfirmed,
 ];
-const IN_LAYOUTS: [AnyMutant; 2] = [AnyMutant::LastCopyRoundSkipped, AnyMutant::MovedTwinServesReads];
+const IN_LAYOUTS: [Mutant; 2] = [Mutant::LastCopyRoundSkipped, Mutant::MovedTwinServesReads];
 
 /// Runs the scenario that detects the mutant, with or without the mutant.
-fn run_for(mutant: AnyMutant, seed: u64, is_active: bool) -> Run {
+fn run_for(mutant: Mutant, seed: u64, is_active: bool) -> Run {
     let active = is_active.then_some(mutant);
     let mut run = if IN_COMMANDS.contains(&mutant) {
         scenario::run_and_check(seed, active, play_commands)
@@ -115,19 +110,12 @@ fn run_for(mutant: AnyMutant, seed: u64, is_active: bool) -> Run {
 }
 
 /// Returns the violations of a run, unless its seed also fails without the mutant.
-fn detection(mutant: AnyMutant, run: &Run) -> Option<(u64, String)> {
+fn detection(mutant: Mutant, run: &Run) -> Option<(u64, String)> {
     let is_detected = !run.violations.is_empty() && run_for(mutant, run.seed, false).violations.is_empty();
     is_detected.then(|| (run.seed, run.violations.join("; ").replace('\n', " ")))
 }
 
-fn name_of(mutant: AnyMutant) -> String {
-    match mutant {
-        AnyMutant::Released(released) => format!("{released:?}"),
-        newer => format!("{newer:?}"),
-    }
-}
-
-fn search(mutant: AnyMutant) -> Option<(u64, String)> {
+fn search(mutant: Mutant) -> Option<(u64, String)> {
     let caught = Mutex::new(None);
     let run_seed = |seed| run_for(mutant, seed, true);
     run_all(1..SEEDS_MAX + 1, run_seed, |run| {
@@ -140,14 +128,14 @@ fn search(mutant: AnyMutant) -> Option<(u64, String)> {
 }
 
 /// Returns a seed that detects the mutant. The `known` seed is tried first.
-fn check(mutant: AnyMutant, known: Option<u64>) -> u64 {
-    let name = name_of(mutant);
+fn check(mutant: Mutant, known: Option<u64>) -> u64 {
+    let name = format!("{mutant:?}");
     let known = known.filter(|seed| *seed <= SEEDS_MAX);
     let found = known.and_then(|seed| detection(mutant, &run_for(mutant, seed, true)));
     let Some((seed, text)) = found.or_else(|| search(mutant)) else {
         panic!("{name} was not noticed in {SEEDS_MAX} seeds")
     };
-    if mutant == AnyMutant::TransactionReadInParts {
+    if mutant == Mutant::TransactionReadInParts {
         assert!(text.split("; ").all(|violation| violation.starts_with("N1: ")), "seed {seed}: {text}");
     }
     println!("{name}: seed {seed}: {}", text.chars().take(SHOWN_MAX).collect::<String>());
@@ -160,14 +148,13 @@ fn every_mutant_is_noticed() {
     let known: BTreeMap<String, u64> =
         serde_json::from_str(&std::fs::read_to_string(KNOWN_SEEDS).unwrap()).expect(KNOWN_SEEDS);
     let mut seeds = known.clone();
-    let skipped = [&NOT_DETECTED_YET[..], &PLAYED, &IMPOSSIBLE].concat();
-    for &mutant in Mutant::ALL.map(AnyMutant::Released).iter().chain(AnyMutant::NEWER) {
-        let name = name_of(mutant);
+    let skipped =
+        [&NOT_DETECTED_YET[..], &PLAYED, &IMPOSSIBLE, &IN_THE_SLAVE, &IN_THE_COMMIT_PROTOCOL].concat();
+    for &mutant in Mutant::ALL {
+        let name = format!("{mutant:?}");
         let is_wanted = match &wanted {
             Some(wanted) => *wanted == name,
-            None if IN_THE_SLAVE.contains(&mutant) || IN_THE_COMMIT_PROTOCOL.contains(&mutant) => false,
-            None if NEWER_PLAYED.contains(&mutant) => false,
-            None => !matches!(mutant, AnyMutant::Released(released) if skipped.contains(&released)),
+            None => !skipped.contains(&mutant),
         };
         if is_wanted {
             let seed = check(mutant, known.get(&name).copied());

@@ -11,7 +11,7 @@ use dkc_cluster::ring::{MemberAction, RingMap, ServiceState};
 use dkc_kv::{Command, Write};
 use dkc_platform::simulation;
 use dkc_platform::simulation::process::CrashKind;
-use dkc_platform::simulation::{Mutant, set_active, world};
+use dkc_platform::simulation::{Mutant, world};
 use tokio::time::{Instant, sleep};
 
 use crate::clients::{Client, key};
@@ -147,9 +147,9 @@ fn dropping_replicas_delays_neither_ring_updates_nor_writes() {
         println!("seed {seed}: {write:?} {lag:?}");
         assert!(write < PAUSE_MAX && lag < ROUND_TRIP, "seed {seed}: {write:?} {lag:?}");
     }
-    set_active(Some(Mutant::RingMapWaitsForDrops));
+    Mutant::set_active(Some(Mutant::RingMapWaitsForDrops));
     let (write, lag) = simulation::run(1, longest_write_and_lag_during_a_grow);
-    set_active(None);
+    Mutant::set_active(None);
     println!("RingMapWaitsForDrops: {write:?} {lag:?}");
     assert!(lag > ROUND_TRIP);
 }

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dkc_base::ids::{NodeId, TabletId};
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_platform::simulation;
 use dkc_platform::simulation::world;
 use dkc_raft::observe;
@@ -61,17 +61,17 @@ pub struct Run {
 }
 
 /// Runs one seed. `mutant` optionally activates a known bug.
-pub fn run(seed: u64, mutant: Option<AnyMutant>) -> Run {
+pub fn run(seed: u64, mutant: Option<Mutant>) -> Run {
     run_and_check(seed, mutant, |record| async move { phases(seed, &record).await })
 }
 
 /// Runs any scenario in the world of this seed, and passes its record to the checkers.
 pub fn run_and_check<F: Future<Output = Result<(), String>>>(
     seed: u64,
-    mutant: Option<AnyMutant>,
+    mutant: Option<Mutant>,
     scenario: impl FnOnce(Rc<Record>) -> F,
 ) -> Run {
-    AnyMutant::set_active(mutant);
+    Mutant::set_active(mutant);
     observe::take_applied();
     let record = Rc::new(Record::default());
     simulation::run(seed, || async {
@@ -79,7 +79,7 @@ pub fn run_and_check<F: Future<Output = Result<(), String>>>(
         *record.unrest.borrow_mut() = outcome.err();
         *record.failure.borrow_mut() = world().failure();
     });
-    AnyMutant::set_active(None);
+    Mutant::set_active(None);
     *record.applied.borrow_mut() = observe::take_applied();
     let violations = crate::checkers::violations(&record);
     let counts = record.counts.borrow().clone();

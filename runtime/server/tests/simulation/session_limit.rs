@@ -7,7 +7,7 @@ use dkc_base::ids::TabletId;
 use dkc_cluster::wire::Answer;
 use dkc_kv::{Command, Expiry, Read, Reply, StoreMode, Write};
 use dkc_platform::simulation;
-use dkc_platform::simulation::{Mutant, set_active, world};
+use dkc_platform::simulation::{Mutant, world};
 use dkc_raft::{QueuedWrite, ReplySender};
 use dkc_tablet::{Item, SESSIONS_MAX};
 use tokio::time::{Instant, sleep};
@@ -94,8 +94,8 @@ async fn counts_twice() -> bool {
 #[test]
 fn a_slave_without_a_session_can_write_and_no_write_is_applied_twice() {
     assert!((1..=SEEDS).all(|seed| !simulation::run(seed, counts_twice)));
-    set_active(Some(Mutant::RetryWithoutSession));
+    Mutant::set_active(Some(Mutant::RetryWithoutSession));
     let is_detected = (1..=SEEDS).any(|seed| simulation::run(seed, counts_twice));
-    set_active(None);
+    Mutant::set_active(None);
     assert!(is_detected, "the test sees nothing");
 }

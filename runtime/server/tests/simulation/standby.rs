@@ -15,7 +15,7 @@ use dkc_cluster::feed::{FeedReply, FeedRequest, Order, Pairing};
 use dkc_cluster::token::{JoinToken, Secret, TokenId};
 use dkc_kv::change::{Change, Edit};
 use dkc_kv::{Command, Expiry, Read, Reply, StoreMode, Write};
-use dkc_platform::simulation::{self, Mutant, set_active, world};
+use dkc_platform::simulation::{self, Mutant, world};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
@@ -346,10 +346,10 @@ fn the_mutants_of_the_feed_and_the_standby_are_noticed() {
         (StandbyReadsWhileApplying, 1),
     ];
     for (mutant, first) in known {
-        set_active(Some(mutant));
+        Mutant::set_active(Some(mutant));
         let mut seeds = first..first + MUTANT_SEEDS_MAX;
         let detected = seeds.find_map(|seed| Some((seed, violation(seed, &mut BTreeMap::new())?)));
-        set_active(None);
+        Mutant::set_active(None);
         println!("{mutant:?}: {:?}", detected.unwrap_or_else(|| panic!("{mutant:?} was not noticed")));
     }
 }

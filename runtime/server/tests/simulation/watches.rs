@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::Answer;
 use dkc_kv::operation::{Act, KeyAct, StringAct};
 use dkc_kv::{Operation, Operations, Reply, Value, Write};
@@ -51,6 +51,6 @@ async fn watch_is_missed() -> bool {
 #[test]
 fn a_new_leader_sees_the_writes_of_earlier_terms_to_a_watched_key() {
     let [with_fix, without] =
-        [None, Some(AnyMutant::WatchResolvedTooEarly)].map(|m| seeds_with(m, watch_is_missed));
+        [None, Some(Mutant::WatchResolvedTooEarly)].map(|m| seeds_with(m, watch_is_missed));
     assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; at once {without:?}");
 }

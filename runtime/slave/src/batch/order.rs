@@ -18,9 +18,8 @@
 use std::hash::BuildHasher;
 
 use dkc_cluster::ring::{SlotId, slot_of};
-use dkc_kv::kind::ActKind;
 use dkc_kv::operation::{
-    Act, AddedAct, CompoundAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct,
+    Act, CompoundAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct,
 };
 use dkc_kv::{Command, Expiry, Key, Operations, StoreMode, Write, channels};
 use rustc_hash::{FxBuildHasher, FxHashSet};
@@ -205,9 +204,9 @@ fn is_push(act: &Act) -> bool {
 }
 
 fn is_delete(act: &Act) -> bool {
-    match act.kind() {
-        ActKind::DeleteIfEqual(_) | ActKind::Compound(CompoundAct::TakeFields(_)) => true,
-        ActKind::Added(act) => matches!(act.unpack(), AddedAct::DeleteIf { .. }),
+    match act {
+        Act::DeleteIfEqual(_) | Act::DeleteIf { .. } => true,
+        Act::Compound(act) => matches!(**act, CompoundAct::TakeFields(_)),
         _ => is_plain_delete(act),
     }
 }

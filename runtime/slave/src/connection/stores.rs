@@ -1,7 +1,7 @@
 //! Sends a pipeline of plain stores to a one-slot namespace as a run. They need no order, but one frame costs
 //! the slave and the leader less than a frame for each.
 
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_kv::{Command, Key, Write};
 use dkc_router::{Call, RouteError, Router};
 
@@ -31,7 +31,7 @@ pub(super) async fn execute(router: &Router, calls: Vec<Call>) -> Vec<Outcome> {
     let refused =
         outcomes.iter_mut().zip(calls).filter(|(outcome, _)| matches!(outcome, Err(RouteError::Refused(_))));
     let (untried, calls): (Vec<_>, Vec<_>) = refused.skip(1).unzip();
-    if !calls.is_empty() && !AnyMutant::RefusalFailsLaterStores.is_active() {
+    if !calls.is_empty() && !Mutant::RefusalFailsLaterStores.is_active() {
         untried.into_iter().zip(router.execute_all(calls).await).for_each(|(outcome, own)| *outcome = own);
     }
     outcomes

@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use dkc_kv::channels::{Wait, WaitReply};
-use dkc_kv::kind::ActKind;
 use dkc_kv::operation::stream::StreamId;
 use dkc_kv::operation::{Act, CompoundAct, KeyAct, ListAct, StreamAct};
 use dkc_kv::{Key, Operation, Operations, Reply, Value};
@@ -245,7 +244,7 @@ impl Resp {
 /// if those streams are empty. Returns the original operation if it has a `+`. The caller must try that once
 /// before it waits, but after `resolve_last_ids` has resolved `$`, so that no entry is missed in between.
 fn wait_for_new_entries(operation: &mut Operation) -> Option<Operation> {
-    let ActKind::Compound(CompoundAct::ReadStreams { others, starts, count }) = operation.act.kind() else {
+    let Some(CompoundAct::ReadStreams { others, starts, count }) = operation.act.as_compound() else {
         return None;
     };
     let after = starts.iter().map(|start| start.waits_after()).collect();

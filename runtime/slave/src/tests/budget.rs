@@ -98,7 +98,7 @@ async fn a_command_whose_answer_is_too_large_changes_nothing() {
 async fn a_command_that_needs_too_much_memory_is_refused_and_cheap_ones_still_work() {
     let (_slave, store, mut client) = start().await;
     let value = "v".repeat(1_000_000);
-    client.ask("setrange k 999999 v; rpush l first").await;
+    client.ask(&format!("set k {value}; rpush l first")).await;
     for _ in 0..270 {
         client.send(&["rpush", "l", &value]).await;
     }

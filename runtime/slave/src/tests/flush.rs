@@ -7,7 +7,7 @@ use super::*;
 
 /// Starts a slave whose database 1 has a password, and whose certificate does not allow database 2.
 pub(super) async fn start(namespace: &'static str) -> TestSlave {
-    let store = Store::default();
+    let store = Store::default().with_tablets(2);
     let script = move |_: NodeId, request: &Request, tablet: TabletId| {
         if request.command.namespace().as_str().ends_with("-2") {
             return Act::Answer(Answer::Refused("this slave's certificate is not for it".into()));
@@ -53,20 +53,5 @@ async fn flushall_empties_the_databases_that_the_client_may_select() {
             }
             assert_eq!(found, kept, "{namespace}: {line}");
         }
-    }
-}
-
-#[tokio::test]
-async fn with_older_servers_execabort_still_means_that_nothing_was_flushed() {
-    let slave = start("spread").await;
-    let mut client = Client::of(&slave).await;
-    for (line, want, kept) in [
-        ("multi; del x; flushdb; set y 1; exec", "-EXECABORT", ":1"),
-        ("watch x; multi; flushdb; del x; exec", "-EXECABORT", ":1"),
-        ("multi; flushdb; incr y; setrange y 200000000 v; exec", "-UNKNOWN the flush has run", ":0"),
-    ] {
-        let reply = client.ask(&format!("set x 1; {line}")).await;
-        assert!(reply.starts_with(want), "{line}: {reply}");
-        assert_eq!(client.ask("exists x").await, kept, "{line}");
     }
 }

@@ -1,6 +1,6 @@
 //! Pipelines whose commands share a run: lost replies, `WATCH`, messages, and stale or large records.
 
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::config::PairCache;
 
 use super::differential::{Memcached, answers};
@@ -189,9 +189,9 @@ async fn a_refused_store_does_not_fail_the_later_stores() {
     }
 
     // The mutant's effect also shows that the stores were sent as a run.
-    AnyMutant::set_active(Some(AnyMutant::RefusalFailsLaterStores));
+    Mutant::set_active(Some(Mutant::RefusalFailsLaterStores));
     let with_mutant = send_partly_refused_stores(cache).await;
-    AnyMutant::set_active(None);
+    Mutant::set_active(None);
     assert_eq!(with_mutant, ("+----".to_owned(), "1".to_owned()));
 }
 

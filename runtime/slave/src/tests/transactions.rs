@@ -2,7 +2,7 @@
 
 use dkc_cluster::config::{Emulation, PairCache};
 use dkc_kv::operation::OPERATIONS_MAX;
-use dkc_kv::{Fault, Operations, Reply, Value};
+use dkc_kv::{Fault, Reply, Value};
 use dkc_tablet::transactions::spans_slots;
 
 use super::budget::Client;
@@ -92,23 +92,6 @@ async fn start_answering(answer: Value) -> TestSlave {
 }
 
 #[tokio::test]
-async fn a_crossslot_error_from_old_servers_advises_an_upgrade() {
-    let slave = start_answering(Value::Fault(Fault::CrossSlot)).await;
-    let mut client = Client::of(&slave).await;
-    for line in [
-        "rename a b",
-        "blpop a b 0",
-        "eval return 2 a b",
-        "sort a store b",
-        "multi; mset a 1 b 2; exec",
-        "multi; get a; get b; client getname; exec",
-    ] {
-        let reply = client.ask(line).await;
-        assert!(reply.starts_with("-CROSSSLOT") && reply.contains("dkc upgrade"), "{line}: {reply}");
-    }
-}
-
-#[tokio::test]
 async fn a_split_mget_does_not_report_an_oversized_answer_as_a_miss() {
     let slave = start_answering(Value::Array(vec![Value::Nil, Value::Fault(Fault::AnswerTooLarge)])).await;
     let reply = Client::of(&slave).await.ask("multi; mget a b; exec").await;
@@ -175,38 +158,10 @@ async fn sort_stores_in_another_slot_as_redis_does() {
 }
 
 #[tokio::test]
-async fn beside_old_servers_sort_starts_again_if_its_source_changes_before_the_commit() {
-    let (store, commits) = (Store::default(), AtomicUsize::new(0));
-    let script = move |_: NodeId, request: &Request, tablet: TabletId| {
-        if request.command.operations().is_some_and(dkc_tablet::across::needs_evaluation) {
-            return Act::Answer(Answer::Reply(Reply::Value(Value::Fault(Fault::CrossSlot))));
-        }
-        if spans_slots(&request.command) && commits.fetch_add(1, Ordering::SeqCst) == 0 {
-            let push = dkc_resp::request(&dkc_resp::testing::words_of("rpush a 1"), 0).unwrap();
-            let push =
-                Operations::one(request.command.namespace().clone(), push.operation().unwrap().clone());
-            store.carry_out(&Request::new(push.into_command()), tablet);
-        }
-        store.carry_out(request, tablet)
-    };
-    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
-    assert_eq!(Client::of(&slave).await.ask("rpush a 3 2; sort a store b; lrange b 0 -1").await, "[1 2 3]");
-}
-
-#[tokio::test]
 async fn sort_crosses_slots_with_patterns_and_in_cluster_emulation() {
     let (slave, _) = start(|pair| pair.emulate = Some(Emulation::Cluster)).await;
     let line = "rpush a 1 2; mset w1 9 w2 8; sort a by w* store b; lrange b 0 -1";
     assert_eq!(Client::of(&slave).await.ask(line).await, "[2 1]");
-}
-
-#[tokio::test]
-async fn beside_old_servers_a_sort_that_is_too_large_advises_a_hash_tag() {
-    let slave = start_answering(Value::Fault(Fault::CrossSlot)).await;
-    // Each `GET #` repeats the element, so the result has 35 MB.
-    let line = format!("rpush a {}; sort a alpha {}store b", "v".repeat(500_000), "get # ".repeat(70));
-    let reply = Client::of(&slave).await.ask(&line).await;
-    assert!(reply.ends_with("the same hash tag"), "{reply}");
 }
 
 #[tokio::test]

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -104,7 +103,7 @@ impl RowCache {
     /// Removes a row that enters the memtable. Returns whether the row was known not to exist.
     pub fn invalidate(&self, row: HashedRow<'_>) -> bool {
         let (mut shard, key) = self.shard_and_key(row);
-        !mutant::is_active(Mutant::CachedRowOutlivesCommit) && shard.remove(key) == Some(false)
+        !Mutant::CachedRowOutlivesCommit.is_active() && shard.remove(key) == Some(false)
     }
 
     /// Call this when the group's state is replaced. The old rows become unreachable and are evicted later.

@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_base::ids::GroupId;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::SlotId;
 use dkc_tablet::Changes;
@@ -209,14 +208,14 @@ impl Memtables {
         debug_assert!(self.frozen.is_none(), "two frozen generations");
         self.seal();
         let mut layers = std::mem::take(&mut self.sealed);
-        if mutant::is_active(Mutant::TombstoneLostAtFreezing) {
+        if Mutant::TombstoneLostAtFreezing.is_active() {
             let values = MergedRows::new(&layers, Bound::Unbounded).filter(|(_, value)| value.is_some());
             layers = vec![Arc::new(values.collect())];
         }
         self.growing_bytes = 0;
         let PendingSplits { narrowed_to, new_tablets } = split;
         let frozen = Arc::new(FrozenMemtable { group, location, position, narrowed_to, new_tablets, layers });
-        if !mutant::is_active(Mutant::FrozenNotRead) {
+        if !Mutant::FrozenNotRead.is_active() {
             self.frozen = Some(frozen.clone());
         }
         frozen

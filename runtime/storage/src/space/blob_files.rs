@@ -7,7 +7,6 @@
 //! crash at any point loses nothing.
 
 use bytes::Bytes;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 
 use crate::engine::{IngestedRow, Ingestion, VisitEntry};
@@ -52,7 +51,7 @@ impl Storage {
         &self,
         guard: Option<IngestionGuard>,
     ) -> Result<Option<IngestionGuard>, StorageError> {
-        let guard = guard.filter(|_| !mutant::is_active(Mutant::ValuesMovedOutOfTurn));
+        let guard = guard.filter(|_| !Mutant::ValuesMovedOutOfTurn.is_active());
         let shared = self.shared.clone();
         // The blocking task owns the lock, because the task keeps running if this future is dropped.
         let writing = dkc_platform::task::spawn_blocking(move || (shared.rewrite_values(), guard));

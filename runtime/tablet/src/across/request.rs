@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
-use dkc_kv::kind::ActKind;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::operation::{
     Act, Combination, CompoundAct, GeoAct, HyperLogLogAct, KeyAct, ListAct, NamespaceAct, Script, SetAct,
@@ -148,7 +147,7 @@ impl Engine<'_> {
                 self.write(vec![command.clone()])?;
                 Ok(Value::Integer(self.leader.receivers(&self.namespace, message) as i64))
             }
-            _ if let ActKind::Compound(act) = command.act.kind() => match act {
+            Act::Compound(act) => match &**act {
                 CompoundAct::SetMany { value, others, condition, expiry } => {
                     self.write_if(command, *condition, command.set_each(value, others, *expiry))
                 }

@@ -32,7 +32,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use calls::Calls;
 use dkc_base::ids::Namespace;
-use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_kv::channels::{LeaderQueryKind, Message};
 use dkc_kv::operation::{Act, Script};
@@ -113,8 +112,8 @@ pub struct EvaluatedBatch {
     pub first: usize,
     /// The items from `first` onwards, with effects in place of scripts. Later items may be left out.
     pub batch: Batch,
-    /// For each item, its answer if that is large and the item only reads. The leader may send it only after the
-    /// entry has been applied.
+    /// For each item, its answer if that is large and the item only reads. The leader may send it only after
+    /// the entry has been applied.
     pub large_answers: Vec<Option<Value>>,
     /// Present if the items may be answered without a log entry.
     pub unlogged: Option<UnloggedResult>,
@@ -142,7 +141,7 @@ impl Batch {
     pub fn is_void_at(&self, index: u64) -> bool {
         let is_misplaced =
             |item: &Item| matches!(&item.write, Write::Effects(effects) if effects.index != index);
-        self.items.iter().any(is_misplaced) && !mutant::is_active(Mutant::EffectsAtAnyIndex)
+        self.items.iter().any(is_misplaced) && !Mutant::EffectsAtAnyIndex.is_active()
     }
 }
 
@@ -244,7 +243,7 @@ impl Evaluation {
         // with an old epoch needs a log entry, which refuses it when it is applied.
         let mut needs_entry = !context.is_of_this_epoch(batch.epoch);
         let mut batch_usage = EvaluationFacts::default();
-        let mut is_reusable = !needs_entry && !mutant::is_active(Mutant::RehearsalSkipsWrites);
+        let mut is_reusable = !needs_entry && !Mutant::RehearsalSkipsWrites.is_active();
         let (mut items, mut large_answers, mut outcomes) = (Vec::new(), Vec::new(), Vec::new());
         for (place, item) in batch.items.iter().enumerate() {
             if context.must_defer(item) || !leader.takes_more(&items) {
@@ -256,7 +255,7 @@ impl Evaluation {
             let operations = match &item.write {
                 Write::Operations(operations) if item.write.needs_evaluation() => operations,
                 _ => {
-                    if !mutant::is_active(Mutant::RehearsalSkipsWrites) {
+                    if !Mutant::RehearsalSkipsWrites.is_active() {
                         outcomes[place] = context.item(item)?;
                     }
                     is_reusable &= !item.write.is_from_driver() && item.write.step().is_none();

@@ -5,7 +5,7 @@
 //! The trial runs on a copy of the tablet's state, and ends at the first change. It loads little data, so a
 //! batch with an effect pays little for it.
 
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_kv::{Reply, Write};
 
 use super::unlogged::{is_key_due, sees_expiry};
@@ -26,7 +26,7 @@ impl Tablet {
     ) -> Result<Option<Vec<Outcome>>, R::Error> {
         let is_candidate = |item: &Item| {
             item.write.may_lack_effect()
-                && (self.sessions.is_first_attempt(item) || AnyMutant::NoEffectIgnoresSession.is_active())
+                && (self.sessions.is_first_attempt(item) || Mutant::NoEffectIgnoresSession.is_active())
         };
         if batch.items.is_empty() || !batch.items.iter().all(is_candidate) {
             return Ok(None);
@@ -47,7 +47,7 @@ impl Tablet {
         context.changes.begin();
         let mut outcomes = Vec::with_capacity(batch.items.len());
         for item in &batch.items {
-            let is_admitted = (item.is_retry && AnyMutant::NoEffectIgnoresSession.is_active())
+            let is_admitted = (item.is_retry && Mutant::NoEffectIgnoresSession.is_active())
                 || context.admit(item)? == Verdict::Apply;
             if !is_admitted || context.must_defer(item) {
                 return Ok(None);

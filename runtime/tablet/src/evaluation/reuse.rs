@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use parking_lot::Mutex;
 
 use crate::apply::ApplyContext;
@@ -73,7 +73,7 @@ impl EvaluatedState {
         context.is_of_this_epoch(batch.epoch);
         for (item, outcome) in batch.items.iter().zip(&mut outcomes) {
             match context.admit(item)? {
-                Verdict::Apply if AnyMutant::ReusedEvaluationForgetsReplies.is_active() => {}
+                Verdict::Apply if Mutant::ReusedEvaluationForgetsReplies.is_active() => {}
                 Verdict::Apply => context.keep_outcome(item, outcome),
                 Verdict::Answer(answer) => *outcome = answer,
             }

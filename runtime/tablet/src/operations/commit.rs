@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_kv::codec::{Reader, pack};
 use dkc_kv::operation::Act;
 use dkc_kv::operation::evaluated::{CHECKED, Check, Purpose};
@@ -200,7 +200,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             return Ok(self.run_commands(part, 0, CommitMode::RollBack)?.map_err(Reply::Value));
         };
         let passes = check.purpose == Purpose::Lock
-            || self.run_checked(part, check, CommitMode::RollBack, AnyMutant::AnswersNotCompared)?;
+            || self.run_checked(part, check, CommitMode::RollBack, Mutant::AnswersNotCompared)?;
         Ok(if passes { Ok(vec![CHECKED]) } else { Err(RESTART) })
     }
 
@@ -230,7 +230,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let commits = check.is_none_or(|check| check.purpose == Purpose::Commit);
         let is_applied = |command: &&Operation| commits && command.act.is_write();
         let reads = part.commands().iter().filter(|command| !is_applied(command));
-        let watched = part.watched.iter().flatten().filter(|_| !AnyMutant::WatchedKeyNotLocked.is_active());
+        let watched = part.watched.iter().flatten().filter(|_| !Mutant::WatchedKeyNotLocked.is_active());
         let prepared = PreparedPart {
             decider: decider.clone(),
             key: part.key.clone(),
@@ -247,7 +247,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let transactions = Arc::make_mut(&mut self.tablet.transactions);
         transactions.remove_part(id, &mut self.changes);
         transactions.add_part(id, prepared, &mut self.changes);
-        if terms.is_some_and(|terms| terms.slots.is_some()) && !AnyMutant::FlushLocksNoNamespace.is_active() {
+        if terms.is_some_and(|terms| terms.slots.is_some()) && !Mutant::FlushLocksNoNamespace.is_active() {
             transactions.lock_namespace(id, &part.key.namespace, &mut self.changes);
         }
         answers.extend(terms.map(|terms| Value::Text(pack(&terms.timing))));
@@ -257,7 +257,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     fn decide(&mut self, part: &Operations, decision: &Decision) -> Result<Reply, R::Error> {
         let may_be_aborted =
             decision.holds_locks && decision.id.generation != self.tablet.transactions.generation();
-        if may_be_aborted && !AnyMutant::DecisionIgnoresAbort.is_active() {
+        if may_be_aborted && !Mutant::DecisionIgnoresAbort.is_active() {
             return Ok(RESTART);
         }
         let check = self.check_of(part);
@@ -294,7 +294,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         check: &Check,
     ) -> Result<Reply, R::Error> {
         let reply = decision.other_answers.as_ref().map_or(Ok(Value::Nil), decode::<R>)?;
-        let mutant = AnyMutant::DecisionIgnoresAnswers;
+        let mutant = Mutant::DecisionIgnoresAnswers;
         // Changes that are rolled back must not abort the transactions that watch these keys.
         let watches = replace(&mut self.tablet.absent_watches, AbsentWatches::recording());
         let commits = check.purpose == Purpose::Commit;
@@ -323,11 +323,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         if self.tablet.namespaces.get(namespace).is_some_and(|state| part.position <= state.flushed_version) {
             return Ok(Reply::Done);
         }
-        let clock_ms = if AnyMutant::ResolveUsesCurrentClock.is_active() {
-            self.tablet.clock_ms()
-        } else {
-            part.clock_ms
-        };
+        let clock_ms =
+            if Mutant::ResolveUsesCurrentClock.is_active() { self.tablet.clock_ms() } else { part.clock_ms };
         let limit = replace(&mut self.tablet.value_max_bytes, part.value_max_bytes as usize);
         // The part has passed the budget when it was prepared, and must not fail now.
         self.meter = Meter::enforced(self.tablet.value_max_bytes);

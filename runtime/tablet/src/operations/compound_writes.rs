@@ -6,11 +6,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dkc_kv::kind::ActKind;
 use dkc_kv::model::expire_fields;
-use dkc_kv::operation::{
-    Act, AddedAct, CompoundAct, Condition, FieldAct, HashAct, KeyAct, SetAnswer, StringAct,
-};
+use dkc_kv::operation::{Act, CompoundAct, Condition, FieldAct, HashAct, KeyAct, SetAnswer, StringAct};
 use dkc_kv::{Expiry, Fault, Operation, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -37,17 +34,17 @@ fn on_key(key: &Bytes, act: impl Into<Act>) -> Operation {
 /// Carries out an operation whose action is composed of simple ones.
 pub fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation) -> Answer<A> {
     let key = &operation.key;
-    match operation.act.kind() {
-        ActKind::Compound(act) => carry_out_compound(acts, operation, act),
-        ActKind::DeleteIfEqual(expected) => match acts.run(on_key(key, StringAct::Get))? {
+    match &operation.act {
+        Act::Compound(act) => carry_out_compound(acts, operation, act),
+        Act::DeleteIfEqual(expected) => match acts.run(on_key(key, StringAct::Get))? {
             Value::Text(old) if old == *expected => {
                 acts.run(on_key(key, KeyAct::Delete { others: Vec::new() }))
             }
             Value::Text(_) | Value::Nil => Ok(Value::Integer(0)),
             error => Ok(error),
         },
-        ActKind::Added(act) if let AddedAct::DeleteIf { expected, is_digest, must_match } = act.unpack() => {
-            delete_if(acts, key, &expected, is_digest, must_match)
+        Act::DeleteIf { expected, is_digest, must_match } => {
+            delete_if(acts, key, expected, *is_digest, *must_match)
         }
         _ => acts.run(operation.clone()),
     }

@@ -196,6 +196,12 @@ fn event_of(act: &Act, is_first: bool, exists: bool) -> Option<Event> {
         | Act::Publish(_)
         | Act::Script(_)
         | Act::Compound(_)
+        | Act::ReadPart(_)
+        | Act::ReadWhole(_)
+        | Act::WriteWhole { .. }
+        | Act::DeleteIfEqual(_)
+        | Act::DeleteIf { .. }
+        | Act::DeleteEntries(_)
         | Act::Namespace(_) => None,
     }
 }

@@ -6,7 +6,6 @@
 //! before their first change. If one fails later, or exceeds the budget, `transaction` rolls the command
 //! back.
 
-mod added;
 mod collection;
 mod commit;
 mod compound;
@@ -36,7 +35,6 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::channels::PublishedMessage;
 use dkc_kv::codec::unpack;
-use dkc_kv::kind::ActKind;
 use dkc_kv::operation::transaction::RESTART;
 use dkc_kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, NamespaceAct, Operation, Operations};
 use dkc_kv::{Fault, Key, Read, Reply, Value};
@@ -187,8 +185,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         if !operation.act.is_write() {
             return self.meter.answer(self.view().operation(namespace, operation));
         }
-        // Writes of the other kinds publish their own events.
-        let glances = if self.tablet.events(namespace).is_on() && operation.act.kind() == ActKind::Plain {
+        let has_own_events = operation.act.is_composed() || matches!(operation.act, Act::DeleteEntries(_));
+        let glances = if self.tablet.events(namespace).is_on() && !has_own_events {
             self.key_snapshots(namespace, operation)?
         } else {
             Vec::new()
@@ -268,11 +266,17 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.flush(namespace, 0);
                 Ok(Value::OKAY)
             }
-            _ if let ActKind::WriteWhole(packed) = operation.act.kind() => self.write_whole(&key, packed),
-            _ if let ActKind::Added(act) = operation.act.kind() => self.added(&key, act.unpack()),
+            Act::WriteWhole { packed, .. } => self.write_whole(&key, packed),
+            Act::DeleteEntries(deletion) => {
+                self.delete_referenced(&key, deletion.group.as_ref(), deletion.references, &deletion.ids)
+            }
             Act::Geo(GeoAct::Positions(_) | GeoAct::Hashes(_) | GeoAct::Distance(..))
             | Act::HyperLogLog(HyperLogLogAct::Count(_))
-            | Act::Compound(_) => misrouted_error(),
+            | Act::Compound(_)
+            | Act::ReadPart(_)
+            | Act::ReadWhole(_)
+            | Act::DeleteIfEqual(_)
+            | Act::DeleteIf { .. } => misrouted_error(),
         }
     }
 }
@@ -304,13 +308,12 @@ impl<R: Rows> View<'_, R> {
             Act::Hash(act) => self.hash(&key, act),
             Act::Set(act) => self.set(&key, act),
             Act::SortedSet(act) => self.sorted_set(&key, act),
-            _ if let ActKind::ReadWhole(packed) = operation.act.kind()
-                && let Ok(read) = unpack(packed, "read of a whole value") =>
-            {
-                self.read_whole(&key, read)
-            }
-            _ if let ActKind::ReadPart(from) = operation.act.kind() => self.export_part(&key, from, true),
-            _ if let ActKind::Compound(act) = operation.act.kind() => self.compound(&key, act),
+            Act::ReadWhole(packed) => match unpack(packed, "read of a whole value") {
+                Ok(read) => self.read_whole(&key, read),
+                Err(_) => misrouted_error(),
+            },
+            Act::ReadPart(from) => self.export_part(&key, from, true),
+            Act::Compound(act) => self.compound(&key, act),
             Act::Stream(act) => self.stream(&key, act),
             Act::Geo(act) => self.geo(&key, act),
             Act::HyperLogLog(HyperLogLogAct::Count(others)) => {
@@ -323,7 +326,10 @@ impl<R: Rows> View<'_, R> {
                 self.field_times(&key, fields, *is_absolute, *in_seconds)
             }
             Act::Namespace(act) => self.namespace(namespace, act),
-            Act::Compound(_)
+            Act::WriteWhole { .. }
+            | Act::DeleteIfEqual(_)
+            | Act::DeleteIf { .. }
+            | Act::DeleteEntries(_)
             | Act::Publish(_)
             | Act::Script(_)
             | Act::HyperLogLog(HyperLogLogAct::Add(_) | HyperLogLogAct::Merge(_))

@@ -5,7 +5,7 @@
 //! From state format 12 on, it is also rolled back if an operation exceeds a limit that Redis does not have.
 
 use dkc_base::ids::Namespace;
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_kv::expiry_counts::ExpiryCounts;
 use dkc_kv::operation::Act;
 use dkc_kv::operation::evaluated::{Check, Digest};
@@ -199,7 +199,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         part: &Operations,
         check: &Check,
         ending: CommitMode,
-        mutant: AnyMutant,
+        mutant: Mutant,
     ) -> Result<bool, R::Error> {
         let namespace = &part.key.namespace;
         let savepoint = Savepoint::capture(self.tablet, namespace);

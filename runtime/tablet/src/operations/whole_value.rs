@@ -69,7 +69,7 @@ pub enum Members {
 
 impl From<WholeRead> for Act {
     fn from(read: WholeRead) -> Act {
-        Act::read_whole(&pack(&read))
+        Act::ReadWhole(pack(&read))
     }
 }
 
@@ -118,7 +118,7 @@ pub struct WholeWrite {
 
 impl From<WholeWrite> for Act {
     fn from(write: WholeWrite) -> Act {
-        Act::write_whole(pack(&write), write.value.is_some())
+        Act::WriteWhole { packed: pack(&write), adds_data: write.value.is_some() }
     }
 }
 

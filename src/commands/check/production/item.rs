@@ -50,7 +50,7 @@ mod tests {
             assert_eq!(advice.is_empty(), grade == Grade::Ok, "{self:?}");
             if !advice.is_empty() && !advice.starts_with("on ") {
                 for command in advice.rsplit(": ").next().unwrap().split(", then ") {
-                    let parsed = crate::line::cli::parse_any_line(&shlex::split(command).unwrap());
+                    let parsed = crate::line::cli::parse_line(&shlex::split(command).unwrap());
                     assert_eq!(parsed.err().map(|error| error.to_string()), None, "{command}");
                 }
             }

@@ -37,13 +37,6 @@ use crate::ui::numbers;
 const TOPICS: [&str; 9] =
     ["nodes", "backups", "backup test", "authority", "alerts", "zones", "boot", "sizes", "open ports"];
 
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    /// Also check backups, the authority's copy, alerts, zones, start at boot, sizes and open ports
-    #[arg(long)]
-    pub production: bool,
-}
-
 /// Each item with its topic and the nodes that share it. An item about the whole cluster has no nodes.
 #[derive(Default)]
 struct Checklist(Vec<(&'static str, Item, Vec<NodeName>)>);

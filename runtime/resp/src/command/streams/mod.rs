@@ -4,7 +4,7 @@ mod groups;
 mod ids;
 
 use dkc_kv::operation::stream::{GroupAct, IdRange, NewId, StreamId, Trim, TrimStrategy};
-use dkc_kv::operation::{Act, AddedAct, CompoundAct, References, StreamAct, StreamStart};
+use dkc_kv::operation::{Act, CompoundAct, EntryDeletion, References, StreamAct, StreamStart};
 
 use super::args::Args;
 use super::row::*;
@@ -17,7 +17,7 @@ pub const ROWS: &[CommandInfo] = &group("stream", [
         |args| on_group(args, |args| all_ids(args).map(GroupAct::Acknowledge))),
     row("xackdel", -6, Writes, PerItem, ConditionalDeletes, one("RW update delete"), STREAM | FAST, |args| {
         let (key, group, (references, ids)) = (args.next()?, args.next()?, deletion(args)?);
-        on_key(key, AddedAct::AcknowledgeAndDelete(group, references, ids))
+        on_key(key, EntryDeletion { group: Some(group), references, ids })
     }),
     row("xadd", -5, Grows, PerItem, Scripts, one(UPDATE), STREAM | FAST,
         |args| on_key(args.next()?, add(args)?)),
@@ -28,7 +28,10 @@ pub const ROWS: &[CommandInfo] = &group("stream", [
     row("xdel", -3, Writes, PerItem, Scripts, one(DELETE), STREAM | FAST,
         |args| on_key(args.next()?, StreamAct::Delete(all_ids(args)?))),
     row("xdelex", -5, Writes, PerItem, ConditionalDeletes, one(DELETE), STREAM | FAST,
-        |args| on_key(args.next()?, deletion(args).map(|(how, ids)| AddedAct::DeleteEntries(how, ids))?)),
+        |args| {
+        let (key, (references, ids)) = (args.next()?, deletion(args)?);
+        on_key(key, EntryDeletion { group: None, references, ids })
+    }),
     container("xgroup", second(UPDATE), XGROUP),
     container("xinfo", second(READ), XINFO),
     row("xlen", 2, Reads, Constant, Scripts, one(INSPECT), STREAM | FAST,

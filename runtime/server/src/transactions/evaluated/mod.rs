@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::Answer;
 use dkc_kv::operation::evaluated::{Check, DraftCall, Purpose};
 use dkc_kv::operation::terms::{OUTDATED, Timing};
@@ -223,7 +223,7 @@ impl Evaluated<'_> {
     /// Answers an evaluation that has changed nothing, if its keys have not changed since.
     async fn confirm_without_locks(&self, recording: &Recording, reply: Value) -> Answer {
         let transaction = &self.transaction;
-        if !AnyMutant::EvaluatedReadNotConfirmed.is_active()
+        if !Mutant::EvaluatedReadNotConfirmed.is_active()
             && timeout_at(transaction.until, recording.is_unchanged()).await != Ok(true)
         {
             return Answer::Reply(RESTART);

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_kv::operation::StringAct;
 use dkc_kv::operation::transaction::{AttemptId, Decision, RESTART, TransactionStep};
 use dkc_kv::{Key, Operations, Reply, Value};
@@ -114,14 +114,14 @@ async fn play(
 
 /// Asserts that the schedule has no violation, and that each mutant causes one with its label.
 #[track_caller]
-fn check(mutants: &[(AnyMutant, &str)], schedule: impl AsyncFn(&Stage) -> Result<(), String>) {
+fn check(mutants: &[(Mutant, &str)], schedule: impl AsyncFn(&Stage) -> Result<(), String>) {
     check_with_tablets(2, mutants, schedule);
 }
 
 #[track_caller]
 fn check_with_tablets(
     tablets: u16,
-    mutants: &[(AnyMutant, &str)],
+    mutants: &[(Mutant, &str)],
     schedule: impl AsyncFn(&Stage) -> Result<(), String>,
 ) {
     crate::show_log();
@@ -142,7 +142,7 @@ fn check_with_tablets(
 
 #[test]
 fn a_read_waits_until_a_committed_transaction_is_applied() {
-    check(&[(AnyMutant::ReadIgnoresLock, "N1")], async |stage: &Stage| {
+    check(&[(Mutant::ReadIgnoresLock, "N1")], async |stage: &Stage| {
         stage.prepare_credit().await?;
         stage.commit(&[PARTICIPATING]).await?;
         let found = stage.balance(PARTICIPATING).await?;
@@ -157,7 +157,7 @@ fn a_read_waits_until_a_committed_transaction_is_applied() {
 /// does not know that the attempt is running, so it puts the inquiry into the log.
 #[test]
 fn a_transaction_cannot_commit_after_recovery_has_aborted_it() {
-    let mutants = [(AnyMutant::TimeoutUnlocks, "N1"), (AnyMutant::DecisionIgnoresAbort, "N1")];
+    let mutants = [(Mutant::TimeoutUnlocks, "N1"), (Mutant::DecisionIgnoresAbort, "N1")];
     check(&mutants, async |stage: &Stage| {
         stage.prepare_credit().await?;
         healing::await_transactions(&stage.cluster, &stage.record).await;
@@ -169,7 +169,7 @@ fn a_transaction_cannot_commit_after_recovery_has_aborted_it() {
 
 #[test]
 fn a_write_to_a_watched_key_waits_for_the_decision() {
-    check(&[(AnyMutant::WatchedKeyNotLocked, "N1")], async |stage: &Stage| {
+    check(&[(Mutant::WatchedKeyNotLocked, "N1")], async |stage: &Stage| {
         let (client, record, key) = (&stage.client, &*stage.record, account(PARTICIPATING));
         let version = watch(client, record, key.clone()).await.ok_or("the key cannot be watched")?;
         stage.prepare(Operations { key, watched: Some(vec![version]), all: Vec::new() }).await?;
@@ -192,7 +192,7 @@ fn a_write_to_a_watched_key_waits_for_the_decision() {
 
 #[test]
 fn a_marker_waits_until_a_committed_transaction_is_applied() {
-    check(&[(AnyMutant::MarkerIgnoresCommit, "N5")], async |stage: &Stage| {
+    check(&[(Mutant::MarkerIgnoresCommit, "N5")], async |stage: &Stage| {
         let mut feed = FeedReader::start(&stage.cluster).await?;
         stage.prepare_credit().await?;
         stage.commit(&[PARTICIPATING]).await?;
@@ -213,7 +213,7 @@ fn a_snapshot_waits_until_a_committed_transaction_is_applied() {
 
 #[test]
 fn a_transaction_applied_late_sets_the_expiry_that_the_client_was_told() {
-    check(&[(AnyMutant::ResolveUsesCurrentClock, "N3")], async |stage: &Stage| {
+    check(&[(Mutant::ResolveUsesCurrentClock, "N3")], async |stage: &Stage| {
         let key = account(PARTICIPATING);
         let answers = stage.prepare(transaction(expiry::update(&key, Some(LONG_TTL_MS)))).await?;
         stage.commit(&[PARTICIPATING]).await?;
@@ -226,7 +226,7 @@ fn a_transaction_applied_late_sets_the_expiry_that_the_client_was_told() {
 
 #[test]
 fn a_layout_switches_only_after_a_committed_transaction_is_applied() {
-    check(&[(AnyMutant::FenceIgnoresPreparedParts, "N1")], async |stage: &Stage| {
+    check(&[(Mutant::FenceIgnoresPreparedParts, "N1")], async |stage: &Stage| {
         stage.prepare_credit().await?;
         stage.commit(&[PARTICIPATING]).await?;
         layouts::change(&stage.cluster, &stage.record, &accounts::namespace(), false).await?;
@@ -238,7 +238,7 @@ fn a_layout_switches_only_after_a_committed_transaction_is_applied() {
 /// The first leader's replies never reach the client, which retries with the next leader after the switch.
 #[test]
 fn a_write_that_is_retried_after_a_layout_switch_is_applied_once() {
-    check(&[(AnyMutant::MovedCheckedBeforeSession, "X1")], async |stage: &Stage| {
+    check(&[(Mutant::MovedCheckedBeforeSession, "X1")], async |stage: &Stage| {
         let (cluster, client, record) = (&stage.cluster, &stage.client, &*stage.record);
         let write_both = async || {
             let transfer =

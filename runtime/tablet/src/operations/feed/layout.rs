@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dkc_base::ids::Namespace;
-use dkc_base::mutant::AnyMutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::feed::feed_slots;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::change::Change;
@@ -72,7 +72,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let is_hidden =
             |name: &Namespace| write.twins.side_of(name).is_some() && self.tablet.moved(name).is_some();
         let is_draining = matches!(write.action, LayoutAction::Set(_))
-            && !AnyMutant::FenceIgnoresPreparedParts.is_active()
+            && !Mutant::FenceIgnoresPreparedParts.is_active()
             && self.tablet.transactions.parts().any(|(_, part)| is_hidden(&part.key.namespace));
         if is_draining { LayoutReply::Draining } else { LayoutReply::Done(misfits) }
     }

@@ -64,7 +64,7 @@ impl<R: Rows> View<'_, R> {
         if is_too_large { fault(Fault::AnswerTooLarge) } else { Ok(value) }
     }
 
-    /// Answers `StreamAct::Export`, or `ActKind::ReadPart` with `is_generic`. The expiry times of fields are
+    /// Answers `StreamAct::Export`, or `Act::ReadPart` with `is_generic`. The expiry times of fields are
     /// left out, because they are stored after the last field, and a record needs them beside their fields.
     pub(crate) fn export_part(&self, key: &Key, from: &[u8], is_generic: bool) -> ActResult<Value, R> {
         let key_row = self.find_row(key)?;

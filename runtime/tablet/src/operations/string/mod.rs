@@ -152,7 +152,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let is_persistent = key_row.live().is_some_and(|record| record.expires_at_ms.is_none());
                 let is_unchanged = is_persistent && *expiry == Some(Expiry::Never);
                 if let Some(expiry) = expiry
-                    && !(is_unchanged && !self.tablet.replays(OldRule::RewritesUnchanged))
+                    && (!is_unchanged || self.tablet.replays(OldRule::RewritesUnchanged))
                 {
                     self.expire(key_row, self.resolve(*expiry));
                 }

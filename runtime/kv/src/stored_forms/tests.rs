@@ -1,11 +1,10 @@
-//! Pins the forms that release 0.4.0 reads, and checks the adapters against the views.
+//! Pins the stored forms, and checks the adapters against the views.
 
 use bytes::{Bytes, BytesMut};
 
 use crate::codec::{decode_command, encode_command};
-use crate::kind::{ActKind, ReadKind, ReplyKind, WriteKind};
+use crate::kind::{ReadKind, ReplyKind, WriteKind};
 use crate::layout::{LayoutAction, LayoutWrite, Moved, Report, Serving, Twins, twin_query};
-use crate::operation::{Act, CompoundAct, StreamAct};
 use crate::{Command, Key, Read, Refusal, Reply, Write};
 
 fn twins() -> Twins {
@@ -51,25 +50,6 @@ fn the_reads_about_layouts_have_kinds() {
         (twins().spread, |namespace| Read::Scan { namespace, after: Bytes::new(), limit: 0 });
     assert_eq!(Read::Channels(Box::new(twin_query(&namespace))).kind(), ReadKind::HasTwin(&namespace));
     assert_eq!(scan(crate::layout::records().clone()).kind(), ReadKind::Plain);
-}
-
-#[test]
-fn each_action_without_a_variant_has_a_kind_and_its_own_usage() {
-    let (bytes, grows) = (Bytes::from("v"), crate::quota::may_grow);
-    let delete = CompoundAct::delete_if_equal(bytes.clone());
-    assert!(!grows(&delete.clone().into()));
-    assert_eq!(Act::from(delete).kind(), ActKind::DeleteIfEqual(&bytes));
-    assert_eq!(Act::read_part(b"v").kind(), ActKind::ReadPart(b"v"));
-    assert_eq!(Act::read_whole(b"v"), StreamAct::Export { from: "\x01v".into() }.into());
-    assert_eq!(Act::read_whole(b"v").kind(), ActKind::ReadWhole(b"v"));
-    assert_eq!(Act::from(StreamAct::Export { from: "e".into() }).kind(), ActKind::Plain);
-    for adds_data in [false, true] {
-        let write = Act::write_whole(bytes.clone(), adds_data);
-        assert_eq!(
-            (write.kind(), write.is_write(), grows(&write)),
-            (ActKind::WriteWhole(&bytes), true, adds_data)
-        );
-    }
 }
 
 #[test]

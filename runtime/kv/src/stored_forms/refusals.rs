@@ -3,7 +3,7 @@
 //!
 //! *Invariant:* these texts never change, because nodes of earlier releases send and compare them.
 
-use super::format_12::read_move;
+use super::read_move;
 use crate::quota::{DISKS_FULL, NO_SPACE};
 use crate::standby::{FENCED, LOADING, READ_ONLY};
 use crate::{NOT_EVERYWHERE, Refusal};

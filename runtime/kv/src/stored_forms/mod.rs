@@ -1,5 +1,5 @@
-//! Translates between the views in [`crate::kind`] and the forms that releases up to 0.4.0 gave to commands
-//! without a variant of their own.
+//! Translates between the views in [`crate::kind`] and the stored forms of commands that have no variant of
+//! their own. `operation/encoding.rs` does the same for actions.
 //!
 //! | meaning | form |
 //! |---|---|
@@ -7,15 +7,15 @@
 //! | a layout's write | a standby's note with a reserved epoch |
 //! | a layout's report, and the replies about layouts | a scan with a reserved cursor, and its page of keys |
 //! | whether a namespace has a twin | the query for its quota, with a reserved key |
-//! | read a whole value, or a part of any type | the export of a stream with a reserved cursor |
-//! | write a whole value | the restore of a hash whose content is a string |
-//! | `DELIFEQ` | a conditional `SET` that expires at once |
-//! | a step's terms, check or draft | the key of the step's operation, which release 0.3.0 never reads |
+//! | a step's terms, check or draft | the key of the step's operation |
 //! | an attempt's part in a second namespace | the highest bit of the attempt's number |
-//! | the outcomes of steps | memcached's replies |
 //!
-//! *Invariant:* these forms are in logs and sessions, so they never change. The list is closed, because
-//! `carrier.rs` serves all later kinds.
+//! *Invariant:* these forms are in logs and sessions, so they never change. The list is closed, and a new
+//! command gets a variant.
+
+mod refusals;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 
@@ -24,39 +24,17 @@ use dkc_base::ids::Namespace;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::channels::{LeaderQuery, LeaderQueryKind};
+use crate::channels::LeaderQueryKind;
 use crate::codec::{pack, unpack};
-use crate::kind::{ActKind, PackedAct, ReadKind, ReplyKind, WriteKind};
-use crate::layout::{LayoutReply, LayoutWrite, Moved, Report, Serving, Twins, records};
+use crate::kind::{ReadKind, ReplyKind, WriteKind};
+use crate::layout::{LayoutReply, LayoutWrite, Moved, Report, Serving, TWIN_KEY, Twins, records};
 use crate::operation::evaluated::{Check, DraftCall};
 use crate::operation::terms::Terms;
 use crate::operation::transaction::{AttemptId, TransactionStep};
-use crate::operation::usage::Usage;
-use crate::operation::{Act, CompoundAct, Content, KeyAct, SetAnswer, StreamAct};
+use crate::operation::{Act, Content, KeyAct};
 use crate::standby::{StandbyAction, StandbyWrite};
-use crate::{Capability, Expiry, Key, Operation, Operations, Read, Reply, Value, Write, tag};
+use crate::{Expiry, Key, Operation, Operations, Read, Reply, Write, tag};
 
-/// The reply to a step that has had no effect, after which the transaction needs a new attempt.
-pub const RESTART: Reply = Reply::Exists;
-/// The reply to [`TransactionStep::Inquire`] if the attempt has committed.
-pub const COMMITTED: Reply = Reply::Done;
-/// The reply to [`TransactionStep::Inquire`] if the attempt can never commit.
-pub const ABORTED: Reply = Reply::NotFound;
-/// The reply to [`TransactionStep::Inquire`] while the attempt's coordinator is still working on it.
-pub const UNDECIDED: Reply = Reply::NotStored;
-/// The reply to a step that has had no effect, because the transaction needs an attempt with a later time.
-pub const OUTDATED: Reply = Reply::Touched;
-/// The first answer to a `Prepare` with a check. No command has this answer, so release 0.3.0 never sends
-/// it.
-pub const CHECKED: Value = Value::Boolean(true);
-/// The value of [`Listen::after`](crate::channels::Listen::after) that asks for all messages since the
-/// namespace took over from its twin.
-pub const SINCE_SWITCH: u64 = u64::MAX;
-/// Precedes the cursor of [`ActKind::ReadPart`]. No cursor of a stream starts like this.
-pub const GENERIC_READ: &[u8] = &[0];
-
-/// Precedes the bytes of [`ActKind::ReadWhole`]. No cursor of a stream starts like this either.
-const WHOLE_READ: &[u8] = &[1];
 /// The version that the load of a table watches. It is below those that `watches.rs` in `dkc-tablet`
 /// reserves.
 const TABLE_VERSION: u64 = (1 << 62) - 2;
@@ -67,7 +45,6 @@ const LAYOUT_APPLY: u8 = 0;
 const REPORT_CURSOR: &[u8] = b"\xffreport";
 /// The bit in the number of an attempt that marks its part in a second namespace.
 const OTHER_NAMESPACE: u32 = 1 << 31;
-const TWIN_KEY: &[u8] = b"twin";
 const MOVED_START: &str = "namespace ";
 const MOVED_MIDDLE: &str = " has moved to ";
 const MOVED_END: &str = "; use that name, or a slave of dkc 0.4.0 or later";
@@ -128,7 +105,7 @@ impl StandbyWrite {
         }
     }
 
-    /// A layout's write has a tag of its own, which release 0.3.0 refuses to decode.
+    /// A layout's write has a tag of its own.
     pub(crate) fn tag(&self) -> u8 {
         if self.packed_layout().is_some() { tag::LAYOUT } else { tag::STANDBY }
     }
@@ -154,13 +131,6 @@ impl Read {
     }
 }
 
-/// Returns the query whose reply is `OK` if the namespace has a twin. Otherwise the reply is the quota, as it
-/// always is from a server of 0.3.0.
-pub fn twin_query(namespace: &Namespace) -> LeaderQuery {
-    let key = Key { namespace: namespace.clone(), bytes: Bytes::from_static(TWIN_KEY) };
-    LeaderQuery { key, question: LeaderQueryKind::Quota }
-}
-
 impl Report {
     /// Returns the read that asks a tablet for its report. It works in every mode of a standby.
     pub fn read() -> Read {
@@ -172,7 +142,7 @@ impl Report {
         Reply::Keys { keys: vec![pack(self)], next: None }
     }
 
-    /// Reverses [`Report::to_reply`]. Returns `None` for the reply of release 0.3.0.
+    /// Reverses [`Report::to_reply`].
     pub fn of_reply(reply: &Reply) -> Option<Report> {
         unpack_reply(reply)
     }
@@ -246,74 +216,9 @@ pub(super) fn read_move(text: &str) -> Option<Moved> {
     Some(Moved { twins: Twins { one_slot, spread }, serving })
 }
 
-impl Act {
-    /// Returns what the action means.
-    #[inline]
-    pub fn kind(&self) -> ActKind<'_> {
-        match self {
-            Act::Compound(act) => act.kind(),
-            Act::Stream(StreamAct::Export { from }) => match from.split_at_checked(1) {
-                Some((GENERIC_READ, cursor)) => ActKind::ReadPart(cursor),
-                Some((WHOLE_READ, packed)) => ActKind::ReadWhole(packed),
-                _ => ActKind::Plain,
-            },
-            _ => ActKind::Plain,
-        }
-    }
-
-    /// Returns the action of [`ActKind::ReadPart`].
-    pub(crate) fn read_part(cursor: &[u8]) -> Act {
-        StreamAct::Export { from: [GENERIC_READ, cursor].concat().into() }.into()
-    }
-
-    /// Returns the action of [`ActKind::ReadWhole`].
-    pub fn read_whole(packed: &[u8]) -> Act {
-        StreamAct::Export { from: [WHOLE_READ, packed].concat().into() }.into()
-    }
-
-    /// Returns the action of [`ActKind::WriteWhole`]. No quota refuses it unless it `adds_data`, so that a
-    /// key can leave a full namespace.
-    pub fn write_whole(packed: Bytes, adds_data: bool) -> Act {
-        let (content, field_expiries, expiry) = (Content::String(packed), Vec::new(), Expiry::Never);
-        CompoundAct::RestoreExpiringHash { content, field_expiries, expiry, replaces: adds_data }.into()
-    }
-}
-
-impl CompoundAct {
-    /// Returns the action of `DELIFEQ`, which is a conditional `SET` that expires at once. A leader of 0.2.0
-    /// therefore deletes the key too, but replies with nil instead of 0.
-    pub fn delete_if_equal(expected: Bytes) -> CompoundAct {
-        let (value, expiry) = (Bytes::new(), Some(Expiry::After(0)));
-        CompoundAct::SetIfEqual { value, expected, expiry, answer: SetAnswer::Flag }
-    }
-
-    pub(super) fn kind(&self) -> ActKind<'_> {
-        match self {
-            Self::SetIfEqual {
-                expected, expiry: Some(Expiry::After(0)), answer: SetAnswer::Flag, ..
-            } => ActKind::DeleteIfEqual(expected),
-            Self::RestoreExpiringHash { content: Content::String(packed), .. } => ActKind::WriteWhole(packed),
-            _ => PackedAct::of(self).map_or(ActKind::Compound(self), ActKind::Added),
-        }
-    }
-
-    /// Returns the usage of an action that does not mean what its variant says, if that makes a difference.
-    pub(crate) fn usage_of_other_kind(&self) -> Option<Usage<'_>> {
-        match (self.kind(), self) {
-            (ActKind::Added(packed), _) => Some(packed.usage()),
-            (ActKind::DeleteIfEqual(_), _) => Some(Usage::write(Capability::Scripts)),
-            (ActKind::WriteWhole(_), Self::RestoreExpiringHash { replaces: false, .. }) => {
-                Some(Usage::write(Capability::Settings))
-            }
-            _ => None,
-        }
-    }
-}
-
 impl Operations {
     /// Creates the read with which `WATCH` asks for the version of a key. It lists the key as watched, so
-    /// that an absent key gets a token (see `watches.rs` in `dkc-tablet`). Servers of earlier releases ignore
-    /// the list and answer 0.
+    /// that an absent key gets a token (see `watches.rs` in `dkc-tablet`).
     pub fn watch(namespace: Namespace, key: Bytes) -> Operations {
         let watched = Some(vec![(key.clone(), 0)]);
         Operations {
@@ -341,8 +246,7 @@ impl Operations {
         (self.all.is_empty() && self.watched.is_none()).then_some(&self.key)
     }
 
-    /// Returns the request of `MOVE`. Release 0.3.0 answers it with `CROSSSLOT`, because it has a step but is
-    /// no transaction.
+    /// Returns the request of `MOVE`. It has a step, but is no transaction.
     pub fn move_to(source: Key, target: Namespace) -> Operations {
         let act = KeyAct::Rename { to: source.bytes.clone(), only_if_absent: true };
         Operations::transfer(source, act, target)
@@ -379,8 +283,8 @@ impl Operations {
         self.attachment()
     }
 
-    /// Marks a transaction whose flushes apply to all tablets of its namespace. Release 0.3.0 answers it with
-    /// `CROSSSLOT`. Without the mark, it would flush only the tablet of the first key.
+    /// Marks a transaction whose flushes apply to all tablets of its namespace. Without the mark,
+    /// they apply only to the tablet of the first key.
     pub fn on_all_tablets(self) -> Operations {
         let namespace = self.key.namespace.clone();
         self.with_step(TransactionStep::InNamespace { namespace, must_be_absent: false })

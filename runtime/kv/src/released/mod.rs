@@ -1,7 +1,0 @@
-//! Knows the stored forms.
-
-pub(crate) mod carrier;
-pub(crate) mod format_12;
-mod refusals;
-#[cfg(test)]
-mod tests;
