@@ -16,7 +16,7 @@ concurrency:
 
 env:
   # This is `rust-version` in Cargo.toml. A newer Clippy has new warnings, which the gate treats as errors.
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
   tests:

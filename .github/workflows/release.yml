@@ -16,7 +16,7 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     # The program includes the C library, so build it on the Debian release on which the gate tests it.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v6

@@ -81,7 +81,7 @@ impl Lines {
 impl Drop for HostReplies {
     fn drop(&mut self) {
         self.drawing.iter().for_each(|drawing| drawing.abort());
-        for (_, (_, line)) in self.lines.hosts.lock().iter() {
+        for (_, line) in self.lines.hosts.lock().values() {
             line.iter().for_each(ProgressBar::finish_and_clear);
         }
         // If the terminal is gone there is nothing to clear.

@@ -309,7 +309,7 @@ impl Cluster {
             std::fs::read_dir(&directory).ok()?.flatten().find_map(|file| {
                 let content = std::fs::read(file.path()).ok()?;
                 // Compression may have replaced some pieces.
-                let mut pieces = value.as_bytes().chunks_exact(16);
+                let mut pieces = value.as_bytes().as_chunks::<16>().0.iter();
                 Some((file.path(), pieces.find_map(|piece| memchr::memmem::find(&content, piece))?))
             })
         })

@@ -20,7 +20,7 @@ const BLUE: u8 = 4;
 const GREY: u8 = 8;
 
 fn parsed(terminal: &Terminal) -> vt100::Parser {
-    let mut parser = vt100::Parser::new(ROWS, COLUMNS, 0);
+    let mut parser = crate::support::terminal::empty_screen(ROWS, COLUMNS);
     parser.process(terminal.text().as_bytes());
     parser
 }

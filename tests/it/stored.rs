@@ -44,7 +44,7 @@ fn check_answers(host: &str, answers: &[Answer]) {
     for Answer { pair, request, bytes, sha256 } in answers {
         let reply = ask(host, pair, request, *bytes);
         let text = String::from_utf8_lossy(&reply[..reply.len().min(1000)]);
-        assert_eq!(format!("{:x}", Sha256::digest(&reply)), *sha256, "{request:?} has the reply {text:?}");
+        assert_eq!(hex::encode(Sha256::digest(&reply)), *sha256, "{request:?} has the reply {text:?}");
     }
 }
 

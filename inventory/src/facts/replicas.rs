@@ -81,7 +81,7 @@ impl TabletReplicas {
     pub fn blocking_entry(&self) -> Option<(u64, &str)> {
         let at_entries = self.stopped.iter().filter(|(_, stopped)| !stopped.is_unreadable());
         let (_, furthest) = at_entries.max_by_key(|(_, stopped)| stopped.index)?;
-        Some((furthest.index, furthest.failure.as_deref()?)).filter(|_| self.running.is_empty())
+        self.running.is_empty().then_some((furthest.index, furthest.failure.as_deref()?))
     }
 
     /// Chooses the replica from which to rebuild `target`. The source must be running and, if the replicas

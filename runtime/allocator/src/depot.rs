@@ -61,7 +61,7 @@ impl Depot {
 
     fn reserve(&self, bytes: usize) -> bool {
         let grown = |before| Some(before + bytes).filter(|sum| *sum <= DEPOT_MAX_BYTES);
-        self.bytes.fetch_update(Relaxed, Relaxed, grown).is_ok()
+        self.bytes.try_update(Relaxed, Relaxed, grown).is_ok()
     }
 
     /// Makes room. The classes take turns, so that a size that is no longer used does not keep the room.

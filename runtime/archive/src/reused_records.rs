@@ -81,8 +81,7 @@ impl Runs {
         if hex::encode(Sha256::digest(&bytes)) != from.sha256 {
             return Err(damaged("it does not match the manifest"));
         }
-        let lengths =
-            bytes.chunks_exact(4).map(|four| u32::from_le_bytes([four[0], four[1], four[2], four[3]]));
+        let lengths = bytes.as_chunks::<4>().0.iter().map(|four| u32::from_le_bytes(*four));
         Ok(Runs { lengths: lengths.collect(), at: (0, 0) })
     }
 }

@@ -5,6 +5,8 @@
 //!
 //! *Invariant:* an identity never appears in a backup, a plan, an argument, a journal or a message.
 
+#![expect(deprecated, reason = "0.5.0 and the `age` of Debian 12 cannot read the post-quantum keys")]
+
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 
@@ -26,7 +28,7 @@ const KEY_FILE_MODE: u32 = 0o600;
 
 /// Validates a public key of the form `age1…`.
 pub fn parse_recipient(word: &str) -> Result<String, String> {
-    match word.parse::<Recipient>() {
+    match word.to_ascii_lowercase().parse::<Recipient>() {
         Ok(recipient) => Ok(recipient.to_string()),
         Err(_) if word.starts_with("AGE-SECRET-KEY-") => {
             Err("that is a secret key, which may now be exposed; a recipient begins with age1".into())
@@ -86,7 +88,8 @@ impl Identities {
         let bad = |why: String| ArchiveError::BadKeys { path: path.into(), why };
         let parsed = content_lines(&text).map(|(number, line)| {
             // Never show the line, because it may be a secret key with a typo.
-            line.parse::<Identity>()
+            Zeroizing::new(line.to_ascii_uppercase())
+                .parse::<Identity>()
                 .map_err(|why| bad(format!("line {number} is not an age identity: {why}")))
         });
         let keys: Vec<Identity> = parsed.collect::<Result<_, _>>()?;

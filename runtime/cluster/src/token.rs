@@ -95,7 +95,7 @@ pub enum BadToken {
 impl JoinToken {
     /// Returns the token's text, without a line ending.
     pub fn encode(&self) -> String {
-        let mut bytes = postcard::to_extend(self, Vec::new()).expect("plain data always encodes");
+        let mut bytes = postcard::to_vec(self).expect("plain data always encodes");
         let checksum = xxh3_64(&bytes).to_be_bytes();
         bytes.extend_from_slice(&checksum);
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))

@@ -148,7 +148,7 @@ impl<'a> Reader<'a> {
 /// Serialises a value with postcard.
 pub fn pack(value: &impl serde::Serialize) -> Bytes {
     // This cannot fail, because it writes to memory and postcard supports all types that callers use.
-    postcard::to_stdvec(value).unwrap_or_default().into()
+    postcard::to_vec(value).unwrap_or_default().into()
 }
 
 /// Reverses [`pack`]. `what` names the structure in the error.

@@ -1,5 +1,7 @@
 //! Appends the fields of a binary layout to a buffer, as [`crate::codec::Reader`] reads them.
 
+use std::convert::Infallible;
+
 use bytes::BytesMut;
 use dkc_base::ids::Namespace;
 
@@ -68,19 +70,21 @@ struct PostcardOutput<'a>(&'a mut BytesMut);
 
 impl postcard::ser_flavors::Flavor for PostcardOutput<'_> {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.try_extend(&[byte])
     }
 
     #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         self.0.put_slice(bytes);
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

@@ -544,6 +544,7 @@ pub fn new_secret() -> Result<Secret, String> {
     Ok(Secret(bytes))
 }
 
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but aws-lc is a far larger C build")]
 pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -5,10 +5,11 @@
 //! current thread, and the other tasks move to a new thread only when it turns out to be long.
 
 use std::future::poll_fn;
+use std::ops::{Deref, DerefMut};
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{FairMutex, FairMutexGuard, RwLockReadGuard, RwLockWriteGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The longest time for which a task may block the others. It is about a hundred times the cost of moving
@@ -102,16 +103,16 @@ impl TimeSlice {
 }
 
 /// A mutex that may be held during long work. A task that waits for longer than [`SHORT`] moves the other
-/// tasks off its thread.
+/// tasks off its thread. It is fair, so that a series of long steps cannot keep a waiter out.
 #[derive(Default)]
-pub struct LongMutex<T>(parking_lot::Mutex<T>);
+pub struct LongMutex<T>(FairMutex<T>);
 
 impl<T> LongMutex<T> {
     pub fn new(value: T) -> Self {
-        LongMutex(parking_lot::Mutex::new(value))
+        LongMutex(FairMutex::new(value))
     }
 
-    pub fn lock(&self) -> MutexGuard<'_, T> {
+    pub fn lock(&self) -> FairMutexGuard<'_, T> {
         self.0.try_lock_for(SHORT).unwrap_or_else(|| in_place(|| self.0.lock()))
     }
 }
@@ -138,12 +139,34 @@ impl<T> LongRwLock<T> {
         self.try_read().unwrap_or_else(|| in_place(|| self.0.read()))
     }
 
-    pub fn read_recursive(&self) -> RwLockReadGuard<'_, T> {
-        self.0.try_read_recursive_for(SHORT).unwrap_or_else(|| in_place(|| self.0.read_recursive()))
+    pub fn write(&self) -> LongWriteGuard<'_, T> {
+        LongWriteGuard(Some(self.0.try_write_for(SHORT).unwrap_or_else(|| in_place(|| self.0.write()))))
     }
+}
 
-    pub fn write(&self) -> RwLockWriteGuard<'_, T> {
-        self.0.try_write_for(SHORT).unwrap_or_else(|| in_place(|| self.0.write()))
+/// A write lock that passes to a waiting thread when it is dropped. With the usual guard, a thread that
+/// writes in a loop would take the lock again before a waiter has woken up.
+pub struct LongWriteGuard<'a, T>(Option<RwLockWriteGuard<'a, T>>);
+
+impl<T> Deref for LongWriteGuard<'_, T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.0.as_ref().expect("only the drop takes the guard")
+    }
+}
+
+impl<T> DerefMut for LongWriteGuard<'_, T> {
+    fn deref_mut(&mut self) -> &mut T {
+        self.0.as_mut().expect("only the drop takes the guard")
+    }
+}
+
+impl<T> Drop for LongWriteGuard<'_, T> {
+    fn drop(&mut self) {
+        if let Some(guard) = self.0.take() {
+            RwLockWriteGuard::unlock_fair(guard);
+        }
     }
 }
 

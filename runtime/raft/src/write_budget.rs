@@ -27,7 +27,7 @@ impl WriteBudget {
     /// reserved, any size is granted, so that a steady flow of small writes does not starve a large one.
     pub fn take(self: &Arc<Self>, bytes: usize) -> Option<WriteReservation> {
         let fits = |taken: usize| self.fits(taken, bytes).then_some(taken + bytes);
-        self.taken_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
+        self.taken_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
         Some(WriteReservation { budget: self.clone(), bytes })
     }
 

@@ -34,7 +34,7 @@ impl ServerReply {
 
     /// Looks up a name in a list of names and values.
     pub fn field(&self, name: &str) -> Option<&ServerReply> {
-        self.items().chunks_exact(2).find(|pair| pair[0].text() == Some(name)).map(|pair| &pair[1])
+        self.items().as_chunks::<2>().0.iter().find(|pair| pair[0].text() == Some(name)).map(|pair| &pair[1])
     }
 }
 

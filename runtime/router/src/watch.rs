@@ -77,7 +77,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
     let first = if is_large { dkc_platform::random::unique_u64() as u16 } else { 0 };
     let mut passed_over: VecDeque<Target> = VecDeque::new();
     let mut checked_period = None;
-    for attempt in usize::from(first).. {
+    for attempt in usize::from(first)..usize::MAX {
         let targets = shared.ring_sources();
         if targets.is_empty() {
             set_ring_error(&shared, "no server is configured");

@@ -98,7 +98,9 @@ fn build_reply(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
         }
         Answer::Map(all) | Answer::Keyed(all) if is_resp3 => {
             let map = lua.create_table()?;
-            all.chunks_exact(2)
+            all.as_chunks::<2>()
+                .0
+                .iter()
                 .try_for_each(|pair| map.raw_set(each(pair[0].clone())?, each(pair[1].clone())?))?;
             marked("map", Value::Table(map))
         }

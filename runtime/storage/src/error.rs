@@ -58,7 +58,7 @@ fn is_device_failure(error: &io::Error) -> bool {
 }
 
 /// Returns whether the engine has got only a part of some bytes that the file has. Linux answers so if the
-/// disk fails after the first page of a read. lsm-tree 3.1.10 reports it like the end of a file, and only the
+/// disk fails after the first page of a read. lsm-tree 3.1.14 reports it like the end of a file, and only the
 /// numbers in its message (`file::read_exact`) tell the two apart.
 fn is_incomplete_read(error: &io::Error) -> bool {
     let message = error.to_string();

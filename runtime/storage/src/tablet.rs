@@ -17,10 +17,10 @@ use dkc_base::ids::GroupId;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::SlotId;
 use dkc_kv::{Capability, Key};
-use dkc_platform::blocking::LongRwLock;
+use dkc_platform::blocking::{LongRwLock, LongWriteGuard};
 use dkc_tablet::rows::{KIND_DATA, set_data_row};
 use dkc_tablet::{Changes, Rows};
-use parking_lot::{RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::RwLockReadGuard;
 
 use crate::engine::View;
 use crate::incarnation::{PREFIX_BYTES, Part};
@@ -557,7 +557,7 @@ impl TabletStore {
         self.inner.state.read()
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, State> {
+    fn write(&self) -> LongWriteGuard<'_, State> {
         self.inner.state.write()
     }
 }

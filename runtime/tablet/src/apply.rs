@@ -231,7 +231,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         };
         let bytes = reply.value_bytes();
         self.answer_bytes += bytes;
-        Ok(Some(reply).filter(|_| bytes <= KEPT_VALUE_MAX_BYTES || !self.drops_answers()))
+        Ok((bytes <= KEPT_VALUE_MAX_BYTES || !self.drops_answers()).then_some(reply))
     }
 
     /// Applies a write other than Redis operations, and publishes its key events. Such a write changes at

@@ -121,8 +121,7 @@ fn one_server_grows_to_three_and_five_and_shrinks_to_three_while_others_write() 
     wait_for("one failure is tolerated", || lab.servers[2].status().tolerates == 1);
     // A removed server records its removal and exits. After a restart it does not even bind its port, which
     // another server may need. If it starts with an older disk, it learns of its removal again.
-    for gone in 0..2 {
-        let server = &mut lab.servers[gone];
+    for server in &mut lab.servers[..2] {
         let mark = server.directory.join(layout::REMOVED);
         let ends_saying = |server: &mut Server, text: &str, times: usize| {
             wait_for("it ends", || server.has_ended() == Some(78));

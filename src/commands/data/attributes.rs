@@ -146,7 +146,7 @@ pub async fn print_history(
     let all =
         reply_strings(server.run(vec![Bytes::from_static(b"LRANGE"), name, "0".into(), "-1".into()]).await?);
     let mut listing = Listing::new(&["written at", "value"]);
-    for pair in all.chunks_exact(2) {
+    for pair in all.as_chunks::<2>().0.iter() {
         let written_at_ms = std::str::from_utf8(&pair[0]).ok().and_then(|ms| ms.parse().ok()).unwrap_or(0);
         let value = pair[1].clone();
         let value = if let Some(opener) = &mut opener { opener.decrypt(value)? } else { value };

@@ -135,8 +135,11 @@ fn element_line(kind: Kind, Element { name, parts }: &Element, style: Style) -> 
     match (kind, name, &parts[..]) {
         (Kind::SortedSet, Some(member), [score]) => format!("{} => {}", quoted(member), text(score)),
         (Kind::Stream, Some(id), fields) => {
-            let fields =
-                fields.chunks_exact(2).map(|pair| format!(" {}={}", quoted(&pair[0]), quoted(&pair[1])));
+            let fields = fields
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .map(|pair| format!(" {}={}", quoted(&pair[0]), quoted(&pair[1])));
             format!("{} =>{}", text(id), fields.collect::<String>())
         }
         (_, Some(field), [value]) => format!("{} => {}", quoted(field), shown(value, style)),
@@ -152,8 +155,8 @@ fn element_document(kind: Kind, Element { name, parts }: &Element) -> serde_json
         Kind::SortedSet => json!({ "member": name, "score": first }),
         Kind::Stream => {
             let field =
-                |pair: &[Vec<u8>]| json!({ "field": document(&pair[0]), "value": document(&pair[1]) });
-            json!({ "id": name, "fields": parts.chunks_exact(2).map(field).collect::<Vec<_>>() })
+                |pair: &[Vec<u8>; 2]| json!({ "field": document(&pair[0]), "value": document(&pair[1]) });
+            json!({ "id": name, "fields": parts.as_chunks::<2>().0.iter().map(field).collect::<Vec<_>>() })
         }
         Kind::List | Kind::Set => first.unwrap_or_default(),
     }

@@ -231,8 +231,8 @@ fn group_into_queue_elements(taken: Vec<Vec<u8>>, width: Width) -> Vec<(Option<V
     match width {
         Width::Value => taken.into_iter().map(|value| (None, value)).collect(),
         Width::KeyAndValue => {
-            let pair = |pair: &[Vec<u8>]| (Some(pair[0].clone()), pair[1].clone());
-            taken.chunks_exact(2).map(pair).collect()
+            let pair = |pair: &[Vec<u8>; 2]| (Some(pair[0].clone()), pair[1].clone());
+            taken.as_chunks::<2>().0.iter().map(pair).collect()
         }
     }
 }

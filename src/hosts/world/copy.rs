@@ -51,14 +51,14 @@ impl LocalFile {
                 "it is not a file; put a directory into an archive first: tar",
             ));
         }
-        let mut digest = Sha256::new();
+        let mut digest = digest_io::IoWrapper(Sha256::new());
         let bytes = std::io::copy(&mut file, &mut digest)?;
         Ok(LocalFile {
             path: path.to_owned(),
             name: name.ok_or_else(|| std::io::Error::other("its name is not text"))?.to_owned(),
             bytes,
             mode: found.mode() & MODE_BITS,
-            digest: hex::encode(digest.finalize()),
+            digest: hex::encode(digest.0.finalize()),
         })
     }
 }

@@ -131,7 +131,7 @@ impl Outline {
                 let most = arg.get_num_args().map_or(1, |range| range.max_values());
                 let is_value = |word: &String| !is_option(word) || arg.is_allow_hyphen_values_set();
                 values.extend(std::iter::from_fn(|| words.next_if(is_value)).take(most));
-                self.awaited = Some(arg).filter(|_| values.is_empty() && words.peek().is_none());
+                self.awaited = (values.is_empty() && words.peek().is_none()).then_some(arg);
             }
             if arg.get_long() == Some("output") && values == ["wide"] {
                 values = vec!["table".into()];

@@ -121,7 +121,7 @@ fn extreme_commands(random: &mut Random) -> Vec<Args> {
     ];
     all.extend(b"hlezx".map(|first| words!["PEXPIREAT", longest(first), time]));
     // These members are longer than a key, and differ only in their last byte.
-    let [one, other] = [b'1', b'2'].map(|last| [vec![b'm'; 2 * KEY_MAX_BYTES], vec![last]].concat());
+    let [one, other] = b"12".map(|last| [vec![b'm'; 2 * KEY_MAX_BYTES], vec![last]].concat());
     all.push(words!["SADD", "long members", one, other]);
     all.push(words!["ZADD", "long scored members", "1", other, "1", one]);
     all.push(words!["HSET", "long fields", one, "1", other, "2"]);

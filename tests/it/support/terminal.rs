@@ -97,7 +97,7 @@ impl Terminal {
     }
 
     fn drawn(&self, rows: u16, written: &[u8]) -> String {
-        let mut parser = vt100::Parser::new(rows, self.columns, 0);
+        let mut parser = empty_screen(rows, self.columns);
         parser.process(written);
         parser.screen().contents()
     }
@@ -228,4 +228,10 @@ impl Drop for Terminal {
 
 fn find(hay: &[u8], needle: &[u8]) -> Option<usize> {
     memchr::memmem::find(hay, needle)
+}
+
+/// Returns an emulated terminal without scrollback.
+pub fn empty_screen(rows: u16, columns: u16) -> vt100::Parser {
+    let [rows, columns] = [rows, columns].map(|size| size.try_into().expect("a screen is not empty"));
+    vt100::Parser::new(rows, columns, 0)
 }

@@ -103,8 +103,9 @@ fn parse(text: &str) -> Result<Vec<String>, String> {
         if fields.is_empty() {
             continue;
         }
-        let field =
-            |name: &str| fields.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| pair[1].as_str());
+        let field = |name: &str| {
+            fields.as_chunks::<2>().0.iter().find(|pair| pair[0] == name).map(|pair| pair[1].as_str())
+        };
         match (field("file"), field("type")) {
             (Some(name), _) if name.contains('/') => {
                 return Err(format!("line {number} has a path, not a file name"));

@@ -222,7 +222,7 @@ fn set_fields(key: &Bytes, mut rest: &[Bytes]) -> Option<Vec<Step>> {
         }
     }
     if keeps_expiry && !pairs.is_empty() {
-        let pairs = pairs.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
+        let pairs = pairs.as_chunks::<2>().0.iter().map(|pair| (pair[0].clone(), pair[1].clone())).collect();
         return Some(vec![Step::SetFieldsKeepingExpiry { key: key.clone(), pairs }]);
     }
     let mut steps = vec![parse_as_operation("HSET", &[std::slice::from_ref(key), pairs])?];

@@ -8,6 +8,7 @@ use dkc_inventory::calendar;
 use rusty_s3::Credentials;
 use serde::Deserialize;
 use ureq::Agent;
+use ureq::tls::RootCerts;
 
 /// The variable with the service's URL. Setting it selects the role, unless there are other keys.
 pub const INSTANCE_ROLE_VARIABLE: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
@@ -34,6 +35,7 @@ pub(super) fn credentials(url: &str, now: SystemTime) -> Result<Credentials, Str
 
 fn fetch(url: &str) -> Result<(Credentials, SystemTime), String> {
     let agent = Agent::config_builder()
+        .tls_config(super::https_config(RootCerts::WebPki))
         .proxy(None)
         .max_redirects(0)
         .timeout_global(Some(TIMEOUT))

@@ -36,6 +36,7 @@ use self::access::Access;
 use self::bucket::BucketStore;
 use self::directory::DirectoryStore;
 use self::host::HostStore;
+pub use self::remote::https_config;
 pub use self::ssh::set_second_login;
 pub use self::{
     bucket_settings::BucketSettings,

@@ -187,7 +187,8 @@ impl S3Client {
                 let etags = upload.etags.iter().map(String::as_str);
                 let mut complete = self.bucket.complete_multipart_upload(Some(keys), key, &upload.id, etags);
                 let request = signed_request(&mut complete, condition, |url| self.agent.post(url));
-                let sent = request.send(complete.body().as_bytes());
+                let body = complete.body().map_err(|error| Failure::new(FailureKind::Permanent, error))?;
+                let sent = request.send(body.as_bytes());
                 xml_body(self.check_response(sent)?, "ETag").map(drop)
             },
         );
@@ -286,8 +287,8 @@ fn http_agent(access: &Access) -> Result<Agent, String> {
         .timeout_per_read(Some(IO_TIMEOUT))
         .timeout_per_write(Some(IO_TIMEOUT))
         .user_agent(concat!("dkc/", env!("CARGO_PKG_VERSION")));
-    let config = match &access.ca_bundle {
-        None => config,
+    let roots = match &access.ca_bundle {
+        None => RootCerts::WebPki,
         Some(path) => {
             let unusable =
                 |reason: String| format!("AWS_CA_BUNDLE or ca_bundle {}: {reason}", path.display());
@@ -305,11 +306,18 @@ fn http_agent(access: &Access) -> Result<Agent, String> {
             if certificates.is_empty() {
                 return Err(unusable("it has no certificate".into()));
             }
-            let tls = TlsConfig::builder().root_certs(RootCerts::Specific(Arc::new(certificates)));
-            config.tls_config(tls.build())
+            RootCerts::Specific(Arc::new(certificates))
         }
     };
-    Ok(config.build().new_agent())
+    Ok(config.tls_config(https_config(roots)).build().new_agent())
+}
+
+/// Returns the settings that every HTTP client needs to reach an `https` address.
+pub fn https_config(roots: RootCerts) -> TlsConfig {
+    TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(dkc_net::tls::provider())
+        .root_certs(roots)
+        .build()
 }
 
 pub fn header<'r>(response: &'r Response<Body>, name: &str) -> Option<&'r str> {

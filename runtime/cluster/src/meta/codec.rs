@@ -5,10 +5,12 @@
 //! previous layout.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use postcard::{DecodeError, DeserializerError, UnexpectedEnd};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -84,10 +86,25 @@ pub enum BadBytes {
     },
 }
 
+impl BadBytes {
+    fn undecodable(what: &'static str, error: DeserializerError<UnexpectedEnd, Infallible>) -> BadBytes {
+        let why = match error {
+            DeserializerError::Decode(DecodeError::Pop(_)) => "it ends too early",
+            _ => "it has an invalid value",
+        };
+        BadBytes::Damaged { what, why: why.into() }
+    }
+}
+
+fn appended(mut bytes: Vec<u8>, value: &impl Serialize) -> Vec<u8> {
+    // Writing to memory cannot fail, and all sequences in these types have a known length.
+    postcard::to_extend(value, &mut bytes).expect("plain data always encodes");
+    bytes
+}
+
 /// Encodes a value as the format version followed by postcard.
 pub(crate) fn encode_versioned<T: Serialize>(value: &T) -> Vec<u8> {
-    // Writing to memory cannot fail, and all sequences in these types have a known length.
-    postcard::to_extend(value, vec![META_FORMAT_VERSION]).expect("plain data always encodes")
+    appended(vec![META_FORMAT_VERSION], value)
 }
 
 pub(crate) fn decode_versioned<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, BadBytes> {
@@ -98,7 +115,7 @@ pub(crate) fn decode_versioned<T: DeserializeOwned>(what: &'static str, bytes: &
     match postcard::take_from_bytes(body) {
         Ok((value, [])) => Ok(value),
         Ok((_, rest)) => Err(BadBytes::Damaged { what, why: format!("{} bytes too many", rest.len()) }),
-        Err(error) => Err(BadBytes::Damaged { what, why: error.to_string() }),
+        Err(error) => Err(BadBytes::undecodable(what, error)),
     }
 }
 
@@ -132,7 +149,7 @@ impl MetaState {
     /// Encodes the state for [`META_ROW`]. The pages of enrolled slaves are not included.
     pub fn encode(&self) -> Vec<u8> {
         fn append<T: Serialize>(value: &T, bytes: Vec<u8>) -> Vec<u8> {
-            postcard::to_extend(value, bytes).expect("plain data always encodes")
+            appended(bytes, value)
         }
         let (version, mut bytes) = (self.format_version(), encode_versioned(self));
         bytes[0] = version;
@@ -189,7 +206,7 @@ impl MetaState {
         let Some((&version @ STATE_WITH_REVOKED..=META_STATE_NEWEST, body)) = bytes.split_first() else {
             return decode_versioned(what, bytes);
         };
-        let damaged = |error: postcard::Error| BadBytes::Damaged { what, why: error.to_string() };
+        let damaged = |error| BadBytes::undecodable(what, error);
         let (mut state, rest) = postcard::take_from_bytes::<MetaState>(body).map_err(damaged)?;
         let (revoked, mut rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
         state.revoked = revoked;

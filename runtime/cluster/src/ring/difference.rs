@@ -69,7 +69,7 @@ fn digest(ring: &RingMap) -> u64 {
 }
 
 fn to_bytes(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(value, Vec::new()).expect("plain data always encodes")
+    postcard::to_vec(value).expect("plain data always encodes")
 }
 
 fn pieces<T: Clone + PartialEq, K: Ord>(earlier: &[T], later: &[T], key: impl Fn(&T) -> K) -> Vec<Piece<T>> {

@@ -205,7 +205,7 @@ impl StreamPartId {
 
 /// Returns the number of bytes that [`pack`] produces for a value.
 pub fn packed_bytes(value: &impl Serialize) -> usize {
-    postcard::experimental::serialized_size(value).unwrap_or(0)
+    postcard::serialized_size(value).unwrap_or(0)
 }
 
 /// Divides items into one or more groups of at most `bytes_max`. A larger item gets a group of its own.

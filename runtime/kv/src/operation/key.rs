@@ -142,7 +142,7 @@ pub enum Content {
 impl Content {
     /// Returns the number of bytes that the value takes in a log entry.
     pub fn size_bytes(&self) -> usize {
-        postcard::experimental::serialized_size(self).unwrap_or(0)
+        postcard::serialized_size(self).unwrap_or(0)
     }
 
     fn capability(&self) -> Capability {

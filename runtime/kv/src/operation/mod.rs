@@ -298,7 +298,7 @@ impl Act {
     /// Returns the size of the action in a log entry.
     #[inline(never)]
     pub fn encoded_bytes(&self) -> usize {
-        postcard::experimental::serialized_size(self).unwrap_or(0)
+        postcard::serialized_size(self).unwrap_or(0)
     }
 }
 
@@ -306,7 +306,7 @@ impl Operation {
     /// Returns the size of the operation in a log entry.
     #[inline(never)]
     pub fn encoded_bytes(&self) -> usize {
-        postcard::experimental::serialized_size(self).unwrap_or(0)
+        postcard::serialized_size(self).unwrap_or(0)
     }
 
     /// Returns every key that the operation names.
@@ -354,7 +354,7 @@ impl Operations {
     #[inline(never)]
     pub fn payload_bytes(&self) -> usize {
         // This measures the same serialisation that `encode` writes.
-        postcard::experimental::serialized_size(self).unwrap_or(0)
+        postcard::serialized_size(self).unwrap_or(0)
     }
 
     /// Checks that no key exceeds [`KEY_MAX_BYTES`]. Only the tablet can check the sizes of the resulting

@@ -537,7 +537,7 @@ fn child_process_to_kill() {
     let log = SharedLog::open(Path::new(&directory), SMALL).unwrap();
     let groups: Vec<GroupLog> = (0..3).map(|group| log.group(GroupId(group))).collect();
     let (sender, receiver) = mpsc::channel();
-    for index in 1u64.. {
+    for index in 1..u64::MAX {
         for group in &groups {
             let (sender, number) = (sender.clone(), group.group());
             let done: Done = Box::new(move |result| drop(sender.send((number, index, result))));

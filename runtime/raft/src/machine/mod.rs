@@ -24,6 +24,7 @@ pub(crate) mod skipped;
 mod summary;
 pub(crate) mod transactions;
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::RangeInclusive;
@@ -42,7 +43,7 @@ use dkc_kv::layout::RECORDS;
 use dkc_kv::quota::Quota;
 use dkc_kv::standby::{Mode, StandbyState};
 use dkc_kv::{Capability, Read, Reply, Value, channels};
-use dkc_platform::blocking::LongRwLock;
+use dkc_platform::blocking::{LongRwLock, LongWriteGuard};
 use dkc_platform::contain::catch;
 use dkc_services::feed_buffer::{FeedBuffer, ReplicaFeed};
 use dkc_services::pubsub::Channels;
@@ -56,7 +57,7 @@ use futures::{Stream, TryStreamExt};
 use openraft::impls::EmptyNode;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
-use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLockReadGuard};
 use tokio::sync::watch;
 
 pub(crate) use self::read_snapshot::is_driver_read;
@@ -105,6 +106,9 @@ struct EvaluationRows<'m> {
     machine: &'m Machine,
     rows: TimedRows<'m>,
     index: u64,
+    /// Whether an access is in progress. A scan's visitor may read other rows, and must not take the lock
+    /// again, because it would wait behind a writer that waits for the scan.
+    is_locked: Cell<bool>,
 }
 
 impl EvaluationRows<'_> {
@@ -112,11 +116,17 @@ impl EvaluationRows<'_> {
         &self,
         read: impl FnOnce(&TimedRows<'_>) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        let state = self.machine.state.read_recursive();
+        if self.is_locked.get() {
+            return read(&self.rows);
+        }
+        let state = self.machine.state.read();
         if state.next_index() != self.index {
             return Err(StorageError::Dropped("the evaluation state".into()));
         }
-        read(&self.rows)
+        self.is_locked.set(true);
+        let result = read(&self.rows);
+        self.is_locked.set(false);
+        result
     }
 }
 
@@ -281,7 +291,7 @@ impl Machine {
     fn lock_for_reading(&self) -> RwLockReadGuard<'_, State> {
         self.state.read()
     }
-    fn lock_for_writing(&self) -> RwLockWriteGuard<'_, State> {
+    fn lock_for_writing(&self) -> LongWriteGuard<'_, State> {
         self.state.write()
     }
 
@@ -526,6 +536,7 @@ impl Machine {
             machine: self,
             rows: TimedRows::new(&self.store, LongWorkPolicy::LeaveRuntime),
             index,
+            is_locked: Cell::new(false),
         };
         match catch(|| evaluation.run(&rows, batch, leader)) {
             Ok(Ok(evaluated)) => Some(evaluated),

@@ -39,7 +39,7 @@ impl ReadAhead {
         for entry in entries {
             let Payload::Normal(Proposal(body)) = &mut entry.payload else { continue };
             let take = |free: usize| (free > 0).then_some(free.saturating_sub(body.len()));
-            if self.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
+            if self.free_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
                 *body = Bytes::new();
             }
         }

@@ -147,7 +147,8 @@ fn get_and_expire(args: &mut Args<'_>) -> Parse {
 
 fn set_expiring(args: &mut Args<'_>) -> Parse {
     let (key, found) = (args.next()?, field_arguments(args, true)?);
-    let pairs = found.fields.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
+    let pairs =
+        found.fields.as_chunks::<2>().0.iter().map(|pair| (pair[0].clone(), pair[1].clone())).collect();
     let expiry = found.expiry.or((!found.has_switch).then_some(Expiry::Never));
     let condition = found.condition;
     match found.key_condition {

@@ -469,12 +469,12 @@ fn decode_answer(body: &[u8]) -> Option<Result<Vec<SnapshotRange>, SnapshotFailu
     match tag {
         0 if rest.len() % 6 == 0 => {
             let number = |bytes: &[u8], at: usize| u16::from_be_bytes([bytes[at], bytes[at + 1]]);
-            let taken = |six: &[u8]| SnapshotRange {
+            let taken = |six: &[u8; 6]| SnapshotRange {
                 tablet: TabletId(number(six, 0)),
                 first_slot: number(six, 2),
                 last_slot: number(six, 4),
             };
-            Some(Ok(rest.chunks_exact(6).map(taken).collect()))
+            Some(Ok(rest.as_chunks::<6>().0.iter().map(taken).collect()))
         }
         1 if rest.is_empty() => Some(Err(SnapshotFailure::InUse)),
         2 => Some(Err(SnapshotFailure::Failed(String::from_utf8_lossy(rest).into_owned()))),

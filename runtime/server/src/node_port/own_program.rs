@@ -82,8 +82,8 @@ impl OwnProgram {
 
 fn read_view() -> std::io::Result<ProgramView> {
     let mut file = BufReader::with_capacity(READ_BYTES, File::open(OWN_PROGRAM)?);
-    let mut hash = Sha256::new();
+    let mut hash = digest_io::IoWrapper(Sha256::new());
     let bytes = std::io::copy(&mut file, &mut hash)?;
     let architecture = std::env::consts::ARCH.to_owned();
-    Ok(ProgramView { digest: hex::encode(hash.finalize()), bytes, architecture })
+    Ok(ProgramView { digest: hex::encode(hash.0.finalize()), bytes, architecture })
 }

@@ -219,7 +219,7 @@ impl Liveness {
     /// Keeps a connection to every server of the peer set, which [`Self::is_up`] relies on.
     pub async fn keep_connected(self: Arc<Self>) {
         let mut changes = self.transport.peer_set_changes();
-        for round in 0_usize.. {
+        for round in 0..usize::MAX {
             let peer_set = changes.borrow_and_update().clone();
             self.seen.lock().retain(|node, _| peer_set.watched.contains(node));
             self.set_extra_silence(&peer_set);

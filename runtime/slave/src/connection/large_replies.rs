@@ -49,7 +49,7 @@ impl ValueReservation {
 impl AdmitValue for ValueReservation {
     fn admit(&self, bytes: usize) -> bool {
         let take = |left: usize| left.checked_sub(bytes);
-        self.left_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        self.left_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
             || self.share.try_take(bytes)
     }
 }

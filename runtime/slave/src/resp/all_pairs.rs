@@ -173,7 +173,7 @@ impl Resp {
 
     /// Refuses to kill by an address that several clients have, as loopback addresses of different hosts can.
     async fn check_address(&self, kill: &[Bytes]) -> Result<(), String> {
-        let filter = kill.chunks_exact(2).find(|filter| filter[0].eq_ignore_ascii_case(b"addr"));
+        let filter = kill.as_chunks::<2>().0.iter().find(|filter| filter[0].eq_ignore_ascii_case(b"addr"));
         let Some(address) = filter.map(|filter| &filter[1]).or(kill.first().filter(|_| kill.len() == 1))
         else {
             return Ok(());
@@ -186,7 +186,8 @@ impl Resp {
     }
 
     async fn check_users(&self, kill: &[Bytes]) -> Result<(), String> {
-        for filter in kill.chunks_exact(2).filter(|filter| filter[0].eq_ignore_ascii_case(b"user")) {
+        for filter in kill.as_chunks::<2>().0.iter().filter(|filter| filter[0].eq_ignore_ascii_case(b"user"))
+        {
             let name = String::from_utf8_lossy(&filter[1]);
             if !self.all_users().await?.contains_key(&*name) {
                 return Err(format!("ERR No such user '{name}'"));

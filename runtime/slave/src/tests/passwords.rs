@@ -36,7 +36,7 @@ pub(super) async fn connect(slave: &TestSlave, listen: &str) -> TlsStream<TcpStr
     for anchor in dkc_net::tls::certificates(slave.cluster.authority.ca_pem.as_bytes()).unwrap() {
         roots.add(anchor).unwrap();
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = dkc_net::tls::provider();
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots).with_no_client_auth();
     let stream = TcpStream::connect(listen).await.unwrap();

@@ -4,7 +4,7 @@
 //! A thread makes the steps that `levels.rs` plans, until no debt is left. To reclaim space, the store can
 //! also request a *sweep*, which moves the rows of every level into the last one.
 //!
-//! The code relies on this behaviour, verified in lsm-tree 3.1.10:
+//! The code relies on this behaviour, verified in lsm-tree 3.1.14:
 //!
 //! - A compaction with the highest sequence number drops all replaced rows and earlier manifest versions.
 //!   Every read must therefore use that number too, and a snapshot must hold its own files (`pinned.rs`).

@@ -1,7 +1,7 @@
 //! Scans the engine's tables and also reports tombstones and replaced versions. fjall's own iterator skips
 //! any number of them inside one call, so its caller can neither stop among them nor count them.
 //!
-//! The code relies on this behaviour, verified in fjall 3.1.13 and lsm-tree 3.1.10: `Keyspace::range` merges
+//! The code relies on this behaviour, verified in fjall 3.1.14 and lsm-tree 3.1.14: `Keyspace::range` merges
 //! the tables of the current version in the same way (`TreeIter::create_range`), and a version keeps the
 //! files of its tables. The engine's own memtable is always empty, because all rows are ingested.
 

@@ -5,7 +5,7 @@
 //! the last level to a top that is about as large as level 0. Obsolete rows thus stay a small share of the
 //! store, and a small ingestion rewrites only a small level.
 //!
-//! lsm-tree 3.1.10 does not let other crates implement a strategy. Each step therefore configures its
+//! lsm-tree 3.1.14 does not let other crates implement a strategy. Each step therefore configures its
 //! `Leveled` strategy so that the wanted level has the highest score. Level 0 scores its tables divided by
 //! the threshold. Another level scores its size divided by a limit, which is the threshold times the table
 //! size for the top. If an ingestion changes the scores meanwhile, the engine makes another valid step.

@@ -1,7 +1,7 @@
 //! Implements [`Engine`] with fjall. There is one keyspace, which is filled only by ingestion, so fjall's
 //! journal stays empty. The catalog is a small file next to fjall's directory, and is replaced by a rename.
 //!
-//! The code relies on this behaviour, verified in fjall 3.1.13 and lsm-tree 3.1.10:
+//! The code relies on this behaviour, verified in fjall 3.1.14 and lsm-tree 3.1.14:
 //!
 //! - An ingestion writes tables and blob files, and syncs each of them. It then registers them all in one new
 //!   version of the manifest, which is synced before `finish` returns.

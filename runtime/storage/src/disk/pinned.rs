@@ -2,7 +2,7 @@
 //! reads them directly. fjall's own snapshots are not used, because they also keep every later file of the
 //! whole store.
 //!
-//! The code relies on this behaviour, verified in lsm-tree 3.1.10:
+//! The code relies on this behaviour, verified in lsm-tree 3.1.14:
 //!
 //! - A table or blob file never changes. It is deleted when it is obsolete and its last handle is dropped.
 //! - A manifest version has all of an ingestion or none of it, and lists newer runs of tables first.

@@ -403,7 +403,7 @@ fn child_process_to_kill() {
         }
     };
     if step == "commit" {
-        for number in 1.. {
+        for number in 1..u64::MAX {
             commit(&store, number);
             if number % PERSIST_EVERY == 0 {
                 ingest(&storage);

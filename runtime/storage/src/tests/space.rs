@@ -354,7 +354,7 @@ async fn child_process_that_reclaims_space() {
     let Ok(directory) = std::env::var(CHILD_DIRECTORY) else { return };
     let storage = Storage::open(Path::new(&directory), StorageOptions::default()).unwrap();
     let (store, noise) = (storage.tablet(TABLET).unwrap(), noise());
-    for number in applied(&store) + 1.. {
+    for number in applied(&store) + 1..usize::MAX {
         store.commit(of_commit(&noise, number), number.to_string().into(), None).unwrap();
         storage.ingest().await.unwrap();
         println!("ingested {number}");

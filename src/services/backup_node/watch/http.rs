@@ -10,7 +10,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use dkc_base::saved_text;
 use percent_encoding::percent_decode_str;
 use ureq::http::{Request, Uri};
-use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
+use ureq::tls::{Certificate, PemItem, RootCerts, parse_pem};
 use ureq::{Agent, Error, Proxy};
 
 /// The longest `Retry-After` that is honoured.
@@ -83,10 +83,9 @@ fn send(
     } else if proxy.is_some() {
         config = config.proxy(proxy);
     }
-    if uri.scheme_str() == Some("https")
-        && let Some(roots) = HOST_BUNDLES.into_iter().find_map(authorities_in)
-    {
-        config = config.tls_config(TlsConfig::builder().root_certs(roots).build());
+    if uri.scheme_str() == Some("https") {
+        let roots = HOST_BUNDLES.into_iter().find_map(authorities_in);
+        config = config.tls_config(dkc_archive::store::https_config(roots.unwrap_or(RootCerts::WebPki)));
     }
     let (agent, mut request) = (config.build().new_agent(), Request::builder());
     if let Some(value) = authorization(&uri) {

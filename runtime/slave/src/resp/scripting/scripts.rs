@@ -23,7 +23,6 @@ use crate::resp::answer::error_message;
 /// scripts, and prefers rarely used ones. `EVALSHA` of an evicted script fails with `NOSCRIPT`.
 const LOADED_MAX_BYTES: u64 = 64 * 1024 * 1024;
 const EVALUATED_MAX_BYTES: u64 = 16 * 1024 * 1024;
-const EXPECTED_SCRIPTS: usize = 100;
 /// The estimated overhead of a cached script, in addition to its source.
 const ENTRY_BYTES: u64 = 200;
 /// Larger scripts are refused, because the slave compiles a script on a thread that also serves other
@@ -68,8 +67,8 @@ pub struct Scripts {
 impl Default for Scripts {
     fn default() -> Scripts {
         Scripts {
-            loaded: Mutex::new(Cache::with_weighter(EXPECTED_SCRIPTS, LOADED_MAX_BYTES, SizeWeighter)),
-            evaluated: Mutex::new(Cache::with_weighter(EXPECTED_SCRIPTS, EVALUATED_MAX_BYTES, SizeWeighter)),
+            loaded: Mutex::new(Cache::with_weighter(LOADED_MAX_BYTES, SizeWeighter)),
+            evaluated: Mutex::new(Cache::with_weighter(EVALUATED_MAX_BYTES, SizeWeighter)),
             calls: Mutex::new(Cache::new(CALLS_CACHE_MAX)),
         }
     }

@@ -1,6 +1,6 @@
 //! Reads the totals and the values of a blob file, and checks that a table's pointer leads to the value that
 //! it was written for. lsm-tree keeps these private, so this file follows its format (`vlog/` in lsm-tree
-//! 3.1.10).
+//! 3.1.14).
 
 use std::fs::File;
 use std::io::{self, Cursor};

@@ -1,6 +1,6 @@
 //! Reads and replaces the manifest of an LSM tree, which lists its tables and blob files and counts the dead
 //! values of each blob file. lsm-tree has no interface that corrects these counts, so this file follows its
-//! format (`version/mod.rs` and `version/persist.rs` in lsm-tree 3.1.10).
+//! format (`version/mod.rs` and `version/persist.rs` in lsm-tree 3.1.14).
 //!
 //! The file `current` names the manifest and holds its checksum. The manifest, `vNUMBER`, is an archive of
 //! named sections, and its numbers are little endian.

@@ -1,7 +1,7 @@
 //! Checks the engine's files before the engine opens them, and repairs what it would get wrong.
 //!
 //! **Counts of dead values.** The engine deletes a blob file when its dead bytes equal its total. When it
-//! drops whole tables, lsm-tree 3.1.10 deletes their blob files but keeps the counts, and after a restart it
+//! drops whole tables, lsm-tree 3.1.14 deletes their blob files but keeps the counts, and after a restart it
 //! uses the ids of those files again. A new file then inherits an old count, and is deleted with its live
 //! values. So every start recomputes the counts from the tables. Ids are never reused while the engine runs.
 //!

@@ -1,4 +1,4 @@
-//! Reads the sections of a table or blob file. The libraries sfa 1.0.0 and lsm-tree 3.1.10 allocate memory
+//! Reads the sections of a table or blob file. The libraries sfa 1.0.0 and lsm-tree 3.1.14 allocate memory
 //! for counts that no checksum has covered yet, so one flipped bit would abort the process. This file checks
 //! those counts first.
 

@@ -243,7 +243,7 @@ pub struct Reply {
 }
 
 pub fn send(mut socket: &UnixStream, message: &impl Serialize) -> io::Result<()> {
-    let bytes = postcard::to_stdvec(message).unwrap();
+    let bytes = postcard::to_vec(message).unwrap();
     socket.write_all(&[&(bytes.len() as u32).to_le_bytes()[..], &bytes].concat())
 }
 
