@@ -44,6 +44,9 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: sudo -E env "PATH=$PATH" .ci/run all
       - if: failure()
         uses: actions/upload-artifact@v7

@@ -1,7 +1,7 @@
 // Tests a slave with node-redis. Exits with 0 if every reply is as expected.
-// The arguments are the ports of a spread namespace and of a one-slot namespace.
+// The arguments are the ports of a spread namespace and of a one-slot namespace, and the package's name.
 const assert = require("assert");
-const redis = require("redis");
+const redis = require(process.argv[4]);
 
 const url = `redis://127.0.0.1:${process.argv[2]}`;
 
@@ -26,7 +26,8 @@ async function checkIterators(client) {
     [client.zScanIterator("{scan}-sorted"), (member) => member.value],
   ]) {
     const found = [];
-    for await (const item of iterator) found.push(nameOf(item));
+    // Since node-redis 5, an iterator yields whole pages.
+    for await (const items of iterator) found.push(...[items].flat().map(nameOf));
     assert.deepStrictEqual(found.sort(), [...names].sort());
   }
   await client.del([...names, "{scan}-hash", "{scan}-set", "{scan}-sorted"]);
@@ -48,27 +49,29 @@ async function checkIterators(client) {
   assert.strictEqual(JSON.stringify(answers), JSON.stringify([1, 2, { a: "1", b: "2" }]));
 
   // A transaction on a separate connection loses a race with another write.
-  await assert.rejects(client.executeIsolated(async (own) => {
-    await own.watch("{j}n");
-    await client.set("{j}n", "10");
-    return own.multi().incr("{j}n").exec();
-  }), redis.WatchError);
-
   const waiter = client.duplicate();
   await waiter.connect();
+  await waiter.watch("{j}n");
+  await client.set("{j}n", "10");
+  await assert.rejects(waiter.multi().incr("{j}n").exec(), redis.WatchError);
+
   const popped = waiter.blPop("{j}jobs", 20);
   await client.rPush("{j}jobs", "job");
   assert.strictEqual((await popped).element, "job");
 
   const found = new Set();
-  for await (const key of client.scanIterator({ MATCH: "node:*", COUNT: 50 })) found.add(key);
+  for await (const keys of client.scanIterator({ MATCH: "node:*", COUNT: 50 })) [keys].flat().forEach((key) => found.add(key));
   assert.strictEqual(found.size, 500);
   await client.zAdd("{j}z", [{ score: 1, value: "one" }, { score: 2.5, value: "two" }]);
   assert.strictEqual((await client.zRangeWithScores("{j}z", 0, -1))[1].score, 2.5);
   const bytes = Buffer.from([0, 255, 13, 10]);
   await client.set("{j}bytes", bytes);
-  assert.deepStrictEqual(await client.get(redis.commandOptions({ returnBuffers: true }), "{j}bytes"), bytes);
+  const asBuffer = redis.commandOptions
+    ? client.get(redis.commandOptions({ returnBuffers: true }), "{j}bytes")
+    : client.withTypeMapping({ [redis.RESP_TYPES.BLOB_STRING]: Buffer }).get("{j}bytes");
+  assert.deepStrictEqual(await asBuffer, bytes);
   await assert.rejects(client.lPush("{j}k", "x"), /WRONGTYPE/);
+  await client.del(["{j}k", "{j}n", "{j}h", "{j}z", "{j}bytes"]);
   await checkIterators(client);
   const oneSlot = redis.createClient({ url: `redis://127.0.0.1:${process.argv[3]}` });
   await oneSlot.connect();

@@ -13,9 +13,8 @@ use crate::support::wait_for;
 
 /// Debian's Python, which has the client packages. Another `python3` in the path may lack them.
 pub const PYTHON: &str = "/usr/bin/python3";
-/// Debian's Node.js packages, and the packages that `tests/install` installs.
-const NODE_PATH: &str =
-    concat!("/usr/share/nodejs:", env!("CARGO_MANIFEST_DIR"), "/target/node/node_modules");
+/// The packages that `tests/install` installs.
+const NODE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/node/node_modules");
 const PYTHONPATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/python");
 /// The environment in which Python and Node.js find the client libraries.
 pub const LIBRARIES: [(&str, &str); 3] =
@@ -114,7 +113,9 @@ fn common_clients_of_both_protocols_work_with_a_slave() {
     runs(PYTHON, &["tests/clients/redis_client.py", &redis]);
     runs(PYTHON, &["tests/clients/memcached_client.py", &memcached]);
     runs(PYTHON, &["tests/clients/together.py", &together]);
-    runs("node", &["tests/clients/redis_client.js", &redis, &together]);
+    for package in ["redis", "redis-4"] {
+        runs("node", &["tests/clients/redis_client.js", &redis, &together, package]);
+    }
     runs("node", &["tests/clients/memcached_client.js", &memcached]);
     runs("node", &["tests/clients/binary_client.js", &memcached]);
     let authority = loopback.stage.state().join("c0.pem").display().to_string();

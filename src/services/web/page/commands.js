@@ -46,7 +46,7 @@ const valuesFor = ({ command, fields }, words) => {
   /** @type {Values} */
   const values = {};
   let hasOptions = true;
-  for (let word; (word = rest.shift()) !== undefined; ) {
+  for (let word; (word = rest.shift()) !== undefined;) {
     if (hasOptions && word === "--") {
       hasOptions = false;
       continue;
