@@ -13,11 +13,13 @@ use super::recover::not_recoverable;
 use super::restart::stop_action;
 use super::start::command_for_nodes;
 use super::steps::{ObservedNode, Phase, Steps, facts};
+use super::trial::installed_versions;
 use super::{Danger, Endpoint, Operation, Plan, PlanRefusals};
 use crate::edit::counted;
 use crate::facts::observed::{NodeView, ObservedState};
 use crate::facts::ring_facts::RingFacts;
 use crate::wanted::model::{Cluster, Inventory, NodeName, Server, node_dir};
+use crate::words::error_ids;
 use crate::words::remedy::Remedy;
 
 /// The remaining servers of a cluster that has lost its majority.
@@ -46,6 +48,7 @@ pub fn silent_servers(
 ///
 /// - A server is unreachable but not listed in `lost`, or is listed although its data is reachable.
 /// - A server answers, but its data was not found.
+/// - A server's program is too old to finish its transactions for this shell.
 /// - The remaining servers are enough to serve all data.
 /// - The running servers serve some of the data, and `allow_serving` is not set.
 pub fn survivors(
@@ -65,6 +68,13 @@ pub fn survivors(
     let hidden = |node: &NodeName| super::Refusal::hidden(inventory, observed, node);
     let servers = inventory.servers_of(name);
     let mut refusals = Vec::from_iter(servers.iter().filter_map(hidden));
+    let mut programs = servers.iter().filter_map(|node| installed_versions(inventory, observed, node));
+    if let Some(old) = programs.find(|versions| !versions.vocabulary.is_supported()) {
+        let message = format!("this dkc cannot recover {name}, whose servers have {}", old.release);
+        let refusal = super::Refusal::new(error_ids::PROGRAM_TOO_OLD, message)
+            .because("a transaction across slots could lose some of its writes");
+        refusals.push(refusal.advise([format!("with the dkc of 0.5.0, run: recover -n {name}")]));
+    }
     // Without any data, the recovery would end with the advice to destroy the cluster.
     let has_data = servers.iter().filter_map(|node| observed.node(node)).any(|view| view.identity.is_some());
     if refusals.is_empty() && !has_data {

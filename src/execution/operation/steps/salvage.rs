@@ -200,11 +200,11 @@ impl Servers<'_> {
     ) -> Result<(), StepError> {
         let names = Vec::from_iter(commits.split_whitespace().map(str::to_owned));
         let mut failed = Vec::new();
-        if !names.is_empty()
-            && let CallReply::Unresolved(tablets) =
-                salvager.client.call(&Call::SalvageResolve(names), PAGE_TIMEOUT).await?
-        {
-            failed = tablets;
+        if !names.is_empty() {
+            failed = match salvager.client.call(&Call::SalvageResolve(names), PAGE_TIMEOUT).await? {
+                CallReply::Unresolved(tablets) => tablets,
+                other => return Err(call_error("finish its transactions", other)),
+            };
         }
         for part in parts {
             let tablet = part.tablet;
@@ -252,11 +252,11 @@ impl Servers<'_> {
                 break;
             }
         }
-        // A release up to 0.4.0 does not know the call.
-        if let CallReply::Links(links) =
-            salvager.client.call(&Call::SalvageLinks(part.tablet), PAGE_TIMEOUT).await?
-        {
-            copy.take(&page_of_links(part.tablet, &links))?;
+        match salvager.client.call(&Call::SalvageLinks(part.tablet), PAGE_TIMEOUT).await? {
+            CallReply::Links(links) => copy.take(&page_of_links(part.tablet, &links))?,
+            // The plan has said that this replica is read only in part.
+            CallReply::Failed(_) if part.is_damaged() => {}
+            other => return Err(call_error("list its links", other)),
         }
         progress.manifest.chunks.extend(copy.finish()?);
         progress.done.push(part.tablet);
@@ -315,11 +315,19 @@ async fn append_commits(
 ) -> Result<(), StepError> {
     parts.iter().try_for_each(|part| check_unchanged(salvager, part))?;
     let call = Call::SalvageCommits(parts.iter().map(|part| part.tablet).collect());
-    // A release without transactions across slots does not know the call.
-    if let CallReply::Commits(names) = salvager.client.call(&call, PAGE_TIMEOUT).await? {
-        commits.extend(names.iter().flat_map(|name| [name, " "]));
+    match salvager.client.call(&call, PAGE_TIMEOUT).await? {
+        CallReply::Commits(names) => commits.extend(names.iter().flat_map(|name| [name, " "])),
+        other => return Err(call_error("list its committed transactions", other)),
     }
     Ok(())
+}
+
+fn call_error(action: &str, reply: CallReply) -> StepError {
+    let reason = match reply {
+        CallReply::Failed(reason) => reason,
+        _ => "its program does not know the request".to_owned(),
+    };
+    StepError::Refused(format!("the stopped server cannot {action}: {reason}"))
 }
 
 fn check_unchanged(salvager: &Salvager, part: &SalvagePart) -> Result<(), StepError> {
