@@ -54,7 +54,15 @@ pub fn upgrade_with_parameters(
         let message = format!("{name} still holds the disk formats of {}", hold.release());
         let refusal =
             Refusal::new(error_ids::PARAMETERS, message).because("the new program needs state format 13");
-        return Err(refusal.advise([format!("upgrade -n {name} --finish")]).into());
+        // This shell cannot write the configuration of an older program.
+        let advice = match installed.iter().find(|versions| !versions.vocabulary.is_supported()) {
+            Some(old) => format!(
+                "with the dkc of {}, run: modify config -c {name} --reset hold_formats; apply config -c {name}",
+                old.release
+            ),
+            None => format!("upgrade -n {name} --finish"),
+        };
+        return Err(refusal.advise([advice]).into());
     }
     // The new program's nodes would not get this value, and its shell could not read the inventory.
     let ends_hold = target.is_some() && present.is_some_and(|hold| !is_known(&hold));

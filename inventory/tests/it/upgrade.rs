@@ -507,8 +507,7 @@ fn previous_versions() -> ProgramVersions {
     ProgramVersions { wire: VersionRange::new(1, 21), vocabulary: Vocabulary::PREVIOUS, ..versions("0.5.0") }
 }
 
-#[test]
-fn a_cluster_from_before_the_previous_release_upgrades_only_while_stopped_and_for_good() {
+fn running_before_the_previous_release() -> (Inventory, ObservedState) {
     let (wire, state) = (VersionRange::new(1, 20), VersionRange::new(1, 12));
     let old = ProgramVersions { wire, state, vocabulary: Vocabulary(9), ..versions("0.4.0") };
     let (inventory, mut observed) = running();
@@ -519,6 +518,38 @@ fn a_cluster_from_before_the_previous_release_upgrades_only_while_stopped_and_fo
         let host = inventory.host_of(&inventory.node_names()[number]).unwrap();
         lab::facts_mut(&mut observed, host.as_str()).program_versions.insert(PROGRAM.into(), old.clone());
     }
+    (inventory, observed)
+}
+
+#[test]
+fn recover_refuses_servers_whose_program_cannot_finish_transactions_for_this_shell() {
+    let (inventory, mut observed) = running_before_the_previous_release();
+    for number in 0..4 {
+        let view = view_mut(&inventory, &mut observed, number);
+        (view.run, view.status, view.meta) = (RunState::Stopped, None, None);
+    }
+    let name = inventory.clusters.keys().next().unwrap();
+    let refusal = refused(planning::survivors(&inventory, &observed, name, &Default::default(), false));
+    assert!(refusal.contains("cannot recover c0, whose servers have 0.4.0"), "{refusal}");
+}
+
+#[test]
+fn the_hold_of_a_cluster_from_before_the_previous_release_is_ended_with_its_own_shell() {
+    let (mut inventory, observed) = running_before_the_previous_release();
+    let hold = dkc_cluster::config::Setting::Text("0.3.0".to_owned());
+    inventory.clusters.values_mut().next().unwrap().parameters.insert("hold_formats".to_owned(), hold);
+    let (request, holding) = (request(new_program()), planning::Holding::IfNeeded);
+    let refusal = planning::upgrade_with_parameters(&inventory, &observed, &request, holding).unwrap_err();
+    let advice = refusal.problem("upgrade").advice.join("\n");
+    assert!(
+        advice.contains("with the dkc of 0.4.0, run: modify config -c c0 --reset hold_formats"),
+        "{advice}"
+    );
+}
+
+#[test]
+fn a_cluster_from_before_the_previous_release_upgrades_only_while_stopped_and_for_good() {
+    let (inventory, mut observed) = running_before_the_previous_release();
     // The slave is the last node, and it alone is a reason to refuse.
     for number in 0..4 {
         let refusal = refused(planned(&inventory, &observed, new_program()));
