@@ -49,7 +49,7 @@ impl StoredNamespaces {
     }
 }
 
-/// Returns the record of twins from the first server that answers. Servers of earlier releases have none.
+/// Returns the record of twins from the first server that answers.
 pub async fn layout_record(
     session: &Session,
     inventory: &Inventory,

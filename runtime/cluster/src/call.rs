@@ -176,14 +176,9 @@ impl CallReply {
     }
 }
 
-/// Returns the record in a reply to [`LayoutRequest::Status`], or the reason why it is unavailable. Only
-/// servers of earlier releases refuse that request, and they have no twins.
+/// Returns the record in a reply to [`LayoutRequest::Status`], or the reason why there is none.
 pub fn layout_record(reply: LayoutReply) -> Result<LayoutRecord, String> {
-    match reply {
-        Ok(record) => Ok(record),
-        Err(LayoutError::Refused(_)) => Ok(LayoutRecord::default()),
-        Err(LayoutError::Unavailable(reason)) => Err(reason),
-    }
+    reply.map_err(|(LayoutError::Refused(reason) | LayoutError::Unavailable(reason))| reason)
 }
 
 #[cfg(test)]
@@ -198,6 +193,11 @@ mod tests {
         assert_eq!(CallReply::FirstStart(5).to_line(), r#"{"reply":{"first_start":5}}"#);
         assert_eq!(Call::of_line(r#"{"do":"ring"}"#), None);
         assert_eq!(CallReply::of_line(r#"{"error":{"message":"invalid request"}}"#), None);
+    }
+
+    #[test]
+    fn a_server_that_does_not_know_the_call_is_not_taken_to_have_no_twins() {
+        assert_eq!(layout_record(CallReply::Unknown.into_layout()), Err(dkc_kv::NOT_EVERYWHERE.into()));
     }
 
     #[test]

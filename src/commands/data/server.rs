@@ -101,7 +101,7 @@ impl Server {
         }
     }
 
-    /// Returns the cluster's twins. Servers of earlier releases have none.
+    /// Returns the cluster's twins.
     pub(crate) async fn layout_record(&mut self) -> Result<LayoutRecord, CommandError> {
         let reply = self.client.call(&Call::Layout(LayoutRequest::Status), DATA_TIMEOUT).await;
         let record =

@@ -454,12 +454,7 @@ impl ExportSource<'_> {
         pairs: &[(Bytes, Bytes)],
     ) -> Result<Option<FieldExpiries>, DataRequestError> {
         let acts = vec![Act::Key(KeyAct::Version), field_times_act(pairs)];
-        let answers = match self.read_operations(key, acts).await {
-            // A server of an earlier release refuses the query for expiry times. Such a server cannot have
-            // expiring fields.
-            Err(DataRequestError::Route(RouteError::Refused(_))) => return Ok(Some(Vec::new())),
-            answers => answers?,
-        };
+        let answers = self.read_operations(key, acts).await?;
         let [Value::Integer(now), Value::Array(times)] = &answers[..] else { return Ok(None) };
         let is_unchanged = *now == version || times.iter().all(|time| *time == Value::Integer(-1));
         Ok(is_unchanged.then(|| field_expiries(pairs, times)))
