@@ -269,7 +269,15 @@ impl RotationBuilder<'_> {
             Vec::from_iter(servers.filter_map(|it| Some((it, it.view().files.remove(layout::TLS_CA)?))));
         let holders = |digest: &String| found.iter().filter(|(_, other)| other == digest).count();
         let usual = found.iter().rev().max_by_key(|(_, digest)| holders(digest));
-        let (place, anchors) = usual.ok_or_else(|| Refusal::authority_lost(name))?;
+        let (place, anchors) = usual.ok_or_else(|| {
+            let message = format!("no server of {name} has the authority's certificate, {}", layout::TLS_CA);
+            Refusal::new(error_ids::AUTHORITY_LOST, message)
+                .because("the nodes must trust the old authority until all have new certificates")
+                .advise([format!(
+                    "copy {} from a slave into a server's directory, or: authority import --from FILE",
+                    layout::TLS_CA
+                )])
+        })?;
         let action = HostAction::ReplaceAuthority { dir: place.dir(), anchors: anchors.clone() };
         self.steps.node(Phase::PrepareHosts, place, action);
         self.update_trust();

@@ -125,6 +125,20 @@ fn an_unreachable_node_or_a_missing_authority_prevents_the_rotation() {
     }
 }
 
+#[test]
+fn a_lost_authority_is_not_replaced_if_no_server_has_its_certificate() {
+    let (inventory, mut observed) = running();
+    for host in ["10.77.0.11", "10.77.0.12", "10.77.0.13"] {
+        for view in lab::facts_mut(&mut observed, host).nodes.values_mut() {
+            view.files.remove(dkc_cluster::config::layout::TLS_CA);
+        }
+    }
+    let request = RotateRequest { authorities: Default::default(), ..rotate_request(true) };
+    let advice =
+        planning::rotate(&inventory, &observed, &request).unwrap_err().problem("tls").advice.join("\n");
+    assert!(advice.contains("copy tls/ca.pem") && !advice.contains("tls rotate"), "{advice}");
+}
+
 /// These programs read the key from a separate file, which still holds the previous key.
 #[test]
 fn programs_that_would_not_find_their_new_key_get_no_certificate() {
