@@ -6,10 +6,6 @@
 //! ```
 //!
 //! *Invariant:* the number is below 2^53, because clients such as node-redis 4 hold it in a double.
-//!
-//! *Invariant:* a scan skips no key when it moves between this release and 0.2.0. The numbers of 0.2.0 have
-//! the slot plus 1 above a 48-bit hash that is odd or 0, so they differ from all numbers of this release. A
-//! slave of 0.2.0 finds a slot in this release's numbers that is no later than the real one.
 
 use bytes::Bytes;
 use dkc_cluster::ring::{SLOTS, SlotId};
@@ -18,11 +14,8 @@ use xxhash_rust::xxh3::xxh3_64;
 const HASH_BITS: u32 = 38;
 /// The value of the hash's bits at the start of a slot. No key has this hash.
 const SLOT_START: u64 = 1;
-/// The number of further hash bits in the cursors of a one-slot namespace. With more, a slave of 0.2.0 could
-/// continue after the namespace's slot.
+/// The number of further hash bits in the cursors of a one-slot namespace.
 const ONE_SLOT_EXTRA_BITS: u32 = 10;
-/// The number of bits below the slot in the cursors of release 0.2.0.
-const OLD_HASH_BITS: u32 = 48;
 
 /// The position at which a `SCAN` continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,15 +27,9 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// Decodes the number that a client sent. Every number is a valid position. A cursor of release 0.2.0
-    /// continues at the start of its slot.
+    /// Decodes the number that a client sent. Every number is a valid position.
     pub fn of(number: u64) -> Cursor {
-        let is_old = number % 2 == 1 || number.trailing_zeros() >= OLD_HASH_BITS;
-        let (slot, hash) = if is_old {
-            ((number >> OLD_HASH_BITS).saturating_sub(1), 0)
-        } else {
-            (number >> (HASH_BITS + 1), (number >> 1) % (1 << HASH_BITS))
-        };
+        let (slot, hash) = (number >> (HASH_BITS + 1), (number >> 1) % (1 << HASH_BITS));
         Cursor { slot: slot.min(u64::from(SLOTS)) as u32, hash: if hash == SLOT_START { 0 } else { hash } }
     }
 
@@ -85,10 +72,6 @@ fn hash(key: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    fn slot_in_old_release(cursor: Cursor) -> u64 {
-        (cursor.number() >> OLD_HASH_BITS).saturating_sub(1)
-    }
-
     #[test]
     fn a_cursor_is_a_number_that_any_client_can_hold() {
         for slot in 0..SLOTS {
@@ -101,18 +84,5 @@ mod tests {
         }
         assert_eq!(Cursor::of(0), Cursor { slot: 0, hash: 0 });
         assert_eq!(Cursor::of(u64::MAX).slot, SLOTS);
-    }
-
-    #[test]
-    fn a_cursor_that_moves_between_releases_skips_no_slot() {
-        for slot in 0..SLOTS {
-            let key = slot.to_be_bytes();
-            for old_hash in [0, xxh3_64(&key) >> (u64::BITS - OLD_HASH_BITS) | 1] {
-                let old = (u64::from(slot) + 1) << OLD_HASH_BITS | old_hash;
-                assert_eq!(Cursor::of(old), Cursor { slot, hash: 0 });
-            }
-            assert!(slot_in_old_release(Cursor::behind(SlotId(slot as u16), &key)) <= u64::from(slot));
-            assert_eq!(slot_in_old_release(Cursor::behind_in_one_slot(&key)), 0);
-        }
     }
 }

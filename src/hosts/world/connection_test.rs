@@ -20,8 +20,6 @@ use super::{Host, Input, STEP_LIMIT, Script};
 /// The daemon's argument that runs a test.
 pub const WORD: &str = "test-connection";
 const SCRIPT: &str = r#"exec "$1/dkcd" "$2""#;
-/// The exit status of a usage error, with which a release up to 0.3.0 refuses [`WORD`].
-const STATUS_USAGE: i32 = 2;
 /// It exceeds the default `request_deadline_ms`, so that the slave's own error arrives first.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -59,9 +57,6 @@ impl ConnectionTest {
         let script = Script::new("test the connection", SCRIPT, &arguments, STEP_LIMIT + TIMEOUT);
         let what = script.what;
         match host.run(Script { input: Input::Bytes(&request), ..script }).await {
-            Ok(output) if output.status == STATUS_USAGE => {
-                TestResult::Skipped("the slave runs an earlier release".into())
-            }
             Ok(output) => serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
                 TestResult::Failed(host.script_error(what, output.status, &output.stderr).to_string())
             }),

@@ -337,11 +337,6 @@ impl Login {
         Arc::new(Self::with_options(address, host, prompts, true))
     }
 
-    /// The name of [`Login::host_key_only`] in releases up to 0.2.0.
-    pub fn look(address: HostAddress, host: &model::Host, prompts: Arc<LoginPrompts>) -> Arc<Self> {
-        Self::host_key_only(address, host, prompts)
-    }
-
     fn with_options(
         address: HostAddress,
         host: &model::Host,

@@ -13,7 +13,6 @@ use std::time::Duration;
 use dkc_base::ids::{NodeId, RingVersion};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_kv::Capability;
 use dkc_net::{Alpn, Client, Target, Tls, remote_control};
 use dkc_platform::unix_socket::ShortPath;
 use parking_lot::Mutex;
@@ -106,9 +105,6 @@ impl Link {
         let hello = self.tls.identity().hello(NodeId(0), RingVersion(0));
         let client =
             Client::connect(&self.tls, Alpn::Slave, &self.target, &hello).await.map_err(io::Error::other)?;
-        if client.wire_version() < Capability::LargeElements.wire_version() {
-            return Err(io::Error::other("a backup node needs servers of release 0.4.0 or later"));
-        }
         Ok(slot.insert(client).clone())
     }
 

@@ -30,7 +30,6 @@ pub struct Disk {
     has_slow_reads: AtomicBool,
 }
 
-/// Programs for release 0.2.0 may write this struct's literal, so add new fields to [`Disk`].
 #[derive(Default)]
 pub struct DiskState {
     pub log: LogDisk,

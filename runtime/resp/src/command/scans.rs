@@ -56,10 +56,9 @@ fn filtered_request(key: Bytes, act: Act, pattern: Option<Bytes>, in_pairs: bool
     Request::Matching { operation: operation(key, act), pattern, in_pairs }
 }
 
-/// Converts a client's cursor into a tablet's. A longer cursor comes from release 0.2.0, which gave clients
-/// the tablet's cursor.
+/// Converts a client's cursor into a tablet's.
 fn tablet_cursor(cursor: u64) -> u64 {
-    if cursor >> f64::MANTISSA_DIGITS == 0 { cursor << DROPPED_BITS } else { cursor }
+    cursor << DROPPED_BITS
 }
 
 /// Turns the reply to the operation of a [`Request::Matching`] into the client's reply. It filters the names

@@ -41,9 +41,7 @@ pub(super) fn check_writable(namespace: &Namespace) -> Result<(), DataRequestErr
     if namespace.as_str() != dkc_kv::layout::RECORDS {
         return Ok(());
     }
-    Err(DataRequestError::Bad(format!(
-        "the namespace {namespace} is reserved; only dkc 0.4.0 or later can restore a backup that has it"
-    )))
+    Err(DataRequestError::Bad(format!("the namespace {namespace} is reserved")))
 }
 
 fn check_command(command: &Command) -> Result<(), DataRequestError> {
