@@ -17,9 +17,8 @@ static REPLACE_FILTER: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock
 /// Whether the parameter `log_format` selects JSON.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
-/// The module names that `log_level` accepts from the 0.1.0 releases, when the daemon was one crate. Each is
-/// paired with the prefixes of its current log targets.
-const OLD_MODULE_NAMES: &[(&str, &[&str])] = &[
+/// The module names that `log_level` accepts, each with the prefixes of its log targets.
+const MODULE_NAMES: &[(&str, &[&str])] = &[
     ("dkcd", &["dkc_"]),
     ("dkcd::raft", &["dkc_raft", "dkc_services"]),
     ("dkcd::certificates", &["dkc_net::certificates"]),
@@ -40,11 +39,11 @@ fn filter(level: &str, openraft_level: &str) -> Result<EnvFilter, ParseError> {
     EnvFilter::try_new(format!("{level},{translated}openraft={openraft_level}"))
 }
 
-/// Translates a directive with an old module name, such as `dkcd::raft=debug`, into one directive for each
+/// Translates a directive with a module name, such as `dkcd::raft=debug`, into one directive for each
 /// crate that now holds that module. Each result ends with a comma. Returns nothing for other directives.
 fn with_current_targets(directive: &str) -> Vec<String> {
     let Some((part, level)) = directive.trim().split_once('=') else { return Vec::new() };
-    let matches = OLD_MODULE_NAMES.iter().filter_map(|(old, new)| {
+    let matches = MODULE_NAMES.iter().filter_map(|(old, new)| {
         let rest = part.strip_prefix(old).filter(|rest| rest.is_empty() || rest.starts_with("::"))?;
         Some((rest, *new))
     });

@@ -1,7 +1,7 @@
 //! Defines the protocol of the change feed.
 //!
 //! A consumer alternates between two requests to any server. [`FeedRequest::Mark`] returns a *marker*: a
-//! position at which the data was a state that the cluster really had. [`FeedRequest::Changes`] returns the
+//! position at which the data was a state that the cluster really had. [`FeedRequest::ChangesIn`] returns the
 //! changes between two markers. The servers keep no state for a consumer, only a bounded buffer of recent
 //! changes.
 //!

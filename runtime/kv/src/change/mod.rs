@@ -33,7 +33,8 @@ const KEY_SHOWN_BYTES: usize = 200;
 /// The way in which a consumer wants the changes of large keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeForm {
-    /// Like `Full`, for a consumer of release 0.2.0. It gets a gap in place of an edit that it cannot decode.
+    /// Like `Full`, with a gap in place of an [`Edit::Swap`]. A standby of 0.5.0 asks for it until it has
+    /// heard from all its servers.
     Released,
     /// A renamed key arrives as a copy, because the consumer may not have its value. If the server has no
     /// such copy, it sends the compact form.
@@ -283,7 +284,7 @@ impl Change {
         }
     }
 
-    /// Returns whether this is an [`Edit::Swap`], which release 0.2.0 cannot decode.
+    /// Returns whether this is an [`Edit::Swap`].
     pub fn is_swap(&self) -> bool {
         matches!(self, Change::Key(_, Edit::Swap(_)))
     }

@@ -1,7 +1,7 @@
 //! Reads a collection from a tablet in parts. The caller sends the operations.
 //!
-//! The generic read works for every type, but servers up to release 0.2.0 lack it. Their five types can
-//! therefore also be read with commands. That list is closed, because a new type never reaches those servers.
+//! The generic read works for every type. Five types can also be read with commands, because a server of
+//! 0.5.0 does so for live keys, and may continue an export at the position that another server returned.
 
 use bytes::Bytes;
 

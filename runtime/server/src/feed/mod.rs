@@ -47,7 +47,7 @@ use crate::state::replicas::Replicas;
 const FORGET_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a server waits for another one to take a backup's check. The follower soon repeats it.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
-/// While a consumer of release 0.2.0 reads from this server, it asks all servers this often to record copies.
+/// While a consumer reads [`ChangeForm::Released`], all servers are asked this often to record copies.
 const COPIES_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The reason why another server gave no usable reply.
@@ -88,7 +88,7 @@ impl Feed {
         match request {
             FeedRequest::Mark(consumer) => self.create_marker(consumer).await,
             FeedRequest::Changes(request) => {
-                // A consumer of release 0.2.0 needs copies, also from the server that it asks next.
+                // This consumer needs copies, also from the server that it asks next.
                 if !self.buffer.wanted_copies_within(COPIES_RENEWAL_INTERVAL) {
                     self.request_all(&PeerRequest::Prepare(None), FORGET_TIMEOUT).await;
                 }
