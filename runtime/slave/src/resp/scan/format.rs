@@ -1,6 +1,6 @@
 //! Converts between `SCAN` positions and the numbers that clients see.
 //!
-//! *Invariant:* a namespace without a twin has the cursors of release 0.3.0, which do not show their layout.
+//! *Invariant:* a namespace without a twin has plain cursors, which do not show their layout.
 
 use dkc_resp::Cursor;
 
@@ -17,9 +17,9 @@ impl CursorFormat {
     /// Decodes a client's number. The scan starts over if the other twin may have issued that number.
     pub fn parse(self, number: u64) -> Cursor {
         Cursor::of(match self {
-            CursorFormat::Plain => number,
+            CursorFormat::Plain if number.is_multiple_of(2) => number,
             CursorFormat::Twin { is_spread } if number % 4 == 2 * u64::from(is_spread) + 1 => number - 1,
-            CursorFormat::Twin { .. } => 0,
+            _ => 0,
         })
     }
 
@@ -44,7 +44,8 @@ mod tests {
     fn a_twin_continues_only_from_its_own_cursors() {
         let [one_slot, spread] = [false, true].map(|is_spread| CursorFormat::Twin { is_spread });
         let start = Cursor::of(0);
-        for plain in (2..10).map(|hash| Cursor { slot: 700, hash }) {
+        for plain in [700, 16_000].into_iter().flat_map(|slot| (2..10).map(move |hash| Cursor { slot, hash }))
+        {
             for (own, other) in [(one_slot, spread), (spread, one_slot)] {
                 let number = own.number(own.mark(plain));
                 assert_eq!(own.parse(number), own.mark(plain));
