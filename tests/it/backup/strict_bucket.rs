@@ -83,9 +83,11 @@ fn serve(bucket: &Mutex<Bucket>, stream: TcpStream) -> io::Result<()> {
         let mut body = vec![0; length.unwrap_or(0)];
         stream.read_exact(&mut body)?;
         let (status, body) = match Vec::from_iter(first.split(' '))[..] {
-            // As a proxy, it connects every client to itself.
-            ["CONNECT", ..] => (200, Vec::new()),
-            [method, target, ..] => bucket.lock().answer(method, target, body),
+            [method, target, ..] => {
+                // As a proxy, it gets a whole URL, and answers for every host itself.
+                let path = target.strip_prefix("http://").and_then(|rest| rest.get(rest.find('/')?..));
+                bucket.lock().answer(method, path.unwrap_or(target), body)
+            }
             _ => return Ok(()),
         };
         let head = format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n", body.len());
