@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_host_is_given_up_only_if_all_servers_report_it_down_or_its_port_has_closed() {
+    async fn a_host_behind_an_alias_is_given_up_only_if_all_servers_report_it_down() {
         let (lost, world) = (DownHostDetector::default(), World::new(Arc::new(NoAsker)));
         // No process listens at this machine's port 1.
         let is_given_up_within =
@@ -138,6 +138,12 @@ mod tests {
         assert!(!is_given_up_within(moment).await, "one server hears it");
         report(&lost, "a", false);
         assert!(is_given_up_within(timeout).await);
+    }
+
+    #[tokio::test]
+    #[ignore = "needs ssh"]
+    async fn a_host_that_ssh_reaches_directly_is_given_up_when_its_port_has_closed() {
+        let (lost, world) = (DownHostDetector::default(), World::new(Arc::new(NoAsker)));
         report(&lost, "a", true);
         let (inventory, direct) =
             (Inventory::empty(), model::Host { port: 1, ..model::Host::with_defaults() });
