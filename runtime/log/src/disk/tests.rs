@@ -77,6 +77,7 @@ fn a_reader_sees_a_consistent_view_during_truncations_and_purges() {
     let log = SharedLog::open(directory.path(), LogOptions { group_cache_bytes: 0, ..SMALL }).unwrap();
     let group = log.group(GroupId(3));
     let round_of = |payload: &Bytes| u64::from_le_bytes(payload[..8].try_into().unwrap());
+    let (has_read, reads) = mpsc::sync_channel(1);
     let reader = {
         let group = group.clone();
         std::thread::spawn(move || {
@@ -91,6 +92,7 @@ fn a_reader_sees_a_consistent_view_during_truncations_and_purges() {
                 let is_consecutive = entries.windows(2).all(|pair| pair[0].0 + 1 == pair[1].0);
                 assert!(is_consecutive, "a hole in {entries:?}");
                 read += 1;
+                let _ = has_read.try_send(());
                 if rounds.last() == Some(&ROUNDS) {
                     return read;
                 }
@@ -104,6 +106,8 @@ fn a_reader_sees_a_consistent_view_during_truncations_and_purges() {
         match round {
             ROUNDS => {}
             _ if round % 8 == 0 => {
+                // On a busy machine, all rounds could otherwise pass before the first read.
+                reads.recv().expect("the reader saw no damage");
                 durably(|done| group.purge_to(next + 4, bytes("marker"), done)).unwrap();
                 next += 20;
             }
