@@ -38,6 +38,8 @@ async function checkIterators(client) {
   client.on("error", (error) => { throw error; });
   await client.connect();
   assert.strictEqual(await client.ping(), "PONG");
+  // The test runs once for each release of the package.
+  await client.del(["{j}k", "{j}n", "{j}h", "{j}z", "{j}bytes"]);
   assert.strictEqual(await client.set("{j}k", "v", { NX: true, PX: 100000 }), "OK");
   assert.strictEqual(await client.set("{j}k", "w", { NX: true }), null);
   assert.ok(await client.pTTL("{j}k") > 90000);
@@ -71,7 +73,6 @@ async function checkIterators(client) {
     : client.withTypeMapping({ [redis.RESP_TYPES.BLOB_STRING]: Buffer }).get("{j}bytes");
   assert.deepStrictEqual(await asBuffer, bytes);
   await assert.rejects(client.lPush("{j}k", "x"), /WRONGTYPE/);
-  await client.del(["{j}k", "{j}n", "{j}h", "{j}z", "{j}bytes"]);
   await checkIterators(client);
   const oneSlot = redis.createClient({ url: `redis://127.0.0.1:${process.argv[3]}` });
   await oneSlot.connect();
