@@ -83,10 +83,10 @@ fn send(
     } else if proxy.is_some() {
         config = config.proxy(proxy);
     }
-    if uri.scheme_str() == Some("https") {
-        let roots = HOST_BUNDLES.into_iter().find_map(authorities_in);
-        config = config.tls_config(dkc_archive::store::https_config(roots.unwrap_or(RootCerts::WebPki)));
-    }
+    // A request to an `http` address needs TLS too if the proxy uses it.
+    let is_https = uri.scheme_str() == Some("https");
+    let roots = if is_https { HOST_BUNDLES.into_iter().find_map(authorities_in) } else { None };
+    config = config.tls_config(dkc_archive::store::https_config(roots.unwrap_or(RootCerts::WebPki)));
     let (agent, mut request) = (config.build().new_agent(), Request::builder());
     if let Some(value) = authorization(&uri) {
         request = request.header("Authorization", value);
@@ -168,6 +168,16 @@ mod tests {
             assert_eq!(result, Err(RequestError::Throttled(429, Duration::from_secs(90))));
         }
         (result.map_err(|error| error.to_string()), text)
+    }
+
+    #[tokio::test]
+    async fn a_plain_request_begins_a_handshake_with_a_proxy_that_uses_tls() {
+        const TLS_HANDSHAKE: u8 = 22;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("https://{}", listener.local_addr().unwrap());
+        let proxy = async { listener.accept().await.unwrap().0.read_u8().await.ok() };
+        let (_, first_byte) = tokio::join!(request("http://127.0.0.2:1/", Some(&url), None), proxy);
+        assert_eq!(first_byte, Some(TLS_HANDSHAKE));
     }
 
     #[test]
