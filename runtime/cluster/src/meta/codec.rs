@@ -96,15 +96,16 @@ impl BadBytes {
     }
 }
 
-fn appended(mut bytes: Vec<u8>, value: &impl Serialize) -> Vec<u8> {
+fn append(value: &impl Serialize, bytes: &mut Vec<u8>) {
     // Writing to memory cannot fail, and all sequences in these types have a known length.
-    postcard::to_extend(value, &mut bytes).expect("plain data always encodes");
-    bytes
+    postcard::to_extend(value, bytes).expect("plain data always encodes");
 }
 
 /// Encodes a value as the format version followed by postcard.
 pub(crate) fn encode_versioned<T: Serialize>(value: &T) -> Vec<u8> {
-    appended(vec![META_FORMAT_VERSION], value)
+    let mut bytes = vec![META_FORMAT_VERSION];
+    append(value, &mut bytes);
+    bytes
 }
 
 pub(crate) fn decode_versioned<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, BadBytes> {
@@ -148,33 +149,30 @@ impl MetaState {
 
     /// Encodes the state for [`META_ROW`]. The pages of enrolled slaves are not included.
     pub fn encode(&self) -> Vec<u8> {
-        fn append<T: Serialize>(value: &T, bytes: Vec<u8>) -> Vec<u8> {
-            appended(bytes, value)
-        }
         let (version, mut bytes) = (self.format_version(), encode_versioned(self));
         bytes[0] = version;
         if version >= STATE_WITH_REVOKED {
-            bytes = append(&self.revoked, bytes);
+            append(&self.revoked, &mut bytes);
         }
         if version >= STATE_WITH_SPLITS {
-            bytes = append(&self.splits, bytes);
+            append(&self.splits, &mut bytes);
         }
         if version >= STATE_WITH_TOKENS {
-            bytes = append(&self.tokens, bytes);
+            append(&self.tokens, &mut bytes);
         }
         if version >= STATE_WITH_SLAVE_PAGES {
-            bytes = append(&self.tokens.pages.numbers(), bytes);
+            append(&self.tokens.pages.numbers(), &mut bytes);
         }
         if version >= STATE_WITH_REUSABLE_TOKENS {
-            bytes = append(&self.replica_change, bytes);
+            append(&self.replica_change, &mut bytes);
         } else if let Some(change) = &self.replica_change {
-            bytes = append(change, bytes);
+            append(change, &mut bytes);
         }
         if let Some(zones) = &self.zones_before {
-            bytes = append(zones, bytes);
+            append(zones, &mut bytes);
         }
         if let Some(nodes) = &self.maintenance {
-            bytes = append(nodes, bytes);
+            append(nodes, &mut bytes);
         }
         bytes
     }
