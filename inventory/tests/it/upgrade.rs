@@ -533,14 +533,18 @@ fn recover_refuses_servers_whose_program_cannot_finish_transactions_for_this_she
     assert!(refusal.contains("cannot recover c0, whose servers have 0.4.0"), "{refusal}");
 }
 
-#[test]
-fn the_hold_of_a_cluster_from_before_the_previous_release_is_ended_with_its_own_shell() {
-    let (mut inventory, observed) = running_before_the_previous_release();
-    let hold = dkc_cluster::config::Setting::Text("0.3.0".to_owned());
+/// Returns the advice with which an upgrade is refused while the formats of `release` are held.
+fn advice_during_hold((mut inventory, observed): (Inventory, ObservedState), release: &str) -> String {
+    let hold = dkc_cluster::config::Setting::Text(release.to_owned());
     inventory.clusters.values_mut().next().unwrap().parameters.insert("hold_formats".to_owned(), hold);
     let (request, holding) = (request(new_program()), planning::Holding::IfNeeded);
     let refusal = planning::upgrade_with_parameters(&inventory, &observed, &request, holding).unwrap_err();
-    let advice = refusal.problem("upgrade").advice.join("\n");
+    refusal.problem("upgrade").advice.join("\n")
+}
+
+#[test]
+fn the_hold_of_a_cluster_from_before_the_previous_release_is_ended_with_its_own_shell() {
+    let advice = advice_during_hold(running_before_the_previous_release(), "0.3.0");
     assert!(
         advice.contains("with the dkc of 0.4.0, run: modify config -c c0 --reset hold_formats"),
         "{advice}"
@@ -563,12 +567,7 @@ fn a_cluster_from_before_the_previous_release_upgrades_only_while_stopped_and_fo
 
 #[test]
 fn an_upgrade_is_refused_during_the_hold_of_an_earlier_upgrade() {
-    let (mut inventory, observed) = running();
-    let hold = dkc_cluster::config::Setting::Text("0.4.0".to_owned());
-    inventory.clusters.values_mut().next().unwrap().parameters.insert("hold_formats".to_owned(), hold);
-    let (request, holding) = (request(new_program()), planning::Holding::IfNeeded);
-    let refusal = planning::upgrade_with_parameters(&inventory, &observed, &request, holding).unwrap_err();
-    let advice = refusal.problem("upgrade").advice.join("\n");
+    let advice = advice_during_hold(running(), "0.4.0");
     assert!(advice.contains("--finish"), "{advice}");
 }
 
