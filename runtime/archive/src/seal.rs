@@ -192,6 +192,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn keys_are_read_in_either_case() {
+        let (identity, file) = (Identity::generate(), tempfile::NamedTempFile::new().unwrap());
+        let recipient = identity.to_public().to_string();
+        assert_eq!(parse_recipient(&recipient.to_ascii_uppercase()), Ok(recipient.clone()));
+        fs::write(&file, identity.to_string().expose_secret().to_ascii_lowercase()).unwrap();
+        assert_eq!(Identities::read(file.path()).unwrap().recipients(), [recipient]);
+    }
+
+    #[test]
     fn only_recipients_can_decrypt_and_any_changed_byte_is_detected() {
         let (one, other) = (Identity::generate(), Identity::generate());
         let recipients = [one.to_public().to_string()];
