@@ -1,5 +1,5 @@
-//! Reads the sections of a table or blob file. The libraries sfa 1.0.0 and lsm-tree 3.1.14 allocate memory
-//! for counts that no checksum has covered yet, so one flipped bit would abort the process. This file checks
+//! Reads the sections of a table or blob file. The libraries sfa 1.0.1 and lsm-tree 3.1.14 allocate memory
+//! for counts that no checksum has covered yet, so one flipped bit could abort the process. This file checks
 //! those counts first.
 
 use std::fs::File;
