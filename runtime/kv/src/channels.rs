@@ -112,6 +112,9 @@ pub enum LeaderQueryKind {
     /// Polls for the keys of the namespace that have changed in the tablet since a position, for
     /// `CLIENT TRACKING BCAST`. `None` starts to record changes. The reply is a packed [`ChangedKeys`].
     Changes(Option<ChangePosition>),
+    /// Asks for how many milliseconds the namespace has certainly had no message. The reply is an integer.
+    /// A server of wire version 21 refuses this query.
+    QuietTime,
 }
 
 /// A position in a replica's record of changed keys.

@@ -33,6 +33,9 @@ pub async fn answer(host: &dyn ServiceHost, inquiry: &LeaderQuery, now: u64, unt
         LeaderQueryKind::Changes(since) => {
             Value::Text(pack(&host.change_records().poll(namespace.as_str(), *since, until).await))
         }
+        LeaderQueryKind::QuietTime => {
+            Value::Integer(host.channels().quiet_time(namespace).as_millis() as i64)
+        }
         LeaderQueryKind::Quota => Value::Text(pack(&host.quotas().of(namespace))),
         query @ (LeaderQueryKind::Names(..)
         | LeaderQueryKind::Subscribers(..)

@@ -39,12 +39,13 @@ pub struct Channels {
     pub arrived: Notify,
 }
 
-#[derive(Default)]
 struct RecentMessages {
     messages: VecDeque<(Instant, PublishedMessage)>,
     bytes: usize,
     /// All messages after this position are still in `messages`.
     complete_after: u64,
+    /// All messages that were added after this time are still in `messages`.
+    complete_since: Instant,
     /// The tablet's current message position.
     position: u64,
 }
@@ -60,7 +61,8 @@ struct Listener {
 
 impl RecentMessages {
     fn starting_after(position: u64) -> RecentMessages {
-        RecentMessages { complete_after: position, position, ..RecentMessages::default() }
+        let (messages, complete_since) = (VecDeque::new(), Instant::now());
+        RecentMessages { messages, bytes: 0, complete_after: position, complete_since, position }
     }
 }
 
@@ -96,9 +98,16 @@ impl Channels {
             && (at.elapsed() > MESSAGE_TTL || recent.bytes > MESSAGES_MAX_BYTES && recent.messages.len() > 1)
         {
             recent.bytes -= oldest.message.size_bytes();
-            recent.complete_after = oldest.position;
+            (recent.complete_after, recent.complete_since) = (oldest.position, *at);
             recent.messages.pop_front();
         }
+    }
+
+    /// Returns for how long the namespace has certainly had no message.
+    pub(crate) fn quiet_time(&self, namespace: &Namespace) -> Duration {
+        let recent = self.recent.lock();
+        let last = recent.messages.iter().rfind(|(_, published)| published.namespace == *namespace);
+        last.map_or(recent.complete_since, |(at, _)| *at).elapsed()
     }
 
     /// Applies a slave's subscription changes, unless they were already applied. Returns false if they are
@@ -257,6 +266,22 @@ mod tests {
             channels.hear(&namespace, &next);
             assert_eq!(tokio::time::timeout(SILENCE_MAX, &mut superseded).await.is_ok(), want);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_namespace_is_quiet_since_its_last_message_or_since_the_record_is_complete() {
+        let (channels, second) = (Channels::behind(0), Duration::from_secs(1));
+        let [used, unused]: [Namespace; 2] = ["used", "unused"].map(|name| name.parse().unwrap());
+        let quiet_times = || [&used, &unused].map(|namespace| channels.quiet_time(namespace));
+        tokio::time::advance(second).await;
+        channels.add(vec![PublishedMessage { position: 1, namespace: used.clone(), message: message(0) }], 1);
+        tokio::time::advance(second).await;
+        assert_eq!(quiet_times(), [second, 2 * second]);
+        tokio::time::advance(MESSAGE_TTL).await;
+        channels.add(Vec::new(), 2);
+        assert_eq!(quiet_times(), [MESSAGE_TTL + second; 2], "the discarded message could be of either");
+        channels.skip_to(9);
+        assert_eq!(quiet_times(), [Duration::ZERO; 2]);
     }
 
     #[test]

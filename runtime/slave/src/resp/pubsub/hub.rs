@@ -10,7 +10,9 @@
 //! subscribe and its unsubscribe, exactly once and in order. If the hub cannot guarantee that, it closes the
 //! subscriber's connection. A guest that has had no message from a hub stays connected while the hub's tablet
 //! is unreachable, so that an unused database cannot disturb it. The hub then resumes at its position, and
-//! closes the guest if the leader no longer has all messages since.
+//! closes the guest if the leader no longer has all messages since. A guest that subscribes meanwhile gets its
+//! confirmation before the leader knows of it. The hub closes such a *late* guest, unless the leader then
+//! says that the database has had no message since the guest asked.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -51,6 +53,8 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The estimated overhead of a topic, in addition to its name.
 const TOPIC_BYTES: usize = 128;
+/// The new primary has other positions, and lacks the settings of key events.
+const PROMOTED: &str = "the standby was promoted";
 
 /// The queue on which connections send subscription changes to a hub's task. The number of connections bounds
 /// its length, because a connection waits for each of its changes, except for the final unsubscribe when it
@@ -66,6 +70,7 @@ pub struct Change {
     pub is_guest: bool,
     /// Whether P1 holds between the subscriber and this hub. The hub sets it at a guest's first message.
     pub relies_on_hub: Arc<AtomicBool>,
+    pub asked_at: Instant,
     pub done: oneshot::Sender<Result<(), RouteError>>,
 }
 
@@ -137,10 +142,17 @@ async fn listen(router: &Router, namespace: &Namespace, listen: Listen) -> Resul
     }
 }
 
+/// Returns for how long the namespace has certainly had no message.
+async fn quiet_time(router: &Router, namespace: &Namespace) -> Duration {
+    match inquire(router, namespace, LeaderQueryKind::QuietTime).await {
+        Ok(Value::Integer(ms)) => Duration::from_millis(ms.try_into().unwrap_or(0)),
+        _ => Duration::ZERO,
+    }
+}
+
 async fn run(router: Router, mut namespace: Namespace, mut changes: mpsc::UnboundedReceiver<Change>) {
     let mut hub = Hub { listener: random::unique_u64(), ..Hub::default() };
     let (mut incarnation, mut switches) = (router.incarnation(), router.switches());
-    let promoted = || RouteError::Refused("the standby was promoted".into());
     loop {
         while let Ok(change) = changes.try_recv() {
             hub.take(change);
@@ -165,7 +177,10 @@ async fn run(router: Router, mut namespace: Namespace, mut changes: mpsc::Unboun
             // the next poll starts from the same position.
             tokio::select! {
                 biased;
-                Ok(()) = switches.changed(), if has_subscribers => Err(promoted()),
+                Ok(()) = switches.changed(), if has_subscribers => {
+                    hub.close_all(&namespace, PROMOTED);
+                    continue;
+                }
                 delivery = poll, if has_subscribers => delivery,
                 Some(change) = worker::idle(changes.recv()) => {
                     hub.take(change);
@@ -174,28 +189,28 @@ async fn run(router: Router, mut namespace: Namespace, mut changes: mpsc::Unboun
                 else => return,
             }
         };
-        // The new primary has other positions, and lacks the settings of key events.
         let has_switched = switches.has_changed().is_ok_and(|it| it);
         switches.mark_unchanged();
-        let delivery = if has_switched && hub.reached.is_some() { Err(promoted()) } else { delivery };
         let is_new_cluster = matches!(delivery, Ok(Delivery::Messages { .. }))
             && std::mem::replace(&mut incarnation, router.incarnation()) != incarnation;
         match delivery {
+            _ if has_switched && hub.reached.is_some() => hub.close_all(&namespace, PROMOTED),
             // A cluster that was created again does not know the hub, and numbers messages from the start.
-            // Servers before 0.4.0 name no incarnation, so only a lower position reveals them.
             Ok(Delivery::Messages { now, .. })
                 if hub.reached.is_some_and(|reached| {
                     is_new_cluster || (hub.known == 0 && now < reached && reached != SINCE_SWITCH)
                 }) =>
             {
-                hub.fail(&namespace, RouteError::Refused("the cluster was replaced".into()))
+                hub.close_all(&namespace, "the cluster was replaced")
             }
-            Ok(Delivery::Messages { now, reached, messages }) => hub.deliver(now, reached, messages),
+            Ok(Delivery::Messages { now, reached, messages }) => {
+                hub.deliver(now, reached, messages);
+                if hub.has_late_guests {
+                    hub.close_late_guests(quiet_time(&router, &namespace).await);
+                }
+            }
             Ok(Delivery::UnknownBase) => hub.known = 0,
-            Ok(Delivery::Gap) => {
-                hub.close_guests_at_failure();
-                hub.fail(&namespace, RouteError::Refused("messages are no longer kept".into()))
-            }
+            Ok(Delivery::Gap) => hub.close_all(&namespace, "messages are no longer kept"),
             Err(error) => match error.moved().and_then(|moved| moved.rename(&namespace)) {
                 Some(twin) => {
                     namespace = twin;
@@ -216,6 +231,8 @@ struct Member {
     relies_on_hub: Arc<AtomicBool>,
     /// Whether the subscriber has asked to unsubscribe. A guest may subscribe again before that is applied.
     is_leaving: bool,
+    /// When a late guest asked to subscribe, until the hub knows that it has missed nothing.
+    late_since: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -228,6 +245,8 @@ struct Hub {
     guest_bytes: usize,
     /// Whether the log already says that a guest did not fit.
     has_reported_full: bool,
+    /// Whether a member may have `late_since` set.
+    has_late_guests: bool,
     /// The number of polls that have failed in a row.
     failures: u32,
     generation: u64,
@@ -272,12 +291,7 @@ impl Hub {
 
     fn take(&mut self, change: Change) {
         if change.is_ending {
-            for topic in &change.topics {
-                let members = self.topics.get_mut(topic);
-                if let Some(member) = members.and_then(|members| members.get_mut(&inbox_id(&change.inbox))) {
-                    member.is_leaving = true;
-                }
-            }
+            self.for_members_of(&change, |member| member.is_leaving = true);
         } else {
             let bytes: usize = change.topics.iter().map(size_bytes).sum();
             let is_full = self.topics_bytes + bytes > TOPICS_MAX_BYTES;
@@ -298,6 +312,7 @@ impl Hub {
                     since: u64::MAX,
                     relies_on_hub: change.relies_on_hub.clone(),
                     is_leaving: false,
+                    late_since: None,
                 };
                 if self
                     .topics
@@ -346,17 +361,15 @@ impl Hub {
         self.failures = 0;
         self.changed.clear();
         self.ended.drain(..).for_each(|change| change.answer(Ok(())));
-        for change in self.pending.drain(..) {
+        for change in std::mem::take(&mut self.pending) {
             if change.is_ending {
                 self.draining.push_back((now, change));
                 continue;
             }
-            for topic in &change.topics {
-                if let Some(member) =
-                    self.topics.get_mut(topic).and_then(|members| members.get_mut(&inbox_id(&change.inbox)))
-                {
-                    member.since = member.since.min(now);
-                }
+            self.for_members_of(&change, |member| member.since = member.since.min(now));
+            // The subscriber has stopped waiting. If it does so after this check, it has missed nothing.
+            if change.is_guest && change.done.is_closed() {
+                self.note_late(&change);
             }
             change.answer(Ok(()));
         }
@@ -367,6 +380,28 @@ impl Hub {
             self.end(change);
         }
         self.reached = (!self.topics.is_empty()).then_some(reached);
+    }
+
+    fn for_members_of(&mut self, change: &Change, mut update: impl FnMut(&mut Member)) {
+        for topic in &change.topics {
+            let members = self.topics.get_mut(topic);
+            members.and_then(|members| members.get_mut(&inbox_id(&change.inbox))).map(&mut update);
+        }
+    }
+
+    fn note_late(&mut self, change: &Change) {
+        self.has_late_guests = true;
+        self.for_members_of(change, |member| member.late_since = member.late_since.or(Some(change.asked_at)));
+    }
+
+    /// Disconnects the late guests that may have missed a message. The database has had none for `quiet_time`.
+    fn close_late_guests(&mut self, quiet_time: Duration) {
+        self.has_late_guests = false;
+        for member in self.topics.values_mut().flat_map(HashMap::values_mut) {
+            if member.late_since.take().is_some_and(|since| since.elapsed() >= quiet_time) {
+                member.inbox.close();
+            }
+        }
     }
 
     fn broadcast(&self, position: u64, message: Arc<Message>) {
@@ -397,20 +432,22 @@ impl Hub {
         self.ended.push(change);
     }
 
-    /// Makes the next failure disconnect all subscribers.
-    fn close_guests_at_failure(&self) {
+    /// Disconnects all subscribers, because the hub's position has lost its meaning.
+    fn close_all(&mut self, namespace: &Namespace, reason: &str) {
         let members = self.topics.values().flat_map(HashMap::values);
         members.for_each(|member| member.relies_on_hub.store(true, Ordering::Relaxed));
+        self.fail(namespace, RouteError::Refused(reason.into()));
     }
 
     /// Disconnects the subscribers that rely on the hub, so that the clients learn that messages may have
     /// been lost. Their pending requests fail with `error`. The other guests stay for the next poll.
     fn fail(&mut self, namespace: &Namespace, error: RouteError) {
-        let (listener, generation, failures) =
-            (self.listener, self.generation, self.failures.saturating_add(1));
-        let lost = std::mem::replace(self, Hub { listener, generation, failures, ..Hub::default() });
-        // After a refusal, such as that of a replaced cluster, the position means nothing.
-        let (mut has_closed, resumes) = (false, !matches!(error, RouteError::Refused(_)));
+        let Hub { listener, generation, has_late_guests, .. } = *self;
+        let (failures, mut has_closed) = (self.failures.saturating_add(1), false);
+        let lost = std::mem::replace(
+            self,
+            Hub { listener, generation, failures, has_late_guests, ..Hub::default() },
+        );
         for (topic, members) in lost.topics {
             for (id, member) in members {
                 if member.relies_on_hub.load(Ordering::Relaxed) {
@@ -420,9 +457,9 @@ impl Hub {
                     self.topics_bytes += size_bytes(&topic);
                     self.guest_bytes += size_bytes(&topic);
                     // A subscription that the leader has not confirmed gets all messages of the next poll.
-                    let since = if resumes && member.since != u64::MAX { member.since } else { 0 };
+                    let since = if member.since == u64::MAX { 0 } else { member.since };
                     self.topics.entry(topic.clone()).or_default().insert(id, Member { since, ..member });
-                    self.reached = lost.reached.filter(|_| resumes);
+                    self.reached = lost.reached;
                 }
             }
         }
@@ -435,6 +472,9 @@ impl Hub {
             lost.draining.into_iter().map(|(_, change)| change).chain(lost.pending).chain(lost.ended);
         for change in waiting {
             let is_failed = change.relies_on_hub.load(Ordering::Relaxed);
+            if !is_failed && !change.is_ending {
+                self.note_late(&change);
+            }
             change.answer(if is_failed { Err(error.clone()) } else { Ok(()) });
         }
     }
@@ -460,6 +500,7 @@ mod tests {
             is_ending,
             is_guest: true,
             relies_on_hub: Arc::default(),
+            asked_at: Instant::now(),
             done: oneshot::channel().0,
         }
     }
@@ -490,11 +531,40 @@ mod tests {
     fn a_guest_resumes_after_an_outage_and_is_closed_by_a_gap() {
         let (mut hub, inbox) = hub_with_guest();
         hub.deliver(7, 7, Vec::new());
-        hub.fail(&Namespace::default(), RouteError::Unreachable { after_ms: 5_000, why: "down".into() });
-        assert_eq!((waiting(&inbox), hub.next_request().after), (Some(0), Some(7)));
-        hub.close_guests_at_failure();
-        hub.fail(&Namespace::default(), RouteError::Refused("messages are no longer kept".into()));
+        let down = RouteError::Unreachable { after_ms: 5_000, why: "down".into() };
+        for error in [down, RouteError::Refused("LOADING".into())] {
+            hub.fail(&Namespace::default(), error);
+            assert_eq!((waiting(&inbox), hub.next_request().after), (Some(0), Some(7)));
+        }
+        hub.close_all(&Namespace::default(), "messages are no longer kept");
         assert_eq!((waiting(&inbox), hub.reached), (None, None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_guest_stays_only_if_the_database_was_quiet_since_it_asked() {
+        for (has_failed, quiet_s, want) in
+            [(true, 4, Some(0)), (true, 2, None), (false, 4, Some(0)), (false, 2, None)]
+        {
+            // Nobody waits for the confirmation of this guest.
+            let (mut hub, inbox) = hub_with_guest();
+            if has_failed {
+                hub.fail(&Namespace::default(), RouteError::Refused("down".into()));
+            }
+            tokio::time::advance(Duration::from_secs(3)).await;
+            hub.deliver(7, 7, Vec::new());
+            assert!(hub.has_late_guests);
+            hub.close_late_guests(Duration::from_secs(quiet_s));
+            assert_eq!(waiting(&inbox), want, "{has_failed} {quiet_s}");
+        }
+    }
+
+    #[test]
+    fn a_guest_that_waits_for_its_confirmation_is_not_late() {
+        let (mut hub, inbox) = (Hub::default(), hub_with_guest().1);
+        let (done, mut confirmation) = oneshot::channel();
+        hub.take(Change { done, ..change(&inbox, false) });
+        hub.deliver(7, 7, Vec::new());
+        assert_eq!((confirmation.try_recv(), hub.has_late_guests), (Ok(Ok(())), false));
     }
 
     #[test]

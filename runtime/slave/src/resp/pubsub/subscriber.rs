@@ -58,6 +58,7 @@ impl Subscriber {
                 is_ending,
                 is_guest: place > 0,
                 relies_on_hub: relies_on_hub.clone(),
+                asked_at: Instant::now(),
                 done,
             });
             outcomes.push(outcome);
