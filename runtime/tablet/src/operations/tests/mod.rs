@@ -1,6 +1,7 @@
 //! Compares lists, hashes, sets and sorted sets with a model of plain collections. The answers must match,
 //! the replicas must be identical, and the rows must be consistent after every batch.
 
+mod golden_rows;
 mod layouts;
 mod strings;
 
